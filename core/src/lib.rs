@@ -21,6 +21,7 @@ pub mod limits;
 pub mod log;
 pub mod machine;
 pub mod member;
+pub mod namespace;
 pub mod node;
 pub mod pass;
 pub mod rng;

@@ -21,6 +21,8 @@ pub const BATCH_TASKS_MAX: usize = 10_000;
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Ids, names, queues and types, in characters: fits a database index and a terminal.
 pub const NAME_CHARS_MAX: usize = 128;
+/// Characters of a namespace. They count among those of an id or a queue, which keeps room for two UUIDs.
+pub const NAMESPACE_CHARS_MAX: usize = 32;
 /// A cron expression, in characters.
 pub const CRON_CHARS_MAX: usize = 256;
 /// Cron expressions of one schedule: each is asked for every fire time.

@@ -5,8 +5,8 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use crate::limits;
 use crate::time::Timestamp;
+use crate::{limits, namespace};
 
 /// Passes by their names.
 pub type Passes = BTreeMap<Box<str>, Pass>;
@@ -72,7 +72,7 @@ pub struct Pass {
     pub role: Role,
     /// The only types that it reaches; none means all.
     pub kinds: Vec<Box<str>>,
-    /// The only queues that it reaches; none means all.
+    /// The only queues that it reaches, which share a namespace: `shop/*` is all of one. None means all.
     pub queues: Vec<Box<str>>,
     /// When it was made.
     pub made_at: Timestamp,
@@ -100,7 +100,17 @@ impl Pass {
 
     /// Whether it reaches tasks of this queue.
     pub fn covers_queue(&self, queue: &str) -> bool {
-        self.queues.is_empty() || self.queues.iter().any(|own| **own == *queue)
+        namespace::covers(&self.queues, queue)
+    }
+
+    /// The only namespace that it reaches, that of its queues; it may be the one without a name.
+    pub fn namespace(&self) -> Option<&str> {
+        self.queues.first().map(|queue| namespace::of(queue))
+    }
+
+    /// Whether its holder may use this id, of a task or of a request.
+    pub fn covers_id(&self, id: &str) -> bool {
+        self.namespace().is_none_or(|own| own == namespace::of(id))
     }
 
     /// Whether its holder may look at tasks of this queue and type, and stop them.

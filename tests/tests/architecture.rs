@@ -17,7 +17,7 @@ struct House {
 const CORE: House = House {
     folder: "core/src",
     prefix: "crate::",
-    ground: &["id", "time", "limits", "rng", "machine", "member", "pass"],
+    ground: &["id", "time", "limits", "rng", "machine", "member", "namespace", "pass"],
     rooms: &[
         ("cursor", &[]),
         ("tail", &[]),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::id::{Incarnation, NodeId, RunNumber, Serial, Token};
 use crate::member::Member;
+use crate::namespace;
 use crate::pass::Pass;
 use crate::spec::NewTask;
 use crate::spec::Recalled;
@@ -315,7 +316,7 @@ pub struct TaskFilter {
     pub statuses: Vec<TaskStatus>,
     /// The task's type.
     pub kind: Option<Box<str>>,
-    /// The task's queue.
+    /// The task's queue, or `shop/*` for all of a namespace.
     pub queue: Option<Box<str>>,
     /// The task's display name.
     pub name: Option<Box<str>>,
@@ -343,7 +344,7 @@ impl TaskFilter {
         let same = |wanted: &Option<Box<str>>, is: &str| wanted.as_deref().is_none_or(|w| w == is);
         (self.statuses.is_empty() || self.statuses.contains(&task.status))
             && same(&self.kind, &task.profile.kind)
-            && same(&self.queue, &task.profile.queue)
+            && namespace::covers(self.queue.as_slice(), &task.profile.queue)
             && same(&self.name, task.name)
             && same(&self.owner, &task.profile.about.owner)
             && self.tags.iter().all(|tag| task.profile.about.tags.contains(tag))

@@ -6,6 +6,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::frame::Hello;
+use crate::namespace;
 
 /// A crew's number. It is given to another crew once nobody is left in this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +41,7 @@ impl Offer {
 
     /// Whether it takes this type, in this queue.
     pub fn serves(&self, queue: &str, kind: &str) -> bool {
-        let has = |list: &[Box<str>], it: &str| list.iter().any(|own| **own == *it);
-        (self.queues.is_empty() || has(&self.queues, queue)) && has(&self.kinds, kind)
+        namespace::covers(&self.queues, queue) && self.kinds.iter().any(|own| **own == *kind)
     }
 }
 

@@ -11,12 +11,12 @@ use crate::ask::WorkerView;
 use crate::effect::Effect;
 use crate::frame::{Assignment, Hello, LeaderFrame};
 use crate::id::{InstanceId, SessionId, Token};
-use crate::limits;
 use crate::machine::Outbox;
 use crate::spec::Needs;
 use crate::spec::conditions::WORKER_LABEL;
 use crate::state::OpenAttempt;
 use crate::time::Instant;
+use crate::{limits, namespace};
 
 /// Attempts in one frame: some hundreds, so that its cost is spread.
 const OPENS_PER_FRAME_MAX: usize = 256;
@@ -390,8 +390,7 @@ impl Session {
 
     /// Whether it runs the type, in the queue.
     pub fn serves(&self, queue: &str, kind: &str) -> bool {
-        let serves_queue =
-            self.hello.queues.is_empty() || self.hello.queues.iter().any(|own| **own == *queue);
+        let serves_queue = namespace::covers(&self.hello.queues, queue);
         serves_queue && self.hello.kinds.iter().any(|own| **own == *kind)
     }
 }

@@ -5,8 +5,9 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::draft::{check_id, check_name};
+use super::draft::check_name;
 use super::error::FieldError;
+use super::home::check_whole_id;
 use super::text::duration;
 use super::upstream::OnFailure;
 use crate::cursor::{Cursor, DecodeError, Put};
@@ -235,7 +236,7 @@ impl ConditionsDraft<'_> {
                 ("it comes after nothing", "say what it comes after, or leave it out");
             faults.push(FieldError::invalid("on_upstream_failure", detail, hint));
         }
-        faults.extend(self.after.iter().filter_map(|id| check_id("after_task", id).err()));
+        faults.extend(self.after.iter().filter_map(|id| check_whole_id("after_task", id).err()));
         let mut after: Vec<Box<str>> = self.after.iter().map(|id| id.as_str().into()).collect();
         after.sort_unstable();
         after.dedup();

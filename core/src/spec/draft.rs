@@ -12,6 +12,7 @@ use super::conditions::{Conditions, ConditionsDraft};
 use super::cron::Calendars;
 use super::details::{Day, Details};
 use super::error::{FieldError, InvalidReason};
+use super::home::check_whole_id;
 use super::names::required_name;
 pub use super::names::{check_id, check_moment, check_name};
 use super::steps;
@@ -23,8 +24,8 @@ use super::text::{duration, format_duration_ms};
 pub use super::words;
 pub use super::words::parse_word;
 use super::zone;
-use crate::limits;
 use crate::time::Timestamp;
+use crate::{limits, namespace};
 
 /// The pieces of a submit. `None` takes the default; numbers are as wide as the wire's, and
 /// durations are in milliseconds.
@@ -107,7 +108,7 @@ impl Draft<'_> {
     /// Each fault, in the order of the fields; never empty.
     pub fn check(self) -> Result<NewTask, Vec<FieldError>> {
         let mut faults = Faults(Vec::new());
-        faults.keep(check_id("id", self.id));
+        faults.keep(check_whole_id("id", self.id));
         faults.keep(check_name("name", self.name));
         let kind = faults.keep(required_name("type", self.kind));
         let queue = if self.queue.is_empty() { defaults::QUEUE } else { self.queue };
@@ -130,7 +131,7 @@ impl Draft<'_> {
             (Some(kind), Some(priority), Some(retry), Some(run_timeout_ms), Some(schedule))
                 if faults.0.is_empty() =>
             {
-                Ok(NewTask {
+                let mut task = NewTask {
                     id: self.id.into(),
                     name: self.name.into(),
                     payload: self.payload,
@@ -147,7 +148,9 @@ impl Draft<'_> {
                         conditions,
                     },
                     recalled: Vec::new(),
-                })
+                };
+                task.come_home().map_err(|wrong| alloc::vec![wrong])?;
+                Ok(task)
             }
             _ => Err(faults.0),
         }
@@ -161,7 +164,8 @@ impl Draft<'_> {
         if !conditions.after.is_empty() && (self.every_ms.is_some() || self.cron.is_some()) {
             wrong("after_task", "it is for tasks that run once", "make both steps of one schedule");
         }
-        if conditions.after.iter().any(|id| **id == *self.id) {
+        if conditions.after.iter().any(|id| namespace::whole(namespace::of(self.id), id) == self.id)
+        {
             wrong("after_task", "a task cannot come after itself", "name another one");
         }
         let (bytes, most) = (self.payload.len(), limits::BROADCAST_PAYLOAD_BYTES_MAX);

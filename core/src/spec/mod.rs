@@ -10,6 +10,7 @@ pub mod debounce;
 pub mod details;
 pub mod draft;
 pub mod error;
+pub mod home;
 mod names;
 pub mod outcome;
 pub mod rate;

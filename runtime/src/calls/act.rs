@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dtask_core::ask::{Reply, Request, StoredTask};
 use dtask_core::id::RunNumber;
 use dtask_core::limits;
-use dtask_core::spec::draft::check_id;
+use dtask_core::spec::home::check_whole_id;
 use dtask_core::spec::steps;
 use dtask_core::state::Wish;
 use dtask_core::state::view::TaskView;
@@ -16,7 +16,7 @@ use tonic::Code;
 
 use super::forward::{Tasks, marked};
 use super::look::LEVEL_MAX;
-use super::{Call, Calls, No, odd};
+use super::{Call, Calls, No, names, odd};
 use crate::api::spec::{wrong_fields, wrong_payload};
 use crate::api::{Fault, views};
 
@@ -28,8 +28,9 @@ impl Calls {
     pub async fn cancel_task(
         &self,
         call: Call,
-        request: v1::CancelTaskRequest,
+        mut request: v1::CancelTaskRequest,
     ) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id, &mut request.request_id]);
         let cancelled = self.cancel(call, &request).await;
         let forward = |mut client: Tasks| async move { client.cancel_task(marked(request)).await };
         self.or_leader(cancelled, forward).await
@@ -39,8 +40,9 @@ impl Calls {
     pub async fn trigger_task(
         &self,
         call: Call,
-        request: v1::TriggerTaskRequest,
+        mut request: v1::TriggerTaskRequest,
     ) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id, &mut request.request_id]);
         let own =
             Own { overlap: request.overlap, payload: request.payload.clone(), all_steps: true };
         let asked = (&*request.request_id, request.retry);
@@ -53,8 +55,9 @@ impl Calls {
     pub async fn retry_task(
         &self,
         call: Call,
-        request: v1::RetryTaskRequest,
+        mut request: v1::RetryTaskRequest,
     ) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id, &mut request.request_id]);
         let wish = request.run.map_or(Wish::RetryLatest, |run| Wish::Retry(RunNumber(run)));
         let own =
             Own { overlap: 0, payload: request.payload.clone(), all_steps: request.all_steps };
@@ -75,8 +78,9 @@ impl Calls {
     pub async fn delete_task(
         &self,
         call: Call,
-        request: v1::DeleteTaskRequest,
+        mut request: v1::DeleteTaskRequest,
     ) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id]);
         let (id, cancel) = (&*request.id, request.cancel);
         let question = |past| Request::Delete { id: id.into(), cancel, past };
         let remedy = "cancel it first, or ask for both at once: `--cancel`, or `?cancel=true`";
@@ -288,6 +292,6 @@ pub(super) fn checked(request_id: &str) -> Result<Option<Box<str>>, Fault> {
     if request_id.is_empty() {
         return Ok(None);
     }
-    check_id("request_id", request_id).map_err(|wrong| wrong_fields(&[wrong]))?;
+    check_whole_id("request_id", request_id).map_err(|wrong| wrong_fields(&[wrong]))?;
     Ok(Some(request_id.into()))
 }

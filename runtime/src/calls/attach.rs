@@ -13,7 +13,7 @@ use tonic::Streaming;
 
 use super::forward::{Line, Tasks, marked};
 use super::logs::chunk;
-use super::{Call, Calls, No, odd};
+use super::{Call, Calls, No, names, odd};
 use crate::api::Fault;
 use crate::host::inbox::Pieces;
 
@@ -41,9 +41,10 @@ impl Calls {
         call: Call,
         mut said: Streaming<v1::AttachLogsRequest>,
     ) -> Result<Attachment, Fault> {
-        let Ok(Some(first)) = said.message().await else {
+        let Ok(Some(mut first)) = said.message().await else {
             return Err(Fault::invalid("task_id", "the first message names the task", ""));
         };
+        names::lengthen(&mut [&mut first.task_id]);
         self.may_look_at(&first.task_id).await?;
         let (token, place) = (first.execution_id.map(Token), first.offset);
         let id = first.task_id.as_str().into();

@@ -13,7 +13,7 @@ use dtask_proto::v1;
 
 use super::act::checked;
 use super::forward::{Tasks, marked};
-use super::{Call, Calls, No};
+use super::{Call, Calls, No, names};
 use crate::api::spec::wrong_fields;
 use crate::api::{Fault, views};
 
@@ -33,8 +33,9 @@ impl Calls {
     pub async fn backfill_task(
         &self,
         call: Call,
-        request: v1::BackfillTaskRequest,
+        mut request: v1::BackfillTaskRequest,
     ) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id, &mut request.request_id]);
         let begun = self.backfill(call, &request).await;
         let forward =
             |mut client: Tasks| async move { client.backfill_task(marked(request)).await };

@@ -9,7 +9,7 @@ use dtask_core::state::Missed;
 use dtask_proto::v1;
 
 use super::forward::{Tasks, marked};
-use super::{Call, Calls, No};
+use super::{Call, Calls, No, names};
 use crate::api::edit::{check_note, edited, spec_of};
 use crate::api::spec::new_task;
 use crate::api::{Fault, views};
@@ -22,8 +22,9 @@ impl Calls {
     pub async fn update_task(
         &self,
         call: Call,
-        request: v1::UpdateTaskRequest,
+        mut request: v1::UpdateTaskRequest,
     ) -> Result<v1::Task, Fault> {
+        names::lengthen_tasks(&mut String::new(), request.task.as_mut_slice());
         let remedy = "it stays as it ended; submit a new one";
         let updated = self.update(call, &request).await.map_err(|no| no.with("TERMINAL", remedy));
         let forward = |mut client: Tasks| async move { client.update_task(marked(request)).await };
@@ -58,8 +59,9 @@ impl Calls {
     pub async fn pause_task(
         &self,
         call: Call,
-        request: v1::PauseTaskRequest,
+        mut request: v1::PauseTaskRequest,
     ) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id]);
         let (id, note) = (&*request.id, &*request.note);
         let question = Request::Pause { id: id.into(), note: note.into() };
         let paused = match check_note(note) {
@@ -74,8 +76,9 @@ impl Calls {
     pub async fn resume_task(
         &self,
         call: Call,
-        request: v1::ResumeTaskRequest,
+        mut request: v1::ResumeTaskRequest,
     ) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id]);
         let id = &*request.id;
         let question = |missed| Request::Resume { id: id.into(), missed };
         let resumed = match missed(request.missed) {

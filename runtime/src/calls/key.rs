@@ -2,7 +2,7 @@
 
 use dtask_core::ask::Rejection;
 use dtask_core::limits;
-use dtask_core::spec::draft::check_id;
+use dtask_core::spec::home::check_whole_id;
 use dtask_proto::v1;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
@@ -28,7 +28,7 @@ impl Key {
         if request_id.is_empty() {
             return Ok(Self(None));
         }
-        check_id("request_id", request_id).map_err(|wrong| wrong_fields(&[wrong]))?;
+        check_whole_id("request_id", request_id).map_err(|wrong| wrong_fields(&[wrong]))?;
         if request_id.len() > max {
             let detail = format!("it has {} characters, at most {max} fit", request_id.len());
             return Err(Fault::invalid("request_id", detail, "a UUID will do"));

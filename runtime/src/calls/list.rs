@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::page::{Place, Weight, cut};
-use super::{Call, Calls, No, odd, page};
+use super::{Call, Calls, No, names, odd, page};
 use crate::api::{Fault, spec, views};
 use crate::ports::{HistoryRead, TaskQuery};
 
@@ -41,6 +41,7 @@ impl Calls {
         &self,
         mut request: v1::ListTasksRequest,
     ) -> Result<v1::ListTasksResponse, Fault> {
+        names::lengthen_filter(&mut request);
         let limit = page::size(request.page_size)?;
         let mut filter = spec::task_filter(&request)?;
         self.narrow(&mut filter)?;

@@ -11,7 +11,7 @@ use dtask_proto::v1;
 use tonic::Streaming;
 
 use super::forward::{Line, Tasks, marked};
-use super::{Call, Calls, No, odd};
+use super::{Call, Calls, No, names, odd};
 use crate::api::Fault;
 use crate::host::inbox::Pieces;
 
@@ -45,6 +45,7 @@ impl Calls {
         call: Call,
         mut request: v1::StreamLogsRequest,
     ) -> Result<LogReader, Fault> {
+        names::lengthen(&mut [&mut request.task_id]);
         let meant = self.meant(&mut request).await?;
         self.may_look_at(&request.task_id).await?;
         let token = match meant {

@@ -10,7 +10,7 @@ use dtask_proto::v1;
 use tonic::Code;
 
 use super::forward::{Kind, Tasks, marked};
-use super::{Call, Calls, No, odd};
+use super::{Call, Calls, No, names, odd};
 use crate::api::{Fault, behind, views};
 use crate::ports::HistoryRead;
 
@@ -25,7 +25,8 @@ const READY_MAX: Duration = Duration::from_secs(5);
 
 impl Calls {
     /// One task.
-    pub async fn task(&self, request: v1::GetTaskRequest) -> Result<v1::Task, Fault> {
+    pub async fn task(&self, mut request: v1::GetTaskRequest) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id]);
         let mut task = views::task(self.view(&request.id, request.stale).await?);
         if task.status() == v1::TaskStatus::Ready && task.wait.is_none() && !request.stale {
             task.wait = self.why_ready(request.id).await;
@@ -36,8 +37,9 @@ impl Calls {
     /// How one task stands.
     pub async fn task_status(
         &self,
-        request: v1::GetTaskRequest,
+        mut request: v1::GetTaskRequest,
     ) -> Result<v1::GetStatusResponse, Fault> {
+        names::lengthen(&mut [&mut request.id]);
         let mut status = views::task_status(self.view(&request.id, request.stale).await?);
         if status.status() == v1::TaskStatus::Ready && status.wait.is_none() && !request.stale {
             status.wait = self.why_ready(request.id).await;
@@ -197,8 +199,9 @@ impl Calls {
     pub async fn wait_task(
         &self,
         call: Call,
-        request: v1::WaitTaskRequest,
+        mut request: v1::WaitTaskRequest,
     ) -> Result<v1::WaitTaskResponse, Fault> {
+        names::lengthen(&mut [&mut request.id]);
         let timeout = request.timeout.map_or(WAIT_DEFAULT, |millis| {
             Duration::from_millis(u64::try_from(millis).unwrap_or(0))
         });

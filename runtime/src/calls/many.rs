@@ -17,7 +17,7 @@ use tonic::Code;
 use super::key::{ID_MAX, Key};
 use super::look::LEVEL_MAX;
 use super::seen::Seen;
-use super::{Call, Calls, fresh_id};
+use super::{Call, Calls, fresh_id, names};
 use crate::api::{Fault, views};
 
 /// How many tasks are acted on at a time: what arrives together shares a sync of the log, and leaves
@@ -60,6 +60,8 @@ impl Calls {
         call: Call,
         mut request: v1::ActOnTasksRequest,
     ) -> Result<v1::ActOnTasksResponse, Fault> {
+        names::lengthen(&mut [&mut request.request_id]);
+        names::lengthen(&mut Vec::from_iter(&mut request.ids));
         let Key(key) = Key::check(&request.request_id, REQUEST_ID_OF_MANY_MAX)?;
         request.request_id = key.unwrap_or_else(fresh_id);
         let mut which = which(&mut request)?;

@@ -24,6 +24,7 @@ mod logs;
 mod look;
 mod many;
 mod members;
+mod names;
 mod page;
 mod planned;
 mod progress;
@@ -66,6 +67,7 @@ pub use events::EventReader;
 pub(crate) use key::{ID_MAX, REQUEST_ID_OF_BATCH_MAX};
 pub use logs::LogReader;
 pub(crate) use many::REQUEST_ID_OF_MANY_MAX;
+pub(crate) use names::shortened;
 pub(crate) use submit::fresh_id;
 
 pub use crate::door::FORWARDED;

@@ -1,13 +1,14 @@
 //! What queues, and the whole cluster, let start: pauses and limits that touch no task.
 
 use dtask_core::ask::{Reply, Request};
+use dtask_core::namespace;
 use dtask_core::spec::draft::check_name;
 use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::queue_service_client::QueueServiceClient;
 
 use super::forward::marked;
-use super::{Call, Calls, No, odd};
+use super::{Call, Calls, No, names, odd};
 use crate::api::edit::check_note;
 use crate::api::limits::limits;
 use crate::api::spec::wrong_fields;
@@ -42,8 +43,9 @@ impl Calls {
     pub async fn pause_queue(
         &self,
         call: Call,
-        request: v1::PauseQueueRequest,
+        mut request: v1::PauseQueueRequest,
     ) -> Result<v1::Queue, Fault> {
+        names::lengthen(&mut [&mut request.name]);
         let paused = self.set_queue(call, &request.name, Some(&request.note)).await;
         let forward = |channel| async move {
             QueueServiceClient::new(channel).pause_queue(marked(request)).await
@@ -55,8 +57,9 @@ impl Calls {
     pub async fn resume_queue(
         &self,
         call: Call,
-        request: v1::ResumeQueueRequest,
+        mut request: v1::ResumeQueueRequest,
     ) -> Result<v1::Queue, Fault> {
+        names::lengthen(&mut [&mut request.name]);
         let resumed = self.set_queue(call, &request.name, None).await;
         let forward = |channel| async move {
             QueueServiceClient::new(channel).resume_queue(marked(request)).await
@@ -68,8 +71,9 @@ impl Calls {
     pub async fn limit_queue(
         &self,
         call: Call,
-        request: v1::LimitQueueRequest,
+        mut request: v1::LimitQueueRequest,
     ) -> Result<v1::Queue, Fault> {
+        names::lengthen(&mut [&mut request.name]);
         let limited = self.set_limit(call, &request).await;
         let forward = |channel| async move {
             QueueServiceClient::new(channel).limit_queue(marked(request)).await
@@ -162,7 +166,7 @@ fn note_workers(queues: &mut [v1::Queue], workers: &[v1::Worker]) {
     for queue in queues {
         for of_type in &mut queue.types {
             let serving = workers.iter().filter(|worker| {
-                let all = worker.queues.is_empty() || worker.queues.contains(&queue.name);
+                let all = namespace::covers(&worker.queues, &queue.name);
                 let takes = worker.connected && !worker.draining;
                 takes && all && worker.types.contains(&of_type.r#type)
             });
@@ -176,6 +180,9 @@ fn note_workers(queues: &mut [v1::Queue], workers: &[v1::Worker]) {
 fn check_queue(name: &str) -> Result<(), Fault> {
     if name.is_empty() {
         return Err(Fault::invalid("name", "it is empty", "name the queue"));
+    }
+    if namespace::stem(name).is_some() {
+        return Err(Fault::invalid("name", "it stands for a whole namespace", "name one queue"));
     }
     check_name("name", name).map_err(|wrong| wrong_fields(&[wrong]))
 }

@@ -2,6 +2,8 @@
 //! that name nothing else (P12.4). Whoever may look at everything pays nothing for it.
 
 use dtask_core::ask::TaskFilter;
+#[cfg(not(madsim))]
+use dtask_core::namespace;
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::TaskView;
 
@@ -50,7 +52,11 @@ impl Calls {
 
     /// Lets a list name what its caller reaches, if that is one thing; else he must.
     pub(super) fn narrow(&self, filter: &mut TaskFilter) -> Result<(), Fault> {
-        let Some(holder) = door::confined() else { return Ok(()) };
+        let holder = door::confined();
+        if filter.queue.is_none() && holder.as_ref().is_none_or(|it| it.pass.queues.is_empty()) {
+            filter.queue = door::namespace().map(|it| namespace::whole(&it, namespace::ALL).into());
+        }
+        let Some(holder) = holder else { return Ok(()) };
         let within = |wish: &mut Option<Box<str>>, own: &[Box<str>]| match (&wish, own) {
             (_, []) => true,
             (Some(wish), own) => own.contains(wish),
@@ -60,7 +66,8 @@ impl Calls {
             }
             (None, _) => false,
         };
-        let queue = within(&mut filter.queue, &holder.pass.queues);
+        let named = filter.queue.as_ref().is_some_and(|it| holder.pass.covers_queue(it));
+        let queue = named || within(&mut filter.queue, &holder.pass.queues);
         if within(&mut filter.kind, holder.pass.only_kinds()) && queue {
             return Ok(());
         }

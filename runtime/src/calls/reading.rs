@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use dtask_core::ask::{QueueView, Reply, Request, TaskFilter, WorkerView};
+use dtask_core::namespace;
 use dtask_core::state::view::{TaskView, WaitCode};
 use tokio::time::Instant;
 
@@ -174,9 +175,7 @@ fn waiting(queues: &[QueueView], workers: &[WorkerView]) -> BTreeMap<&'static st
     let offers: BTreeSet<_> = takes.map(|worker| (&worker.queues, &worker.kinds)).collect();
     let has = |names: &[Box<str>], name: &str| names.iter().any(|own| **own == *name);
     let is_served = |queue: &str, kind: &str| {
-        offers
-            .iter()
-            .any(|(queues, kinds)| (queues.is_empty() || has(queues, queue)) && has(kinds, kind))
+        offers.iter().any(|(queues, kinds)| namespace::covers(queues, queue) && has(kinds, kind))
     };
     let mut waiting = BTreeMap::new();
     for queue in queues {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use dtask_core::ask::{Reply, Request};
 use dtask_core::id::{RunNumber, Token};
+use dtask_core::namespace;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::{AttemptView, RunView, TaskView};
@@ -12,7 +13,7 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
 use super::page::{Place, Weight, cut};
-use super::{Call, Calls, No, odd, page};
+use super::{Call, Calls, No, names, odd, page};
 use crate::api::{Fault, views};
 use crate::ports::{ExecutionQuery, HistoryAway, HistoryRead, RunQuery};
 
@@ -36,6 +37,7 @@ impl Calls {
         &self,
         mut request: v1::ListRunsRequest,
     ) -> Result<v1::ListRunsResponse, Fault> {
+        names::lengthen(&mut [&mut request.task_id]);
         let limit = page::size(request.page_size)?;
         let newest_first = page::newest_first(&request.order_by, "run", false)?;
         let token = std::mem::take(&mut request.page_token);
@@ -84,6 +86,9 @@ impl Calls {
 
     /// One run of a task's newest life: three reads by key at most, however many runs it has had.
     pub async fn run(&self, task_id: &str, number: u32, stale: bool) -> Result<v1::Run, Fault> {
+        let task_id = &mut task_id.to_owned();
+        names::lengthen(&mut [task_id]);
+        let task_id = task_id.as_str();
         self.may_look_at(task_id).await?;
         let number = RunNumber(number);
         let shown = |run| views::run(task_id, run);
@@ -120,6 +125,7 @@ impl Calls {
         &self,
         mut request: v1::ListExecutionsRequest,
     ) -> Result<v1::ListExecutionsResponse, Fault> {
+        names::lengthen(&mut [&mut request.task_id, &mut request.queue]);
         let limit = page::size(request.page_size)?;
         let newest_first = page::newest_first(&request.order_by, "id", false)?;
         let full = page::is_full(request.view, !request.task_id.is_empty())?;
@@ -313,7 +319,7 @@ fn merge(
             && span.to.is_none_or(|to| view.opened_at < to)
             && (whole || reached(view.token))
             && query.run.is_none_or(|run| view.run == run)
-            && query.queue.as_deref().is_none_or(|queue| *live.task.profile.queue == *queue)
+            && namespace::covers(query.queue.as_slice(), &live.task.profile.queue)
             && query.worker.as_deref().is_none_or(|worker| *view.worker == *worker)
             && (query.outcomes.is_empty() || query.outcomes.contains(&view.outcome))
     };

@@ -12,13 +12,14 @@ use dtask_core::state::Wish;
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1::{self, TaskStatus};
 
-use super::Calls;
+use super::{Calls, names};
 use crate::api::spec::wrong_fields;
 use crate::api::{Fault, json};
 
 impl Calls {
     /// The steps of a run, and how each stands.
-    pub async fn graph(&self, request: v1::GetGraphRequest) -> Result<v1::Graph, Fault> {
+    pub async fn graph(&self, mut request: v1::GetGraphRequest) -> Result<v1::Graph, Fault> {
+        names::lengthen(&mut [&mut request.id]);
         let task = self.view(&request.id, false).await?;
         if let Some(graph) = self.begun(&task, request.run).await? {
             return Ok(graph);

@@ -10,7 +10,7 @@ use tonic::Code;
 
 use super::forward::{Kind, marked};
 use super::key::{ID_MAX, Key, REQUEST_ID_OF_BATCH_MAX};
-use super::{Call, Calls, No, odd};
+use super::{Call, Calls, No, names, odd};
 use crate::api::{Fault, spec, views};
 
 impl Calls {
@@ -20,6 +20,7 @@ impl Calls {
         call: Call,
         mut request: v1::SubmitTaskRequest,
     ) -> Result<v1::SubmitTaskResponse, Fault> {
+        names::lengthen_tasks(&mut request.request_id, request.task.as_mut_slice());
         let key = Key::check(&request.request_id, ID_MAX).map_err(|fault| self.refused(fault))?;
         key.name(None, request.task.get_or_insert_default());
         // Only a node that does not lead needs the message once more.
@@ -58,6 +59,7 @@ impl Calls {
         call: Call,
         mut request: v1::SubmitTasksRequest,
     ) -> Result<v1::SubmitTasksResponse, Fault> {
+        names::lengthen_tasks(&mut request.request_id, &mut request.tasks);
         check_size(&request).map_err(|fault| self.refused(fault))?;
         let key = Key::check(&request.request_id, REQUEST_ID_OF_BATCH_MAX)
             .map_err(|fault| self.refused(fault))?;

@@ -2,16 +2,17 @@
 //! (P12.1).
 
 use dtask_core::ask::{Reply, Request};
-use dtask_core::limits;
 use dtask_core::pass::{Pass, Role};
 use dtask_core::spec::draft::check_name;
+use dtask_core::spec::home::check_namespace;
 use dtask_core::time::Timestamp;
+use dtask_core::{limits, namespace};
 use dtask_proto::v1;
 use dtask_proto::v1::access_service_client::AccessServiceClient;
 use tonic::Code;
 
 use super::forward::marked;
-use super::{Call, Calls, No, odd};
+use super::{Call, Calls, No, names, odd};
 use crate::api::spec::wrong_fields;
 use crate::api::{Fault, when};
 use crate::door;
@@ -21,8 +22,12 @@ impl Calls {
     pub async fn create_token(
         &self,
         call: Call,
-        request: v1::CreateTokenRequest,
+        mut request: v1::CreateTokenRequest,
     ) -> Result<v1::CreateTokenResponse, Fault> {
+        if request.queues.is_empty() && door::namespace().is_some() {
+            request.queues.push(namespace::ALL.into());
+        }
+        names::lengthen(&mut Vec::from_iter(&mut request.queues));
         let made = self.make_token(call, &request).await;
         let forward = |channel| async move {
             AccessServiceClient::new(channel).create_token(marked(request)).await
@@ -104,14 +109,11 @@ fn asked_for(request: &v1::CreateTokenRequest) -> Result<Pass, Fault> {
     }
     request.types.iter().try_for_each(|kind| check("types", kind))?;
     request.queues.iter().try_for_each(|queue| check("queues", queue))?;
-    if let Some(odd) = request.queues.iter().find(|queue| queue.contains(['*', ','])) {
-        let hint = "name each queue by itself, or none for all";
-        return Err(Fault::invalid("queues", format!("{odd} would be the name of one"), hint));
-    }
+    check_queues(&request.queues)?;
     let role = role(request.role())?;
     let words = request.types.len() + request.queues.len();
     if words > 0 && role == Role::Admin {
-        let hint = "leave them out, or choose another role";
+        let hint = "leave out types, queues and namespace, or choose another role";
         return Err(Fault::invalid("types", "an administrator reaches everything", hint));
     }
     if words > limits::PASS_WORDS_MAX {
@@ -137,6 +139,30 @@ fn asked_for(request: &v1::CreateTokenRequest) -> Result<Pass, Fault> {
         made_at: when::now(),
         until,
     })
+}
+
+/// The queues of a token share a namespace, which is its own.
+fn check_queues(queues: &[String]) -> Result<(), Fault> {
+    let home = queues.first().map_or("", |queue| namespace::of(queue));
+    if !home.is_empty() {
+        check_namespace("queues", home).map_err(|wrong| wrong_fields(&[wrong]))?;
+    }
+    for queue in queues {
+        let own = namespace::short(home, queue);
+        if namespace::of(queue) != home || own.contains('/') {
+            let hint = "make a token for each namespace";
+            return Err(Fault::invalid("queues", format!("{queue} is in another namespace"), hint));
+        }
+        if own.contains(['*', ',']) && namespace::stem(queue).is_none() {
+            let hint = "name each queue by itself, or none for all";
+            return Err(Fault::invalid(
+                "queues",
+                format!("{queue} would be the name of one"),
+                hint,
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn role(asked: v1::AccessRole) -> Result<Role, Fault> {

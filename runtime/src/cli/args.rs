@@ -54,6 +54,15 @@ pub(crate) struct Shared {
         help_heading = "Shared options"
     )]
     pub access: Option<PathBuf>,
+    /// Where ids, queues and request ids are meant; that of the token by default
+    #[arg(
+        long,
+        env = "DTASK_NAMESPACE",
+        global = true,
+        value_name = "NAME",
+        help_heading = "Shared options"
+    )]
+    pub namespace: Option<String>,
     /// The cluster's key: closes a node's door, and opens every other; for schedulers and those who
     /// manage them
     #[arg(

@@ -23,6 +23,7 @@ use super::found::Found;
 use super::usage::quoted;
 use super::{identify, names_servers};
 use crate::config;
+use crate::door::identity;
 use crate::door::proof::Proof;
 
 /// How scripts ask. It is no command of [`Line`], or they would offer it.
@@ -142,6 +143,7 @@ fn question(line: &str) -> Option<Question> {
     })?;
     let servers: Vec<String> = matches.try_get_many::<String>("server").ok()??.cloned().collect();
     let path = |name| matches.try_get_one::<PathBuf>(name).ok().flatten().map(PathBuf::as_path);
+    identity::enter(matches.try_get_one::<String>("namespace").ok()?.map_or("", |it| it)).ok()?;
     let named = (&*servers, names_servers(matches, &file));
     let proof = Proof::of(path("cluster_key"), ["node_cert", "node_key", "node_ca"].map(path));
     let servers = identify(named, path("access"), proof.ok()?.as_ref()).ok()?;

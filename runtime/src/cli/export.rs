@@ -111,7 +111,7 @@ async fn list(
 
 /// Writes a task's file. Not every system that git serves takes a colon in a name.
 fn put(folder: &Path, id: &str, text: &str) -> Result<(), Failure> {
-    let path = folder.join(format!("{}.yaml", id.replace(':', "%3A")));
+    let path = folder.join(format!("{}.yaml", id.replace(':', "%3A").replace('/', "%2F")));
     let written = std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&path, text));
     written.map_err(|error| {
         Failure::new(code::REFUSED, format!("cannot write {}: {error}", path.display()))

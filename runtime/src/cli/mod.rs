@@ -60,7 +60,7 @@ use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use crate::api::when::now;
 use crate::config::{self, File};
 use crate::door::access::Access;
-use crate::door::identity::Identity;
+use crate::door::identity::{self, Identity};
 use crate::door::proof::Proof;
 use crate::serve::config::GRPC;
 use args::{Command, ConfigCommand, Line, Shared};
@@ -189,7 +189,8 @@ struct To {
 impl To {
     /// Lets this process show what it was given, and tells which nodes to ask.
     fn servers(&self) -> Result<Vec<String>, Failure> {
-        let Shared { server, access, .. } = &self.shared;
+        let Shared { server, access, namespace, .. } = &self.shared;
+        identity::enter(namespace.as_deref().unwrap_or_default())?;
         let servers = identify((server, self.named), access.as_deref(), self.proof.as_ref())?;
         check_servers(&servers)?;
         Ok(servers)

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use dtask_core::client::Repeat;
+use dtask_core::namespace;
 use dtask_proto::v1;
 
 use super::apply::{Act, Row, look};
@@ -48,8 +49,12 @@ pub(super) async fn prune(
     dry_run: bool,
     rows: &mut Vec<Row>,
 ) -> Result<(), Failure> {
+    // Inside a namespace a file may name a task by its whole id.
+    let named: BTreeSet<_> =
+        named.iter().map(|id| namespace::short(namespace::of(id), id)).collect();
     for task in schedules_of(calls, owner).await? {
-        if named.contains(&task.id) {
+        // In another namespace an owner of the same name is somebody else.
+        if named.contains(&*task.id) || !namespace::of(&task.id).is_empty() {
             continue;
         }
         let removed = Row::new(task.id.clone(), Act::Removed);

@@ -25,7 +25,7 @@ use crate::door::identity::Identity;
 pub(crate) enum TokenCommand {
     /// Make a token and write its access file: where the cluster is, whom to believe there, the token
     #[command(
-        after_help = "Examples:\n  dtask token create ci --role submit --type exec --out ci.access\n  dtask token create w7 --role worker --type resize --out w7.access\n\nWhoever has the file says `--access FILE`, or sets DTASK_ACCESS."
+        after_help = "Examples:\n  dtask token create ci --role submit --type exec --out ci.access\n  dtask token create w7 --role worker --type resize --out w7.access\n  dtask token create shop --role operate --namespace shop --out shop.access\n\nWhoever has the file says `--access FILE`, or sets DTASK_ACCESS."
     )]
     Create {
         /// A name for it, by which it is taken back

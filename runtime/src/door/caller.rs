@@ -7,6 +7,8 @@ use std::sync::{Arc, LazyLock};
 use dtask_core::pass::{Asker, Pass, Role};
 use tonic::metadata::MetadataMap;
 
+use super::Visit;
+
 /// Who asks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Caller {
@@ -38,7 +40,7 @@ pub(super) enum Shown {
 }
 
 tokio::task_local! {
-    static NOW: Caller;
+    static NOW: Visit;
 }
 
 static KEY_HOLDER: LazyLock<Arc<Asker>> =
@@ -51,7 +53,12 @@ const KEY: &str = "key";
 
 /// Who asks now.
 pub(super) fn now() -> Caller {
-    NOW.try_with(Clone::clone).unwrap_or_default()
+    NOW.try_with(|visit| visit.caller.clone()).unwrap_or_default()
+}
+
+/// In which namespace he asks.
+pub(crate) fn namespace() -> Option<Arc<str>> {
+    NOW.try_with(|visit| visit.namespace.clone()).unwrap_or_default()
 }
 
 /// Who asks now, as the log names him.
@@ -71,7 +78,7 @@ pub(crate) fn confined() -> Option<Arc<Holder>> {
     }
 }
 
-impl Caller {
+impl Visit {
     /// What is done by `work` is done in his name.
     pub(crate) fn asks<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         NOW.scope(self, work)
@@ -81,7 +88,9 @@ impl Caller {
     pub(crate) fn asks_now<T>(&self, work: impl FnOnce() -> T) -> T {
         NOW.sync_scope(self.clone(), work)
     }
+}
 
+impl Caller {
     /// As the audit names him.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {

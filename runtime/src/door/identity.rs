@@ -5,6 +5,8 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dtask_core::spec::FieldError;
+use dtask_core::spec::home::check_namespace;
 use hyper::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
@@ -26,9 +28,11 @@ use super::locks::{VERSIONS, provider};
 use super::moment::clock;
 use super::proof::{Papers, Proof};
 use super::shown::Shown;
+use super::visit::NAMESPACE;
 use crate::net::cause;
 
 static OWN: OnceLock<Identity> = OnceLock::new();
+static HOME: OnceLock<MetadataValue<Ascii>> = OnceLock::new();
 
 /// What is shown.
 pub struct Identity {
@@ -94,6 +98,18 @@ pub(super) fn config(
     Ok(Arc::new(config))
 }
 
+/// From now on this process asks in a namespace, unless the name is empty. The first one stays.
+///
+/// # Errors
+/// It is no name of one.
+pub fn enter(namespace: &str) -> Result<(), FieldError> {
+    if !namespace.is_empty() {
+        check_namespace("namespace", namespace)?;
+        HOME.get_or_init(|| namespace.parse().expect("it has letters, digits and dashes"));
+    }
+    Ok(())
+}
+
 /// Whether this process encrypts what it says.
 pub(crate) fn is_shown() -> bool {
     OWN.get().is_some()
@@ -138,7 +154,7 @@ fn in_words(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), said)
 }
 
-/// Puts the token on each request.
+/// Puts the token and the namespace on each request.
 #[derive(Clone, Copy, Debug)]
 pub struct Bearer;
 
@@ -146,6 +162,9 @@ impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(bearer) = OWN.get().and_then(|own| own.bearer.as_ref()) {
             request.metadata_mut().insert("authorization", bearer.clone());
+        }
+        if let Some(home) = HOME.get() {
+            request.metadata_mut().insert(NAMESPACE, home.clone());
         }
         Ok(request)
     }

@@ -31,6 +31,8 @@ mod shown;
 mod tests;
 #[cfg(not(madsim))]
 mod token;
+#[cfg(not(madsim))]
+mod visit;
 
 #[cfg(not(madsim))]
 use std::collections::HashMap;
@@ -44,7 +46,7 @@ use tokio::sync::watch;
 #[cfg(not(madsim))]
 use caller::Holder;
 #[cfg(not(madsim))]
-pub(crate) use caller::{Caller, asker, confined, sign};
+pub(crate) use caller::{Caller, asker, confined, namespace, sign};
 #[cfg(not(madsim))]
 pub(crate) use gate::{COOKIE, outside, unauthenticated};
 #[cfg(not(madsim))]
@@ -53,6 +55,14 @@ pub(crate) use locks::{Locks, Outer};
 pub(crate) use roles::{Needs, needs};
 #[cfg(not(madsim))]
 pub(crate) use token::{fresh_token, sha256};
+#[cfg(not(madsim))]
+pub(crate) use visit::Visit;
+
+/// Simulated callers say whole names.
+#[cfg(madsim)]
+pub(crate) const fn namespace() -> Option<Arc<str>> {
+    None
+}
 
 /// The metadata that marks a call as forwarded by another node.
 pub const FORWARDED: &str = "dtask-forwarded";

@@ -55,8 +55,9 @@ pub(crate) const fn needs(rpc: Rpc) -> Needs {
         | Rpc::AttachLogs => Needs::Role(Role::Submit),
         // Whether a queue is within reach is judged where it is paused or limited.
         Rpc::PauseQueue | Rpc::ResumeQueue | Rpc::LimitQueue => Needs::Role(Role::Operate),
-        Rpc::ActOnTasks
-        | Rpc::DrainWorker
+        // It finds its tasks by a list, and each is judged by itself.
+        Rpc::ActOnTasks => Needs::Role(Role::Operate),
+        Rpc::DrainWorker
         | Rpc::PauseCluster
         | Rpc::ResumeCluster
         | Rpc::TransferLeader => Needs::Everything(Role::Operate),

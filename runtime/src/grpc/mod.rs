@@ -20,9 +20,10 @@ pub use task::TaskEdge;
 use tonic::{Response, Status};
 
 use crate::api::Fault;
+use crate::calls::shortened;
 
 type Answer<T> = Result<Response<T>, Status>;
 
-fn answer<T>(result: Result<T, Fault>) -> Answer<T> {
-    result.map(Response::new).map_err(Fault::into_status)
+fn answer<T: 'static>(result: Result<T, Fault>) -> Answer<T> {
+    result.map(shortened).map(Response::new).map_err(Fault::into_status)
 }

@@ -2,13 +2,13 @@
 //! the node, its frames inputs, and the node's frames its answers.
 
 use std::pin::Pin;
-#[cfg(not(madsim))]
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dtask_core::frame::{Hello, LeaderFrame, WorkerFrame};
 use dtask_core::id::SessionId;
+use dtask_core::namespace;
 use dtask_core::node::Input;
 use dtask_core::pass::Pass;
 use dtask_core::wire::worker as codec;
@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::door;
 use crate::host::inbox::NodeHandle;
 
 /// How long a session keeps its connection without a word.
@@ -37,10 +38,10 @@ impl WorkerService for SessionEdge {
         request: Request<Streaming<v1::WorkerToLeader>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let stopping = |_| Status::unavailable("the node is shutting down");
-        let pass = pass(&request)?;
+        let scope = (door::namespace(), pass(&request)?);
         let (session, frames) = self.0.open_session().await.map_err(stopping)?;
         let (refuse, refused) = oneshot::channel();
-        tokio::spawn(listen(self.0.clone(), session, request.into_inner(), pass, refuse));
+        tokio::spawn(listen(self.0.clone(), session, request.into_inner(), scope, refuse));
         Ok(Response::new(Box::pin(Said { frames, refused: Some(refused) })))
     }
 }
@@ -50,7 +51,7 @@ async fn listen(
     node: NodeHandle,
     session: SessionId,
     mut frames: Streaming<v1::WorkerToLeader>,
-    pass: Option<Pass>,
+    (home, pass): (Option<Arc<str>>, Option<Pass>),
     refuse: oneshot::Sender<LeaderFrame>,
 ) {
     let mut greeted = false;
@@ -78,8 +79,8 @@ async fn listen(
             }
         };
         greeted = true;
-        if let (WorkerFrame::Hello(hello), Some(pass)) = (&mut frame, &pass)
-            && let Err(reason) = confine(hello, pass)
+        if let WorkerFrame::Hello(hello) = &mut frame
+            && let Err(reason) = place(hello, home.as_deref(), pass.as_ref())
         {
             let _gone = refuse.send(LeaderFrame::Refused { reason: reason.into() });
             break;
@@ -123,6 +124,17 @@ const fn pass<T>(_: &Request<T>) -> Result<Option<Pass>, Status> {
     Ok(None)
 }
 
+/// A worker in a namespace serves queues that are there: those that it or its token names, or else all.
+fn place(hello: &mut Hello, home: Option<&str>, pass: Option<&Pass>) -> Result<(), String> {
+    if let Some(home) = home {
+        if hello.queues.is_empty() && pass.is_none_or(|pass| pass.queues.is_empty()) {
+            hello.queues.push(namespace::ALL.into());
+        }
+        hello.queues.iter_mut().for_each(|queue| *queue = namespace::whole(home, queue).into());
+    }
+    pass.map_or(Ok(()), |pass| confine(hello, pass))
+}
+
 /// Upholds P12.6: a worker serves what its token names. One that names no queue of its own serves those.
 fn confine(hello: &mut Hello, pass: &Pass) -> Result<(), String> {
     if let Some(kind) = hello.kinds.iter().find(|kind| !pass.starts(kind)) {
@@ -137,7 +149,7 @@ fn confine(hello: &mut Hello, pass: &Pass) -> Result<(), String> {
     #[cfg(not(madsim))]
     {
         // Whoever finds another worker's instance in a backup cannot name it.
-        let hash = crate::door::sha256(&format!("{:x?} {}", pass.hash, hello.instance.0));
+        let hash = door::sha256(&format!("{:x?} {}", pass.hash, hello.instance.0));
         hello.instance.0 = u64::from_le_bytes(std::array::from_fn(|place| hash[place])) >> 2 | 1;
     }
     Ok(())

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{Answer, answer};
 use crate::api::Fault;
-use crate::calls::{Call, Calls};
+use crate::calls::{Call, Calls, shortened};
 
 /// Batches of one `SubmitStream` that are under way at once: enough to keep the log busy while
 /// answers travel, few enough that one loader cannot fill the inbox.
@@ -94,7 +94,7 @@ impl TaskService for TaskEdge {
                 let bytes = MESSAGE_HEAD_BYTES + batch.encoded_len();
                 let answer = calls.submit_tasks(call, batch).await;
                 done(bytes);
-                answer.map_err(Fault::into_status)
+                answer.map(shortened).map_err(Fault::into_status)
             }
         });
         Ok(Response::new(Box::pin(answers.buffered(STREAM_BATCHES_MAX))))

@@ -6,6 +6,7 @@
 
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::limits::TAGS_MAX;
+use dtask_core::namespace;
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
@@ -183,7 +184,7 @@ fn tasks_of(
     let tags: Vec<_> = filter.tags.iter().take(TAGS_MAX).map(spans::tag).collect();
     let lists = tags.iter().map(|tag| (spans::TASK_TAGS, Some(&**tag))).chain([
         (spans::TASK_TYPES, filter.kind.as_deref()),
-        (spans::TASK_QUEUES, filter.queue.as_deref()),
+        (spans::TASK_QUEUES, filter.queue.as_deref().filter(is_one_queue)),
     ]);
     let owned = filter.owner.is_some() && tags.is_empty();
     let indexed = named.is_some() || owned || is_rare(status);
@@ -206,7 +207,7 @@ fn tasks_of(
         sql.push(" AND type = ").text(kind.clone());
     }
     if let Some(queue) = &filter.queue {
-        sql.push(" AND queue = ").text(queue.clone());
+        of_queue(sql, queue);
     }
     if let Some(owner) = &filter.owner {
         sql.push(" AND owner = ").text(owner.clone());
@@ -233,6 +234,23 @@ fn tasks_of(
         sql.push(", ").text(id.clone()).push(")");
     }
     rows.order(sql, direction, &task_order(query));
+}
+
+/// Spans know queues, and no namespaces.
+fn is_one_queue(word: &&str) -> bool {
+    namespace::stem(word).is_none()
+}
+
+/// Rows of a queue, or of all of a namespace. Both databases compare queues byte by byte, and `0` follows
+/// the slash.
+fn of_queue(sql: &mut Sql, word: &str) {
+    match namespace::stem(word) {
+        Some(stem) => {
+            let end = format!("{}0", &stem[..stem.len() - 1]);
+            sql.push(" AND queue >= ").text(stem).push(" AND queue < ").text(end)
+        }
+        None => sql.push(" AND queue = ").text(word),
+    };
 }
 
 fn task_order(query: &TaskQuery) -> String {
@@ -263,7 +281,7 @@ pub(super) fn execution_page(query: &ExecutionQuery, words: Words) -> Sql {
 /// The executions of one arm, in the page's order.
 fn executions_of(sql: &mut Sql, query: &ExecutionQuery, words: Words, status: Option<&str>) {
     let (worker, queue) = (query.worker.as_deref(), query.queue.as_deref());
-    let lists = [(spans::WORKERS, worker), (spans::EXECUTION_QUEUES, queue)];
+    let lists = [(spans::WORKERS, worker), (spans::EXECUTION_QUEUES, queue.filter(is_one_queue))];
     let indexed = query.task_id.is_some() || is_rare(status);
     let rows = Rows::of("execution_logs", "id", words, indexed, lists);
     let id = rows.column();
@@ -285,7 +303,7 @@ fn executions_of(sql: &mut Sql, query: &ExecutionQuery, words: Words, status: Op
         sql.push(" AND worker_id = ").text(worker.clone());
     }
     if let Some(queue) = &query.queue {
-        sql.push(" AND queue = ").text(queue.clone());
+        of_queue(sql, queue);
     }
     if let Some(run) = query.run {
         sql.push(" AND run = ").bind(Value::Number(run.0.into()));

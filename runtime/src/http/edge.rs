@@ -11,6 +11,8 @@ use tonic::Code;
 
 use super::Surface;
 use crate::api::{Fault, json};
+use crate::calls::shortened;
+use crate::door;
 
 /// The longest request id that is taken over from a caller.
 const REQUEST_ID_MAX: usize = 128;
@@ -40,13 +42,17 @@ impl IntoResponse for Problem {
 pub(super) type Answer = Result<Response, Problem>;
 
 /// A message as JSON.
-pub(super) fn answer(message: &impl Serialize) -> Answer {
+pub(super) fn answer(message: &(impl Serialize + Clone + 'static)) -> Answer {
     answer_with(StatusCode::OK, message)
 }
 
 /// A message as JSON under another status.
-pub(super) fn answer_with(status: StatusCode, message: &impl Serialize) -> Answer {
-    let body = serde_json::to_vec(message)
+pub(super) fn answer_with(
+    status: StatusCode,
+    message: &(impl Serialize + Clone + 'static),
+) -> Answer {
+    let short = door::namespace().map(|_| shortened(message.clone()));
+    let body = serde_json::to_vec(short.as_ref().unwrap_or(message))
         .map_err(|error| Fault::internal(format!("the answer cannot be written: {error}")))?;
     Ok((status, [(CONTENT_TYPE, "application/json")], body).into_response())
 }

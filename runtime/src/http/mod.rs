@@ -93,18 +93,18 @@ async fn let_in(request: Request, next: Next) -> Response {
     };
     // What everybody may ask is answered in any crowd, and keeps no place in one.
     let Some(needs) = routes::needs(&request) else { return next.run(request).await };
-    let caller = match guest.admit(needs, &request) {
-        Ok(caller) => caller,
+    let visit = match guest.admit(needs, &request) {
+        Ok(visit) => visit,
         Err(fault) => return Problem(fault).into_response(),
     };
-    let call = room::Call::new(guest, request.uri().path().starts_with("/v1/"), caller.clone());
+    let call = room::Call::new(guest, request.uri().path().starts_with("/v1/"), visit.clone());
     if request.body().is_end_stream()
         && let Err(crowded) = call.work()
     {
         return Problem(crowded.into()).into_response();
     }
     let request = request.map(|body| Body::new(room::Received::new(body, call.clone())));
-    let answer = caller.asks(next.run(request)).await;
+    let answer = visit.asks(next.run(request)).await;
     match call.refused().or_else(|| call.work().err()) {
         Some(crowded) => Problem(crowded.into()).into_response(),
         None => answer.map(|body| Body::new(room::Answered::new(body, call))),

@@ -14,7 +14,7 @@ use super::edge::{Answer, Problem, answer, answer_with, no_such_method};
 use super::input::{Pairs, Path, Sending, Wanted};
 use super::{Surface, input};
 use crate::api::{Fault, json};
-use crate::calls::{Call, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_MANY_MAX};
+use crate::calls::{Call, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_MANY_MAX, shortened};
 
 /// A body with one task: its payload as JSON text, escaped at worst sixfold.
 const TASK: Wanted = Wanted {
@@ -45,7 +45,7 @@ pub(super) async fn submit(
     let calls = &surface.calls;
     let accepted = calls.submit_task(Call::default(), request).await.map_err(Problem)?;
     let status = if accepted.created { StatusCode::CREATED } else { StatusCode::OK };
-    let location = format!("/v1/tasks/{}", accepted.id);
+    let location = format!("/v1/tasks/{}", shortened(accepted.clone()).id.replace('/', "%2F"));
     let look = v1::GetTaskRequest { id: accepted.id.clone(), stale: false };
     // Accepted is accepted: when the task cannot be read at once, what is known of it is the answer.
     let task = calls.task(look).await.unwrap_or_else(|_| v1::Task {

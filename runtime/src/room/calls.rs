@@ -22,7 +22,7 @@ use tower::{Layer, Service};
 
 use super::{Crowded, Guest};
 use crate::api::Fault;
-use crate::door::{self, Caller, Needs};
+use crate::door::{self, Caller, Needs, Visit};
 
 /// Calls of other nodes and of workers. They do not count among callers, and their streams never weigh: the
 /// inbox holds them back.
@@ -35,7 +35,7 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) struct Call {
     guest: Arc<Guest>,
     /// In whose name it is.
-    caller: Caller,
+    visit: Visit,
     is_caller: bool,
     works: AtomicBool,
     /// What its request weighs in the room.
@@ -45,9 +45,9 @@ pub(crate) struct Call {
 
 impl Call {
     /// A call that `guest` has begun.
-    pub(crate) fn new(guest: Arc<Guest>, is_caller: bool, caller: Caller) -> Arc<Self> {
+    pub(crate) fn new(guest: Arc<Guest>, is_caller: bool, visit: Visit) -> Arc<Self> {
         let (works, bytes) = (AtomicBool::new(false), AtomicUsize::new(0));
-        Arc::new(Self { guest, caller, is_caller, works, bytes, refused: OnceLock::new() })
+        Arc::new(Self { guest, visit, is_caller, works, bytes, refused: OnceLock::new() })
     }
 
     /// What whoever asks may do, if he has shown a token.
@@ -55,8 +55,8 @@ impl Call {
     /// # Errors
     /// It was taken back since.
     pub(crate) fn pass(&self) -> Result<Option<Pass>, Fault> {
-        let Caller::Holder(holder) = &self.caller else { return Ok(None) };
-        if self.guest.room.door().still_admits(&self.caller) {
+        let Caller::Holder(holder) = &self.visit.caller else { return Ok(None) };
+        if self.guest.room.door().still_admits(&self.visit.caller) {
             Ok(Some(holder.pass.clone()))
         } else {
             Err(door::unauthenticated())
@@ -68,7 +68,7 @@ impl Call {
         if self.works.swap(true, Ordering::Relaxed) {
             return Ok(());
         }
-        self.guest.work(self.is_caller, &self.caller).map_err(|crowded| {
+        self.guest.work(self.is_caller, &self.visit.caller).map_err(|crowded| {
             self.works.store(false, Ordering::Relaxed);
             self.refuse(crowded)
         })
@@ -83,19 +83,22 @@ impl Call {
     pub(crate) fn release(&self, bytes: usize) {
         let take = |held: usize| Some(held.saturating_sub(bytes));
         let held = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
-        self.guest.room.release(held.unwrap_or_default().min(bytes), &self.caller);
+        self.guest.room.release(held.unwrap_or_default().min(bytes), &self.visit.caller);
     }
 
     fn weigh(&self, bytes: usize) -> Result<(), Crowded> {
         if self.is_caller {
-            self.guest.room.weigh(bytes, &self.caller).map_err(|crowded| self.refuse(crowded))?;
+            self.guest
+                .room
+                .weigh(bytes, &self.visit.caller)
+                .map_err(|crowded| self.refuse(crowded))?;
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
         }
         Ok(())
     }
 
     fn refuse(&self, crowded: Crowded) -> Crowded {
-        if let Some(token) = self.caller.name().filter(|_| self.guest.room.may_tell()) {
+        if let Some(token) = self.visit.caller.name().filter(|_| self.guest.room.may_tell()) {
             tracing::warn!(token, ?crowded, "a call finds no room");
         }
         *self.refused.get_or_init(|| crowded)
@@ -104,7 +107,7 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        self.guest.room.release(*self.bytes.get_mut(), &self.caller);
+        self.guest.room.release(*self.bytes.get_mut(), &self.visit.caller);
         if *self.works.get_mut() {
             self.guest.rest(self.is_caller);
         }
@@ -195,7 +198,7 @@ impl<B: Body + Unpin> Body for Answered<B> {
     ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
         // A stream may have to ask the leader anew.
         let this = self.get_mut();
-        this.call.caller.asks_now(|| Pin::new(&mut this.body).poll_frame(context))
+        this.call.visit.asks_now(|| Pin::new(&mut this.body).poll_frame(context))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -251,12 +254,12 @@ where
         // What answers HTTP/1 says where HTTP is, and nothing else.
         let needs = Rpc::at(path).map_or(Needs::Role(Role::Read), door::needs);
         let admitted = if request.version() < Version::HTTP_2 {
-            Ok(Caller::Anybody)
+            Ok(Visit::default())
         } else {
             guest.admit(needs, &request)
         };
-        let call = admitted.and_then(|caller| {
-            let call = Call::new(guest.clone(), is_caller, caller);
+        let call = admitted.and_then(|visit| {
+            let call = Call::new(guest.clone(), is_caller, visit);
             if !is_caller {
                 call.work()?;
             }
@@ -265,7 +268,7 @@ where
         let call = match call {
             Ok(call) => call,
             Err(fault) => {
-                let call = Call::new(guest, is_caller, Caller::Anybody);
+                let call = Call::new(guest, is_caller, Visit::default());
                 return Box::pin(async move {
                     let answer = fault.into_status().into_http();
                     Ok(answer.map(|body| Answered::new(body, call)))
@@ -274,7 +277,7 @@ where
         };
         request.extensions_mut().insert(call.clone());
         let request = request.map(|body| tonic::body::Body::new(Received::new(body, call.clone())));
-        let answer = call.caller.clone().asks(self.0.call(request));
+        let answer = call.visit.clone().asks(self.0.call(request));
         Box::pin(async move {
             let answer = answer.await?;
             let answer = match call.refused().or_else(|| call.work().err()) {

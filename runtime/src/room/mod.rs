@@ -24,7 +24,7 @@ use tokio::sync::{Notify, Semaphore};
 use tonic::Code;
 
 use crate::api::Fault;
-use crate::door::{Caller, Door, FORWARDED, Needs};
+use crate::door::{Caller, Door, FORWARDED, Needs, Visit};
 
 pub(crate) use calls::{Answered, Call, Received, Watch};
 pub(crate) use guarded::{accept, greet};
@@ -322,29 +322,34 @@ impl Guest {
         &self,
         needs: Needs,
         request: &hyper::Request<B>,
-    ) -> Result<Caller, Fault> {
+    ) -> Result<Visit, Fault> {
         let (headers, method, path) = (request.headers(), request.method(), request.uri().path());
         let path = &path[..path.floor_char_boundary(200)];
         let shows_key = self.shows_key.load(Ordering::Relaxed);
         // Only a node passes calls on, whatever others say.
         let passed_on = shows_key && headers.contains_key(FORWARDED);
         let caller = self.room.door.admit((shows_key, passed_on), needs, headers);
-        let caller = caller.inspect_err(|fault| {
+        let visit = caller.and_then(|caller| match passed_on {
+            true => Ok(Visit { caller, namespace: None }),
+            false => Visit::of(caller, needs, headers),
+        });
+        let visit = visit.inspect_err(|fault| {
             if self.room.may_tell() {
                 tracing::warn!(%method, path, why = fault.0.detail, "a call is turned away");
             }
         })?;
+        let caller = &visit.caller;
         let grave = matches!(needs, Needs::Everything(Role::Operate | Role::Admin));
         if let Some(actor) = caller.name().filter(|_| grave && !passed_on) {
             tracing::info!(actor, %method, path, "a call about the whole cluster is let in");
         }
         if matches!(caller, Caller::Holder(_)) && !passed_on {
             let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
-            if !callers.contains(&caller) {
+            if !callers.contains(caller) {
                 callers.push(caller.clone());
             }
         }
-        Ok(caller)
+        Ok(visit)
     }
 
     fn leave(&self) {

@@ -7,6 +7,7 @@ use alloc::string::String;
 
 use super::{Changes, EntryProfiles};
 use crate::id::RecordRef;
+use crate::namespace;
 use crate::pass::{Pass, Role};
 use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
 use crate::spec::{Profile, steps};
@@ -65,6 +66,10 @@ impl State {
         let (least, reach) = self.reach(command, table)?;
         let pass = self.passes.get(by.name).filter(|pass| pass.hash == hash);
         let pass = pass.filter(|pass| pass.is_valid(self.meta.at)).ok_or(Refusal::Forbidden)?;
+        // Upholds P12.10: an id that somebody else has taken is one that its own team cannot have.
+        if !ids_of(command).into_iter().flatten().all(|id| pass.covers_id(id)) {
+            return Err(Refusal::Forbidden);
+        }
         let reaches = match reach {
             Reach::Nothing => true,
             Reach::Task(task) => self.sees(pass, task),
@@ -93,11 +98,13 @@ impl State {
             // Tasks of a key that take each other's place share it whatever their types.
             let alone = it.debounce.is_none() || pass.only_kinds().is_empty();
             let tells = it.conditions().notify.is_empty()
-                || pass.starts(NOTIFY_KIND) && pass.covers_queue(NOTIFY_QUEUE);
+                || pass.starts(NOTIFY_KIND)
+                    && pass.covers_queue(&namespace::whole(namespace::of(&it.queue), NOTIFY_QUEUE));
             alone && tells && pass.sees(&it.queue, &it.kind) && pass.starts(&it.kind)
         };
         let mut before = self.ids_before(profile).filter_map(|id| self.find(id));
         steps::each_profile(&held.profile, payload, reaches)
+            && self.ids_before(profile).all(|id| pass.covers_id(id))
             && before.all(|task| self.sees(pass, task))
     }
 
@@ -243,6 +250,41 @@ impl State {
     fn task_of_act(&self, target: RecordRef) -> Option<Box<str>> {
         Some(self.record(self.task_of(target)?)?.body.id().into())
     }
+}
+
+/// The ids that a command takes for itself: a task's, and a request's.
+fn ids_of<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
+    let (task, key) = match command {
+        Command::Claim { request, .. } => return [None, Some(request)],
+        Command::Create(create) => (Some(create.id), None),
+        Command::Again(again) => match again.deed {
+            Deed::Run(rerun) => (Some(again.id), rerun.key),
+            Deed::Delete { .. } => (Some(again.id), None),
+        },
+        Command::Cancel { key, .. } | Command::Backfill(Backfill { key, .. }) => (None, *key),
+        Command::Trigger { rerun, .. } => (None, rerun.key),
+        Command::Update(_)
+        | Command::Delete { .. }
+        | Command::Pause { .. }
+        | Command::Resume { .. }
+        | Command::Valve { .. }
+        | Command::Limit { .. }
+        | Command::Pass { .. }
+        | Command::Open(_)
+        | Command::Begin { .. }
+        | Command::Save { .. }
+        | Command::Close(_)
+        | Command::Fire(_)
+        | Command::TimeOut { .. }
+        | Command::RegisterInstance { .. }
+        | Command::RetireInstance { .. }
+        | Command::HistoryStored { .. }
+        | Command::HistoryDropped { .. }
+        | Command::SetAddresses { .. }
+        | Command::By(_)
+        | Command::RaiseLevel(_) => (None, None),
+    };
+    [task, key.map(|key| key.request)]
 }
 
 fn wish(rerun: &Rerun<'_>) -> (Verb, String) {

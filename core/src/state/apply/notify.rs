@@ -6,6 +6,7 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::Changes;
+use crate::namespace;
 use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
 use crate::spec::steps::Work;
 use crate::spec::task::defaults;
@@ -47,7 +48,7 @@ impl State {
         };
         let profile = Profile {
             kind: NOTIFY_KIND.into(),
-            queue: NOTIFY_QUEUE.into(),
+            queue: namespace::whole(namespace::of(&own.queue), NOTIFY_QUEUE).into(),
             retry: RETRY,
             run_timeout_ms: RUN_TIMEOUT_MS,
             key: Box::default(),

@@ -6,6 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::id::{RecordRef, Token};
+use crate::namespace;
 use crate::spec::Profile;
 use crate::spec::steps::{self, Row};
 use crate::spec::text::Json;
@@ -137,7 +138,9 @@ impl State {
 
 fn upstream(part: &Part) -> Option<String> {
     let end = part.end.as_ref()?;
-    let (name, status) = (Json(&part.name), TaskStatus::from(end.fate).name());
+    // A handler finds it by the same name in each namespace.
+    let name = namespace::short(namespace::of(&part.name), &part.name);
+    let (name, status) = (Json(name), TaskStatus::from(end.fate).name());
     let execution = end.execution.map(|it| format!(r#","execution":{it}"#)).unwrap_or_default();
     let output =
         end.output.as_ref().map(|it| format!(r#","output":{}"#, Json(it))).unwrap_or_default();

@@ -7,7 +7,7 @@ use super::{Rig, create, created, edit, profile, recurring};
 use crate::pass::{Pass, Role};
 use crate::spec::{Overlap, Profile};
 use crate::state::snapshot::Loader;
-use crate::state::{Applied, By, Command, Create, Refusal, Verb};
+use crate::state::{Applied, By, Command, Create, Key, Refusal, Verb};
 use crate::time::Timestamp;
 
 const FORBIDDEN: Applied = Applied::Refused(Refusal::Forbidden);
@@ -57,6 +57,28 @@ fn a_pass_reaches_the_task_as_it_is_and_as_it_becomes() {
     assert_eq!(rig.run(&[by("mailer"), pause.clone()])[1], FORBIDDEN);
     // The leader's own commands behind a caller's are nobody's.
     assert_eq!(rig.run(&[by("mailer"), Command::By(None), pause])[2], Applied::Done);
+}
+
+#[test]
+fn a_pass_takes_no_name_outside_its_namespace() {
+    let mut rig = Rig::new();
+    let_in(&mut rig, "shop", Role::Operate, &["shop/*"]);
+    let of = |queue: &str| Profile { queue: queue.into(), ..mail() };
+    let mut ask = |queue, command| rig.run_with(&of(queue), &[by("shop"), command])[1];
+    let target = created(ask("shop/mail", Command::Create(create("shop/a"))));
+    for name in ["b", "shop2/b", "shop/b"] {
+        let key = Some(Key { request: name, content: 1, retry: false });
+        for (queue, command) in [
+            (name, Command::Create(create("shop/c"))),
+            ("shop/mail", Command::Create(create(name))),
+            ("shop/mail", Command::Claim { request: name, content: 1 }),
+            ("shop/mail", Command::Cancel { target, key }),
+            ("shop/mail", Command::Valve { queue: name, pause: None }),
+        ] {
+            let forbidden = ask(queue, command.clone()) == FORBIDDEN;
+            assert_eq!(forbidden, name != "shop/b", "{command:?} in {queue}");
+        }
+    }
 }
 
 #[test]

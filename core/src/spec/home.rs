@@ -1,0 +1,72 @@
+//! A task is at home in the namespace of its id: its queue is there, and whatever it comes after. So whoever
+//! is confined to the queues of a namespace is confined to its tasks (P12.10).
+
+use alloc::boxed::Box;
+use alloc::format;
+
+use super::error::FieldError;
+use super::names::{check_id, check_name};
+use super::task::NewTask;
+use crate::{limits, namespace};
+
+/// Checks the name of a namespace.
+///
+/// # Errors
+/// Names `field`.
+pub fn check_namespace(field: &str, name: &str) -> Result<(), FieldError> {
+    let fits = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+    let short = (1..=limits::NAMESPACE_CHARS_MAX).contains(&name.len());
+    if short && name.bytes().all(fits) && !name.starts_with('-') {
+        return Ok(());
+    }
+    let detail = format!("\"{:.40}\" is no namespace", format!("{}", name.escape_debug()));
+    Err(FieldError::invalid(field, detail, "namespaces match [a-z0-9][a-z0-9-]{0,31}"))
+}
+
+/// Checks an id, before which a namespace may stand.
+///
+/// # Errors
+/// Names `field`.
+pub fn check_whole_id(field: &str, id: &str) -> Result<(), FieldError> {
+    check_id(field, id).or_else(|wrong| {
+        let (home, own) = id.split_once('/').ok_or(wrong)?;
+        check_namespace(field, home)?;
+        check_id(field, own)?;
+        check_length(field, id)
+    })
+}
+
+impl NewTask {
+    /// Gives its queue, and the tasks that it comes after, their whole names.
+    pub(super) fn come_home(&mut self) -> Result<(), FieldError> {
+        let home = namespace::of(&self.id);
+        bring("queue", home, &mut self.profile.queue)?;
+        let Some(conditions) = &mut self.profile.conditions else { return Ok(()) };
+        conditions.after.iter_mut().try_for_each(|id| bring("after_task", home, id))?;
+        conditions.after.sort_unstable();
+        conditions.after.dedup();
+        Ok(())
+    }
+}
+
+fn bring(field: &str, home: &str, name: &mut Box<str>) -> Result<(), FieldError> {
+    let own = namespace::short(home, name);
+    if own.contains('/') {
+        let detail = format!("{name} is in another namespace than the task");
+        let hint = "write it without a slash; --namespace, or the task's id, says where both are";
+        return Err(FieldError::invalid(field, detail, hint));
+    }
+    if home.is_empty() {
+        return Ok(());
+    }
+    if ["", namespace::ALL].contains(&own) {
+        return Err(FieldError::invalid(field, "it stands for a whole namespace", "name one"));
+    }
+    *name = namespace::whole(home, name).into();
+    check_length(field, name)
+}
+
+fn check_length(field: &str, whole: &str) -> Result<(), FieldError> {
+    let hint = "shorten it; its namespace counts too";
+    check_name(field, whole).map_err(|wrong| FieldError { hint: hint.into(), ..wrong })
+}
