@@ -14,6 +14,8 @@ use crate::door::Door;
 #[derive(Debug)]
 pub struct Socket {
     pub(crate) listener: std::net::TcpListener,
+    /// The admin socket, beside the gRPC port of a closed node.
+    pub(crate) admin: Option<std::os::unix::net::UnixListener>,
     /// All of a node's connections share one room, whatever port they come to.
     pub(crate) room: Arc<crate::room::Room>,
 }
@@ -57,6 +59,23 @@ pub(crate) async fn reach(endpoint: &Endpoint) -> Result<Channel, tonic::transpo
     channel.map(|channel| Channel::new(channel, identity::Bearer))
 }
 
+/// Connects to a node's admin socket.
+#[cfg(not(madsim))]
+pub(crate) async fn reach_socket(
+    endpoint: &Endpoint,
+    path: &str,
+) -> Result<Channel, tonic::transport::Error> {
+    use crate::door::{identity, socket};
+
+    let path = std::path::PathBuf::from(path);
+    let connect = move |_| {
+        let path = path.clone();
+        async move { socket::connect(&path).await.map(hyper_util::rt::TokioIo::new) }
+    };
+    let channel = endpoint.connect_with_connector(tower::service_fn(connect)).await?;
+    Ok(Channel::new(channel, identity::Bearer))
+}
+
 /// Connects over the simulated net.
 #[cfg(madsim)]
 pub(crate) async fn reach(endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
@@ -73,6 +92,14 @@ pub(super) fn outgoing(socket: &Socket) -> Arc<Semaphore> {
         let _ = socket;
         Arc::new(Semaphore::new(Semaphore::MAX_PERMITS))
     }
+}
+
+/// Before the path of an admin socket that stands in the place of a node's address.
+pub(crate) const SOCKET: &str = "unix://";
+
+/// That path, if the address is one.
+pub(crate) fn socket_of(address: &str) -> Option<&str> {
+    address.strip_prefix(SOCKET)
 }
 
 /// HTTP/2 windows: a full batch is under way without waiting for an update.

@@ -63,6 +63,15 @@ pub(crate) struct Shared {
         help_heading = "Shared options"
     )]
     pub namespace: Option<String>,
+    /// Ask a node of this machine as its administrator: its data directory, or the admin.sock there
+    #[arg(
+        long,
+        env = "DTASK_SOCKET",
+        global = true,
+        value_name = "PATH",
+        help_heading = "Shared options"
+    )]
+    pub socket: Option<PathBuf>,
     /// The cluster's key: closes a node's door, and opens every other; for schedulers and those who
     /// manage them
     #[arg(

@@ -28,7 +28,7 @@ use tonic::{Code, Response, Status};
 use super::fail::{Failure, code};
 use super::out;
 use crate::api::Fault;
-use crate::net::{self, Channel, cause};
+use crate::net::{self, Channel, cause, socket_of};
 
 /// The wait for a connection.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -337,7 +337,10 @@ impl Calls {
                 let said = why.cause();
                 let failure = Failure::new(code::UNREACHABLE, format!("{said}; nothing was done"));
                 let servers = self.servers.borrow().join(", ");
-                Err(failure.hint(if said.starts_with(CANNOT_REACH) {
+                Err(failure.hint(if socket_of(&servers).is_some() {
+                    "a node with a key listens there while it runs, for its own user and root"
+                        .to_owned()
+                } else if said.starts_with(CANNOT_REACH) {
                     format!(
                         "is a scheduler running at {servers}? `dtask dev` starts one, --server \
                          names others"
@@ -390,7 +393,7 @@ fn judge(status: &Status) -> (Verdict, Failure) {
     }
     if net::is_closed(status) {
         let failure = Failure::new(code::REFUSED, "this cluster lets in whoever shows a token");
-        let hint = "name its access file: --access FILE, or DTASK_ACCESS";
+        let hint = "name its access file: --access FILE, or DTASK_ACCESS; on a node's machine, --socket DATA-DIRECTORY";
         return (Verdict::Answered, failure.hint(hint));
     }
     let text = status.message();
@@ -424,13 +427,19 @@ fn judge(status: &Status) -> (Verdict, Failure) {
 
 /// A connection to a node.
 async fn connect(address: &str) -> Result<Channel, String> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+    let path = socket_of(address);
+    let host = if path.is_some() { "localhost" } else { address };
+    let endpoint = Endpoint::from_shared(format!("http://{host}"))
         .map_err(|_| "not an address; write HOST:PORT".to_owned())?;
     let endpoint = endpoint
         .connect_timeout(CONNECT)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .tcp_nodelay(true);
+    #[cfg(not(madsim))]
+    if let Some(path) = path {
+        return net::reach_socket(&endpoint, path).await.map_err(|error| cause(&error));
+    }
     net::reach(&endpoint).await.map_err(|error| cause(&error))
 }
 

@@ -239,6 +239,12 @@ fn authority() -> Result<(), Failure> {
 /// The cluster as its leader sees it, if that can be reached: it alone knows who is alive.
 async fn from_leader(calls: &Calls) -> Result<v1::Cluster, Failure> {
     let cluster = status(calls).await?;
+    if calls.answered_by().is_some_and(|at| crate::net::socket_of(&at).is_some()) {
+        out::note(
+            "note: through its socket one node tells what it knows; only a leader knows who is alive",
+        );
+        return Ok(cluster);
+    }
     if cluster.leader.is_some_and(|leader| leader != cluster.node_id)
         && let Some(address) = leader_address(&cluster)
         && let Ok(Ok(told)) = timeout(LEADER_WAIT, status(&Calls::new(&[address]))).await

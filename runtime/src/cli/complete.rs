@@ -145,6 +145,10 @@ fn question(line: &str) -> Option<Question> {
     let path = |name| matches.try_get_one::<PathBuf>(name).ok().flatten().map(PathBuf::as_path);
     identity::enter(matches.try_get_one::<String>("namespace").ok()?.map_or("", |it| it)).ok()?;
     let named = (&*servers, names_servers(matches, &file));
+    // Rather nothing than the names of another cluster.
+    if path("socket").is_some() {
+        return None;
+    }
     let proof = Proof::of(path("cluster_key"), ["node_cert", "node_key", "node_ca"].map(path));
     let servers = identify(named, path("access"), proof.ok()?.as_ref()).ok()?;
     Some(Question { kind: kind(noun, arg)?, prefix, servers })

@@ -37,6 +37,7 @@ mod run;
 mod runs;
 mod serve;
 mod signals;
+mod socket;
 mod stats;
 mod steps;
 mod submit;
@@ -132,10 +133,14 @@ fn run(words: &[OsString]) -> Result<(), Failure> {
     }
     let own = [&shared.node_cert, &shared.node_key, &shared.node_ca].map(Option::as_deref);
     let proof = Proof::of(shared.cluster_key.as_deref(), own).map_err(Failure::usage)?;
-    let to = &To { shared, named, proof };
+    let socket = socket::meant(&shared, named, &flag);
+    let to = &To { shared, named, proof, socket };
     match line.command {
         Command::Serve(args) => args.run(to.proof.clone()),
-        Command::Work(args) => args.run(&to.servers()?, to.shared.access.clone()),
+        Command::Work(args) => {
+            args.check_user(socket::within_reach(&to.shared, &file))?;
+            args.run(&to.servers()?, to.shared.access.clone())
+        }
         Command::Dev(args) => args.run(matches.subcommand_matches("dev")),
         Command::Config(ConfigCommand::Print) => {
             let settings = config::settings(&command, &file, &matches);
@@ -164,7 +169,7 @@ fn run(words: &[OsString]) -> Result<(), Failure> {
         // Its own processes are another cluster.
         Command::Bench(args) if args.is_local() => {
             let open = Shared { access: None, ..to.shared.clone() };
-            call(&To { shared: open, named: false, proof: None }, async |_| {
+            call(&To { shared: open, named: false, proof: None, socket: Ok(None) }, async |_| {
                 args.run(&[], &out).await
             })
         }
@@ -184,13 +189,27 @@ struct To {
     /// Its nodes were named, and are not the usual ones.
     named: bool,
     proof: Option<Proof>,
+    /// The admin socket as an address, if it is meant. A doubt stops only those who ask somebody.
+    socket: Result<Option<String>, Failure>,
 }
 
 impl To {
-    /// Lets this process show what it was given, and tells which nodes to ask.
+    /// The same as `addresses`, for those who follow the leader from machine to machine.
     fn servers(&self) -> Result<Vec<String>, Failure> {
+        if self.socket.clone()?.is_some() {
+            let why = "--socket: this command has to reach every node";
+            return Err(Failure::usage(why).hint("name an access file: --access FILE"));
+        }
+        self.addresses()
+    }
+
+    /// Lets this process show what it was given, and tells which nodes to ask.
+    fn addresses(&self) -> Result<Vec<String>, Failure> {
         let Shared { server, access, namespace, .. } = &self.shared;
         identity::enter(namespace.as_deref().unwrap_or_default())?;
+        if let Some(socket) = self.socket.clone()? {
+            return Ok(vec![socket]);
+        }
         let servers = identify((server, self.named), access.as_deref(), self.proof.as_ref())?;
         check_servers(&servers)?;
         Ok(servers)
@@ -219,7 +238,7 @@ fn identify(
 
 /// Runs a caller's work; one thread is plenty.
 fn call(to: &To, work: impl AsyncFnOnce(&Calls) -> Result<(), Failure>) -> Result<(), Failure> {
-    let servers = to.servers()?;
+    let servers = to.addresses()?;
     let found = Found::of(&servers);
     let calls = Calls::new(&found.first(&servers));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

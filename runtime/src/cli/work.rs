@@ -11,7 +11,6 @@ use super::log::{self, LogOptions};
 use super::out;
 use super::serve::not_started;
 use super::signals::Signals;
-use crate::door::identity;
 use crate::work::watchdog::Heir;
 use crate::work::{self, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
 
@@ -78,12 +77,6 @@ impl WorkArgs {
     /// # Errors
     /// Options that make no sense; a cluster that refuses this worker.
     pub(crate) fn run(&self, servers: &[String], access: Option<PathBuf>) -> Result<(), Failure> {
-        if self.starts_commands() && access.is_none() && identity::is_shown() {
-            return Err(Failure::usage(
-                "--cluster-key or --node-key: commands of this worker could read the key",
-            )
-            .hint("a worker shows a token: `dtask token create NAME --role worker --out FILE`"));
-        }
         let config = self.config(servers, access)?;
         // What ends in this process takes no file.
         let commands = if self.starts_commands() { self.slots } else { 0 };
@@ -111,6 +104,18 @@ impl WorkArgs {
                 _ = signals.next() => Err(Failure::quiet(code::SIGNAL + signal)),
             }
         })
+    }
+
+    /// Upholds P11.7: else whoever may submit a command would be an administrator.
+    ///
+    /// # Errors
+    /// It starts commands, and its user has a key or an admin socket within reach.
+    pub(crate) fn check_user(&self, within_reach: Option<PathBuf>) -> Result<(), Failure> {
+        let Some(path) = within_reach.filter(|_| self.starts_commands()) else { return Ok(()) };
+        let why = "commands of this worker could read the key, or open the admin socket";
+        Err(Failure::usage(format!("{}: {why}", path.display())).hint(
+            "run it as a user of its own, with a token: `dtask token create NAME --role worker --out FILE`",
+        ))
     }
 
     fn starts_commands(&self) -> bool {

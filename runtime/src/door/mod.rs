@@ -27,6 +27,8 @@ pub mod proof;
 mod roles;
 #[cfg(not(madsim))]
 mod shown;
+#[cfg(not(madsim))]
+pub(crate) mod socket;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 #[cfg(not(madsim))]

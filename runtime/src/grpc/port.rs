@@ -150,8 +150,13 @@ async fn accept(
     });
     // One that says nothing keeps nobody else waiting.
     let greeted = connections.map(room::greet).buffer_unordered(room.connections_max());
-    let greeted =
-        greeted.filter_map(|line| std::future::ready(line.map(Ok::<_, std::convert::Infallible>)));
+    let admin = socket.admin.map(tokio::net::UnixListener::from_std).transpose()?;
+    let admins = futures_util::stream::unfold((admin, room.clone()), |door| async move {
+        let line = room::accept_admin(door.0.as_ref()?, &door.1).await;
+        Some((Some(line), door))
+    });
+    let greeted = futures_util::stream::select(greeted, admins)
+        .filter_map(|line| std::future::ready(line.map(Ok::<_, std::convert::Infallible>)));
     let served = services
         .add_service(health_service)
         .add_service(reflection)

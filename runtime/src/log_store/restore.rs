@@ -118,7 +118,7 @@ pub fn is_taken(path: &Path) -> bool {
 
 /// Whether nothing is in a directory but what a broken restore, or a node that never began, leaves there.
 pub fn is_empty(path: &Path) -> bool {
-    let own = ["lock", "closed", "lost+found", RESTORING];
+    let own = ["lock", "closed", "admin.sock", "lost+found", RESTORING];
     let files = fs::read_dir(path).into_iter().flatten().flatten();
     let mut names = files.map(|file| file.file_name().to_string_lossy().into_owned());
     is_half(path) || names.all(|name| own.contains(&&*name))

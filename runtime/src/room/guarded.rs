@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use dtask_core::limits::HEADERS_MAX;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::time::Sleep;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::{Guest, Room};
-use crate::door::Locks;
+use crate::door::{Locks, socket};
 
 /// What HTTP/2 begins with. Until it is whole nobody else counts the time.
 const PREFACE_BYTES: usize = 24;
@@ -58,6 +58,25 @@ pub(crate) async fn accept(listener: &TcpListener, room: &Arc<Room>) -> Guarded 
     }
 }
 
+/// Waits for the next administrator at the socket. He takes no place in the room, so no crowd keeps him out.
+pub(crate) async fn accept_admin(listener: &UnixListener, room: &Arc<Room>) -> Line {
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) if socket::is_own(&stream) => {
+                let (number, guest) = room.enter();
+                room.leave(number);
+                guest.shows_key.store(true, Ordering::Relaxed);
+                return Line::Admin(stream, guest);
+            }
+            Ok(_) if room.may_tell() => {
+                tracing::warn!("another user is turned away at the admin socket")
+            }
+            Ok(_) => {}
+            Err(_) => tokio::time::sleep(RETRY).await,
+        }
+    }
+}
+
 /// A connection on which both sides have agreed how to speak.
 #[derive(Debug)]
 pub(crate) enum Line {
@@ -65,6 +84,8 @@ pub(crate) enum Line {
     Plain(Guarded),
     /// Through a closed one.
     Encrypted(Box<TlsStream<Guarded>>),
+    /// Through the admin socket.
+    Admin(UnixStream, Arc<Guest>),
 }
 
 /// How long both sides may take to agree.
@@ -114,6 +135,7 @@ impl Line {
         match self {
             Self::Plain(connection) => &connection.guest,
             Self::Encrypted(stream) => &stream.get_ref().0.guest,
+            Self::Admin(_, guest) => guest,
         }
     }
 }
@@ -131,6 +153,10 @@ macro_rules! either {
     ($line:expr, $stream:ident => $call:expr) => {
         match $line.get_mut() {
             Line::Plain($stream) => {
+                let $stream = Pin::new($stream);
+                $call
+            }
+            Line::Admin($stream, _) => {
                 let $stream = Pin::new($stream);
                 $call
             }

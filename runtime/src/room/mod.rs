@@ -27,7 +27,7 @@ use crate::api::Fault;
 use crate::door::{Caller, Door, FORWARDED, Needs, Visit};
 
 pub(crate) use calls::{Answered, Call, Received, Watch};
-pub(crate) use guarded::{accept, greet};
+pub(crate) use guarded::{accept, accept_admin, greet};
 
 /// The fewest connections with which a node is of use: its peers, a worker, a caller.
 const CONNECTIONS_MIN: usize = 32;

@@ -1,13 +1,14 @@
 //! A node's door, by its options. A directory that was behind a closed one is never opened without: whoever
 //! forgets the key in a new unit file would lay open all that it holds (P11.9).
 
+use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::config::{ServeConfig, ServeError};
 use crate::door::identity::Identity;
 use crate::door::proof::Proof;
-use crate::door::{Door, Locks, Outer};
+use crate::door::{Door, Locks, Outer, socket};
 
 /// Stands in the directory of a node whose door is closed.
 pub(super) const MARK: &str = "closed";
@@ -37,6 +38,11 @@ pub(super) fn of(config: &ServeConfig) -> Result<Arc<Door>, ServeError> {
     })?;
     set(&mark).map_err(|error| ServeError::Data(format!("{}: {error}", mark.display())))?;
     Ok(Door::closed(locks))
+}
+
+/// Not every file system has sockets, and a node serves without one: the key opens the same.
+pub(super) fn admin_socket(data: &Path) -> Option<UnixListener> {
+    socket::bind(data).inspect_err(|error| tracing::warn!(%error, "there is no admin socket")).ok()
 }
 
 fn set(mark: &Path) -> std::io::Result<()> {

@@ -123,6 +123,7 @@ fn start_with(
     let own_grpc = Some(reached_at).filter(|address| !address.ends_with(":0"));
     let own_grpc = own_grpc.unwrap_or_else(|| grpc.to_string());
     let own_http = config.advertise_http.unwrap_or_else(|| http.to_string());
+    let admin = door.locks().and_then(|_| super::door::admin_socket(&config.data));
     let room = Room::new(config.connections_max, door);
     let parts = Parts {
         id,
@@ -135,8 +136,8 @@ fn start_with(
         handle,
         inbox,
         history,
-        grpc: Socket { listener: grpc_socket, room: room.clone() },
-        http: Socket { listener: http_socket, room },
+        grpc: Socket { listener: grpc_socket, admin, room: room.clone() },
+        http: Socket { listener: http_socket, admin: None, room },
         names,
     };
     let thread = std::thread::Builder::new().name(format!("node-{id}")).spawn(move || {

@@ -1,0 +1,56 @@
+//! The admin socket in the directory of a closed node. Whoever can change that directory commands the cluster
+//! anyway, so he comes in there and shows nothing (P11.7).
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+
+/// Its name in a data directory.
+pub(crate) const NAME: &str = "admin.sock";
+
+/// Listens in a directory whose lock this process holds: so a socket that is there is a dead node's.
+pub(crate) fn bind(data: &Path) -> io::Result<UnixListener> {
+    let path = data.join(NAME);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+        Ok(()) | Err(_) => {}
+    }
+    let (short, _folder) = shorten(&path)?;
+    let listener = UnixListener::bind(short)?;
+    fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
+/// Whether whoever has connected is the node's user, or root. The file's mode may have been changed.
+pub(crate) fn is_own(stream: &tokio::net::UnixStream) -> bool {
+    stream
+        .peer_cred()
+        .is_ok_and(|peer| [0, rustix::process::geteuid().as_raw()].contains(&peer.uid()))
+}
+
+/// Connects to the node that listens there.
+pub(crate) async fn connect(path: &Path) -> io::Result<tokio::net::UnixStream> {
+    let (short, _folder) = shorten(path)?;
+    tokio::net::UnixStream::connect(short).await
+}
+
+/// Whether this process comes in there, or will once the node is back.
+pub(crate) fn opens(path: &Path) -> bool {
+    let tried = shorten(path).and_then(|(short, _folder)| UnixStream::connect(short));
+    tried.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
+}
+
+/// A socket's address has room for some hundred bytes. On Linux an open folder has a short name, for as
+/// long as it is kept.
+fn shorten(path: &Path) -> io::Result<(PathBuf, Option<File>)> {
+    let is_long = cfg!(target_os = "linux") && SocketAddr::from_pathname(path).is_err();
+    let Some((folder, name)) = path.parent().zip(path.file_name()).filter(|_| is_long) else {
+        return Ok((path.to_owned(), None));
+    };
+    let folder = File::open(folder)?;
+    Ok((Path::new(&format!("/proc/self/fd/{}", folder.as_raw_fd())).join(name), Some(folder)))
+}
