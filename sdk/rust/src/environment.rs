@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_runtime::door::access::Access;
-use dtask_runtime::door::identity::Identity;
+use dtask_runtime::door::identity::{self, Identity};
 
 use crate::Error;
 
@@ -14,6 +14,7 @@ const LOCAL: &str = "127.0.0.1:7100";
 /// The nodes to ask: those that are given, else those of `DTASK_SERVER`, else those of the access
 /// file. This process shows that file's token from here on.
 pub(crate) fn enter(given: Vec<String>) -> Result<Vec<String>, Error> {
+    identity::enter(&text("DTASK_NAMESPACE").unwrap_or_default()).map_err(Error::field)?;
     let mut known = Vec::new();
     if let Some(path) = text("DTASK_ACCESS") {
         let wrong = |why| Error::setup(format!("DTASK_ACCESS: {why}"));

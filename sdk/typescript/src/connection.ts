@@ -58,6 +58,8 @@ export class Connection {
       },
     );
     if (access) this.#metadata.set('authorization', `Bearer ${access.token}`);
+    const namespace = process.env['DTASK_NAMESPACE'];
+    if (namespace) this.#metadata.set('dtask-namespace', namespace);
   }
 
   /** One answer to one question, which is encoded already: what is wrong with it is not the connection's. */

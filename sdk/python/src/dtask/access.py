@@ -58,7 +58,11 @@ class Access:
     @property
     def metadata(self) -> tuple[tuple[str, str], ...]:
         """What goes with each call."""
-        return (("authorization", f"Bearer {self.token}"),) if self.token else ()
+        said = {
+            "authorization": self.token and f"Bearer {self.token}",
+            "dtask-namespace": os.environ.get("DTASK_NAMESPACE"),
+        }
+        return tuple((name, value) for name, value in said.items() if value)
 
     def channel(self, server: str, library: Any = grpc) -> Any:
         """A channel to one node; of `grpc.aio` if that is given."""

@@ -16,6 +16,7 @@ def dtask_scheduler() -> Iterator[Scheduler]:
     with Scheduler() as scheduler, pytest.MonkeyPatch.context() as environment:
         environment.setenv("DTASK_SERVER", scheduler.address)
         environment.delenv("DTASK_ACCESS", raising=False)
+        environment.delenv("DTASK_NAMESPACE", raising=False)
         yield scheduler
 
 
