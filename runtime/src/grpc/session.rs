@@ -178,3 +178,50 @@ impl Stream for Said {
         said.map(|frame| frame.map(|frame| Ok(codec::encode_leader_frame(frame))))
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use dtask_core::id::InstanceId;
+    use dtask_core::pass::Role;
+
+    use super::*;
+
+    fn words(words: &[&str]) -> Vec<Box<str>> {
+        words.iter().map(|&word| word.into()).collect()
+    }
+
+    /// What becomes of a worker in `shop` that names queues, and shows a token for some.
+    fn placed(named: &[&str], token: u8, queues: &[&str]) -> Option<Hello> {
+        let (kinds, made_at, until) = Default::default();
+        let pass = Pass {
+            hash: [token; 32],
+            role: Role::Worker,
+            kinds,
+            queues: words(queues),
+            made_at,
+            until,
+        };
+        let (name, slots, kinds, labels, tokens, draining, lease) = Default::default();
+        let (instance, queues) = (InstanceId(7), words(named));
+        let mut hello =
+            Hello { name, instance, slots, kinds, queues, labels, tokens, draining, lease };
+        place(&mut hello, Some("shop"), Some(&pass)).ok().map(|()| hello)
+    }
+
+    #[test]
+    fn an_instance_is_bound_to_its_token() {
+        let instance = |token| placed(&[], token, &[]).expect("it may serve all").instance;
+        assert_eq!(instance(1), instance(1));
+        assert_ne!(instance(1), instance(2));
+    }
+
+    #[test]
+    fn a_worker_serves_nothing_outside_its_namespace_and_its_token() {
+        let served = |named: &[&str], own: &[&str]| placed(named, 1, own).map(|it| it.queues);
+        assert_eq!(served(&[], &[]), Some(words(&["shop/*"])));
+        assert_eq!(served(&[], &["shop/mail"]), Some(words(&["shop/mail"])));
+        assert_eq!(served(&["mail"], &["shop/*"]), Some(words(&["shop/mail"])));
+        assert_eq!(served(&["bank/*"], &["shop/*"]), Some(words(&["shop/bank/*"])));
+        assert_eq!(served(&["*"], &["shop/mail"]), None);
+    }
+}

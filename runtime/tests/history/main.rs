@@ -44,6 +44,8 @@ macro_rules! every_fact {
             each_filter_narrows_the_list_of_executions
             runs_that_ended_badly_are_listed_over_all_tasks
             what_has_ended_is_counted_once_whatever_is_sent_again
+            absurd_times_of_a_worker_count_for_thirty_days
+            a_namespace_has_the_rows_of_its_queues_and_no_others
             latest_runs_of_several_tasks_are_read_at_once
             what_a_deleted_task_did_is_not_shown_of_the_next_with_its_id
             a_reader_sees_whole_batches_while_the_writer_writes

@@ -2,6 +2,8 @@
 //! nobody else.
 
 mod certificates;
+mod namespaces;
+mod socket;
 mod threats;
 mod walk;
 
@@ -231,6 +233,9 @@ fn page(closed: &Closed) -> Result<()> {
     browser.press(&format!("{token}\u{e007}"))?;
     browser.until("the page", "return document.body.textContent.includes('3 of 3 nodes')")?;
     ensure!(browser.text("return document.cookie")?.is_empty(), "a script can read the token");
+    closed.line(&closed.with_key(), "--namespace shop submit effect --id far --in 1h")?;
+    browser.open(&format!("https://127.0.0.1:{}/tasks/shop%2Ffar", closed.cluster.http_port(2)))?;
+    browser.until("a team's task", "return document.body.textContent.includes('shop/default')")?;
     Ok(())
 }
 

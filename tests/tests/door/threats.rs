@@ -70,6 +70,7 @@ fn closed_cluster_withstands_its_threats() -> Result<()> {
         ("a stranger", stranger),
         ("a listener", listener),
         ("a submitter", submitter),
+        ("an heir", heir),
         ("a handler", handler),
     ] {
         let begun = Instant::now();
@@ -161,6 +162,28 @@ fn submitter(closed: &Closed) -> Result<()> {
     let asks = ways.map(|way| format!("https://127.0.0.1:{port}{way}{key}"));
     let answers = closed.curl(&[&bearer], &asks)?;
     ensure!(answers.iter().all(|it| !it.body.contains("PRIVATE KEY")), "the key is served");
+    Ok(())
+}
+
+/// Whoever takes the id of a deleted task reads nothing of that one.
+fn heir(closed: &Closed) -> Result<()> {
+    closed.line(&closed.proof, "run --id estate -- echo s3cret")?;
+    let bearer = closed.bearer("heir", &["--role", "submit", "--queue", "mail"])?;
+    let reader = closed.bearer("notary", &["--role", "read"])?;
+    let (_, list) = closed.http(1, &[&reader], "GET /v1/tasks/estate/executions")?;
+    let list: serde_json::Value = serde_json::from_str(&list)?;
+    let old = format!("executions/{}", list["executions"][0]["id"]);
+    closed.line(&closed.proof, "task delete estate")?;
+    let submit = r#"POST /v1/tasks {"id":"estate","type":"idle","queue":"mail"}"#;
+    ensure!(closed.http(1, &[&bearer], submit)?.0 == 201, "the id is not free");
+    let shows = |who: &str, path: &str| {
+        closed.http(1, &[who], &format!("GET /v1/{path}")).map(|(_, body)| body.contains("s3cret"))
+    };
+    let logs = format!("{old}/logs");
+    ensure!(shows(&reader, &logs)?, "history has nothing that he could read");
+    for path in [&old, &logs, "tasks/estate/executions", "tasks/estate/logs?follow=false"] {
+        ensure!(!shows(&bearer, path)?, "he reads {path}");
+    }
     Ok(())
 }
 

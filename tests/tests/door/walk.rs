@@ -9,7 +9,8 @@ use dtask_tests::{files, root, text};
 use super::Closed;
 
 const ROLES: [&str; 4] = ["read", "submit", "operate", "admin"];
-const SCOPES: [&[&str]; 3] = [&[], &["--queue", "mail"], &["--type", "resize"]];
+const SCOPES: [&[&str]; 4] =
+    [&[], &["--queue", "mail"], &["--type", "resize"], &["--namespace", "shop"]];
 /// How calls are named that change nothing.
 const LOOKS: [&str; 8] = ["Get", "List", "Wait", "Watch", "Stream", "Explain", "Count", "Latest"];
 

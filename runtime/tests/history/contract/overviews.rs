@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use dtask_core::ask::TaskFilter;
 use dtask_core::id::RunNumber;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, RunRow, TaskRow};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
 use dtask_runtime::history::Writer as _;
-use dtask_runtime::ports::{BadRunQuery, HistoryRead, HourQuery, HourRow, Occasion};
+use dtask_runtime::ports::{
+    BadRunQuery, ExecutionQuery, HistoryRead, HourQuery, HourRow, Occasion, TaskQuery,
+};
 
 use super::{Backend, CLUSTER, Database};
 use crate::rows::{at, attempt, recurring};
@@ -165,6 +168,40 @@ pub(crate) async fn what_has_ended_is_counted_once_whatever_is_sent_again<B: Bac
         rows.iter().all(|row| row.run_max_ms == 1_500 || row.status.as_deref() == Some("skipped"))
     );
     assert_eq!(rows.iter().map(|row| row.at).collect::<BTreeSet<_>>().len(), 7, "{rows:?}");
+}
+
+/// Else the hour's sum overflows, and no batch is stored from then on.
+pub(crate) async fn absurd_times_of_a_worker_count_for_thirty_days<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    let mut batch = db.lives(1, 3);
+    for row in &mut batch.attempts {
+        row.view.started_at = Some(*Timestamp::CALENDAR.start());
+        row.view.finished_at = Some(*Timestamp::CALENDAR.end());
+    }
+    db.writer.store(&batch).await.expect("stored");
+    let run_ms: u64 = sums(&db.reader(), false).await.iter().map(|row| row.run_ms).sum();
+    assert_eq!(run_ms, 3 * 30 * 86_400_000);
+}
+
+pub(crate) async fn a_namespace_has_the_rows_of_its_queues_and_no_others<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    let queues = ["shop/a", "shop/\u{10ffff}z", "shop", "shop-2/a", "shop0", "shop2/a", "shopa"];
+    let mut batch = db.lives(1, 7);
+    for ((task, attempt), queue) in batch.tasks.iter_mut().zip(&mut batch.attempts).zip(queues) {
+        std::sync::Arc::make_mut(&mut task.view.profile).queue = queue.into();
+        attempt.queue = queue.into();
+    }
+    db.writer.store(&batch).await.expect("stored");
+    let (reader, queue, limit) = (db.reader(), Some(Box::from("shop/*")), 10);
+    let filter = TaskFilter { queue: queue.clone(), ..TaskFilter::default() };
+    let tasks =
+        reader.tasks(TaskQuery { filter, limit, ..TaskQuery::default() }).await.expect("readable");
+    assert_eq!(Vec::from_iter(tasks.iter().map(|it| &*it.profile.queue)), queues[..2]);
+    let rows = reader
+        .executions(ExecutionQuery { queue, limit, ..ExecutionQuery::default() })
+        .await
+        .expect("readable");
+    assert_eq!(Vec::from_iter(rows.iter().map(|it| &*it.queue)), queues[..2]);
 }
 
 /// `inserts` are those of the migration that made the table: a history from before is counted alike.

@@ -1,0 +1,219 @@
+//! Two teams with the same ids, queues and request ids (P12.10).
+
+use anyhow::{Context as _, Result, ensure};
+use dtask_tests::cluster::Place;
+use serde_json::{Value, json};
+
+use super::{Closed, shown};
+
+const TEAMS: [&str; 2] = ["shop", "shop2"];
+
+const FILE: &str = "\
+id: nightly
+name: Night/day
+cron_expr: 0 2 1 1 *
+steps:
+  - {name: first, type: whose}
+  - {name: second, type: whose, queue: mail, after: [first]}
+";
+
+impl Closed {
+    /// What a line prints, whose words have no spaces.
+    pub(super) fn line(&self, shows: &[String], line: &str) -> Result<String> {
+        self.done(shows, &Vec::from_iter(line.split(' ')))
+    }
+
+    pub(super) fn json(&self, shows: &[String], line: &str) -> Result<Value> {
+        Ok(serde_json::from_str(&self.line(shows, &format!("-o json {line}"))?)?)
+    }
+
+    fn team(&self, name: &str) -> Vec<String> {
+        shown("--access", &self.cluster.folder().join(name))
+    }
+
+    /// `METHOD /path [BODY]` at a node.
+    pub(super) fn http(&self, node: usize, headers: &[&str], line: &str) -> Result<(u16, String)> {
+        let (method, rest) = line.split_once(' ').context("a path")?;
+        let (port, rest) = (self.cluster.http_port(node), rest.replacen(' ', " --json ", 1));
+        let ask = format!("--http1.1 -X {method} https://127.0.0.1:{port}{rest}");
+        let answer = self.curl(headers, &[ask])?.remove(0);
+        Ok((answer.status, answer.body))
+    }
+}
+
+#[test]
+fn two_teams_use_the_same_names() -> Result<()> {
+    let mut closed = Closed::start()?;
+    let mut bearers = Vec::new();
+    for team in TEAMS {
+        let scope = |role| ["--role", role, "--type", "*", "--namespace", team];
+        bearers.push(closed.bearer(team, &scope("operate"))?);
+        let name = format!("of-{team}-worker");
+        let mut words = closed.token(&name, &scope("worker"))?;
+        words.extend(["--handler".to_owned(), format!("whose=echo at-{team}-alone")]);
+        closed.cluster.start_worker_at(&name, 2, Place { words, ..Place::default() })?;
+    }
+    closed.workers(|list| list.contains("shop/*") && list.contains("shop2/*"))?;
+    for (team, bearer) in TEAMS.iter().zip(&bearers) {
+        a_day(&closed, team).with_context(|| format!("a day of {team}"))?;
+        over_http(&closed, team, bearer).with_context(|| format!("{team} over HTTP"))?;
+    }
+    submitter_of_another_namespace(&closed, &bearers[0])?;
+    administrator(&closed)
+}
+
+/// All goes as if the team had the cluster for itself.
+fn a_day(closed: &Closed, team: &str) -> Result<()> {
+    let say = |line: &str| closed.line(&closed.team(team), line);
+    ensure!(say(&format!("submit whose --id a --queue mail --payload {team}"))? == "a\n", "its id");
+    let said = say("run --after-task a -- sh -c cat<$DTASK_TASK_UPSTREAMS")?;
+    ensure!(said.starts_with(r#"{"a":"#) && said.contains(&format!("at-{team}-alone")), "{said}");
+
+    let file = closed.cluster.folder().join("nightly.yaml");
+    std::fs::write(&file, FILE)?;
+    let apply = format!("apply -f {} --owner git --prune", file.display());
+    say("submit whose --id old --every 1h --owner git")?;
+    let said = say(&apply)?;
+    ensure!(said == "+ nightly\n- old\n", "{said}");
+    say(&format!("{apply} --dry-run --exit-code"))?;
+    say("task trigger nightly")?;
+    say("task wait nightly")?;
+
+    say("submit --id bad --max-retries 0 --notify failure=http://hook.example -- false")?;
+    closed.refused(&closed.team(team), &["task", "wait", "bad"])?;
+    // The second team's task would replace the first one's, if they shared a key.
+    say("submit whose --id later --in 1h --key k --overlap buffer-latest")?;
+    for (line, word) in [
+        ("export", "Night/day"),
+        ("task get a", "mail"),
+        ("task steps nightly", "~second"),
+        ("task list --queue notify", "bad~failure"),
+        ("task list --name Night/day", "nightly"),
+        ("task list", "later"),
+        ("executions", "bad"),
+        ("queue limit mail --concurrency 3", "mail"),
+        ("queue list", "notify"),
+        ("worker list", "-worker"),
+    ] {
+        let said = say(&format!("-o json {line}"))?;
+        ensure!(said.contains(word) && is_short(team, &said), "{line}: {said}");
+    }
+    Ok(())
+}
+
+/// Whether an answer has no whole name, and nothing of the other team.
+fn is_short(team: &str, said: &str) -> bool {
+    let is_foreign = |it: &&str| *it != team && said.contains(&format!("-{it}-"));
+    !TEAMS.iter().any(|it| said.contains(&format!("\"{it}/")) || is_foreign(&it))
+}
+
+/// At each node, so that calls are passed on too. Both teams have the same keys for other requests.
+fn over_http(closed: &Closed, team: &str, bearer: &str) -> Result<()> {
+    for node in closed.cluster.ids() {
+        let task = json!({"type": "idle", "every": "1h", "payload": team});
+        // The first key is the task's id.
+        let at = format!("/v1/tasks/k{node}-0");
+        let lines = [
+            format!("POST /v1/tasks {task}"),
+            format!("POST /v1/tasks/batch {}", json!({"tasks": [task]})),
+            format!("PATCH {at} {}", json!({"queue": "slow", "name": "n"})),
+            format!("PUT {at} {task}"),
+            format!("POST {at}/trigger {}", json!({"payload": team})),
+            format!("GET {at}/status"),
+            format!("GET {at}/runs"),
+            format!("GET {at}/runs/1"),
+            format!("POST {at}/runs/1/cancel"),
+            format!("POST {at}/runs/1/retry"),
+            format!("POST {at}/backfill {}", json!({"stop": true})),
+            format!("POST {at}/pause"),
+            format!("POST {at}/resume"),
+            format!("POST /v1/tasks/cancel {}", json!({"ids": [format!("k{node}-0")]})),
+            format!("DELETE {at}"),
+            "GET /v1/tasks/a/wait".to_owned(),
+            "GET /v1/tasks/a/executions".to_owned(),
+            "GET /v1/tasks/a/logs".to_owned(),
+            "GET /v1/tasks?prefix=Night".to_owned(),
+            "POST /v1/queues/slow/pause".to_owned(),
+            "POST /v1/queues/slow/resume".to_owned(),
+        ];
+        for (number, line) in lines.iter().enumerate() {
+            let key = format!("idempotency-key: k{node}-{number}");
+            let (status, body) = closed.http(node, &[bearer, &key], line)?;
+            let is_bad = [r#""detail":"#, r#""tasks":[]"#].iter().any(|word| body.contains(word));
+            ensure!(status < 300 && !is_bad && is_short(team, &body), "{line}: {status} {body}");
+        }
+    }
+    Ok(())
+}
+
+/// He finds nothing of the others, takes none of their names, and stops nothing of theirs.
+fn submitter_of_another_namespace(closed: &Closed, bearer: &str) -> Result<()> {
+    let theirs = || closed.json(&closed.team("shop2"), "task list --status waiting");
+    let before = theirs()?;
+    let execution = &closed.json(&closed.team("shop2"), "executions")?["executions"][0]["id"];
+    let submit = |field: &str| format!(r#"POST /v1/tasks {{"type":"whose",{field}}}"#);
+    for (line, expected) in [
+        ("GET /v1/tasks/shop2%2Fa".to_owned(), 404),
+        ("DELETE /v1/tasks/shop2%2Flater".to_owned(), 404),
+        (format!("GET /v1/executions/{execution}"), 404),
+        (format!("GET /v1/executions/{execution}/logs"), 404),
+        (submit(r#""id":"shop2/b""#), 400),
+        (submit(r#""queue":"shop2/mail""#), 400),
+        (submit(r#""after_task":["shop2/a"]"#), 400),
+        (r#"POST /v1/tasks {"steps":[{"name":"s","type":"t","queue":"shop2/q"}]}"#.to_owned(), 400),
+        (r#"PATCH /v1/tasks/later {"queue":"shop2/mail"}"#.to_owned(), 400),
+        (r#"POST /v1/tasks/batch {"request_id":"shop2/r"}"#.to_owned(), 400),
+        ("GET /v1/events".to_owned(), 403),
+    ] {
+        for node in closed.cluster.ids() {
+            let (status, body) = closed.http(node, &[bearer, "dtask-forwarded: 1"], &line)?;
+            ensure!(status == expected, "{line}: {status} {body}");
+        }
+    }
+    for list in
+        ["tasks?queue=shop2/*", "tasks?prefix=shop2/&page_size=1", "executions?queue=shop2/*"]
+    {
+        let (_, body) = closed.http(1, &[bearer], &format!("GET /v1/{list}"))?;
+        ensure!(body.contains(r#"s":[],"next_page_token":"""#), "{list}: {body}");
+    }
+    let said = closed.refused(&closed.team("shop"), &["--namespace", "shop2", "task", "list"])?;
+    ensure!(said.contains("not the namespace shop2"), "{said}");
+    // A token for queues outside all namespaces says whole names, and `apply` refuses them.
+    let mailer = closed.bearer("mailer", &["--role", "submit", "--queue", "mail"])?;
+    let claim = r#"POST /v1/tasks/batch {"request_id":"shop2/r"}"#.to_owned();
+    for line in [submit(r#""id":"shop2/b","queue":"mail""#), claim] {
+        let (status, body) = closed.http(2, &[&mailer], &line)?;
+        ensure!(status == 403, "{line}: {status} {body}");
+    }
+    let status = || {
+        Ok::<_, anyhow::Error>(
+            closed.json(&closed.team("shop"), "task get later")?["status"].take(),
+        )
+    };
+    ensure!(status()? == "waiting", "the others' task of that key has taken its place");
+    closed.line(&closed.team("shop"), "task cancel --status pending --yes")?;
+    ensure!(status()? == "cancelled", "his own task goes on");
+    ensure!(theirs()? == before, "the others' tasks have changed");
+    Ok(())
+}
+
+/// He sees whole names, or steps into a namespace; his files prune nothing there.
+fn administrator(closed: &Closed) -> Result<()> {
+    let key = closed.with_key();
+    let said = closed.line(&key, "task list")?;
+    ensure!(said.contains("shop/later") && said.contains("shop2/later"), "{said}");
+    let own = closed.json(&closed.team("shop2"), "executions")?;
+    ensure!(closed.json(&key, "--namespace shop2 executions")? == own, "he sees something else");
+    let folder = closed.cluster.folder().display();
+    let said = closed.line(&key, &format!("apply -f {folder}/nightly.yaml --owner git --prune"))?;
+    ensure!(said == "+ nightly\n", "{said}");
+    closed.line(&key, &format!("export --dir {folder}/all"))?;
+    closed
+        .line(&key, &format!("apply -f {folder}/all/shop2%2Fnightly.yaml --dry-run --exit-code"))?;
+    let said = closed.refused(&key, &["--namespace", "shop", "cluster", "pause"])?;
+    ensure!(said.contains("whole cluster"), "{said}");
+    let both =
+        ["token", "create", "both", "--role", "read", "--queue", "shop/*", "--queue", "mail"];
+    ensure!(closed.refused(&key, &both)?.contains("another namespace"), "it has two");
+    Ok(())
+}
