@@ -1,7 +1,7 @@
 //! `HOST:PORT`, as every option has an address, and what somebody meant who wrote it otherwise.
 
 /// Whether a text is an address.
-pub(crate) fn is_one(text: &str) -> bool {
+pub fn is_one(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok()
     })
@@ -9,7 +9,7 @@ pub(crate) fn is_one(text: &str) -> bool {
 
 /// The address that a text was probably meant to be; `port` is where one without a port is expected.
 #[cfg(not(madsim))]
-pub(crate) fn meant_by(text: &str, port: u16) -> String {
+pub fn meant_by(text: &str, port: u16) -> String {
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let bare = rest.split('/').next().unwrap_or_default().trim();
     let host = bare.split(':').next().unwrap_or_default();

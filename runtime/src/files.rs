@@ -9,7 +9,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 static GIVEN: OnceLock<Rlimit> = OnceLock::new();
 
 /// Asks for as many as there may be, and tells how many that are.
-pub(crate) fn raise() -> usize {
+pub fn raise() -> usize {
     let given = *GIVEN.get_or_init(|| getrlimit(Resource::Nofile));
     let all = Rlimit { current: given.maximum, maximum: given.maximum };
     // One that the system refuses leaves what was given.

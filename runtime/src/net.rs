@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
@@ -95,10 +96,10 @@ pub(super) fn outgoing(socket: &Socket) -> Arc<Semaphore> {
 }
 
 /// Before the path of an admin socket that stands in the place of a node's address.
-pub(crate) const SOCKET: &str = "unix://";
+pub const SOCKET: &str = "unix://";
 
 /// That path, if the address is one.
-pub(crate) fn socket_of(address: &str) -> Option<&str> {
+pub fn socket_of(address: &str) -> Option<&str> {
     address.strip_prefix(SOCKET)
 }
 
@@ -116,7 +117,12 @@ const KEEP_ALIVE_WAIT: Duration = Duration::from_millis(1_500);
 
 /// Connects to `host:port`. The name is resolved at each call: a machine may come back under
 /// another address.
-pub async fn connect(address: &str) -> Result<Channel, Status> {
+pub fn connect(address: &str) -> BoxFuture<'_, Result<Channel, Status>> {
+    // Boxed: else whoever awaits it carries room for a handshake, and compiles HTTP/2 once more.
+    Box::pin(dial(address))
+}
+
+async fn dial(address: &str) -> Result<Channel, Status> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| Status::invalid_argument(format!("address {address:?}: {error}")))?
         .connect_timeout(CONNECT_MAX)

@@ -75,8 +75,7 @@ const RUNTIME: House = House {
         ("work", &["net"]),
         ("dev", &["net", "serve", "work"]),
         ("bench", &["history", "net"]),
-        ("config", &["history"]),
-        ("cli", &["bench", "calls", "config", "dev", "history", "net", "serve", "work"]),
+        ("client", &["net"]),
     ],
 };
 
@@ -152,9 +151,9 @@ fn core_knows_no_runtime() {
 
 #[test]
 fn no_madsim_crate_in_a_production_build() {
-    let closure = tree(&["--package", "dtask-runtime", "--edges", "normal"]);
+    let closure = tree(&["--package", "dtask-bin", "--edges", "normal"]);
     let found: Vec<_> = closure.lines().filter(|line| line.starts_with("madsim")).collect();
-    assert!(found.is_empty(), "dtask-runtime depends on {found:?}");
+    assert!(found.is_empty(), "the program depends on {found:?}");
 }
 
 #[test]

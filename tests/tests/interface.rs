@@ -146,7 +146,11 @@ fn schema(name: &str) -> String {
 
 /// The runtime's sources, one behind the other: what callers name is read and written there.
 fn sources() -> String {
-    files("runtime/src", "rs").iter().map(|path| text(path).1).collect()
+    ["runtime/src", "runtime/cli"]
+        .iter()
+        .flat_map(|it| files(it, "rs"))
+        .map(|path| text(&path).1)
+        .collect()
 }
 
 /// The names that a message or an enum of the schema declares.

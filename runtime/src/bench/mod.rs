@@ -61,8 +61,12 @@ pub const KIND: &str = "bench";
 /// How long to wait for completion and for history after the last submit.
 const DRAIN: Duration = Duration::from_secs(120);
 
-/// Runs the load and returns its figures.
-pub async fn run(config: BenchConfig) -> Result<Figures> {
+/// Runs the load and returns its figures. Boxed, so that it is compiled here, for speed.
+pub fn run(config: BenchConfig) -> futures_util::future::LocalBoxFuture<'static, Result<Figures>> {
+    Box::pin(measure(config))
+}
+
+async fn measure(config: BenchConfig) -> Result<Figures> {
     let mut local = match config.local {
         Some(nodes) => {
             let workers = (config.workers, config.slots);

@@ -68,7 +68,7 @@ pub(crate) use key::{ID_MAX, REQUEST_ID_OF_BATCH_MAX};
 pub use logs::LogReader;
 pub(crate) use many::REQUEST_ID_OF_MANY_MAX;
 pub(crate) use names::shortened;
-pub(crate) use submit::fresh_id;
+pub use submit::fresh_id;
 
 pub use crate::door::FORWARDED;
 

@@ -204,13 +204,13 @@ impl Calls {
 
 /// A time-ordered name for what came without one.
 #[cfg(not(madsim))]
-pub(crate) fn fresh_id() -> String {
+pub fn fresh_id() -> String {
     uuid::Uuid::now_v7().to_string()
 }
 
 /// In simulation, a thread each, ids are counted, so that a run can be repeated.
 #[cfg(madsim)]
-pub(crate) fn fresh_id() -> String {
+pub fn fresh_id() -> String {
     thread_local!(static NEXT: std::cell::Cell<u64> = const { std::cell::Cell::new(1) });
     format!("sim-{}", NEXT.replace(NEXT.get() + 1))
 }

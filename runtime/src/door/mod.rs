@@ -28,7 +28,7 @@ mod roles;
 #[cfg(not(madsim))]
 mod shown;
 #[cfg(not(madsim))]
-pub(crate) mod socket;
+pub mod socket;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 #[cfg(not(madsim))]

@@ -9,7 +9,7 @@ use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
 /// Its name in a data directory.
-pub(crate) const NAME: &str = "admin.sock";
+pub const NAME: &str = "admin.sock";
 
 /// Listens in a directory whose lock this process holds: so a socket that is there is a dead node's.
 pub(crate) fn bind(data: &Path) -> io::Result<UnixListener> {
@@ -39,7 +39,7 @@ pub(crate) async fn connect(path: &Path) -> io::Result<tokio::net::UnixStream> {
 }
 
 /// Whether this process comes in there, or will once the node is back.
-pub(crate) fn opens(path: &Path) -> bool {
+pub fn opens(path: &Path) -> bool {
     let tried = shorten(path).and_then(|(short, _folder)| UnixStream::connect(short));
     tried.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
 }

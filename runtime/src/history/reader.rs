@@ -10,6 +10,7 @@ use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
 
 use super::rows::Columns;
 use super::spans::Words;
@@ -23,17 +24,16 @@ use crate::ports::{
 /// Between two looks at the cursor.
 const COVERS_POLL: Duration = Duration::from_millis(10);
 
+/// The rows that a question found.
+pub(super) type Answer = sqlx::Result<Vec<Box<dyn Columns + Send>>>;
+
 /// What a database must do for a reader.
 pub trait Source: fmt::Debug + Clone + Send + Sync + 'static {
     /// How it finds the rows with a word.
     const WORDS: Words;
 
-    /// Answers a question; each row is handed to `decode`.
-    fn ask<T: Send + 'static>(
-        &self,
-        question: Sql,
-        decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send,
-    ) -> impl Future<Output = sqlx::Result<Vec<T>>> + Send;
+    /// Answers a question.
+    fn ask(&self, question: Sql) -> impl Future<Output = Answer> + Send;
 
     /// Where the writer stands.
     fn through(&self) -> impl Future<Output = sqlx::Result<i64>> + Send;
@@ -70,19 +70,16 @@ impl<S: Source> Reader<S> {
     }
 
     /// Runs a read on the reader's own threads.
-    fn on_own_threads<T: Send + 'static>(
-        &self,
-        read: impl Future<Output = sqlx::Result<T>> + Send + 'static,
-    ) -> Rows<'static, T> {
-        let task = self.runtime.as_ref().map(|runtime| runtime.spawn(read));
+    fn on_own_threads(&self, read: BoxFuture<'static, ()>) {
+        if let Some(runtime) = &self.runtime {
+            runtime.spawn(read);
+        }
+    }
+
+    /// Not generic, so that the way to a database is compiled once and not for each question.
+    fn ask(&self, question: Sql, hear: Box<dyn FnOnce(Answer) + Send>) {
         let source = self.source.clone();
-        Box::pin(async move {
-            let Some(task) = task else { return Err(HistoryAway("it is closed".into())) };
-            match task.await {
-                Ok(read) => read.map_err(|error| HistoryAway(source.say(&error))),
-                Err(ended) => Err(HistoryAway(ended.to_string())),
-            }
-        })
+        self.on_own_threads(Box::pin(async move { hear(source.ask(question).await) }));
     }
 
     /// Asks and decodes the rows.
@@ -92,7 +89,15 @@ impl<S: Source> Reader<S> {
         decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send + 'static,
     ) -> Rows<'static, Vec<T>> {
         let source = self.source.clone();
-        self.on_own_threads(async move { source.ask(question, decode).await })
+        let (tell, told) = oneshot::channel();
+        self.ask(
+            question,
+            Box::new(move |answer| {
+                let rows = answer.and_then(|rows| rows.iter().map(|row| decode(&**row)).collect());
+                let _gone = tell.send(rows.map_err(|error| HistoryAway(source.say(&error))));
+            }),
+        );
+        Box::pin(async { told.await.map_err(|_| HistoryAway("its reader has ended".into()))? })
     }
 
     fn first<T: Send + 'static>(
@@ -116,7 +121,8 @@ impl<S> Drop for Reader<S> {
 impl<S: Source> HistoryRead for Reader<S> {
     fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool> {
         let source = self.source.clone();
-        let covered = self.on_own_threads(async move {
+        let (tell, covered) = oneshot::channel();
+        self.on_own_threads(Box::pin(async move {
             let wait = tokio::time::timeout(within, async {
                 loop {
                     // A database that is not there yet may come within the time.
@@ -127,8 +133,8 @@ impl<S: Source> HistoryRead for Reader<S> {
                     tokio::time::sleep(COVERS_POLL).await;
                 }
             });
-            Ok(wait.await.is_ok())
-        });
+            let _gone = tell.send(wait.await.is_ok());
+        }));
         Box::pin(async move { covered.await.unwrap_or(false) })
     }
 

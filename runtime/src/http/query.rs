@@ -20,6 +20,15 @@ pub type Pairs = axum::extract::RawQuery;
 /// # Errors
 /// An unknown field with the nearest known one; a value that does not fit.
 pub fn query<T: DeserializeOwned>(pairs: &Pairs, path: &[(&str, Value)]) -> Result<T, Fault> {
+    serde_path_to_error::deserialize(MapDeserializer::new(fields(pairs, path)?.into_iter()))
+        .map_err(wrong)
+}
+
+fn wrong(error: serde_path_to_error::Error<Error>) -> Fault {
+    json::wrong(&error.path().to_string(), &error.inner().to_string())
+}
+
+fn fields(pairs: &Pairs, path: &[(&str, Value)]) -> Result<Vec<(String, Words)>, Fault> {
     let mut fields: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (key, value) in parse(pairs.0.as_deref().unwrap_or(""))? {
         if key == "consistency" {
@@ -32,9 +41,7 @@ pub fn query<T: DeserializeOwned>(pairs: &Pairs, path: &[(&str, Value)]) -> Resu
         let word = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         fields.insert((*key).to_owned(), vec![word]);
     }
-    let fields = fields.into_iter().map(|(key, words)| (key, Words(words)));
-    serde_path_to_error::deserialize(MapDeserializer::<_, Error>::new(fields))
-        .map_err(|error| json::wrong(&error.path().to_string(), &error.inner().to_string()))
+    Ok(fields.into_iter().map(|(key, words)| (key, Words(words))).collect())
 }
 
 fn stale(value: &str) -> Result<bool, Fault> {

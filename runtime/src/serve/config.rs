@@ -13,9 +13,9 @@ use crate::log_store::{self, Options};
 use crate::{address, files, room};
 
 /// Where gRPC is when nobody says otherwise.
-pub(crate) const GRPC: u16 = 7100;
+pub const GRPC: u16 = 7100;
 /// Where HTTP is then.
-pub(crate) const HTTP: u16 = 7180;
+pub const HTTP: u16 = 7180;
 
 /// Where a node listens.
 #[derive(Debug)]

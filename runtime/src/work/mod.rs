@@ -31,6 +31,8 @@ pub mod watchdog;
 use std::time::Duration;
 
 use dtask_core::id::InstanceId;
+use futures_util::future::BoxFuture;
+use tokio::sync::oneshot;
 
 pub use function::{TaskError, TaskHandle};
 #[cfg(not(madsim))]
@@ -96,7 +98,22 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
 ) -> Result<Drained, WorkError> {
     check(&config)?;
-    host::run(config, false, shutdown).await
+    let (stop, stopping) = oneshot::channel();
+    let mut life = live(config, stopping);
+    tokio::select! {
+        biased;
+        () = shutdown => drop(stop),
+        ended = &mut life => return ended,
+    }
+    life.await
+}
+
+/// Boxed, so that a worker's loop is compiled here, for speed, and not in each crate that awaits it.
+fn live(
+    config: WorkConfig,
+    stopping: oneshot::Receiver<()>,
+) -> BoxFuture<'static, Result<Drained, WorkError>> {
+    Box::pin(host::run(config, false, async move { stopping.await.unwrap_or(()) }))
 }
 
 /// A random number for [`WorkConfig::instance`].

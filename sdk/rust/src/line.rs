@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dtask_core::client::Repeat;
 use dtask_runtime::api::Fault;
-use dtask_runtime::cli::calls::{Calls, Services};
-use dtask_runtime::cli::fail::{Failure, code};
+use dtask_runtime::client::calls::{Calls, Services};
+use dtask_runtime::client::fail::{Failure, code};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 use tonic::{Response, Status};

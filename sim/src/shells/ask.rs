@@ -6,7 +6,7 @@ use dtask_core::rng::Rng;
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use dtask_runtime::api::Fault;
-use dtask_runtime::cli::calls::Calls;
+use dtask_runtime::client::calls::Calls;
 use dtask_runtime::net;
 use serde::de::DeserializeOwned;
 
@@ -85,7 +85,7 @@ pub async fn by_cli(cluster: &Cluster, place: usize, question: &Question) -> Ans
     let mut servers: Vec<String> =
         cluster.draw.node_places().map(|node| cluster::grpc(node).to_string()).collect();
     servers.rotate_left(place);
-    let calls = Calls::new(&servers);
+    let calls = Calls::quiet(&servers);
     let repeat = match question {
         Question::Submit(_) | Question::Batch(_) => Repeat::SameId,
         Question::Look(_) | Question::Wait(..) | Question::List | Question::Executions(_) => {

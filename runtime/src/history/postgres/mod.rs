@@ -10,7 +10,7 @@ mod writer;
 use std::time::Duration;
 
 pub use reader::{Page, PostgresReader, Questions};
-pub(crate) use url::redact;
+pub use url::redact;
 pub use url::{PostgresUrl, UrlError};
 pub use writer::PostgresWriter;
 

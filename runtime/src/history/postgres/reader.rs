@@ -9,7 +9,7 @@ use sqlx::{Arguments as _, AssertSqlSafe, Error, Executor as _};
 use super::columns::{Moment, storable};
 use super::url::PostgresUrl;
 use super::{CONNECT_TIMEOUT, settings};
-use crate::history::reader::{Reader, Source};
+use crate::history::reader::{Answer, Reader, Source};
 use crate::history::rows::Columns;
 use crate::history::spans::Words;
 use crate::history::sql::{Sql, Value};
@@ -126,11 +126,7 @@ impl Questions {
 impl Source for Questions {
     const WORDS: Words = Words::InIndexes;
 
-    async fn ask<T: Send + 'static>(
-        &self,
-        question: Sql,
-        decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send,
-    ) -> sqlx::Result<Vec<T>> {
+    async fn ask(&self, question: Sql) -> Answer {
         let Sql { text, values } = question;
         let mut arguments = PgArguments::default();
         for value in values {
@@ -146,7 +142,7 @@ impl Source for Questions {
                 sqlx::query_with(AssertSqlSafe(text), arguments).fetch_all(connection).await
             })
             .await?;
-        rows.iter().map(|row| decode(row)).collect()
+        Ok(rows.into_iter().map(|row| Box::new(row) as _).collect())
     }
 
     async fn through(&self) -> sqlx::Result<i64> {

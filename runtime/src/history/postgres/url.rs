@@ -99,7 +99,7 @@ fn hide(text: &str, secrets: &[Box<str>]) -> String {
 }
 
 /// A URL as it may be shown, whatever it is a URL of, and the passwords that were in it.
-pub(crate) fn redact(url: &str) -> (String, Vec<Box<str>>) {
+pub fn redact(url: &str) -> (String, Vec<Box<str>>) {
     let mut secrets = Vec::new();
     let mut shown = url.to_owned();
     // scheme://user:PASSWORD@host: a password may hold an `@` that somebody forgot to escape.

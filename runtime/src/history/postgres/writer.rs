@@ -64,7 +64,7 @@ impl PostgresWriter {
     }
 
     async fn connect(&self) -> Result<PgConnection> {
-        let mut connection = in_time(CONNECT_TIMEOUT, self.url.options.connect()).await?;
+        let mut connection = in_time(CONNECT_TIMEOUT, dial(&self.url)).await?;
         // P9.4: what was reported as stored survives a power cut, whatever the server's default.
         let own = "SET synchronous_commit = on; SET default_transaction_isolation = 'read \
                    committed'; SET default_transaction_read_only = off; ";
@@ -282,6 +282,11 @@ impl Writer for PostgresWriter {
             tracing::debug!(error = %self.away(&error), "history was not closed cleanly");
         }
     }
+}
+
+/// Boxed, so that the handshake is not compiled again in each crate that awaits a writer.
+fn dial(url: &PostgresUrl) -> futures_util::future::BoxFuture<'_, Result<PgConnection>> {
+    Box::pin(url.options.connect())
 }
 
 async fn read_claim(connection: &mut PgConnection) -> Result<Option<Claim>> {

@@ -11,7 +11,7 @@ use sqlx::{Arguments as _, AssertSqlSafe, Error, Result, Row as _};
 use super::file::FileId;
 use super::options;
 use crate::history::queries;
-use crate::history::reader::{Reader, Source};
+use crate::history::reader::{Answer, Reader, Source};
 use crate::history::rows::Columns;
 use crate::history::spans::Words;
 use crate::history::sql::{Sql, Value};
@@ -67,11 +67,7 @@ impl Questions {
 impl Source for Questions {
     const WORDS: Words = Words::InSpans;
 
-    async fn ask<T: Send + 'static>(
-        &self,
-        question: Sql,
-        decode: impl Fn(&dyn Columns) -> Result<T> + Send,
-    ) -> Result<Vec<T>> {
+    async fn ask(&self, question: Sql) -> Answer {
         let Sql { text, values } = question;
         let mut arguments = SqliteArguments::default();
         for value in values {
@@ -84,7 +80,7 @@ impl Source for Questions {
         }
         let query = sqlx::query_with(AssertSqlSafe(text), arguments);
         let rows = query.fetch_all(&self.connections()).await?;
-        rows.iter().map(|row| decode(row)).collect()
+        Ok(rows.into_iter().map(|row| Box::new(row) as _).collect())
     }
 
     async fn through(&self) -> Result<i64> {

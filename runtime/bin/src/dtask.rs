@@ -1,0 +1,8 @@
+//! `dtask`: everything.
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() -> std::process::ExitCode {
+    dtask_cli::main(dtask_cli::Program::Dtask)
+}

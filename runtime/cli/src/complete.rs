@@ -1,0 +1,240 @@
+//! Completion: the scripts that shells load, and `dtask __complete LINE`, by which these ask what a
+//! running cluster knows: ids, and names of queues and workers.
+//!
+//! Whoever presses Tab waits, and sees whatever is printed, so there is an answer soon or none.
+//! Commands and options stand in the script itself. clap_complete can also ask the program for
+//! everything, but such a script goes with one version of it alone, and people keep theirs in files.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::{Arg, CommandFactory as _};
+use clap_complete::Shell;
+use dtask_core::client::Repeat;
+use dtask_proto::v1;
+use dtask_runtime::door::identity;
+use dtask_runtime::door::proof::Proof;
+use tokio::time::timeout;
+
+use super::args::Line;
+use super::calls::{Calls, Services};
+use super::fail::Failure;
+use super::found::Found;
+use super::usage::quoted;
+use super::{identify, names_servers};
+use crate::config;
+
+/// How scripts ask. It is no command of [`Line`], or they would offer it.
+pub(super) const ASK: &str = "__complete";
+
+/// With the start of the process this stays below 300 ms, which people would notice.
+const ANSWER_MAX: Duration = Duration::from_millis(250);
+/// Nobody reads more.
+const NAMES_MAX: u32 = 200;
+/// Stands behind the word in question: no keyboard writes it.
+const CURSOR: char = '\u{1}';
+
+/// Bash keeps what stands before the last colon of a word, and wants the rest.
+const BASH: &str = r#"_dtask_known() {
+    local line="${COMP_LINE:0:COMP_POINT}" known kept
+    known=$("$1" __complete "${line#*"$1"}" 2>/dev/null)
+    [[ -n $known ]] || return 1
+    COMPREPLY=($known)
+    kept="${line##*[[:space:]=]}"
+    if [[ $kept == *:* && $COMP_WORDBREAKS == *:* ]]; then
+        COMPREPLY=("${COMPREPLY[@]#"${kept%:*}:"}")
+    fi
+}
+
+"#;
+
+const ZSH: &str = r#"_dtask_known() {
+    local -a known
+    known=(${(f)"$($words[1] __complete "${(j: :)words[2,CURRENT-1]} $PREFIX" 2>/dev/null)"})
+    (( $#known )) || return 1
+    [[ $PREFIX == --*=* ]] && compset -P '*='
+    compadd -a known
+}
+
+"#;
+
+/// An option's value is completed by lines of that option alone.
+const FISH: &str = r#"
+function __dtask_known
+    set -l line (commandline -cp | string replace --regex '^\s*\S+' '')
+    set -g __dtask_names (dtask __complete "$line" 2>/dev/null)
+    test -n "$__dtask_names"
+end
+complete -c dtask -n __dtask_known -f -a '$__dtask_names'
+complete -c dtask -n __dtask_known -x -l queue -a '$__dtask_names'
+complete -c dtask -n __dtask_known -x -l worker -a '$__dtask_names'
+"#;
+
+/// What a cluster knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Task,
+    Queue,
+    Worker,
+}
+
+/// What is asked of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Question {
+    kind: Kind,
+    /// How the word begins.
+    prefix: String,
+    servers: Vec<String>,
+}
+
+/// The script for a shell.
+pub(super) fn script(shell: Shell) -> String {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Line::command(), "dtask", &mut script);
+    let script = String::from_utf8_lossy(&script).into_owned();
+    // Where the cluster knows something, the script's own advice is not asked for.
+    let ask_first = |ask: &str| {
+        let begin = "_dtask() {\n";
+        script.replacen(begin, &format!("{ask}{begin}    _dtask_known \"$@\" && return\n"), 1)
+    };
+    match shell {
+        Shell::Bash => ask_first(BASH),
+        Shell::Zsh => ask_first(ZSH),
+        Shell::Fish => script + FISH,
+        _ => script,
+    }
+}
+
+/// How a command line may go on that ends here, if a cluster knows it: one word a line.
+pub(super) fn names(line: &str) -> String {
+    let begun = Instant::now();
+    let Some(question) = question(line) else { return String::new() };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let Ok(runtime) = runtime else { return String::new() };
+    let calls = Calls::new(&Found::of(&question.servers).first(&question.servers));
+    let left = ANSWER_MAX.saturating_sub(begun.elapsed());
+    let known = runtime.block_on(async { timeout(left, known(&calls, &question)).await });
+    // A name that is still looked up is waited for by nobody.
+    runtime.shutdown_background();
+    let mut names = known.ok().and_then(Result::ok).unwrap_or_default();
+    // A shell would part others, or read signs of its own in them.
+    names.retain(|name| name.starts_with(&question.prefix) && quoted(name) == *name);
+    Vec::from_iter(names).join("\n")
+}
+
+/// What the end of a command line asks for.
+fn question(line: &str) -> Option<Question> {
+    let line = format!("dtask {line}{CURSOR}");
+    let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
+    let file = config::read(&words, &Line::command()).ok()?;
+    let mut root = config::under(Line::command(), &file).ignore_errors(true);
+    let all = root.try_get_matches_from_mut(words).ok()?;
+    let noun = all.subcommand_name()?;
+    let (mut command, mut matches) = (&root, &all);
+    while let Some((name, inner)) = matches.subcommand() {
+        (command, matches) = (command.find_subcommand(name)?, inner);
+    }
+    let (arg, prefix) = command.get_arguments().find_map(|arg| {
+        let mut values = matches.try_get_raw(arg.get_id().as_str()).ok()??;
+        let begun = values.find_map(|value| value.to_str()?.strip_suffix(CURSOR))?;
+        Some((arg, begun.to_owned()))
+    })?;
+    let servers: Vec<String> = matches.try_get_many::<String>("server").ok()??.cloned().collect();
+    let path = |name| matches.try_get_one::<PathBuf>(name).ok().flatten().map(PathBuf::as_path);
+    identity::enter(matches.try_get_one::<String>("namespace").ok()?.map_or("", |it| it)).ok()?;
+    let named = (&*servers, names_servers(matches, &file));
+    // Rather nothing than the names of another cluster.
+    if path("socket").is_some() {
+        return None;
+    }
+    let proof = Proof::of(path("cluster_key"), ["node_cert", "node_key", "node_ca"].map(path));
+    let servers = identify(named, path("access"), proof.ok()?.as_ref()).ok()?;
+    Some(Question { kind: kind(noun, arg)?, prefix, servers })
+}
+
+/// What an argument names, by what its help calls it.
+fn kind(noun: &str, arg: &Arg) -> Option<Kind> {
+    let value = arg.get_value_names().and_then(|names| names.first()).map(|name| name.as_str());
+    match (arg.get_long(), value, noun) {
+        (None, Some("ID"), _) => Some(Kind::Task),
+        (Some("queue"), _, _) | (None, Some("NAME"), "queue") => Some(Kind::Queue),
+        (Some("worker"), _, _) | (None, Some("NAME"), "worker") => Some(Kind::Worker),
+        _ => None,
+    }
+}
+
+async fn known(calls: &Calls, question: &Question) -> Result<BTreeSet<String>, Failure> {
+    // The latest ones, whatever their ids, where a queue is asked for.
+    let prefix = match question.kind {
+        Kind::Task => question.prefix.clone(),
+        Kind::Queue | Kind::Worker => String::new(),
+    };
+    let (page_size, stale) = (Some(NAMES_MAX), true);
+    let latest = v1::ListTasksRequest { page_size, stale, prefix, ..Default::default() };
+    let tasks = async || {
+        let list = async |mut to: Services| to.tasks.list_tasks(latest.clone()).await;
+        Ok::<_, Failure>(calls.call(Repeat::Read, list).await?.tasks.into_iter())
+    };
+    Ok(match question.kind {
+        Kind::Task => tasks().await?.map(|task| task.id).collect(),
+        Kind::Queue => {
+            let list = async |mut to: Services| {
+                to.queues.list_queues(v1::ListQueuesRequest { stale }).await
+            };
+            // One in which nothing waits is known by its tasks alone.
+            let (queues, tasks) = tokio::try_join!(calls.call(Repeat::Read, list), tasks())?;
+            let waiting = queues.queues.into_iter().map(|queue| queue.name);
+            waiting.chain(tasks.map(|task| task.queue)).collect()
+        }
+        Kind::Worker => {
+            let list =
+                async |mut to: Services| to.workers.list_workers(v1::ListWorkersRequest {}).await;
+            let workers = calls.call(Repeat::Read, list).await?.workers;
+            workers.into_iter().map(|worker| worker.name).collect()
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_line_says_what_is_asked_for() {
+        for (line, asked) in [
+            ("task get re", Some((Kind::Task, "re"))),
+            ("task get ", Some((Kind::Task, ""))),
+            ("task cancel a b", Some((Kind::Task, "b"))),
+            ("task runs --page-size 3 a:b", Some((Kind::Task, "a:b"))),
+            ("task list --queue=ma", Some((Kind::Queue, "ma"))),
+            ("submit --queue ", Some((Kind::Queue, ""))),
+            ("queue pause m", Some((Kind::Queue, "m"))),
+            ("worker drain w", Some((Kind::Worker, "w"))),
+            ("executions --worker w", Some((Kind::Worker, "w"))),
+            ("task get a ", None),
+            ("task get --st", None),
+            ("task ge", None),
+            ("submit --id ", None),
+            ("run -- cat ", None),
+            ("nothing of ours", None),
+            ("", None),
+        ] {
+            let found = question(line).map(|question| (question.kind, question.prefix));
+            assert_eq!(found, asked.map(|(kind, prefix)| (kind, prefix.to_owned())), "{line:?}");
+        }
+        let asked = question("--server b:1,c:2 task get ").expect("an id");
+        assert_eq!(asked.servers, ["b:1", "c:2"]);
+    }
+
+    #[test]
+    fn scripts_ask_before_they_advise() {
+        for shell in [Shell::Bash, Shell::Zsh] {
+            let script = script(shell);
+            let (_, advice) = script.split_once("\n_dtask() {\n").expect("clap's function");
+            assert!(advice.starts_with("    _dtask_known \"$@\" && return\n"), "{shell}");
+            assert!(script.contains("_dtask_known() {\n"), "{shell}");
+        }
+    }
+}

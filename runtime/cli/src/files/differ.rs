@@ -1,0 +1,166 @@
+//! What a file wants otherwise than the cluster has it: both with every default filled in, so that a
+//! default that is written out is no difference.
+
+use dtask_proto::v1;
+use dtask_runtime::api::spec::new_task;
+use dtask_runtime::api::{Fault, views};
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::FIELDS;
+
+/// The longest value that people are shown whole.
+const SHOWN: usize = 72;
+
+/// One value that differs.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(crate) struct Change {
+    /// The field, or a part of the payload: `payload.argv`.
+    pub field: String,
+    /// As the cluster has it.
+    pub from: Value,
+    /// As the file wants it.
+    pub to: Value,
+}
+
+/// What differs, in the order of [`FIELDS`]; payloads by what they say, not by their bytes.
+///
+/// # Errors
+/// Every wrong field of `wanted`.
+pub(crate) fn changes(held: &v1::Task, wanted: v1::TaskSpec) -> Result<Vec<Change>, Fault> {
+    let wanted = values(&views::defined(new_task(wanted, String::new)?))?;
+    let held = values(held)?;
+    let mut changes = Vec::new();
+    for field in FIELDS.iter() {
+        compare((*field).to_owned(), &held[field], &wanted[field], &mut changes);
+    }
+    Ok(changes)
+}
+
+/// A task as JSON; its steps without what they leave out.
+pub(super) fn values(task: &v1::Task) -> Result<Value, Fault> {
+    let odd = |error| Fault::internal(format!("no JSON: {error}"));
+    let mut values = serde_json::to_value(task).map_err(odd)?;
+    let empty = serde_json::to_value(v1::Step::default()).map_err(odd)?;
+    let steps = values["steps"].as_array_mut().into_iter().flatten();
+    for step in steps.filter_map(Value::as_object_mut) {
+        step.retain(|field, value| *value != empty[field]);
+    }
+    Ok(values)
+}
+
+fn compare(field: String, from: &Value, to: &Value, changes: &mut Vec<Change>) {
+    if from == to {
+        return;
+    }
+    if let (Value::Object(old), Value::Object(new)) = (from, to) {
+        let added = new.keys().filter(|key| !old.contains_key(*key));
+        for key in old.keys().chain(added) {
+            let value = |map: &Map<String, Value>| map.get(key).cloned().unwrap_or_default();
+            compare(format!("{field}.{key}"), &value(old), &value(new), changes);
+        }
+        return;
+    }
+    if let (Value::Array(old), Value::Array(new)) = (from, to)
+        && (field.starts_with("payload") || field.starts_with("steps"))
+        && old.len() == new.len()
+    {
+        for (place, (old, new)) in old.iter().zip(new).enumerate() {
+            compare(format!("{field}[{place}]"), old, new, changes);
+        }
+        return;
+    }
+    changes.push(Change { field, from: from.clone(), to: to.clone() });
+}
+
+impl Change {
+    /// `cron_expr "0 2 * * *" -> "0 3 * * *"`; of long values the part that differs.
+    pub(crate) fn line(&self) -> String {
+        let text = |value: &Value| match value {
+            Value::Null => "nothing".to_owned(),
+            value => value.to_string(),
+        };
+        let (from, to) = (text(&self.from), text(&self.to));
+        let same = from.chars().zip(to.chars()).take_while(|(old, new)| old == new).count();
+        format!("{} {} -> {}", self.field, part(&from, same), part(&to, same))
+    }
+}
+
+/// A text, or a piece of it that begins shortly before the character `at`.
+fn part(text: &str, at: usize) -> String {
+    let length = text.chars().count();
+    if length <= SHOWN {
+        return text.to_owned();
+    }
+    let begin = at.saturating_sub(SHOWN / 3).min(length - SHOWN);
+    let piece: String = text.chars().skip(begin).take(SHOWN).collect();
+    let (before, after) = (begin > 0, begin + SHOWN < length);
+    format!("{}{piece}{}", if before { "…" } else { "" }, if after { "…" } else { "" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nightly() -> v1::TaskSpec {
+        v1::TaskSpec {
+            id: "nightly".into(),
+            r#type: "exec".into(),
+            payload: r#"{"argv": ["./report"], "env": {"A": "1", "B": "2"}}"#.into(),
+            cron_expr: "0 2 * * *".into(),
+            ..v1::TaskSpec::default()
+        }
+    }
+
+    #[track_caller]
+    fn lines(held: v1::TaskSpec, wanted: v1::TaskSpec) -> Vec<String> {
+        let held = views::defined(new_task(held, String::new).expect("it is legal"));
+        let changes = changes(&held, wanted).expect("it is legal");
+        changes.iter().map(Change::line).collect()
+    }
+
+    #[test]
+    fn a_default_that_is_written_out_is_no_difference() {
+        let told = v1::TaskSpec {
+            name: "nightly".into(),
+            timezone: "utc".into(),
+            queue: "default".into(),
+            priority: Some(5),
+            overlap: v1::Overlap::Skip.into(),
+            max_retries: Some(3),
+            payload: r#"{"env":{"B":"2","A":"1"},"argv":["./report"]}"#.into(),
+            ..nightly()
+        };
+        assert_eq!(lines(nightly(), told), [""; 0]);
+    }
+
+    #[test]
+    fn a_difference_names_the_field_and_both_values() {
+        let other = v1::TaskSpec {
+            cron_expr: "0 3 * * *".into(),
+            payload: r#"{"argv":["./report"],"env":{"A":"1","B":"3","C":""}}"#.into(),
+            timeout: Some(5_400_000),
+            ..nightly()
+        };
+        let expected = [
+            r#"cron_expr "0 2 * * *" -> "0 3 * * *""#,
+            r#"payload.env.B "2" -> "3""#,
+            r#"payload.env.C nothing -> """#,
+            r#"timeout "24h" -> "1h30m""#,
+        ];
+        assert_eq!(lines(nightly(), other), expected);
+    }
+
+    #[test]
+    fn of_a_long_value_the_part_that_differs_is_shown() {
+        let script = |end: &str| v1::TaskSpec {
+            payload: format!(r#"{{"argv":["sh","-c","{} {end}"]}}"#, "x".repeat(500)).into(),
+            ..nightly()
+        };
+        let lines = lines(script("old"), script("new"));
+        let argv =
+            lines.iter().find(|line| line.starts_with("payload.argv[2] ")).expect("it differs");
+        assert!(argv.contains("x old\"") && argv.contains("x new\""), "{argv}");
+        assert!(argv.chars().count() < 3 * SHOWN, "{argv}");
+    }
+}

@@ -1,0 +1,143 @@
+//! Tasks in files, as teams keep them in git: how they are read, written, and compared with those of
+//! the cluster. Only what is in this file touches a disk.
+
+pub(super) mod differ;
+mod place;
+pub(super) mod read;
+pub(super) mod write;
+
+use std::io::Read as _;
+use std::path::Path;
+use std::sync::LazyLock;
+
+use crate::fail::Failure;
+use dtask_runtime::api::fields;
+
+/// What is read of a folder.
+const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
+
+/// What a task may say, in the order in which files and differences have it: whose it is, when, what, and
+/// what if that goes wrong.
+static FIELDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let first = ["id", "name", "owner", "tags"];
+    let rule = ["cron_expr", "timezone", "dst_gap", "dst_fold", "every", "every_from"];
+    let when = ["starts_at", "ends_at", "except", "at", "jitter"];
+    let if_not =
+        ["misfire", "catch_up", "overlap", "postpone_max", "max_runs", "pause_after_failures"];
+    let first: Vec<&str> = first.into_iter().chain(rule).chain(when).chain(if_not).collect();
+    let rest = fields::NAMES.iter().map(String::as_str).filter(|name| !first.contains(name));
+    first.iter().copied().chain(rest).collect()
+});
+
+/// A text with tasks, under the name that messages give it.
+#[derive(Debug)]
+pub(super) struct Source {
+    /// The file's path.
+    pub name: String,
+    /// All of it.
+    pub text: String,
+}
+
+/// Reads files, all of a folder and those below it, and standard input for `-`.
+///
+/// # Errors
+/// One that cannot be read, or a folder without any where that is not what `is_meant`.
+pub(super) fn sources(paths: &[impl AsRef<Path>], is_meant: bool) -> Result<Vec<Source>, Failure> {
+    let mut found = Vec::new();
+    for path in paths.iter().map(AsRef::as_ref) {
+        if !path.is_dir() {
+            found.push(source(path)?);
+            continue;
+        }
+        let before = found.len();
+        folder(path, &mut found)?;
+        if found.len() == before && !is_meant {
+            let wrong = format!("{}: no file with tasks is in it", path.display());
+            return Err(Failure::usage(wrong).hint("they end in .yaml, .yml or .json"));
+        }
+    }
+    Ok(found)
+}
+
+/// Reads a file, or standard input for `-`.
+///
+/// # Errors
+/// It cannot be read, or is no text.
+pub(super) fn source(path: &Path) -> Result<Source, Failure> {
+    let (name, bytes) = if path == Path::new("-") {
+        let mut bytes = Vec::new();
+        let read = std::io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes);
+        ("standard input".to_owned(), read)
+    } else {
+        (path.display().to_string(), std::fs::read(path))
+    };
+    let bytes = bytes.map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
+    match String::from_utf8(bytes) {
+        Ok(text) => Ok(Source { name, text }),
+        Err(_) => Err(Failure::usage(format!("{name}: it is no text in UTF-8"))),
+    }
+}
+
+/// The files of a folder by name, those of its folders in their place. What begins with a dot is
+/// somebody else's. A link to a folder may lead back; to pass over it would make its tasks look removed.
+fn folder(path: &Path, found: &mut Vec<Source>) -> Result<(), Failure> {
+    let unreadable = |error| Failure::usage(format!("cannot read {}: {error}", path.display()));
+    let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let mut entries = entries.map_err(unreadable)?;
+    entries.sort_by_key(std::fs::DirEntry::file_name);
+    for entry in entries {
+        let path = entry.path();
+        if entry.file_name().as_encoded_bytes().starts_with(b".") {
+            continue;
+        }
+        let kind = entry.file_type().map_err(unreadable)?;
+        if kind.is_symlink() && path.is_dir() {
+            let wrong = format!("{}: a link to a folder is not followed", path.display());
+            let hint = "take the link away, and name its folder after -f, too";
+            return Err(Failure::usage(wrong).hint(hint));
+        }
+        if kind.is_dir() {
+            folder(&path, found)?;
+        } else if path.extension().is_some_and(|end| ENDINGS.iter().any(|one| end == *one)) {
+            found.push(source(&path)?);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_field_of_a_task_has_its_place() {
+        let mut known = FIELDS.clone();
+        known.sort_unstable();
+        let mut declared: Vec<_> = fields::NAMES.iter().collect();
+        declared.sort();
+        assert_eq!(known, declared);
+    }
+
+    #[test]
+    fn a_folder_is_read_in_the_order_of_its_names() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let within = |name: &str| folder.path().join(name);
+        std::fs::create_dir_all(within("mail/.git")).expect("it is made");
+        for name in ["z.yml", "a.json", "mail/b.yaml", "mail/.git/c.yaml", "notes.txt"] {
+            std::fs::write(within(name), name).expect("it is written");
+        }
+        let found = sources(&[folder.path()], false).expect("they are there");
+        let texts: Vec<_> = found.iter().map(|source| &*source.text).collect();
+        assert_eq!(texts, ["a.json", "mail/b.yaml", "z.yml"]);
+        let none = sources(&[within("mail/.git/none")], false).expect_err("it is not there");
+        assert!(none.message.contains("cannot read"), "{none}");
+        std::fs::create_dir(within("empty")).expect("it is made");
+        assert!(sources(&[within("empty")], true).is_ok_and(|found| found.is_empty()));
+        let empty = sources(&[within("empty")], false).expect_err("nothing is in it");
+        assert!(empty.message.contains("no file with tasks"), "{empty}");
+        std::os::unix::fs::symlink("mail", within("linked")).expect("it is linked");
+        let linked = sources(&[folder.path()], false).expect_err("its tasks would be missing");
+        assert!(linked.message.contains("linked: a link to a folder"), "{linked}");
+        assert_eq!(sources(&[within("linked")], false).expect("it is named").len(), 1);
+    }
+}

@@ -1,0 +1,290 @@
+//! Texts become checked tasks. YAML goes by way of JSON, so that a file has the words of HTTP's bodies
+//! and is refused in the same sentences; a payload of a JSON text stays as it is, byte for byte.
+
+use std::collections::BTreeMap;
+
+use dtask_proto::v1;
+use dtask_runtime::api::spec::new_task;
+use dtask_runtime::api::{Fault, json};
+use serde::Deserialize as _;
+use serde_json::value::{RawValue, to_raw_value};
+use serde_norway::Value as Yaml;
+
+use super::Source;
+use super::place::Place;
+use crate::fail::Failure;
+
+/// Something wrong in a file.
+struct Wrong {
+    place: String,
+    detail: String,
+    hint: String,
+}
+
+/// Every task of these texts, in their order; each has an id of its own.
+///
+/// # Errors
+/// All that is wrong, each with its file, its line and a remedy.
+pub(crate) fn tasks(sources: &[Source]) -> Result<Vec<v1::TaskSpec>, Failure> {
+    let mut wrong = Vec::new();
+    let mut tasks = Vec::new();
+    let mut known: BTreeMap<String, Place<'_>> = BTreeMap::new();
+    for source in sources {
+        let found = found(source).unwrap_or_else(|fault| {
+            wrong.push(fault);
+            Vec::new()
+        });
+        for (place, json) in found {
+            let task = match task(&json) {
+                Ok(task) => task,
+                Err(fault) => {
+                    wrong.extend(blamed(place, fault));
+                    continue;
+                }
+            };
+            if let Some(first) = known.get(&task.id) {
+                wrong.push(Wrong {
+                    place: place.of(Some("id")),
+                    detail: format!("{:?} names a task at {} too", task.id, first.of(Some("id"))),
+                    hint: "keep one of them, or give each an id of its own".to_owned(),
+                });
+                continue;
+            }
+            known.insert(task.id.clone(), place);
+            tasks.push(task);
+        }
+    }
+    if wrong.is_empty() { Ok(tasks) } else { Err(refusal(&wrong)) }
+}
+
+/// The one task of a text, which need have no id.
+///
+/// # Errors
+/// As [`tasks`]; or the text has another number of them.
+pub(crate) fn one(source: &Source) -> Result<v1::TaskSpec, Failure> {
+    let found = found(source).map_err(|wrong| refusal(&[wrong]))?;
+    let [(place, json)] = &found[..] else {
+        let wrong = format!("{}: it has {} tasks", source.name, found.len());
+        return Err(Failure::usage(wrong).hint("`dtask apply -f` takes any number"));
+    };
+    json::read_task(json.get().as_bytes()).map_err(|fault| refusal(&blamed(*place, fault)))
+}
+
+/// The tasks of one text, still unread.
+fn found(source: &Source) -> Result<Vec<(Place<'_>, Box<RawValue>)>, Wrong> {
+    let is_json = source.text.trim_start().starts_with(['{', '[']);
+    let documents = match is_json.then(|| documents_of_json(&source.text)) {
+        Some(Ok(documents)) => documents,
+        // Braces also begin YAML.
+        Some(Err(error)) if source.name.ends_with(".json") => {
+            return Err(Wrong {
+                place: format!("{}:{}", source.name, error.line()),
+                detail: format!("it is no JSON: {error}"),
+                hint: String::new(),
+            });
+        }
+        Some(Err(_)) | None => documents_of_yaml(source)?,
+    };
+    let mut found = Vec::new();
+    for (document, json) in documents.into_iter().enumerate() {
+        let place = |item| Place { source, document, item };
+        match serde_json::from_str::<Vec<Box<RawValue>>>(json.get()) {
+            Ok(list) => {
+                let items = list.into_iter().enumerate();
+                found.extend(items.map(|(item, json)| (place(Some(item)), json)));
+            }
+            // Of a file of comments nothing is left.
+            Err(_) if json.get() == "null" => {}
+            Err(_) => found.push((place(None), json)),
+        }
+    }
+    Ok(found)
+}
+
+fn documents_of_json(text: &str) -> Result<Vec<Box<RawValue>>, serde_json::Error> {
+    serde_json::Deserializer::from_str(text).into_iter().collect()
+}
+
+fn documents_of_yaml(source: &Source) -> Result<Vec<Box<RawValue>>, Wrong> {
+    let mut documents = Vec::new();
+    for document in serde_norway::Deserializer::from_str(&source.text) {
+        // After an error the reader repeats it for ever: the first one ends this.
+        let mut yaml = Yaml::deserialize(document).map_err(|error| malformed(source, &error))?;
+        yaml.apply_merge().map_err(|error| malformed(source, &error))?;
+        let raw = json_of(yaml).and_then(|json| to_raw_value(&json).map_err(|it| it.to_string()));
+        let place = Place { source, document: documents.len(), item: None };
+        documents.push(raw.map_err(|detail| Wrong {
+            place: place.of(None),
+            detail,
+            hint: "a task is what JSON can say".to_owned(),
+        })?);
+    }
+    Ok(documents)
+}
+
+/// The same value in JSON, unless JSON has none.
+fn json_of(yaml: Yaml) -> Result<serde_json::Value, String> {
+    Ok(match yaml {
+        Yaml::Null => serde_json::Value::Null,
+        Yaml::Bool(value) => value.into(),
+        Yaml::String(text) => text.into(),
+        Yaml::Number(number) => match (number.as_u64(), number.as_i64(), number.as_f64()) {
+            (Some(number), _, _) => number.into(),
+            (_, Some(number), _) => number.into(),
+            (_, _, Some(number)) if number.is_finite() => number.into(),
+            _ => return Err(format!("{number} is no number in JSON")),
+        },
+        Yaml::Sequence(list) => list.into_iter().map(json_of).collect::<Result<_, _>>()?,
+        Yaml::Mapping(map) => {
+            let entry = |(key, value)| match key {
+                Yaml::String(key) => Ok((key, json_of(value)?)),
+                Yaml::Number(key) => Ok((key.to_string(), json_of(value)?)),
+                Yaml::Bool(key) => Ok((key.to_string(), json_of(value)?)),
+                Yaml::Null | Yaml::Sequence(_) | Yaml::Mapping(_) | Yaml::Tagged(_) => {
+                    Err("a key is no text".to_owned())
+                }
+            };
+            map.into_iter().map(entry).collect::<Result<serde_json::Map<_, _>, _>>()?.into()
+        }
+        Yaml::Tagged(tagged) => return Err(format!("the tag {} means nothing here", tagged.tag)),
+    })
+}
+
+/// What is no YAML. Most of it are cron expressions: `*` and `@` begin something else there.
+fn malformed(source: &Source, error: &serde_norway::Error) -> Wrong {
+    let line = error.location().map(|location| location.line());
+    let text = line.and_then(|line| source.text.lines().nth(line - 1)).unwrap_or_default();
+    let value = text.split_once(": ").map_or("", |(_, value)| value.trim());
+    Wrong {
+        place: line.map_or_else(|| source.name.clone(), |line| format!("{}:{line}", source.name)),
+        detail: format!("it is no YAML: {error}"),
+        hint: match value.starts_with(['*', '@', '%', '`']) {
+            true => format!("write it in quotes: \"{value}\""),
+            false => String::new(),
+        },
+    }
+}
+
+fn task(json: &RawValue) -> Result<v1::TaskSpec, Fault> {
+    let task = json::read_task(json.get().as_bytes())?;
+    if task.id.is_empty() {
+        let hint = "a task in a file is found again by its id, such as nightly-report";
+        return Err(Fault::invalid("id", "it is missing", hint));
+    }
+    new_task(task.clone(), String::new)?;
+    Ok(task)
+}
+
+/// Each wrong field with its line.
+fn blamed(place: Place<'_>, fault: Fault) -> Vec<Wrong> {
+    if fault.0.errors.is_empty() {
+        return vec![Wrong { place: place.of(None), detail: fault.0.detail, hint: String::new() }];
+    }
+    let wrong = |error: v1::FieldError| {
+        let top = error.field.split(['.', '[']).next().filter(|field| *field != "body");
+        let detail = match top {
+            Some(_) => format!("{}: {}", error.field, error.detail),
+            None => error.detail.clone(),
+        };
+        Wrong { place: place.of(top), detail, hint: error.hint }
+    };
+    fault.0.errors.into_iter().map(wrong).collect()
+}
+
+fn refusal(wrong: &[Wrong]) -> Failure {
+    if let [Wrong { place, detail, hint }] = wrong {
+        return Failure::usage(format!("{place}: {detail}")).hint(hint);
+    }
+    let line = |Wrong { place, detail, hint }: &Wrong| match hint.is_empty() {
+        true => format!("\n  {place}: {detail}"),
+        false => format!("\n  {place}: {detail} ({hint})"),
+    };
+    let lines: String = wrong.iter().map(line).collect();
+    Failure::usage(format!("{} things are wrong in the files:{lines}", wrong.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn source(name: &str, text: &str) -> Source {
+        Source { name: name.to_owned(), text: text.to_owned() }
+    }
+
+    fn ids(text: &str) -> Vec<String> {
+        let tasks = tasks(&[source("a.yaml", text)]).unwrap_or_else(|wrong| panic!("{wrong}"));
+        tasks.into_iter().map(|task| task.id).collect()
+    }
+
+    #[track_caller]
+    fn refused(text: &str, message: &str, hint: &str) {
+        let failure = tasks(&[source("a.yaml", text)]).expect_err(text);
+        assert!(failure.message.contains(message), "{text}: {failure}");
+        assert!(failure.hint.contains(hint), "{text}: {failure}");
+    }
+
+    #[test]
+    fn a_file_has_one_task_or_a_list_or_documents() {
+        assert_eq!(ids("id: a\ntype: x\n"), ["a"]);
+        assert_eq!(ids("- {id: a, type: x}\n- id: b\n  type: x\n"), ["a", "b"]);
+        assert_eq!(
+            ids("# why\n---\nid: a\ntype: x\n---\n# none\n---\n- {id: b, type: x}\n"),
+            ["a", "b"]
+        );
+        assert_eq!(ids(r#"[{"id":"a","type":"x"},{"id":"b","type":"x"}]"#), ["a", "b"]);
+        assert_eq!(ids("{\"id\":\"a\",\"type\":\"x\"}\n{\"id\":\"b\",\"type\":\"x\"}"), ["a", "b"]);
+        assert_eq!(ids("{id: a, type: x}"), ["a"]);
+        assert_eq!(ids("# nothing yet\n"), [""; 0]);
+    }
+
+    #[test]
+    fn a_payload_of_json_stays_as_it_is() {
+        let text = r#"{"id":"a","type":"x","payload":{"n": 18446744073709551616, "f":1.50}}"#;
+        let tasks = tasks(&[source("a.json", text)]).expect("it is a task");
+        assert_eq!(&tasks[0].payload[..], br#"{"n": 18446744073709551616, "f":1.50}"#);
+    }
+
+    #[test]
+    fn what_tasks_share_is_written_once() {
+        let text = "- &mail\n  id: a\n  type: x\n  queue: mail\n- <<: *mail\n  id: b\n";
+        let tasks = tasks(&[source("a.yaml", text)]).expect("both are tasks");
+        assert_eq!((&*tasks[1].id, &*tasks[1].queue), ("b", "mail"));
+    }
+
+    #[test]
+    fn a_mistake_is_told_with_its_line_and_remedy() {
+        refused("id: a\ntype: x\nprioritty: 3\n", "a.yaml:3: prioritty: no such", "`priority`");
+        refused("- {id: a, type: x}\n- id: b\n  type: x\n  timeout: 30\n", "a.yaml:4: timeout", "");
+        refused(
+            "\nid: a\ntype: x\ncron_expr: 0 25 * * *\n",
+            "a.yaml:4: cron_expr: hour",
+            "0 to 23",
+        );
+        refused("# one\n---\nid: a\n", "a.yaml:3: type", "");
+        refused("type: x\n", "a.yaml:1: id: it is missing", "");
+        refused("id: 5\ntype: x\n", "a.yaml:1: id", "write \"5\"");
+        refused("id: a\ntype: exec\npayload:\n  argv: []\n", "a.yaml:3: payload", "argv");
+        refused("id: a\ntype: x\nid: b\n", "duplicate", "");
+        refused("id: a\ntype: x\ncron_expr: ''\n", "a.yaml:3: cron_expr: it is empty", "leave");
+        refused("hello", "a.yaml:1: string \"hello\" where an object belongs", "");
+        refused("id: a\ntype: x\npayload: .nan\n", "no number in JSON", "");
+    }
+
+    #[test]
+    fn an_expression_that_yaml_takes_for_something_else_is_shown_in_quotes() {
+        let text = |expr: &str| format!("id: a\ntype: x\ncron_expr: {expr}\n");
+        refused(&text("*/5 * * * *"), "a.yaml:3: it is no YAML", "in quotes: \"*/5 * * * *\"");
+        refused(&text("@daily"), "a.yaml:3: it is no YAML", "in quotes: \"@daily\"");
+    }
+
+    #[test]
+    fn all_mistakes_of_all_files_are_told_at_once() {
+        let good = source("b.yaml", "id: b\ntype: x\n");
+        let texts = [source("a.yaml", "id: b\ntype: x\n"), good, source("c.json", "{\"id\": }")];
+        let failure = tasks(&texts).expect_err("an id stands twice");
+        assert!(failure.message.contains("2 things are wrong"), "{failure}");
+        let twice = "b.yaml:1: \"b\" names a task at a.yaml:1 too";
+        assert!(failure.message.contains(twice), "{failure}");
+        assert!(failure.message.contains("c.json:1: it is no JSON"), "{failure}");
+    }
+}

@@ -1,0 +1,237 @@
+//! A task becomes a YAML document: what is not the default, always in the same order, so that a file
+//! changes only where its task has.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dtask_core::spec::task::defaults;
+use dtask_proto::json::duration;
+use dtask_proto::v1;
+use dtask_runtime::api::spec::new_task;
+use dtask_runtime::api::{Fault, views};
+use serde_json::{Map, Value, json};
+
+use super::{FIELDS, differ};
+
+/// The fields of a task as a file has them.
+///
+/// # Errors
+/// Every wrong field.
+pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, Fault> {
+    let values = |task| differ::values(&views::defined(new_task(task, String::new)?));
+    // What the same task has that says only when and what.
+    let mut usual = values(v1::TaskSpec {
+        id: task.id.clone(),
+        r#type: task.r#type.clone(),
+        payload: task.payload.clone(),
+        steps: task.steps.clone(),
+        // The retries follow it.
+        delivery: task.delivery,
+        cron_expr: task.cron_expr.clone(),
+        every: task.every,
+        at: task.at,
+        // The longest wait follows it.
+        backoff_base: task.backoff_base,
+        ..v1::TaskSpec::default()
+    })?;
+    usual["backoff_base"] = duration::format(defaults::BACKOFF_BASE_MS as i64).into();
+    for field in ["id", "type", "payload", "cron_expr", "every", "at", "delivery"] {
+        usual[field] = Value::Null;
+    }
+    let mut told = values(task.clone())?;
+    keep_exact(&mut told, &task.payload);
+    usual["steps"] = json!([]);
+    for step in told["steps"].as_array_mut().into_iter().flatten() {
+        if let Some(own) = task.steps.iter().find(|own| step["name"] == own.name) {
+            keep_exact(step, &own.payload);
+        }
+    }
+    let told = FIELDS.iter().map(|field| ((*field).to_owned(), told[*field].take()));
+    Ok(told.filter(|(field, value)| *value != usual[field]).collect())
+}
+
+/// The same as a YAML document, without the line that separates it from others.
+///
+/// # Errors
+/// Every wrong field.
+pub(crate) fn document(task: &v1::TaskSpec) -> Result<String, Fault> {
+    serde_norway::to_string(&fields(task)?)
+        .map_err(|error| Fault::internal(format!("no YAML: {error}")))
+}
+
+fn keep_exact(told: &mut Value, payload: &[u8]) {
+    if !is_exact(payload) {
+        told["payload"] = json!({ "base64": STANDARD.encode(payload) });
+    }
+}
+
+/// Whether a reader of YAML gives a payload back as it is: numbers have 64 bits there, and the key `<<`
+/// means something.
+fn is_exact(payload: &[u8]) -> bool {
+    let digits = |number: &str| -> String {
+        let digits = number.split(['e', 'E']).next().unwrap_or_default();
+        let digits: String = digits.chars().filter(char::is_ascii_digit).collect();
+        digits.trim_matches('0').to_owned()
+    };
+    let text = String::from_utf8_lossy(payload);
+    if text.contains("\"<<\"") {
+        return false;
+    }
+    // Every second piece is a string, once no quote within one is left.
+    let bare = text.replace(r"\\", "").replace(r#"\""#, "");
+    let numbers = bare.split('"').step_by(2).flat_map(|piece| {
+        piece.split(|c: char| !c.is_ascii_digit() && !matches!(c, '.' | '-' | '+' | 'e' | 'E'))
+    });
+    numbers.filter(|word| word.contains(|c: char| c.is_ascii_digit())).all(|number| {
+        let read = serde_json::from_str::<serde_json::Number>(number);
+        read.is_ok_and(|read| digits(&read.to_string()) == digits(number))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::{Source, read};
+
+    fn report() -> v1::TaskSpec {
+        v1::TaskSpec {
+            id: "report".into(),
+            r#type: "exec".into(),
+            payload: r#"{"argv":["./report","--all"]}"#.into(),
+            cron_expr: "30 2 * * 1-5".into(),
+            timezone: "Europe/Paris".into(),
+            ..v1::TaskSpec::default()
+        }
+    }
+
+    #[track_caller]
+    fn back(text: &str) -> v1::TaskSpec {
+        let source = Source { name: "a.yaml".to_owned(), text: text.to_owned() };
+        let tasks = read::tasks(&[source]).unwrap_or_else(|wrong| panic!("{wrong}\n{text}"));
+        tasks.into_iter().next().expect("one task")
+    }
+
+    #[test]
+    fn a_file_says_when_and_what_and_no_default() {
+        let spelled_out = v1::TaskSpec {
+            name: "report".into(),
+            priority: Some(5),
+            max_retries: Some(3),
+            backoff_max: Some(600_000),
+            ..report()
+        };
+        let expected = "id: report\ncron_expr: 30 2 * * 1-5\ntimezone: Europe/Paris\ntype: exec\n\
+                        payload:\n  argv:\n  - ./report\n  - --all\n";
+        for task in [report(), spelled_out] {
+            assert_eq!(document(&task).expect("it is legal"), expected);
+        }
+    }
+
+    #[test]
+    fn whatever_is_written_is_read_back_as_the_same_task() {
+        let full = v1::TaskSpec {
+            name: "every weekday".into(),
+            queue: "night".into(),
+            priority: Some(0),
+            dst_gap: v1::DstGap::Skip.into(),
+            dst_fold: v1::DstFold::Both.into(),
+            misfire: v1::Misfire::Skip.into(),
+            catch_up: Some(0),
+            overlap: v1::Overlap::Allow.into(),
+            starts_at: Some(0),
+            ends_at: Some(4_102_444_800_000_000),
+            except: vec!["12-25".into(), "2027-01-04".into()],
+            max_runs: Some(12),
+            pause_after_failures: Some(3),
+            jitter: Some(90_000),
+            max_retries: Some(0),
+            backoff: v1::Backoff::Fixed.into(),
+            backoff_base: Some(3_600_000),
+            backoff_max: Some(7_200_000),
+            no_retry_exit: vec![2, -9],
+            timeout: Some(1_500),
+            ..report()
+        };
+        let none = v1::TaskSpec { cron_expr: String::new(), timezone: String::new(), ..report() };
+        let every_from = v1::EveryFrom::Finish.into();
+        let every = v1::TaskSpec { every: Some(90_000), starts_at: Some(1_500), ..none.clone() };
+        let rest = v1::TaskSpec { every: Some(90_000), every_from, ..none.clone() };
+        let all = v1::TaskSpec {
+            cron_expr: "0 2 * * *; 0 14 * * 6".into(),
+            misfire: v1::Misfire::FireAll.into(),
+            ..none.clone()
+        };
+        let once = v1::TaskSpec { at: Some(1_767_603_600_000_000), ..none.clone() };
+        let debounced = v1::TaskSpec {
+            key: "customer-7".into(),
+            overlap: v1::Overlap::BufferLatest.into(),
+            postpone_max: Some(300_000),
+            ..once.clone()
+        };
+        let slow = v1::TaskSpec { backoff_base: Some(3_600_000), ..none.clone() };
+        for task in [report(), full, none, every, rest, all, once, debounced, slow] {
+            let text = document(&task).expect("it is legal");
+            let same = |task: v1::TaskSpec| new_task(task, String::new).expect("it is legal");
+            assert_eq!(same(back(&text)), same(task), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_payload_survives_whatever_it_holds() {
+        let nasty = [
+            "",
+            " a ",
+            "a\n",
+            "\n\n",
+            "\t",
+            "- a",
+            "#x",
+            "a: b",
+            "null",
+            "~",
+            "0x10",
+            "1_000",
+            "yes",
+            "\u{85}",
+            "\u{2028}",
+            "\u{feff}",
+            "a\r\nb",
+            "\u{0}",
+            "\u{1b}[2J",
+            "é",
+            "🦀",
+            "'\"\\",
+            "@a",
+            "2026-01-05",
+            "<<",
+            "=",
+            "a\n  b\n c\n",
+            "1e3",
+            ".5",
+            "+1",
+            "012",
+            "%",
+            "|",
+            "a #b",
+        ];
+        for text in nasty {
+            let payload = json!({ text: [text, { "in": text }] }).to_string();
+            let task = v1::TaskSpec { r#type: "x".into(), payload: payload.into(), ..report() };
+            let read = back(&document(&task).expect("it is legal"));
+            assert_eq!(read.payload, task.payload, "{text:?}");
+        }
+        for (payload, exact) in [
+            (r#"{"n":1.50,"e":1e3,"s":"18446744073709551616 \" 1"}"#, true),
+            ("[0.1234567890123456, -0.0, 0, 100]", true),
+            ("18446744073709551616", false),
+            ("[0.12345678901234567890123]", false),
+            ("no JSON 5", true),
+        ] {
+            assert_eq!(is_exact(payload.as_bytes()), exact, "{payload}");
+            let task = v1::TaskSpec { r#type: "x".into(), payload: payload.into(), ..report() };
+            let read = back(&document(&task).expect("it is legal"));
+            let (wanted, read) = (&task.payload, &read.payload);
+            let value = |bytes| serde_json::from_slice::<Value>(bytes).ok();
+            assert!(read == wanted || exact && value(read) == value(wanted), "{payload}");
+        }
+    }
+}

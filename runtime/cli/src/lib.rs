@@ -1,0 +1,336 @@
+//! The command line: arguments and configuration in, calls to the cluster, text out.
+//!
+//! Verbs start processes, nouns manage things (docs/interface.md). Nothing is decided here about
+//! tasks; a mistake is told before anything is asked, with the same checks that nodes apply.
+
+mod admin;
+mod apply;
+mod args;
+mod attach;
+mod audit;
+mod backup;
+mod bench;
+mod cluster;
+mod complete;
+mod conditions;
+pub mod config;
+mod cron;
+mod dev;
+mod doctor;
+mod errors;
+mod export;
+mod files;
+mod filter;
+mod fires;
+mod found;
+mod import;
+mod lately;
+mod log;
+mod logs;
+mod many;
+mod options;
+mod others;
+mod out;
+mod prune;
+mod run;
+mod runs;
+mod serve;
+mod signals;
+mod socket;
+mod stats;
+mod steps;
+mod submit;
+mod tables;
+mod task;
+mod times;
+mod token;
+mod troubles;
+mod update;
+mod usage;
+mod wait;
+mod work;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
+use dtask_runtime::api::when::now;
+use dtask_runtime::client::{calls, fail};
+use dtask_runtime::door::access::Access;
+use dtask_runtime::door::identity::{self, Identity};
+use dtask_runtime::door::proof::Proof;
+use dtask_runtime::serve::config::GRPC;
+use dtask_runtime::this_thread;
+
+use args::{Command, ConfigCommand, Line, Shared};
+use calls::Calls;
+use config::File;
+use fail::{Failure, code};
+use found::Found;
+use out::Out;
+
+/// Which binary this is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Program {
+    /// `dtask`: everything.
+    Dtask,
+    /// `dtask-scheduler`: `dtask serve`.
+    Scheduler,
+    /// `dtask-worker`: `dtask work`.
+    Worker,
+}
+
+/// The command line: every command with its options, as `config` lays a file under it.
+pub fn command() -> clap::Command {
+    Line::command()
+}
+
+/// Runs the program with the process's arguments.
+pub fn main(program: Program) -> ExitCode {
+    if let Some(code) = dtask_runtime::work::watchdog::intercept() {
+        return code;
+    }
+    let mut words: Vec<OsString> = std::env::args_os().collect();
+    let verb = match program {
+        Program::Dtask => None,
+        Program::Scheduler => Some("serve"),
+        Program::Worker => Some("work"),
+    };
+    if let Some(verb) = verb {
+        words.insert(words.len().min(1), verb.into());
+    }
+    match run(&words) {
+        Ok(()) => ExitCode::from(code::DONE),
+        Err(failure) => {
+            if !failure.message.is_empty() {
+                out::note(&failure.to_string());
+            }
+            ExitCode::from(failure.code)
+        }
+    }
+}
+
+fn run(words: &[OsString]) -> Result<(), Failure> {
+    if let [_, ask, line] = words
+        && ask == complete::ASK
+    {
+        return out::text(&complete::names(&line.to_string_lossy()));
+    }
+    let file = config::read(words, &Line::command())?;
+    let mut command = config::under(Line::command(), &file);
+    let matches = match command.try_get_matches_from_mut(words) {
+        Ok(matches) => matches,
+        Err(error) => return usage::explain(&error, &file, words),
+    };
+    let line = Line::from_arg_matches(&matches).map_err(|error| usage::failure(&error))?;
+    let out = Out::new(line.shared.output);
+    let named = names_servers(&matches, &file);
+    let mut shared = line.shared;
+    let flag = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
+    if (flag("cluster_key") || flag("node_cert")) && !flag("access") {
+        shared.access = None;
+    }
+    let own = [&shared.node_cert, &shared.node_key, &shared.node_ca].map(Option::as_deref);
+    let proof = Proof::of(shared.cluster_key.as_deref(), own).map_err(Failure::usage)?;
+    let socket = socket::meant(&shared, named, &flag);
+    let to = &To { shared, named, proof, socket };
+    match line.command {
+        Command::Serve(args) => args.run(to.proof.clone()),
+        Command::Work(args) => {
+            args.check_user(socket::within_reach(&to.shared, &file))?;
+            args.run(&to.servers()?, to.shared.access.clone())
+        }
+        Command::Dev(args) => args.run(matches.subcommand_matches("dev")),
+        Command::Config(ConfigCommand::Print) => {
+            let settings = config::settings(&command, &file, &matches);
+            out.show(&settings, |settings| config_table(settings))
+        }
+        Command::Completions { shell } => out::raw(complete::script(shell).as_bytes()),
+        Command::Cron(cron) => cron.run(&out),
+        Command::Run(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Submit(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Task(task) => call(to, async |calls| task.run(calls, &out).await),
+        Command::Apply(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Export(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Import(import) => import.run(),
+        Command::Executions(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Troubles(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Fires(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Runs(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Errors(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Audit(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Stats(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Queue(queue) => call(to, async |calls| queue.run(calls, &out).await),
+        Command::Worker(worker) => call(to, async |calls| worker.run(calls, &out).await),
+        Command::Token(token) => call(to, async |calls| token.run(calls, &out).await),
+        Command::Cluster(cluster::ClusterCommand::Key { file }) => cluster::make_key(&file),
+        Command::Cluster(cluster) => call(to, async |calls| cluster.run(calls, &out).await),
+        // Its own processes are another cluster.
+        Command::Bench(args) if args.is_local() => {
+            let open = Shared { access: None, ..to.shared.clone() };
+            call(&To { shared: open, named: false, proof: None, socket: Ok(None) }, async |_| {
+                args.run(&[], &out).await
+            })
+        }
+        Command::Bench(args) => call(to, async |_| args.run(&to.servers()?, &out).await),
+    }
+}
+
+/// Whether somebody said which nodes to ask. What stands in the file is a default to clap.
+fn names_servers(matches: &ArgMatches, file: &File) -> bool {
+    matches.value_source("server") != Some(ValueSource::DefaultValue)
+        || file.values.contains_key(&(String::new(), "server".to_owned()))
+}
+
+/// Which cluster a command is for.
+struct To {
+    shared: Shared,
+    /// Its nodes were named, and are not the usual ones.
+    named: bool,
+    proof: Option<Proof>,
+    /// The admin socket as an address, if it is meant. A doubt stops only those who ask somebody.
+    socket: Result<Option<String>, Failure>,
+}
+
+impl To {
+    /// The same as `addresses`, for those who follow the leader from machine to machine.
+    fn servers(&self) -> Result<Vec<String>, Failure> {
+        if self.socket.clone()?.is_some() {
+            let why = "--socket: this command has to reach every node";
+            return Err(Failure::usage(why).hint("name an access file: --access FILE"));
+        }
+        self.addresses()
+    }
+
+    /// Lets this process show what it was given, and tells which nodes to ask.
+    fn addresses(&self) -> Result<Vec<String>, Failure> {
+        let Shared { server, access, namespace, .. } = &self.shared;
+        identity::enter(namespace.as_deref().unwrap_or_default())?;
+        if let Some(socket) = self.socket.clone()? {
+            return Ok(vec![socket]);
+        }
+        let servers = identify((server, self.named), access.as_deref(), self.proof.as_ref())?;
+        check_servers(&servers)?;
+        Ok(servers)
+    }
+}
+
+/// Lets this process show what it was given; tells which nodes to ask: those of the access file, unless
+/// others are named.
+fn identify(
+    (servers, named): (&[String], bool),
+    access: Option<&Path>,
+    proof: Option<&Proof>,
+) -> Result<Vec<String>, Failure> {
+    let wrong = |option, why: String| Failure::usage(format!("{option}: {why}"));
+    if let Some(path) = access {
+        let access = Access::read(path).map_err(|why| wrong("--access", why))?;
+        let identity = Identity::of_access(&access);
+        identity.map_err(|why| wrong("--access", format!("{}: {why}", path.display())))?.show();
+        return Ok(if named { servers.to_vec() } else { access.servers });
+    }
+    if let Some(proof) = proof {
+        Identity::of_proof(proof).map_err(|why| wrong(proof.option(), why))?.show();
+    }
+    Ok(servers.to_vec())
+}
+
+/// Runs a caller's work; one thread is plenty.
+fn call(to: &To, work: impl AsyncFnOnce(&Calls) -> Result<(), Failure>) -> Result<(), Failure> {
+    let servers = to.addresses()?;
+    let found = Found::of(&servers);
+    let calls = Calls::new(&found.first(&servers));
+    let done = this_thread::run(work(&calls))
+        .map_err(|error| Failure::new(code::REFUSED, format!("cannot start: {error}")))?;
+    found.remember(calls.answered_by());
+    done
+}
+
+/// Refuses nodes to ask whose address is none.
+fn check_servers(servers: &[String]) -> Result<(), Failure> {
+    servers.iter().try_for_each(|server| serve::check_address("--server", server, GRPC))
+}
+
+fn config_table(settings: &[config::Setting]) -> String {
+    let rows = settings.iter().map(|setting| {
+        let key = if setting.section.is_empty() {
+            setting.key.clone()
+        } else {
+            format!("{}.{}", setting.section, setting.key)
+        };
+        [key, setting.values.join(","), setting.source.clone(), setting.env.clone()]
+    });
+    out::table(["KEY", "VALUE", "SOURCE", "ENVIRONMENT"], rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_sound() {
+        Line::command().debug_assert();
+    }
+
+    /// Every `dtask WORD` in a text, with the word after it; "another dtask process" is prose.
+    fn named(text: &str) -> Vec<(&str, &str)> {
+        let prose = |before: &str| {
+            before.strip_suffix(' ').is_some_and(|said| said.ends_with(char::is_alphabetic))
+        };
+        text.match_indices("dtask ")
+            .filter(|(at, _)| !prose(&text[..*at]))
+            .map(|(at, found)| {
+                let mut words = text[at + found.len()..].split(' ');
+                let mut next = || {
+                    let word = words.next().unwrap_or_default();
+                    let end = word.find(|c: char| !c.is_ascii_lowercase()).unwrap_or(word.len());
+                    &word[..end]
+                };
+                (next(), next())
+            })
+            .filter(|(verb, _)| !verb.is_empty())
+            .collect()
+    }
+
+    #[test]
+    fn no_text_promises_a_command_that_does_not_exist() {
+        let line = Line::command();
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let mut folders =
+            ["runtime/src", "runtime/cli", "docs", "proto"].map(|it| root.join(it)).to_vec();
+        let mut texts = vec![root.join("README.md"), root.join("ARCHITECTURE.md")];
+        while let Some(folder) = folders.pop() {
+            for path in std::fs::read_dir(folder).expect("it is there").flatten() {
+                let path = path.path();
+                if path.is_dir() { folders.push(path) } else { texts.push(path) }
+            }
+        }
+        let mut seen = 0;
+        for path in texts {
+            let Ok(text) = std::fs::read_to_string(&path) else { continue };
+            for (verb, noun) in named(&text) {
+                let command = line.find_subcommand(verb);
+                let command = command.unwrap_or_else(|| panic!("{path:?}: `dtask {verb}`"));
+                let known = !command.has_subcommands() || command.find_subcommand(noun).is_some();
+                assert!(known || noun.is_empty(), "{path:?}: `dtask {verb} {noun}`");
+                seen += 1;
+            }
+        }
+        assert!(seen > 50, "{seen} commands were found");
+    }
+
+    #[test]
+    fn every_command_shows_an_example() {
+        fn check(command: &clap::Command, path: &str) {
+            let nested: Vec<_> = command.get_subcommands().collect();
+            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            assert!(!nested.is_empty() || help.contains("dtask "), "{path} has no example");
+            for command in nested {
+                check(command, &format!("{path} {}", command.get_name()));
+            }
+        }
+        check(&Line::command(), "dtask");
+    }
+}
