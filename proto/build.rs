@@ -68,6 +68,8 @@ fn main() -> Fallible<()> {
 
     let mut config = prost_build::Config::new();
     config.btree_map(["."]).bytes(["."]);
+    // A spec is wide, and a request is moved a dozen times on its way through tonic.
+    config.boxed(".dtask.v1.SubmitTaskRequest.task");
     if env::var_os("CARGO_FEATURE_JSON").is_some() {
         std::fs::write(out.join("enum_names.rs"), json_attributes(&set, &mut config)?)?;
         std::fs::write(out.join("kinds.rs"), kinds())?;
@@ -83,6 +85,7 @@ fn main() -> Fallible<()> {
     } else {
         tonic_prost_build::configure()
             .build_transport(false)
+            .codec_path("crate::codec::Both")
             .compile_fds_with_config(set, config)?;
     }
     Ok(())

@@ -16,6 +16,8 @@ mod rpc {
 
 pub use rpc::Rpc;
 
+#[cfg(all(feature = "grpc", not(madsim)))]
+mod codec;
 #[cfg(feature = "json")]
 pub mod json;
 #[cfg(feature = "json")]

@@ -12,6 +12,7 @@ use dtask_proto::v1::{self, AttachLogsRequest, *};
 use prost::Message as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use spec::spec;
 
 const NINE: i64 = 1_767_603_600_000_000;
@@ -25,9 +26,29 @@ fn golden<M: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(name: &
         fs::write(&path, &json).expect("the golden file is writable");
     }
     let expected = fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    assert_eq!(json, expected, "{name} differs from its golden file");
+    let value = |text: &str| serde_json::from_str::<Value>(text).expect("it is JSON");
+    assert!(
+        keeps(&value(&json), &value(&expected)),
+        "{name} differs from its golden file:\n{json}"
+    );
+    // As a value a payload's large number is rounded.
+    assert_eq!(serde_json::from_str(&json).ok().as_ref(), Some(message), "{name} is not whole");
     let back: M = serde_json::from_str(&expected).expect("a golden file is readable");
     assert_eq!(&back, message, "{name} does not read back");
+}
+
+/// Whether all that was written is written the same. A message may have gained fields; that they say
+/// nothing shows when the file is read back.
+fn keeps(now: &Value, was: &Value) -> bool {
+    match (now, was) {
+        (Value::Object(now), Value::Object(was)) => {
+            was.iter().all(|(name, was)| now.get(name).is_some_and(|now| keeps(now, was)))
+        }
+        (Value::Array(now), Value::Array(was)) => {
+            now.len() == was.len() && now.iter().zip(was).all(|(now, was)| keeps(now, was))
+        }
+        _ => now == was,
+    }
 }
 
 fn file(name: &str) -> PathBuf {
@@ -164,7 +185,7 @@ fn questions_match_their_golden_files() {
     let (id, task_id) = ("report".to_owned(), "report".to_owned());
     golden(
         "SubmitTaskRequest",
-        &SubmitTaskRequest { task: Some(spec()), request_id: "r1".into(), retry: true },
+        &SubmitTaskRequest { task: Some(Box::new(spec())), request_id: "r1".into(), retry: true },
     );
     let tasks = vec![TaskSpec::default()];
     golden(

@@ -273,8 +273,11 @@ impl Caller {
         let begin = Instant::now();
         let mut retry = false;
         loop {
-            let request =
-                SubmitTaskRequest { task: Some(spec.clone()), retry, ..Default::default() };
+            let request = SubmitTaskRequest {
+                task: Some(Box::new(spec.clone())),
+                retry,
+                ..Default::default()
+            };
             retry = true;
             match self.client().submit_task(request).await {
                 Ok(answer) => {

@@ -62,7 +62,7 @@ pub async fn submit_until(
                     let client = &mut clients[next];
                     tries += 1;
                     let request = SubmitTaskRequest {
-                        task: Some(spec(id.clone())),
+                        task: Some(Box::new(spec(id.clone()))),
                         retry: tries > 1,
                         ..Default::default()
                     };

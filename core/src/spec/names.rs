@@ -16,10 +16,12 @@ pub fn check_id(field: &str, id: &str) -> Result<(), FieldError> {
     if id.is_empty() {
         return Err(FieldError::invalid(field, "it is empty", hint));
     }
-    let fits = |(at, c): &(usize, char)| {
-        c.is_ascii_alphanumeric() || (*at > 0 && matches!(c, '.' | '_' | ':' | '-'))
-    };
-    if let Some((at, c)) = id.char_indices().find(|place| !fits(place)) {
+    let first = id.starts_with(|c: char| c.is_ascii_alphanumeric());
+    let fits = |c: char| first && u8::try_from(c).is_ok_and(is_of_ids);
+    // Without a branch for each byte: those of a UUID cannot be foreseen.
+    if !id.bytes().fold(first, |all, byte| all & is_of_ids(byte))
+        && let Some((at, c)) = id.char_indices().find(|(_, c)| !fits(*c))
+    {
         let detail = format!("{c:?} at position {} is not allowed", at + 1);
         return Err(FieldError::invalid(field, detail, hint));
     }
@@ -27,6 +29,10 @@ pub fn check_id(field: &str, id: &str) -> Result<(), FieldError> {
         return Err(too_long(field, id.len()));
     }
     Ok(())
+}
+
+const fn is_of_ids(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() | (byte == b'.') | (byte == b'_') | (byte == b':') | (byte == b'-')
 }
 
 /// Checks that a moment, if there is one, lies in the calendar: everybody who lists tasks has to be
@@ -49,6 +55,9 @@ pub fn check_moment(field: &str, moment: Option<Timestamp>) -> Result<(), FieldE
 /// # Errors
 /// Names `field`.
 pub fn check_name(field: &str, name: &str) -> Result<(), FieldError> {
+    if name.len() <= limits::NAME_CHARS_MAX && name.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Ok(());
+    }
     let chars = name.chars().count();
     if chars > limits::NAME_CHARS_MAX {
         return Err(too_long(field, chars));

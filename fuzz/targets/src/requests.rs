@@ -31,7 +31,7 @@ fn read(kind: u8, body: &[u8]) -> Vec<NewTask> {
     let mut tasks = Vec::new();
     match kind % 13 {
         0 => crosses::<v1::SubmitTaskRequest>(body, |request| {
-            tasks.extend(submit(request.task.unwrap_or_default()));
+            tasks.extend(submit(*request.task.unwrap_or_default()));
         }),
         1 => crosses::<v1::SubmitTasksRequest>(body, |request| {
             tasks.extend(request.tasks.into_iter().filter_map(submit));

@@ -373,7 +373,7 @@ fn requests() -> Vec<Seed> {
         ..v1::TaskSpec::default()
     };
     let first = |byte: u8, rest: Vec<u8>| [vec![byte], rest].concat();
-    let submit = v1::SubmitTaskRequest { task: Some(spec.clone()), ..Default::default() };
+    let submit = v1::SubmitTaskRequest { task: Some(Box::new(spec.clone())), ..Default::default() };
     let every = v1::TaskSpec { cron_expr: String::new(), every: Some(60_000), ..spec.clone() };
     let batch = v1::SubmitTasksRequest { tasks: vec![spec, every], ..Default::default() };
     let list = v1::ListTasksRequest {

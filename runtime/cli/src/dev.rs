@@ -44,7 +44,7 @@ pub(crate) struct DevArgs {
     /// Throw away what an earlier `dtask dev` left in the directory
     #[arg(long)]
     fresh: bool,
-    /// What is logged: error, warn, info, debug, trace
+    /// What is logged: error, warn, info, debug
     #[arg(long, env = "DTASK_LOG", value_name = "FILTER", default_value = "warn")]
     log: String,
     /// Listen beyond this machine, without encryption and tokens

@@ -13,7 +13,7 @@ use super::fail::Failure;
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Log")]
 pub(crate) struct LogOptions {
-    /// What is logged: error, warn, info, debug, trace, or a list such as info,dtask_runtime=debug
+    /// What is logged: error, warn, info, debug, or a list such as info,dtask_runtime=debug
     #[arg(long, env = "DTASK_LOG", value_name = "FILTER", default_value = "info")]
     log: String,
     /// How a line is written

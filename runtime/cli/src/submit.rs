@@ -181,7 +181,7 @@ pub(crate) async fn submit(
             let retry = to.again;
             to.tasks
                 .submit_task(v1::SubmitTaskRequest {
-                    task: Some(spec.clone()),
+                    task: Some(Box::new(spec.clone())),
                     retry,
                     ..Default::default()
                 })

@@ -21,14 +21,23 @@ pub fn new_task(
     mut spec: v1::TaskSpec,
     fresh_id: impl FnOnce() -> String,
 ) -> Result<NewTask, Fault> {
-    let id = if spec.id.is_empty() { fresh_id() } else { std::mem::take(&mut spec.id) };
+    if spec.id.is_empty() {
+        spec.id = fresh_id();
+    }
+    take_task(&mut spec).map(|(task, _)| task)
+}
+
+/// The same of a spec that has its id, where it lies: specs are wide. The id comes back for the answer.
+pub(crate) fn take_task(spec: &mut v1::TaskSpec) -> Result<(NewTask, String), Fault> {
+    let id = std::mem::take(&mut spec.id);
     let has_steps = !spec.steps.is_empty() || spec.r#type == STEPS;
-    let task = if has_steps { super::steps::task(spec, &id) } else { check(spec, &id) };
-    task.map_err(|faults| wrong_fields(&faults))
+    let task =
+        if has_steps { super::steps::task(std::mem::take(spec), &id) } else { check(spec, &id) };
+    task.map(|task| (task, id)).map_err(|faults| wrong_fields(&faults))
 }
 
 /// The same of a spec without steps.
-pub(super) fn check(mut spec: v1::TaskSpec, id: &str) -> Result<NewTask, Vec<FieldError>> {
+pub(super) fn check(spec: &mut v1::TaskSpec, id: &str) -> Result<NewTask, Vec<FieldError>> {
     let mut unknown = Vec::new();
     unknown.extend(wrong_payload(&spec.r#type, &spec.payload));
     let payload = std::mem::take(&mut spec.payload);
@@ -65,7 +74,7 @@ pub(super) fn check(mut spec: v1::TaskSpec, id: &str) -> Result<NewTask, Vec<Fie
         key: &spec.key,
         owner: &spec.owner,
         tags: conditions::pairs(&spec.tags),
-        conditions: conditions::draft(&spec, &mut unknown),
+        conditions: conditions::draft(spec, &mut unknown),
     };
     match draft.check() {
         Ok(task) if unknown.is_empty() => Ok(task),

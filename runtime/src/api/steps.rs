@@ -32,7 +32,7 @@ pub(super) fn task(mut spec: v1::TaskSpec, id: &str) -> Result<NewTask, Vec<Fiel
         );
     }
     steps::at_most(given.len(), "steps", limits::STEPS_MAX).map_err(|fault| vec![fault])?;
-    let task = check(v1::TaskSpec { r#type: steps::KIND.into(), ..spec }, id)?;
+    let task = check(&mut v1::TaskSpec { r#type: steps::KIND.into(), ..spec }, id)?;
     let whole = views::defined(task.clone());
     let (mut checked, mut faults) = (Vec::new(), Vec::new());
     for (place, given) in given.into_iter().enumerate() {
@@ -76,7 +76,7 @@ fn step(step: v1::Step, task: &v1::Task) -> Result<Step, Vec<FieldError>> {
     }
     let delivery = or(step.delivery, &task.delivery);
     let base = step.backoff_base.unwrap_or(task.backoff_base);
-    let spec = v1::TaskSpec {
+    let mut spec = v1::TaskSpec {
         r#type: step.r#type,
         payload: step.payload,
         key: step.key,
@@ -96,7 +96,7 @@ fn step(step: v1::Step, task: &v1::Task) -> Result<Step, Vec<FieldError>> {
         retain: task.retain,
         ..v1::TaskSpec::default()
     };
-    let NewTask { priority, profile, payload, .. } = check(spec, &task.id)?;
+    let NewTask { priority, profile, payload, .. } = check(&mut spec, &task.id)?;
     if !wrong.is_empty() {
         return Err(wrong);
     }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use dtask_proto::v1::{ListExecutionsRequest, SubmitTaskRequest, SubmitTasksRequest, TaskSpec};
 use hdrhistogram::Histogram;
+use uuid::Uuid;
 
 use super::percentiles::Percentiles;
 use super::{BenchConfig, KIND, connect};
@@ -85,11 +86,11 @@ async fn call(
             tokio::time::sleep_until(due.into()).await;
         }
         let count = (config.tasks - first).min(config.batch as u64);
-        let specs: Vec<_> = (0..count).map(|_| spec(&payload, at)).collect();
+        let ids: Vec<_> = (0..count).map(|_| Uuid::now_v7()).collect();
         let sampled = (first..first + count).find(|n| n % sample_every == 0);
-        let sample = sampled.map(|n| specs[(n - first) as usize].id.clone());
+        let sample = sampled.map(|n| ids[(n - first) as usize].to_string());
         let (called, start) = (SystemTime::now(), Instant::now());
-        send(&mut client, specs).await?;
+        send(&mut client, &ids, |id| spec(id, &payload, at)).await?;
         told.submit_us.saturating_record(start.elapsed().as_micros() as u64);
         told.accepted += count;
         told.samples.extend(sample.map(|id| (id, called)));
@@ -97,13 +98,19 @@ async fn call(
 }
 
 /// One call, repeated with the same ids while the answer is "not now".
-async fn send(client: &mut TaskServiceClient<Channel>, specs: Vec<TaskSpec>) -> Result<()> {
+async fn send(
+    client: &mut TaskServiceClient<Channel>,
+    ids: &[Uuid],
+    spec: impl Fn(&Uuid) -> TaskSpec,
+) -> Result<()> {
     for _ in 0..TRIES_MAX {
-        let refused = if let [task] = specs.as_slice() {
-            let request = SubmitTaskRequest { task: Some(task.clone()), ..Default::default() };
+        let refused = if let [id] = ids {
+            let request =
+                SubmitTaskRequest { task: Some(Box::new(spec(id))), ..Default::default() };
             client.submit_task(request).await.err()
         } else {
-            let request = SubmitTasksRequest { tasks: specs.clone(), ..Default::default() };
+            let request =
+                SubmitTasksRequest { tasks: ids.iter().map(&spec).collect(), ..Default::default() };
             match client.submit_tasks(request).await {
                 Ok(response) => {
                     let results = response.into_inner().results;
@@ -131,10 +138,10 @@ fn in_an_hour() -> Result<i64> {
     Ok(i64::try_from(due.duration_since(SystemTime::UNIX_EPOCH)?.as_micros())?)
 }
 
-fn spec(payload: &Bytes, at: Option<i64>) -> TaskSpec {
+fn spec(id: &Uuid, payload: &Bytes, at: Option<i64>) -> TaskSpec {
     TaskSpec {
         at,
-        id: uuid::Uuid::now_v7().to_string(),
+        id: id.to_string(),
         r#type: KIND.into(),
         payload: payload.clone(),
         ..TaskSpec::default()

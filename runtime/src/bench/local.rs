@@ -254,7 +254,7 @@ async fn trickle(servers: Vec<String>, time: Duration) -> Result<Vec<i64>> {
             let task = TaskSpec { id: id.clone(), r#type: KIND.into(), ..TaskSpec::default() };
             for mut client in clients.into_iter().cycle().take(TRIES_MAX) {
                 let request = SubmitTaskRequest {
-                    task: Some(task.clone()),
+                    task: Some(Box::new(task.clone())),
                     retry: true,
                     ..Default::default()
                 };

@@ -20,18 +20,19 @@ impl Calls {
         call: Call,
         mut request: v1::SubmitTaskRequest,
     ) -> Result<v1::SubmitTaskResponse, Fault> {
-        names::lengthen_tasks(&mut request.request_id, request.task.as_mut_slice());
+        let draft: &mut v1::TaskSpec = request.task.get_or_insert_default();
+        names::lengthen_tasks(&mut request.request_id, std::slice::from_mut(draft));
         let key = Key::check(&request.request_id, ID_MAX).map_err(|fault| self.refused(fault))?;
-        key.name(None, request.task.get_or_insert_default());
+        key.name(None, draft);
         // Only a node that does not lead needs the message once more.
-        let again = (!self.status.leads()).then(|| Box::new(request.clone()));
+        let again = (!self.status.leads()).then(|| request.clone());
         let content = key.content(|| v1::SubmitTasksRequest {
-            tasks: request.task.iter().cloned().collect(),
+            tasks: request.task.as_deref().into_iter().cloned().collect(),
             ..v1::SubmitTasksRequest::default()
         });
-        let (draft, retry) = (request.task.unwrap_or_default(), request.retry);
-        let id = draft.id.clone();
-        let task = spec::new_task(draft, fresh_id).map_err(|fault| self.refused(fault))?;
+        let retry = request.retry;
+        let (task, id) = spec::take_task(&mut request.task.unwrap_or_default())
+            .map_err(|fault| self.refused(fault))?;
         let results = match self.claim(call, &key, content).await {
             Ok(before) => self.accept(call, vec![task], retry || before).await,
             Err(no) => Err(no),
@@ -46,7 +47,7 @@ impl Calls {
             Err(No::AskLeader(address)) => {
                 let Some(request) = again else { return Err(self.refused(Fault::no_leader())) };
                 let submit = |mut client: super::forward::Tasks| async move {
-                    client.submit_task(marked(*request)).await
+                    client.submit_task(marked(request)).await
                 };
                 self.leaders.call(&address, Kind::Write, submit).await
             }
@@ -103,13 +104,12 @@ impl Calls {
     }
 
     /// The tasks of a batch that are well formed, and for each task its id or what is wrong.
-    fn drafts(&self, drafts: Vec<v1::TaskSpec>) -> (Vec<NewTask>, Vec<Result<String, Fault>>) {
+    fn drafts(&self, mut drafts: Vec<v1::TaskSpec>) -> (Vec<NewTask>, Vec<Result<String, Fault>>) {
         let mut tasks = Vec::with_capacity(drafts.len());
         let mut results = Vec::with_capacity(drafts.len());
-        for draft in drafts {
-            let id = draft.id.clone();
-            match spec::new_task(draft, fresh_id) {
-                Ok(task) => {
+        for draft in &mut drafts {
+            match spec::take_task(draft) {
+                Ok((task, id)) => {
                     tasks.push(task);
                     results.push(Ok(id));
                 }

@@ -41,7 +41,10 @@ async fn submit(server: &str, runs: bool) -> Result<Option<String>, Status> {
     };
     // The same id: a repeat after an unknown outcome is the same task (P8.2).
     while let Err(status) = client
-        .submit_task(v1::SubmitTaskRequest { task: Some(task.clone()), ..Default::default() })
+        .submit_task(v1::SubmitTaskRequest {
+            task: Some(Box::new(task.clone())),
+            ..Default::default()
+        })
         .await
     {
         again(&status)?;

@@ -17,18 +17,34 @@ pub(super) fn of(batch: &HistoryBatch) -> Option<Changes> {
     if batch.after >= batch.through {
         return None;
     }
-    // A row may be newer than its batch, and comes again later.
-    let news = |number: &u64| (batch.after + 1..=batch.through).contains(number);
-    let mut events: Vec<v1::Event> = match batch.gap {
-        Some(_) => vec![missed(batch.through)],
-        None => {
-            let tasks = batch.tasks.iter().filter(|row| news(&row.number)).map(of_task);
-            tasks.chain(batch.runs.iter().filter(|row| news(&row.number)).map(of_run)).collect()
-        }
+    let events = match batch.gap {
+        Some(_) => v1::WatchEventsResponse { events: vec![missed(batch.through)] }.encode_to_vec(),
+        None => events(batch),
     };
-    events.sort_unstable_by_key(|event| event.cursor);
-    let events = v1::WatchEventsResponse { events }.encode_to_vec().into();
-    Some(Changes { first: batch.after + 1, last: batch.through, events })
+    Some(Changes { first: batch.after + 1, last: batch.through, events: events.into() })
+}
+
+/// Those of its rows, by their numbers. Messages that follow each other are read as one, so a single event
+/// is filled again and again.
+fn events(batch: &HistoryBatch) -> Vec<u8> {
+    let tasks = batch.tasks.iter().map(|row| row.number);
+    let mut order: Vec<_> =
+        tasks.chain(batch.runs.iter().map(|row| row.number)).zip(0_usize..).collect();
+    // A row may be newer than its batch, and comes again later.
+    order.retain(|(number, _)| (batch.after + 1..=batch.through).contains(number));
+    order.sort_unstable();
+    let mut one = v1::WatchEventsResponse { events: vec![v1::Event::default()] };
+    let mut all = Vec::new();
+    for (_, place) in order {
+        let mut id = std::mem::take(&mut one.events[0].task_id);
+        id.clear();
+        one.events[0] = match batch.tasks.get(place) {
+            Some(row) => of_task(row, id),
+            None => of_run(&batch.runs[place - batch.tasks.len()], id),
+        };
+        one.encode(&mut all).expect("a vector grows");
+    }
+    all
 }
 
 /// Whatever happened up to this change is not told.
@@ -36,10 +52,10 @@ fn missed(cursor: u64) -> v1::Event {
     v1::Event { cursor, missed: true, ..v1::Event::default() }
 }
 
-fn of_task(row: &TaskRow) -> v1::Event {
+fn of_task(row: &TaskRow, room: String) -> v1::Event {
     v1::Event {
         cursor: row.number,
-        task_id: row.view.id.to_string(),
+        task_id: room + &row.view.id,
         incarnation: row.view.serial,
         status: views::status(row.view.status).into(),
         at: Some(row.view.updated_at.as_micros()),
@@ -48,11 +64,11 @@ fn of_task(row: &TaskRow) -> v1::Event {
     }
 }
 
-fn of_run(row: &RunRow) -> v1::Event {
+fn of_run(row: &RunRow, room: String) -> v1::Event {
     let at = row.view.finished_at.or(row.view.started_at).unwrap_or(row.view.scheduled_for);
     v1::Event {
         cursor: row.number,
-        task_id: row.task_id.to_string(),
+        task_id: room + &row.task_id,
         incarnation: row.incarnation,
         run: Some(row.view.run.0),
         status: views::status(row.view.status).into(),

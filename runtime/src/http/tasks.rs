@@ -40,7 +40,7 @@ pub(super) async fn submit(
     body: Body,
 ) -> Answer {
     let task = json::read_task(&input::text(body, TASK).await?)?;
-    let mut request = v1::SubmitTaskRequest { task: Some(task), ..Default::default() };
+    let mut request = v1::SubmitTaskRequest { task: Some(Box::new(task)), ..Default::default() };
     Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
     let calls = &surface.calls;
     let accepted = calls.submit_task(Call::default(), request).await.map_err(Problem)?;

@@ -124,7 +124,7 @@ impl Client {
 
     async fn create(&self, spec: v1::TaskSpec) -> Result<v1::SubmitTaskResponse, Error> {
         let created = self.line.call(Repeat::SameId, async move |mut to| {
-            let (task, retry) = (Some(spec.clone()), to.again);
+            let (task, retry) = (Some(Box::new(spec.clone())), to.again);
             to.tasks.submit_task(v1::SubmitTaskRequest { task, retry, ..Default::default() }).await
         });
         created.await

@@ -131,7 +131,7 @@ async fn stub(
     let task = |task: tonic::Response<v1::Task>| Answer::Task(Box::new(task.into_inner()));
     Ok(match question.clone() {
         Question::Submit(spec) => {
-            let request = v1::SubmitTaskRequest { task: Some(*spec), retry, ..Default::default() };
+            let request = v1::SubmitTaskRequest { task: Some(spec), retry, ..Default::default() };
             let accepted = tasks.submit_task(request).await?.into_inner();
             Answer::Accepted(vec![Ok((accepted.id, accepted.created))])
         }

@@ -133,11 +133,13 @@ impl State {
     /// Rows of runs and attempts refer to their task's row. One whose task changed again beyond the
     /// batch brings that row along: a row may be newer than the batch (S18), and comes again later.
     fn add_tasks_ahead(&self, batch: &mut HistoryBatch) {
-        let mut present: BTreeSet<u64> = batch.tasks.iter().map(|row| row.view.serial).collect();
+        let mut present: Vec<u64> = batch.tasks.iter().map(|row| row.view.serial).collect();
+        present.sort_unstable();
+        let mut added = BTreeSet::new();
         let runs = batch.runs.iter().map(|row| (&row.task_id, row.incarnation));
         let attempts = batch.attempts.iter().map(|row| (&row.task_id, row.incarnation));
         for (id, serial) in runs.chain(attempts) {
-            if !present.insert(serial) {
+            if present.binary_search(&serial).is_ok() || !added.insert(serial) {
                 continue;
             }
             let record =

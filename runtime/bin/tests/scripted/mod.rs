@@ -122,7 +122,7 @@ impl TaskService for Node {
         let spec = request.into_inner().task.unwrap_or_default();
         let id = spec.id.clone();
         let mut script = self.script();
-        script.submitted.push(spec);
+        script.submitted.push(*spec);
         match script.submits.pop_front() {
             Some(status) => Err(status),
             None => Ok(Response::new(v1::SubmitTaskResponse { id, ..script.accepted.clone() })),

@@ -20,8 +20,10 @@ async fn every_node_takes_submits_and_answers_reads() {
         assert_eq!(got.expect("any node reads").r#type, "noop");
         let again = submit(&mut client, task("from-0", "noop")).await;
         assert!(!again.created, "the same id and spec was accepted before");
-        let request =
-            v1::SubmitTaskRequest { task: Some(task("from-0", "other")), ..Default::default() };
+        let request = v1::SubmitTaskRequest {
+            task: Some(Box::new(task("from-0", "other"))),
+            ..Default::default()
+        };
         let conflict = answered(async || client.submit_task(request.clone()).await).await;
         let conflict = conflict.expect_err("another spec");
         assert_eq!(conflict.code(), tonic::Code::AlreadyExists);
@@ -33,7 +35,7 @@ async fn every_node_takes_submits_and_answers_reads() {
 async fn request_id_makes_one_task_wherever_it_is_asked() {
     let cluster = Nodes::start(3, None);
     let keyed = |task, request_id: &str| v1::SubmitTaskRequest {
-        task: Some(task),
+        task: Some(Box::new(task)),
         request_id: request_id.to_owned(),
         retry: false,
     };

@@ -221,8 +221,11 @@ pub(super) async fn submit(
     client: &mut TaskServiceClient<Channel>,
     task: v1::TaskSpec,
 ) -> v1::SubmitTaskResponse {
-    let request =
-        v1::SubmitTaskRequest { task: Some(task), retry: true, ..v1::SubmitTaskRequest::default() };
+    let request = v1::SubmitTaskRequest {
+        task: Some(Box::new(task)),
+        retry: true,
+        ..v1::SubmitTaskRequest::default()
+    };
     let accepted = answered(async || client.submit_task(request.clone()).await).await;
     accepted.expect("it is legal")
 }

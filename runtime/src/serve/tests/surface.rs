@@ -150,7 +150,7 @@ async fn time_outside_the_calendar_is_refused_and_a_stored_one_spoils_no_list() 
     let mut client = cluster.tasks(0).await;
     for micros in [i64::MIN, i64::MAX] {
         let never = v1::TaskSpec { at: Some(micros), ..task("never", "noop") };
-        let request = v1::SubmitTaskRequest { task: Some(never), ..Default::default() };
+        let request = v1::SubmitTaskRequest { task: Some(Box::new(never)), ..Default::default() };
         let status = client.submit_task(request).await.expect_err("no calendar has it");
         let fault = Fault::from_status(&status).expect("the node says why");
         assert_eq!(fault.0.errors[0].field, "at", "{fault:?}");
