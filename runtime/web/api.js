@@ -39,15 +39,13 @@ export async function get(path, how = {}) {
   const place = path.split('?')[0];
   const known = kept.get(path);
   if (known) return known;
-  const early = window.early?.get(path);
-  window.early?.delete(path);
   let address = path;
   if (!how.fresh && LAGGING.test(place) && !path.includes('consistency='))
     address += `${path.includes('?') ? '&' : '?'}consistency=stale`;
   let answer;
   try {
-    // Past the browser's cache, which would write each answer to its disk.
-    answer = await (early ?? fetch(address, { signal: how.signal, cache: 'no-store' }));
+    // Past the browser's cache, where it would wait for another tab that asks the same.
+    answer = await fetch(address, { signal: how.signal, cache: 'no-store' });
   } catch (error) {
     throw how.signal?.aborted ? error : new Problem(0, { detail: 'the node does not answer' });
   }

@@ -23,6 +23,7 @@ import { always } from './troubles.js';
  * @property {Record<string, any>} ui  what people have opened, chosen or typed here
  * @property {number} asOf
  * @property {boolean} paused
+ * @property {boolean} blank  the screen is still empty: what stands further down may wait for the next drawing
  * @property {() => void} draw
  * @property {(href: string) => void} go
  * @property {(fresh?: boolean) => void} ask
@@ -106,6 +107,7 @@ async function open(scroll = 0) {
     ui: {},
     asOf: 0,
     paused: false,
+    blank: !before,
     draw,
     go,
     ask: (fresh) => poll.ask(fresh),
@@ -120,21 +122,23 @@ async function open(scroll = 0) {
   const poll = new Poll(
     (answers) => ({ ...page.calls({ ...at, ...answers }), ...always(answers) }),
     () => page.every?.(at),
-    (answers, whole) => {
+    async (answers, whole) => {
       if (mine !== turn) return;
       Object.assign(at, answers);
       if (!Object.values(answers.wrong).some((problem) => problem.status === 0)) at.asOf = now();
       const first = shown?.at !== at;
       if (first) {
         clearTimeout(bar);
-        window.early = undefined;
         document.body.classList.remove('loading');
         shown = { page, at, poll };
       }
       draw();
       // For whoever asks how soon it was there.
       if (first) performance.mark('data');
+      if (at.blank) await painted();
+      at.blank = false;
       if (first) arrive(scroll);
+      if (whole && !document.body.dataset.ready) performance.mark('whole');
       if (whole) document.body.dataset.ready = path + search;
     },
   );
@@ -142,8 +146,16 @@ async function open(scroll = 0) {
   poll.ask();
 }
 
+/** Until the browser has drawn what it has, which further answers would put off. A hidden tab never does. */
+const painted = () =>
+  new Promise((done) => {
+    requestAnimationFrame(() => setTimeout(done));
+    setTimeout(done, document.hidden ? 0 : 100);
+  });
+
 /** @param {number} scroll */
 function arrive(scroll) {
+  history.scrollRestoration = 'manual';
   scrollTo(0, scroll);
   const line = location.hash.match(/^#L\d+$/);
   if (line) document.querySelector(line[0])?.scrollIntoView();
@@ -162,7 +174,7 @@ function draw() {
 }
 
 /** @param {string} href */
-export function go(href) {
+function go(href) {
   history.replaceState({ scroll: scrollY }, '');
   const zone = choice();
   const next = new URL(href, location.href);
@@ -233,5 +245,4 @@ keys({
 });
 // Ages go on also where answers come seldom.
 setInterval(() => document.visibilityState === 'visible' && !shown?.at.paused && draw(), 5000);
-history.scrollRestoration = 'manual';
 open();

@@ -24,6 +24,9 @@ export const MENU = /** @type {const} */ ([
 
 const tell = (/** @type {string} */ what) => () => dispatchEvent(new CustomEvent('frame', { detail: what }));
 
+const theme = localStorage.getItem('theme');
+if (theme) document.documentElement.dataset.theme = theme;
+
 function turnTheme() {
   const root = document.documentElement;
   const dark = root.dataset.theme
@@ -116,14 +119,20 @@ function terminal(page, at) {
   </footer>`;
 }
 
-/** @param {import('./app.js').Page} page @param {At} at */
-export function frame(page, at) {
+/** A tab in the background tells of failures too. @param {string} title @param {At} at */
+function nameTab(title, at) {
   const fails = failing(at.got);
-  const title = page.title(at);
   document.title = `${fails ? `${number(fails)} failing · ` : ''}${title === 'DTask' ? '' : `${title} · `}DTask`;
   const icon = document.querySelector('link[rel=icon]');
-  const wanted = new URL(fails ? './icon-failing.svg' : './icon.svg', import.meta.url).pathname;
-  if (icon && icon.getAttribute('href') !== wanted) icon.setAttribute('href', wanted);
+  const present = icon?.getAttribute('href') ?? '';
+  const wanted = present.replace(/[^/]+$/, fails ? 'icon-failing.svg' : 'icon.svg');
+  if (present !== wanted) icon?.setAttribute('href', wanted);
+}
+
+/** @param {import('./app.js').Page} page @param {At} at */
+export function frame(page, at) {
+  const title = page.title(at);
+  if (!at.blank) nameTab(title, at);
   const main = Object.entries(at.wrong).find(([name, problem]) => name === 'main' && problem.status !== 0);
   return html` <a class="skip" href="#main">To the contents</a>
     <header class="top">
@@ -154,7 +163,7 @@ export function frame(page, at) {
             : page.view(at)
       }
     </main>
-    ${terminal(page, at)}
+    ${at.blank ? nothing : terminal(page, at)}
     <p id="readout" aria-hidden="true"></p>
     <p id="said" role="status"></p>`;
 }

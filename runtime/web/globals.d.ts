@@ -1,4 +1,5 @@
-/** What `boot.js` has asked for before the page's modules came. */
+/** What `link.js` has for the scripts that a node makes of the modules. */
 interface Window {
-  early?: Map<string, Promise<Response>>;
+  define(name: string, body: (need: Window['need'], load: Window['need']) => unknown): void;
+  need(name: string): unknown;
 }

@@ -25,7 +25,7 @@ export class Poll {
   /**
    * @param {(answers: Answers) => Calls} calls  what to ask; later questions may rest on earlier answers
    * @param {(got: Record<string, any>) => number | undefined} every
-   * @param {(answers: Answers, whole: boolean) => void} hear
+   * @param {(answers: Answers, whole: boolean) => Promise<void>} hear  further questions wait for it
    */
   constructor(calls, every, hear) {
     this.calls = calls;
@@ -47,8 +47,9 @@ export class Poll {
     this.abort.abort();
     const abort = (this.abort = new AbortController());
     const began = performance.now();
-    await this.round(fresh, abort.signal);
+    await this.round(fresh, abort.signal, new Set());
     if (abort.signal.aborted) return;
+    this.hear(this.answers, true);
     const took = performance.now() - began;
     const left = Date.now() - touched > LEFT_AFTER;
     const pause = left ? QUIET : (this.every(this.answers.got) ?? EVERY);
@@ -59,17 +60,19 @@ export class Poll {
     if (document.visibilityState === 'visible') this.ask();
   }
 
-  /** @param {boolean} fresh @param {AbortSignal} signal */
-  async round(fresh, signal) {
-    const asked = new Set();
-    for (;;) {
+  /** @param {boolean} fresh @param {AbortSignal} signal @param {Set<string>} asked */
+  async round(fresh, signal, asked) {
+    while (!signal.aborted) {
       const calls = Object.entries(this.calls(this.answers));
       for (const [name, path] of calls) {
         if (!path && this.answers.wrong[name]?.status === 0) delete this.answers.wrong[name];
       }
       const wanted = calls.filter(([name, path]) => path && !asked.has(`${name} ${path}`));
       if (!wanted.length) break;
-      const soon = setTimeout(() => this.early(signal), TOGETHER);
+      /** A slow answer does not keep back the next questions either. @type {Promise<void> | undefined} */
+      let beside;
+      const goOn = () => (beside = this.early(signal).then(() => this.round(fresh, signal, asked)));
+      const soon = setTimeout(goOn, TOGETHER);
       await Promise.all(
         wanted.map(async ([name, path]) => {
           asked.add(`${name} ${path}`);
@@ -78,16 +81,16 @@ export class Poll {
       );
       clearTimeout(soon);
       if (signal.aborted) return;
-      this.hear(this.answers, false);
+      await this.hear(this.answers, false);
+      await beside;
     }
-    this.hear(this.answers, true);
   }
 
   /** Shows what has come, if that is a page already. @param {AbortSignal} signal */
-  early(signal) {
+  async early(signal) {
     const { got, wrong } = this.answers;
     const waits = this.calls(this.answers).main && !got.main && !wrong.main;
-    if (!waits && !signal.aborted) this.hear(this.answers, false);
+    if (!waits && !signal.aborted) await this.hear(this.answers, false);
   }
 
   /** @param {string} name @param {string} path @param {{fresh: boolean, signal: AbortSignal}} how */

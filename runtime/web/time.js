@@ -40,13 +40,24 @@ function ahead(ms, zone) {
 const MONTHS = 'January February March April May June July August September October November December'.split(
   ' ',
 );
+const WEEKDAYS = 'Sun Mon Tue Wed Thu Fri Sat'.split(' ');
+
+/** @param {number} value */
+const two = (value) => String(value).padStart(2, '0');
 
 /** The fields of a clock on the wall. @param {string | number} moment @param {string} zone */
 export function wall(moment, zone) {
   const ms = millis(moment);
   const date = new Date(ms + 60_000 * ahead(ms, zone));
-  const [weekday, day, , year, hour, minute, second] = date.toUTCString().split(/[, :]+/);
-  return { weekday, day: String(+day), month: MONTHS[date.getUTCMonth()], year, hour, minute, second };
+  return {
+    weekday: WEEKDAYS[date.getUTCDay()],
+    day: String(date.getUTCDate()),
+    month: MONTHS[date.getUTCMonth()],
+    year: String(date.getUTCFullYear()),
+    hour: two(date.getUTCHours()),
+    minute: two(date.getUTCMinutes()),
+    second: two(date.getUTCSeconds()),
+  };
 }
 
 /** Each locale knows the letters of its own zones; the others say an offset. */

@@ -109,23 +109,32 @@ fn people_find_and_change_things() -> Result<()> {
     Ok(())
 }
 
-/// From the address to the first answers on the page. Told and not judged: docs/performance.md has what it
-/// was on a quiet machine.
+/// From the address to the first answers on the screen. The times are told and not judged:
+/// docs/performance.md has what they were on a quiet machine.
 fn how_soon(office: &Office) -> Result<()> {
+    const MOMENTS: [&str; 3] = ["data", "first-contentful-paint", "whole"];
     let moment = |name: &str| {
         let entry = format!("performance.getEntriesByName('{name}')[0]");
         office.browser.until(name, &format!("return !!{entry}"))?;
         office.browser.run(&format!("return {entry}.startTime"))?.as_f64().context("a time")
     };
+    let late = "const data = performance.getEntriesByName('data')[0].startTime;
+        return performance.getEntriesByType('resource')
+            .filter((it) => it.initiatorType === 'fetch' && it.startTime < data - 1)
+            .map((it) => it.name).join(' ')";
     for page in ["/", "/tasks/nightly-report"] {
-        let (mut data, mut painted) = (Vec::new(), Vec::new());
-        for _ in 0..9 {
+        let mut times = MOMENTS.map(|_| Vec::<f64>::new());
+        // A browser that has just started is busy with itself for the first few.
+        for _ in 0..21 {
             office.go(page)?;
-            data.push(moment("data")?);
             // Nothing is painted before there is data.
-            painted.push(moment("first-contentful-paint")?);
+            for (name, times) in MOMENTS.into_iter().zip(&mut times) {
+                times.push(moment(name)?);
+            }
         }
-        for (what, mut times) in [("data", data), ("painted", painted)] {
+        let late = office.browser.text(late)?;
+        ensure!(late.is_empty(), "{page} waits for what `ahead` in page.rs does not name: {late}");
+        for (what, mut times) in MOMENTS.into_iter().zip(times) {
             let first = times.remove(0);
             times.sort_by(f64::total_cmp);
             let usual = times[times.len() / 2];

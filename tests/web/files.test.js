@@ -1,8 +1,9 @@
-// The page's files: what is carried, what is imported, how much all of it weighs, and what others made.
+// The page's files: what is carried, what is imported, and what others made. What they weigh as they are
+// sent is tested in `runtime/src/http/page.rs`.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { gzipSync } from 'node:zlib';
+import { parsers } from 'prettier/plugins/babel';
 
 const WEB = new URL('../../runtime/web/', import.meta.url);
 const read = (/** @type {string} */ name, from = WEB) => readFileSync(new URL(name, from), 'utf8');
@@ -14,10 +15,6 @@ const files = readdirSync(WEB, { recursive: true, withFileTypes: true })
 
 /** Longer files hide a second thing. */
 const LINES_MAX = 350;
-/** Everything, compressed: more than this is another kind of page. */
-const ALL_BYTES_MAX = 80 * 1024;
-/** What the first screen needs. */
-const FIRST_BYTES_MAX = 50 * 1024;
 
 /** @param {string} name */
 const imports = (name) =>
@@ -34,12 +31,14 @@ function closure(name, seen = new Set()) {
   return seen;
 }
 
+/** One of the lists of `files!`. @param {string} list */
+const listed = (list) =>
+  read('../src/http/files.rs')
+    .match(`\n    ${list} \\[\n([^\\]]*)`)?.[1]
+    .match(/[^"\s]+/g) ?? [];
+
 test('a node carries each file', () => {
-  const source = read('../src/http/page.rs');
-  const listed = [...(source.match(/\nfiles! \{([^}]*)\}/)?.[1] ?? '').matchAll(/"([^"]+)"/g)].map(
-    ([, name]) => name,
-  );
-  assert.deepEqual(listed, files);
+  assert.deepEqual(['first', 'rest', 'others'].flatMap(listed).sort(), files);
 });
 
 test('each import leads to a file, and each module is used', () => {
@@ -47,7 +46,7 @@ test('each import leads to a file, and each module is used', () => {
   const later = ['app.js', ...pages].flatMap((name) =>
     [...read(name).matchAll(/(?:await|=) import\('\.+\/(\w+\.js)'\)/g)].map(([, file]) => file),
   );
-  const used = new Set(['boot.js', ...['app.js', ...later, ...pages].flatMap((name) => [...closure(name)])]);
+  const used = new Set(['link.js', ...['app.js', ...later, ...pages].flatMap((name) => [...closure(name)])]);
   assert.deepEqual(
     [...used].filter((name) => !files.includes(name)),
     [],
@@ -62,34 +61,44 @@ test('each import leads to a file, and each module is used', () => {
   assert.deepEqual([...new Set([...named, 'pages/missing.js'])].sort(), pages);
 });
 
-test('the first screen asks for its modules in one round', () => {
-  const asked = [...read('index.html').matchAll(/rel="modulepreload" href="\/ui\/\{hash\}\/([^"]+)"/g)].map(
-    ([, name]) => name,
-  );
-  // Also what the two pages share by which most people come in.
-  const shared = [...closure('pages/now.js')].filter((name) => closure('pages/task.js').has(name));
-  const needed = [...new Set([...closure('app.js'), ...shared])].filter((name) => name !== 'app.js');
-  assert.deepEqual(asked.sort(), needed.sort());
+test('the first script has what the two pages need by which most people come in', () => {
+  const needed = ['app.js', 'pages/now.js', 'pages/task.js', 'log.js'].flatMap((name) => [...closure(name)]);
+  assert.deepEqual(listed('first'), [...new Set(needed)].sort());
+});
+
+/** Every node of a syntax tree. @param {any} node @returns {any[]} */
+const nodes = (node) =>
+  node && typeof node === 'object' ? [node, ...Object.values(node).flatMap(nodes)] : [];
+
+test('modules keep to what a node can join by their lines', async () => {
+  const known =
+    /^(import \{(\s+\w+,?)+\s\} from '\.\.?\/[\w/-]+\.js';|export (default |(const|class|(async )?function) \w+[ (]))/;
+  for (const name of [...listed('first'), ...listed('rest')].filter((name) => !name.startsWith('vendor/'))) {
+    const text = read(name);
+    assert.ok(!imports(name).some((other) => closure(other).has(name)), `${name} imports in a circle`);
+    for (const node of nodes(await parsers.babel.parse(text, {}))) {
+      const source = text.slice(node.start, node.end);
+      const place = `${name}: runtime/src/http/script.rs misreads ${source}`;
+      if (/^(Import|Export\w+)Declaration$/.test(node.type)) assert.match(source, known, place);
+      if (node.type === 'ImportExpression') assert.equal(text[node.start - 1], ' ', place);
+      if (/^(StringLiteral|RegExpLiteral|TemplateElement|CommentLine)$/.test(node.type))
+        assert.doesNotMatch(source, /\/\*\*| import\(|\n\s*(\/\/|import |export )/, place);
+      // Indentation is not sent, which only HTML does not mind.
+      if (node.type === 'TemplateLiteral' && !/(html|svg)$/.test(text.slice(0, node.start)))
+        assert.ok(!node.quasis.some((part) => part.value.raw.includes('\n')), place);
+      if (node.type === 'Identifier') assert.doesNotMatch(source, /^(need|load)$/, place);
+      assert.notEqual(node.type, 'MetaProperty', place);
+    }
+  }
 });
 
 test('each file says what it is, and one thing', () => {
   for (const name of files.filter((name) => /\.(js|css)$/.test(name) && !name.startsWith('vendor/'))) {
     const text = read(name);
-    assert.match(text, /^(\/\/|\/\*) [A-Z]/, `${name} begins without a word on itself`);
+    assert.match(text, /^(\/\/|\/\*\*) [A-Z]/, `${name} begins without a word on itself`);
     const lines = text.split('\n').length;
     assert.ok(name.endsWith('.css') || lines <= LINES_MAX, `${name} has ${lines} lines`);
   }
-});
-
-test('the page stays small', (context) => {
-  const weight = (/** @type {Iterable<string>} */ names) =>
-    [...names].reduce((sum, name) => sum + gzipSync(read(name)).length, 0);
-  const modules = new Set([...closure('app.js'), ...closure('pages/now.js')]);
-  const first = weight(['index.html', 'app.css', 'boot.js', 'icon.svg', ...modules]);
-  const all = weight(files);
-  context.diagnostic(`all ${all} bytes, first screen ${first}`);
-  assert.ok(all <= ALL_BYTES_MAX, `${all} bytes`);
-  assert.ok(first <= FIRST_BYTES_MAX, `${first} bytes`);
 });
 
 test('what others made is as they published it, with its licence', () => {

@@ -1,8 +1,6 @@
 // What the page computes by itself: times, texts, log colours, commands, forms.
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { runInNewContext } from 'node:vm';
 
 // lit-html looks for a document when it is loaded; nothing is drawn here.
 Object.assign(globalThis, {
@@ -191,24 +189,25 @@ test('clocks agree with those of Intl, through a year and its changes', () => {
   }
 });
 
-test('what is asked ahead is what the page asks first', async () => {
-  const boot = readFileSync(new URL(`${WEB}/boot.js`, import.meta.url), 'utf8');
-  const { always } = await import(`${WEB}/troubles.js`);
-  for (const [pathname, name] of [
-    ['/', 'now'],
-    ['/tasks/a', 'task'],
-  ]) {
-    const window = {};
-    runInNewContext(boot, {
-      window,
-      location: { pathname, search: '' },
-      fetch: async () => {},
-      localStorage: { getItem() {} },
-    });
-    const at = { got: {}, wrong: {}, ui: {}, params: { id: 'a' }, query: new URLSearchParams() };
-    const calls = { ...(await import(`${WEB}/pages/${name}.js`)).default.calls(at), ...always(at) };
-    assert.deepEqual([...window.early.keys()].sort(), Object.values(calls).filter(Boolean).sort());
-  }
+test('a slow answer keeps back neither the others nor the questions that rest on them', async (context) => {
+  const events = { addEventListener() {}, removeEventListener() {} };
+  for (const target of [globalThis, document]) Object.assign(target, events);
+  const { Poll } = await import(`${WEB}/poll.js`);
+  let release;
+  const slow = new Promise((done) => (release = done));
+  context.mock.method(globalThis, 'fetch', async (path) => Response.json(path === '/slow' ? await slow : {}));
+  const heard = [];
+  const poll = new Poll(
+    ({ got }) => ({ main: '/main', slow: '/slow', next: got.main && '/next' }),
+    () => undefined,
+    async ({ got }, whole) => {
+      heard.push(whole ? 'whole' : Object.keys(got).join(' '));
+      if (got.next) release({});
+    },
+  );
+  await poll.ask();
+  poll.stop();
+  assert.deepEqual([...new Set(heard)], ['main', 'main next', 'main next slow', 'whole']);
 });
 
 test('a copy of a task keeps its steps, labels and notifications', () => {

@@ -2,7 +2,7 @@
 //! `application/problem+json` (RFC 9457).
 
 use axum::extract::{Request, State};
-use axum::http::header::{CONTENT_TYPE, IF_MATCH, RETRY_AFTER};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, IF_MATCH, RETRY_AFTER};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -114,6 +114,8 @@ pub(super) async fn dress(
             headers.insert(HeaderName::from_static(name), value);
         }
     }
+    // Else a browser writes what it has preloaded to its disk, and shows that on the way back.
+    headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
 }
 

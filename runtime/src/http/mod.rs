@@ -8,6 +8,7 @@ mod cluster;
 mod edge;
 mod events;
 mod executions;
+mod files;
 pub mod input;
 mod openapi;
 pub mod origin;
@@ -17,6 +18,7 @@ mod query;
 #[cfg(not(madsim))]
 mod rest;
 mod routes;
+mod script;
 mod tasks;
 #[cfg(all(test, not(madsim)))]
 mod tests;

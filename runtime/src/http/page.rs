@@ -1,21 +1,20 @@
 //! The web page: what a browser gets at the addresses that people see. Their data stands behind the
 //! same address with `/v1` in front, and the page asks for it as any other caller does.
-//!
-//! A release carries the files of `runtime/web`; a debug build reads them from there each time, so that
-//! whoever changes one only reloads the page.
 
-use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use axum::Router;
 use axum::http::Uri;
-use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY};
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, LINK, REFERRER_POLICY,
+};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Surface;
 use super::edge::{Answer, no_such_path};
+use super::files::{INDEX, SERVED, served};
 use super::input::Path;
 
 /// Addresses that people see. What stands there is the page's own affair.
@@ -34,84 +33,6 @@ const ADDRESSES: [&str; 13] = [
     "/cluster",
     "/new",
 ];
-
-/// The page's files, by their names below `runtime/web`.
-macro_rules! files {
-    ($($name:literal)*) => {
-        const FILES: &[&str] = &[$($name),*];
-
-        #[cfg(not(debug_assertions))]
-        fn read(name: &str) -> Option<Cow<'static, [u8]>> {
-            match name {
-                $($name => {
-                    Some(include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/web/", $name)).into())
-                })*
-                _ => None,
-            }
-        }
-    };
-}
-
-files! {
-    "acts.js"
-    "ansi.js"
-    "api.js"
-    "app.css"
-    "app.js"
-    "attempt.js"
-    "bars.js"
-    "boot.js"
-    "bulk.js"
-    "command.js"
-    "copy.js"
-    "dialog.js"
-    "ends.js"
-    "fires.js"
-    "frame.js"
-    "graph.js"
-    "heat.js"
-    "icon-failing.svg"
-    "icon.svg"
-    "index.html"
-    "keys.js"
-    "log.js"
-    "login.js"
-    "pages/cluster.js"
-    "pages/edit.js"
-    "pages/errors.js"
-    "pages/execution.js"
-    "pages/executions.js"
-    "pages/fires.js"
-    "pages/missing.js"
-    "pages/now.js"
-    "pages/queues.js"
-    "pages/task.js"
-    "pages/tasks.js"
-    "pages/workers.js"
-    "parts.js"
-    "poll.js"
-    "rule.js"
-    "say.js"
-    "shape.js"
-    "spec.js"
-    "steady.js"
-    "strip.js"
-    "text.js"
-    "time.js"
-    "troubles.js"
-    "vendor/lit-html/LICENSE"
-    "vendor/lit-html/lit-html.js"
-}
-
-/// The page.
-const INDEX: &str = "index.html";
-
-/// Only what is listed, which no way through the folders is.
-#[cfg(debug_assertions)]
-fn read(name: &str) -> Option<Cow<'static, [u8]>> {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("web");
-    FILES.contains(&name).then(|| std::fs::read(folder.join(name)).ok()).flatten().map(Cow::from)
-}
 
 /// Nothing runs, shows or leaves but what this node serves. lit-html makes its templates under a
 /// policy of its own; no text of a task ever becomes one.
@@ -132,8 +53,8 @@ fn hash() -> String {
 
 fn fresh_hash() -> String {
     let mut hash = Xxh3::new();
-    for name in FILES {
-        hash.update(&read(name).unwrap_or_default());
+    for name in SERVED {
+        hash.update(served(name).unwrap_or_default().as_bytes());
     }
     format!("{:016x}", hash.digest())
 }
@@ -144,26 +65,44 @@ pub(super) fn routes() -> Router<Surface> {
     pages.route(file, get(self::file))
 }
 
-async fn index() -> Response {
-    let page = read(INDEX).unwrap_or_default();
-    let page = String::from_utf8_lossy(&page).replace(HASH, &hash());
+async fn index(uri: Uri) -> Response {
+    let hash = hash();
+    let page = served(INDEX).unwrap_or_default().replace(HASH, &hash);
+    let ahead = ahead(uri.path(), &hash);
     let headers = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
         (CACHE_CONTROL, "no-cache"),
         (CONTENT_SECURITY_POLICY, POLICY),
         (REFERRER_POLICY, "no-referrer"),
+        (LINK, ahead.as_str()),
     ];
     (headers, page).into_response()
+}
+
+/// What the page at `path` will ask for first, to the letter: the browser sends it before any script runs.
+fn ahead(path: &str, hash: &str) -> String {
+    let call = |call: &str| format!("</v1/{call}>; rel=preload; as=fetch; crossorigin");
+    let mut links = vec![call("cluster"), call("troubles")];
+    // Anybody can write an address: nothing in it may end a link.
+    let is_plain = |id: &&str| id.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:~".contains(c));
+    let task = path.strip_prefix("/tasks/").and_then(|rest| rest.split("/runs/").next());
+    if let Some(id) = task.filter(is_plain) {
+        let runs = format!("tasks/{id}/runs?order_by=run+desc&page_size=100&consistency=stale");
+        links.extend([call(&format!("tasks/{id}?consistency=stale")), call(&runs)]);
+    } else if path != "/" {
+        links.push(format!("</ui/{hash}/rest.js>; rel=modulepreload"));
+    }
+    links.join(", ")
 }
 
 /// While a cluster is upgraded, a page of one version may ask a node of another: it gets that node's
 /// file, and does not keep it. The page itself is never one of them: here it would come without its policy.
 async fn file(Path((wanted, name)): Path<(String, String)>, uri: Uri) -> Answer {
-    let Some(bytes) = read(&name).filter(|_| name != INDEX) else {
+    let Some(text) = served(&name).filter(|_| name != INDEX) else {
         return Err(no_such_path(uri).await);
     };
     let keep = if wanted == hash() { FOR_EVER } else { "no-store" };
-    Ok(([(CONTENT_TYPE, kind(&name)), (CACHE_CONTROL, keep)], bytes).into_response())
+    Ok(([(CONTENT_TYPE, kind(&name)), (CACHE_CONTROL, keep)], text).into_response())
 }
 
 fn kind(name: &str) -> &'static str {
@@ -190,13 +129,23 @@ mod tests {
     use crate::host::status::NodeStatus;
     use crate::http::origin::Names;
 
-    /// Status, what the answer says of keeping it, and its text.
-    async fn get(path: &str) -> (u16, String, String) {
+    /// Everything, as it is sent: more than this is another kind of page.
+    const ALL_BYTES_MAX: usize = 72 * 1024;
+    /// What the first page and a task's need.
+    const FIRST_BYTES_MAX: usize = 40 * 1024;
+
+    async fn ask(path: &str, encoding: &str) -> Response {
         let (handle, _inbox) = inbox();
         let calls = Calls::new(handle, Arc::new(NodeStatus::new(NodeId(1))), None);
-        let request = Request::get(path).body(Body::empty()).expect("it is well formed");
+        let request = Request::get(path).header("accept-encoding", encoding);
+        let request = request.body(Body::empty()).expect("it is well formed");
         let answer = crate::http::router(Arc::new(calls), Names::default()).oneshot(request).await;
-        let answer = answer.expect("it answers");
+        answer.expect("it answers")
+    }
+
+    /// Status, what the answer says of keeping it, and its text.
+    async fn get(path: &str) -> (u16, String, String) {
+        let answer = ask(path, "identity").await;
         let status = answer.status().as_u16();
         let keep = answer.headers().get(CACHE_CONTROL).and_then(|keep| keep.to_str().ok());
         let keep = keep.unwrap_or_default().to_owned();
@@ -211,7 +160,7 @@ mod tests {
             assert_eq!((status, &*keep), (200, "no-cache"), "{address}");
             let links: Vec<&str> =
                 page.split('"').filter(|word| word.starts_with("/ui/")).collect();
-            assert!(links.len() > 4, "{page}");
+            assert_eq!(links.len(), 3, "{page}");
             if address == "/" {
                 for link in links {
                     let (status, keep, _) = get(link).await;
@@ -222,9 +171,35 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn page_stays_small() {
+        let (mut all, mut first) = (0, 0);
+        for name in SERVED {
+            let path = if name == INDEX { "/".to_owned() } else { format!("/ui/0/{name}") };
+            let answer = ask(&path, "gzip").await;
+            assert_eq!(answer.status().as_u16(), 200, "{name}");
+            let bytes = to_bytes(answer.into_body(), 1 << 20).await.expect("it is whole").len();
+            all += bytes;
+            first += if name == "rest.js" || name.starts_with("vendor/") { 0 } else { bytes };
+        }
+        assert!(all <= ALL_BYTES_MAX, "all of it has {all} bytes");
+        assert!(first <= FIRST_BYTES_MAX, "the first screen has {first} bytes");
+    }
+
+    #[test]
+    fn address_adds_no_link_of_its_own() {
+        assert!(ahead("/tasks/a~1~b/runs/2", "0").contains("</v1/tasks/a~1~b?consistency=stale>"));
+        assert_eq!(ahead("/tasks/a>;rel=preconnect,<b", "0"), ahead("/queues", "0"));
+    }
+
+    #[tokio::test]
+    async fn no_answer_of_the_api_is_kept() {
+        assert_eq!(get("/v1/nothing").await.1, "no-store");
+    }
+
+    #[tokio::test]
     async fn file_of_another_version_is_not_kept_and_no_other_file_is_served() {
-        assert_eq!(get("/ui/0/app.js").await.1, "no-store");
-        for name in ["nothing.js", "index.html", "../Cargo.toml", "%2e%2e%2fCargo.toml"] {
+        assert_eq!(get("/ui/0/first.js").await.1, "no-store");
+        for name in ["app.js", "index.html", "../Cargo.toml", "%2e%2e%2fCargo.toml"] {
             assert_eq!(get(&format!("/ui/0/{name}")).await.0, 404, "{name}");
         }
     }

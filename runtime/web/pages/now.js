@@ -30,6 +30,9 @@ const KINDS = {
 /** @param {Trouble} trouble */
 const alone = (trouble) => trouble.count === 1 && trouble.task_ids.length === 1;
 
+/** @param {At} at @param {string} call */
+const heard = (at, call) => at.got[call] || at.wrong[call];
+
 /** @param {At} at */
 function sentence(at) {
   const rows = troubles(at.got);
@@ -53,7 +56,7 @@ function sentence(at) {
     said.push(`${count(others, 'thing')} of the cluster ${others === 1 ? 'needs' : 'need'} somebody`);
   const running = at.got.cluster?.executions_running ?? 0;
   const next = fromTasks(at.got.schedules)[0]?.next_run_at;
-  const goes = [running ? `${number(running)} ${running === 1 ? 'runs' : 'run'}` : 'Nothing runs'];
+  const goes = [running ? `${number(running)} ${running === 1 ? 'is' : 'are'} running` : 'Nothing runs'];
   if (next) goes.push(`the next fires at ${clock(next, at.zone)} ${letters(next, at.zone)}`);
   const wrong = said.length > 0;
   return html`<h1 class="sentence ${wrong ? 'bad' : 'fine'}">
@@ -249,6 +252,8 @@ export default {
   title: () => 'DTask',
   every: () => 1000,
   calls(at) {
+    // What is wrong comes first, and waits neither for the database nor for the drawing of the rest.
+    if (at.blank) return {};
     const ids = apart(troubles(at.got))
       .filter((row) => row.kind === 'failing' && alone(row))
       .slice(0, TROUBLES)
@@ -270,7 +275,7 @@ export default {
     }
     return html`${sentence(at)}${troubleTable(at)}
       <div class="columns">
-        ${running(at)}${next(at)}
+        ${heard(at, 'running') && running(at)}${heard(at, 'schedules') && next(at)}
         ${
           at.got.stats
             ? html`<section class="wide">

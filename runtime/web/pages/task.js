@@ -122,9 +122,11 @@ function runPart(task, run, at) {
       last
         ? html`${course(last, at)}${last.error ? html`<p class="error">${plain(last.error)}</p>` : nothing}
           ${hasSteps(task) ? nothing : html`${rows.length > 1 ? attempts(rows, last.id, at) : nothing}${log(last)}${facts(last, at)}`}`
-        : html`<p class="muted">
-            ${run.status === 'skipped' ? `It was skipped: ${plain(run.reason)}.` : `No attempt has begun${run.reason ? `: ${plain(run.reason)}` : ''}.`}
-          </p>`
+        : run.attempts && !at.got.executions
+          ? nothing
+          : html`<p class="muted">
+              ${run.status === 'skipped' ? `It was skipped: ${plain(run.reason)}.` : `No attempt has begun${run.reason ? `: ${plain(run.reason)}` : ''}.`}
+            </p>`
     }
   </section>`;
 }
@@ -226,7 +228,7 @@ export default {
             </section>`
           : nothing
       }
-      ${definition(task, at)}`;
+      ${at.blank ? nothing : definition(task, at)}`;
   },
   command: (at) =>
     at.params.run ? ['task', 'logs', at.params.id, '--run', at.params.run] : ['task', 'get', at.params.id],
