@@ -155,6 +155,8 @@ fn what_fails(office: &Office) -> Result<()> {
     office.shows("connecting to db-7.internal")?;
     // The zone is the schedule's, not the browser's.
     office.shows("Europe/Paris")?;
+    office.go("/errors")?;
+    office.shows("exit code 3")?;
     office.quiet("the way to a log")
 }
 

@@ -1,7 +1,8 @@
 // Failures grouped by what they say: thousands of them are often three errors.
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { act } from '../bulk.js';
-import { filters, head, nothingHere, tabs, taskLink, when } from '../parts.js';
+import { options } from '../command.js';
+import { filters, head, nothingHere, partial, tabs, taskLink, when } from '../parts.js';
 import { line, number, plain, query } from '../text.js';
 
 /** @typedef {import('../app.js').At} At */
@@ -18,13 +19,13 @@ const group = (row, at) =>
   html`<tr>
     <td class="number right">${number(row.count)} ×</td>
     <td class="grow">
-      <a class="name reason whole" href="/executions/${row.latest_execution}">${line(row.error, 400)}</a>
+      <a class="name whole" href="/executions/${row.latest_execution}">${line(row.error, 400)}</a>
       <div class="muted">
         ${row.task_ids.slice(0, 5).map((/** @type {string} */ id) => html`${taskLink({ id })} `)}${row.task_ids.length > 5 ? `and ${number(row.task_ids.length - 5)} more` : nothing}
       </div>
     </td>
-    <td class="moment">${when(row.first_at, at)}</td>
-    <td class="moment">${when(row.last_at, at)}</td>
+    <td class="moment" data-name="first">${when(row.first_at, at)}</td>
+    <td class="moment" data-name="last">${when(row.last_at, at)}</td>
     <td class="acts">
       <a class="button" href="/executions/${row.latest_execution}">Log</a>
       <button @click=${() => act(at, 'retry', row.task_ids)}>Retry</button>
@@ -38,10 +39,11 @@ export default {
     main: `/v1/errors${at.search || query({ from: '-24h' })}`,
   }),
   view(at) {
-    const { errors = [], looked_at: looked = 0, more = false } = at.got.errors ?? {};
+    const { errors = [], looked_at: looked = 0, more = false } = at.got.main ?? {};
     return html`${head('Errors', html`<a href="/executions${query({ status: 'failed,timed_out,lost', from: at.query.get('from') ?? '-24h' })}">One by one</a>`)}
       ${tabs(RANGES, at.path + (at.search || '?from=-24h'), 'Range')}
       <div class="bar">${filters(at, ['from'])}</div>
+      ${partial(at.got.main)}
       ${
         errors.length
           ? html`<p class="muted">
@@ -64,8 +66,8 @@ export default {
                   ${errors.map((/** @type {any} */ row) => group(row, at))}
                 </tbody>
               </table>`
-          : at.wrong.errors
-            ? nothingHere('This node does not group errors: see them one by one.')
+          : !at.got.main
+            ? nothing
             : nothingHere(
                 html`Nothing
                 failed${at.query.get('type') ? html` of type ${plain(at.query.get('type'))}` : nothing} in
@@ -73,11 +75,5 @@ export default {
               )
       }`;
   },
-  command: (at) => [
-    'executions',
-    '--status',
-    'failed,timed_out,lost',
-    '--from',
-    at.query.get('from') ?? '-24h',
-  ],
+  command: (at) => ['errors', ...options(at.query, ['from', 'to', 'type', 'queue'])],
 };
