@@ -83,16 +83,6 @@ const SCHEDULES: &[Schedule] = &[
         runs: 9,
         line: "",
     },
-    Schedule {
-        id: "hostile",
-        name: HOSTILE,
-        rule: ("cron_expr", "0 12 * * *"),
-        timezone: "UTC",
-        queue: "default",
-        runs: 2,
-        line: "printf '<script>window.hacked=1</script>\\n\\033]0;title\\007\\033[2Jcleared\\n'; \
-               echo '<img src=x onerror=\"window.hacked=1\">' >&2; exit 1",
-    },
     // Longer than its period: what falls due meanwhile is skipped.
     Schedule {
         id: "slow-sync",
@@ -105,6 +95,17 @@ const SCHEDULES: &[Schedule] = &[
     },
 ];
 
+const INTRUDER: Schedule = Schedule {
+    id: "hostile",
+    name: HOSTILE,
+    rule: ("cron_expr", "0 12 * * *"),
+    timezone: "UTC",
+    queue: "default",
+    runs: 2,
+    line: "printf '<script>window.hacked=1</script>\\n\\033]0;title\\007\\033[2Jcleared\\n'; \
+           echo '<img src=x onerror=\"window.hacked=1\">' >&2; exit 1",
+};
+
 /// How often, and how far apart, a cluster without a leader is asked.
 const TRIES: u32 = 100;
 const AGAIN: Duration = Duration::from_millis(200);
@@ -113,20 +114,7 @@ const FLOOD: usize = 400;
 
 /// Tells the whole story to a cluster with a worker that runs commands.
 pub fn tell(cluster: &Cluster) -> Result<()> {
-    for schedule in SCHEDULES {
-        submit(cluster, schedule)?;
-    }
-    // Every schedule's next run begins when the one before has ended: a strip of runs, not a pile.
-    let most = SCHEDULES.iter().map(|schedule| schedule.runs).max().unwrap_or(0);
-    for round in 0..most {
-        for schedule in SCHEDULES.iter().filter(|schedule| round < schedule.runs) {
-            post(cluster, &format!("/v1/tasks/{}/trigger", schedule.id), &json!({}))?;
-        }
-        for schedule in SCHEDULES.iter().filter(|schedule| round < schedule.runs) {
-            let wait = format!("/v1/tasks/{}/wait?timeout=20s&run={}", schedule.id, round + 1);
-            http::get(cluster, 1, &wait)?;
-        }
-    }
+    run(cluster, SCHEDULES)?;
     let flood: Vec<Value> = (0..FLOOD)
         .map(|number| json!({"id": format!("video-{number}"), "type": "ffmpeg", "queue": "media"}))
         .collect();
@@ -142,6 +130,29 @@ pub fn tell(cluster: &Cluster) -> Result<()> {
     post(cluster, "/v1/queues/mail/pause", &json!({"note": "the relay is down"}))?;
     post(cluster, "/v1/queues/import/limit", &json!({"concurrency": 4}))?;
     std::thread::sleep(Duration::from_secs(1));
+    Ok(())
+}
+
+/// Adds a schedule whose name and output try to be more than texts.
+pub fn intrude(cluster: &Cluster) -> Result<()> {
+    run(cluster, &[INTRUDER])
+}
+
+fn run(cluster: &Cluster, schedules: &[Schedule]) -> Result<()> {
+    for schedule in schedules {
+        submit(cluster, schedule)?;
+    }
+    // Every schedule's next run begins when the one before has ended: a strip of runs, not a pile.
+    let most = schedules.iter().map(|schedule| schedule.runs).max().unwrap_or(0);
+    for round in 0..most {
+        for schedule in schedules.iter().filter(|schedule| round < schedule.runs) {
+            post(cluster, &format!("/v1/tasks/{}/trigger", schedule.id), &json!({}))?;
+        }
+        for schedule in schedules.iter().filter(|schedule| round < schedule.runs) {
+            let wait = format!("/v1/tasks/{}/wait?timeout=20s&run={}", schedule.id, round + 1);
+            http::get(cluster, 1, &wait)?;
+        }
+    }
     Ok(())
 }
 

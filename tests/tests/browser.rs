@@ -46,6 +46,7 @@ impl Office {
         cluster.start_worker("w1", 8)?;
         cluster.leader()?;
         story::tell(&cluster)?;
+        story::intrude(&cluster)?;
         let browser = Browser::start("America/New_York")?;
         browser.look(WIDE, "light")?;
         Ok(Self { cluster, browser })

@@ -40,7 +40,7 @@ mod screens {
     /// Longer pages are cut.
     const HEIGHT_MAX: u32 = 2400;
     /// The picture in README.md, and how much of the first page it has.
-    const PICTURE: (&str, u32, u32) = ("docs/page.webp", 1200, 640);
+    const PICTURE: (&str, u32, u32) = ("docs/page.webp", 1200, 604);
 
     pub(super) fn write() -> Result<()> {
         let mut cluster = Cluster::new(3)?;
@@ -59,6 +59,7 @@ mod screens {
             fs::write(root().join(file), browser.picture(width, height, "webp")?)?;
             return Ok(());
         }
+        story::intrude(&cluster)?;
         let mut sheet = "<!doctype html><title>DTask</title><body bgcolor=gray>".to_owned();
         for (name, path) in PAGES {
             write!(sheet, "<h2>{path}</h2>")?;
