@@ -146,10 +146,11 @@ async function open(scroll = 0) {
   poll.ask();
 }
 
-/** Until the browser has drawn what it has, which further answers would put off. A hidden tab never does. */
+/** Until the browser shows what it has, which further work would put off. A hidden tab never does. */
 const painted = () =>
   new Promise((done) => {
-    requestAnimationFrame(() => setTimeout(done));
+    const look = () => performance.getEntriesByName('first-contentful-paint').length && done(true);
+    new PerformanceObserver(look).observe({ type: 'paint', buffered: true });
     setTimeout(done, document.hidden ? 0 : 100);
   });
 
