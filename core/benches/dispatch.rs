@@ -181,11 +181,11 @@ fn cpu() -> Duration {
 }
 
 fn measure(name: &str, state: &State) {
-    let (sessions, mut floor) = (workers(), Floor::default());
+    let (mut sessions, mut floor) = (workers(), Floor::default());
     let (begun, mut plans) = (cpu(), 0);
     while cpu() - begun < LONG {
         for _ in 0..100 {
-            floor.renew(NOW, &sessions);
+            floor.renew(NOW, &mut sessions);
             let (pairings, _) = pair(START, state, (&mut floor, &sessions), ENTRY_COMMANDS_MAX);
             assert_eq!(black_box(pairings).len(), 10);
         }

@@ -7,16 +7,17 @@
 //! have its seventeenth; counted by worker, those that live for a few runs would not.)
 
 mod needs;
+mod renew;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use self::needs::Choosy;
-use super::crews::Offer;
+use super::crews::{CrewId, Offer};
 use super::order::{Next, Order};
 use super::sessions::Sessions;
-use crate::id::{InstanceId, RecordRef};
+use crate::id::{InstanceId, RecordRef, SessionId};
 use crate::spec::{Needs, steps};
 use crate::state::{KeyId, Line, State};
 use crate::time::{Instant, Timestamp};
@@ -44,7 +45,7 @@ pub struct Pairing {
 }
 
 /// The free slots as a plan sees them: promised slots are gone from it as the plan goes on. Who serves
-/// what stays known from plan to plan.
+/// what, and who has room, stays known from plan to plan.
 #[derive(Debug, Default)]
 pub struct Floor {
     crews: Vec<Crew>,
@@ -61,11 +62,16 @@ pub struct Floor {
     seats: BTreeMap<InstanceId, Seat>,
     /// By line, a run whose turn by age came at a worker where it did not fit: it goes first from then on.
     owed: BTreeMap<usize, RecordRef>,
+    /// Those of whom the last plan took slots.
+    taken: Vec<(SessionId, CrewId)>,
+    /// Before this moment nobody on the floor has fallen silent; `None`: all must be looked at.
+    sure_until: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
 struct Crew {
     offer: Offer,
+    /// Those with a free slot, by session.
     members: Vec<Member>,
     free: u32,
     /// Runs that it was given out of a line.
@@ -78,8 +84,11 @@ struct Crew {
 
 #[derive(Debug)]
 struct Member {
+    session: SessionId,
     instance: InstanceId,
     free: u32,
+    /// It stands in `Floor::taken`.
+    taken: bool,
 }
 
 /// Who serves a class.
@@ -100,39 +109,6 @@ struct Seat {
 }
 
 impl Floor {
-    /// Looks at the free slots of all sessions anew.
-    pub fn renew(&mut self, now: Instant, sessions: &Sessions) {
-        let crews = sessions.crews();
-        if self.formed != crews.formed() || self.lines.len() > LINES_KEPT_MAX {
-            *self = Self { formed: crews.formed(), ..Self::default() };
-            for (crew, offer) in crews.offers() {
-                if self.crews.len() <= crew.0 {
-                    self.crews.resize_with(crew.0 + 1, Crew::default);
-                }
-                self.crews[crew.0].offer = offer.clone();
-            }
-        }
-        self.close();
-        for (_, session) in sessions.iter() {
-            let free = sessions.free(now, session);
-            if free > 0 {
-                let crew = &mut self.crews[session.crew.0];
-                crew.members.push(Member { instance: session.hello.instance, free });
-                crew.free += free;
-                crew.starts = crews.starts(session.crew);
-            }
-        }
-    }
-
-    /// Leaves no slot free.
-    pub fn close(&mut self) {
-        self.seats.clear();
-        for crew in &mut self.crews {
-            crew.members.clear();
-            (crew.free, crew.wanted) = (0, false);
-        }
-    }
-
     /// Whether no slot is free.
     pub fn is_full(&self) -> bool {
         self.crews.iter().all(|crew| crew.free == 0)
@@ -257,6 +233,9 @@ impl Floor {
         (crew.turn, crew.free) = (seat.member + 1, crew.free - slots);
         let member = &mut crew.members[seat.member];
         member.free -= slots;
+        if !core::mem::replace(&mut member.taken, true) {
+            self.taken.push((member.session, CrewId(seat.crew)));
+        }
         member.instance
     }
 

@@ -113,7 +113,7 @@ impl Rig {
 
     /// One plan, whose runs start.
     fn begin(&mut self) -> Vec<Begun> {
-        self.floor.renew(NOW, &self.sessions);
+        self.floor.renew(NOW, &mut self.sessions);
         let (pairings, _) =
             pair(self.state.at(), &self.state, (&mut self.floor, &self.sessions), 1_000);
         let mut begun = Vec::new();

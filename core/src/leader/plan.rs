@@ -62,7 +62,7 @@ impl Leader {
         // stream of edits would else keep every plan waiting.
         let may_edit = self.planning == 0;
         let mut floor = core::mem::take(&mut self.floor);
-        floor.renew(now.mono, &self.sessions);
+        floor.renew(now.mono, &mut self.sessions);
         Self::mark_waking(at, state, &mut floor);
         self.plan_own(now, at, state, &mut floor, out);
         self.plan_changes((at, may_edit), state, &mut floor, unknown, out);

@@ -56,6 +56,8 @@ pub struct Load {
     more: u32,
     /// Slots promised by commands in flight (P2.3).
     pub promised: u32,
+    /// It stands in `Sessions::reloaded`.
+    noted: bool,
 }
 
 impl Load {
@@ -81,6 +83,10 @@ pub struct Sessions {
     arrivals: u64,
     /// Sessions with something to say, each once.
     talkative: Vec<SessionId>,
+    /// Sessions that have changed or ended since the last plan.
+    stirred: BTreeMap<SessionId, CrewId>,
+    /// Instances whose loads have changed since then.
+    reloaded: Vec<InstanceId>,
 }
 
 impl Sessions {
@@ -140,6 +146,7 @@ impl Sessions {
     fn remove(&mut self, id: SessionId) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
         self.crews.leave(session.crew);
+        self.stirred.insert(id, session.crew);
         Some(session)
     }
 
@@ -155,7 +162,21 @@ impl Sessions {
 
     /// One session, to change.
     pub fn session_mut(&mut self, id: SessionId) -> Option<&mut Session> {
-        self.sessions.get_mut(&id)
+        let session = self.sessions.get_mut(&id)?;
+        self.stirred.insert(id, session.crew);
+        Some(session)
+    }
+
+    /// Takes the next session that may have more or fewer slots free than the last plan saw.
+    pub fn next_stirred(&mut self) -> Option<(SessionId, CrewId)> {
+        while let Some(instance) = self.reloaded.pop() {
+            self.loads.entry(instance).and_modify(|load| load.noted = false);
+            if let Some(found) = self.of(instance).and_then(|id| Some((id, self.session(id)?.crew)))
+            {
+                return Some(found);
+            }
+        }
+        self.stirred.pop_last()
     }
 
     /// The newest session of an instance.
@@ -185,7 +206,7 @@ impl Sessions {
 
     /// An attempt opened.
     pub fn opened(&mut self, attempt: &OpenAttempt) {
-        let load = self.loads.entry(attempt.instance).or_default();
+        let load = self.load_mut(attempt.instance);
         load.running += 1;
         if attempt.more_slots > 0 {
             load.more = load.more.saturating_add(attempt.more_slots);
@@ -204,7 +225,7 @@ impl Sessions {
 
     /// Slots were promised to a command.
     pub fn promise(&mut self, instance: InstanceId, slots: u32) {
-        self.loads.entry(instance).or_default().promised += slots;
+        self.load_mut(instance).promised += slots;
     }
 
     /// The instance was given a run out of a line.
@@ -223,8 +244,7 @@ impl Sessions {
     /// Slots of a session that may be given away: none of a worker that has been silent for a
     /// while, since its leases are about to end.
     pub fn free(&self, now: Instant, session: &Session) -> u32 {
-        let silent = session.heard + SILENCE_MAX <= now;
-        if !session.takes_more() || silent {
+        if !session.takes_more() || session.silent_from() <= now {
             return 0;
         }
         let load = self.load(session.hello.instance);
@@ -252,6 +272,7 @@ impl Sessions {
         let mut told = Vec::new();
         for (id, session) in named {
             session.dismissed = true;
+            self.stirred.insert(*id, session.crew);
             if session.active && !session.hello.draining {
                 told.push(*id);
             }
@@ -327,8 +348,16 @@ impl Sessions {
         }
     }
 
+    fn load_mut(&mut self, instance: InstanceId) -> &mut Load {
+        let load = self.loads.entry(instance).or_default();
+        if !core::mem::replace(&mut load.noted, true) {
+            self.reloaded.push(instance);
+        }
+        load
+    }
+
     fn change(&mut self, instance: InstanceId, change: impl FnOnce(&mut Load)) {
-        let Some(load) = self.loads.get_mut(&instance) else { return };
+        let load = self.load_mut(instance);
         change(load);
         if load.is_idle() && !self.by_instance.contains_key(&instance) {
             self.loads.remove(&instance);
@@ -370,6 +399,11 @@ impl Sessions {
 }
 
 impl Session {
+    /// From when on it gets nothing new, unless it is heard before.
+    pub fn silent_from(&self) -> Instant {
+        self.heard + SILENCE_MAX
+    }
+
     /// Whether it is there to take attempts, and not about to leave.
     pub const fn takes_more(&self) -> bool {
         self.active && !self.hello.draining && !self.dismissed

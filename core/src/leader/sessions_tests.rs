@@ -59,3 +59,37 @@ fn neighbouring_tokens_are_acknowledged_as_ranges() {
     let expected = [(Token(1), Token(3)), (Token(5), Token(5)), (Token(8), Token(9))].to_vec();
     assert_eq!(ranges(tokens), expected);
 }
+
+#[test]
+fn the_floor_follows_loads_silence_and_ends_from_plan_to_plan() {
+    let (now, id) = (Instant::from_micros(0), SessionId(1));
+    let (mut sessions, mut floor) = (Sessions::default(), crate::leader::Floor::default());
+    let mut has_room = |now, sessions: &mut Sessions| {
+        floor.renew(now, sessions);
+        floor.take_unwanted("default", "exec").is_some()
+    };
+    sessions.hello(
+        now,
+        id,
+        Hello { kinds: ["exec".into()].into(), ..hello(7) },
+        &mut Outbox::new(),
+    );
+    assert!(!has_room(now, &mut sessions));
+    sessions.session_mut(id).expect("it has come").active = true;
+    assert!(has_room(now, &mut sessions));
+    assert!(has_room(now, &mut sessions), "what was taken and not promised is back");
+    sessions.promise(InstanceId(7), 1);
+    assert!(!has_room(now, &mut sessions));
+    sessions.unpromise(InstanceId(7), 1);
+    assert!(has_room(now, &mut sessions));
+    let mut is_full = |now, sessions: &mut Sessions| {
+        floor.renew(now, sessions);
+        floor.is_full()
+    };
+    let later = now + SILENCE_MAX;
+    assert!(!is_full(now, &mut sessions) && is_full(later, &mut sessions));
+    sessions.session_mut(id).expect("it is still there").heard = later;
+    assert!(!is_full(later, &mut sessions));
+    sessions.gone(id);
+    assert!(is_full(later, &mut sessions));
+}

@@ -1,0 +1,71 @@
+//! From one plan's floor to the next: only those are looked at to whom something has happened, or a turn
+//! would cost as much as there are workers, and a crowd that comes or goes the square of that.
+
+use core::time::Duration;
+
+use super::{Crew, Floor, LINES_KEPT_MAX, Member};
+use crate::id::SessionId;
+use crate::leader::crews::CrewId;
+use crate::leader::sessions::Sessions;
+use crate::time::Instant;
+
+/// All are looked at this often, even when nobody is on the floor who could fall silent.
+const SURE_MAX: Duration = Duration::from_secs(60);
+
+impl Floor {
+    /// Brings the free slots up to date.
+    pub fn renew(&mut self, now: Instant, sessions: &mut Sessions) {
+        let crews = sessions.crews();
+        if self.formed != crews.formed() || self.lines.len() > LINES_KEPT_MAX {
+            *self = Self { formed: crews.formed(), ..Self::default() };
+            for (crew, offer) in crews.offers() {
+                if self.crews.len() <= crew.0 {
+                    self.crews.resize_with(crew.0 + 1, Crew::default);
+                }
+                self.crews[crew.0].offer = offer.clone();
+            }
+        }
+        self.seats.clear();
+        for (number, crew) in self.crews.iter_mut().enumerate() {
+            (crew.starts, crew.wanted) = (crews.starts(CrewId(number)), false);
+        }
+        if self.sure_until.is_none_or(|until| until <= now) {
+            self.close();
+            self.sure_until = Some(now + SURE_MAX);
+            for (id, session) in sessions.iter() {
+                self.look_at(now, (id, session.crew), sessions);
+            }
+        }
+        while let Some(stirred) = self.taken.pop().or_else(|| sessions.next_stirred()) {
+            self.look_at(now, stirred, sessions);
+        }
+    }
+
+    /// Leaves no slot free.
+    pub fn close(&mut self) {
+        self.seats.clear();
+        self.sure_until = None;
+        for crew in &mut self.crews {
+            crew.members.clear();
+            (crew.free, crew.wanted) = (0, false);
+        }
+    }
+
+    fn look_at(&mut self, now: Instant, (id, crew): (SessionId, CrewId), sessions: &Sessions) {
+        let session = sessions.session(id).filter(|session| session.crew == crew);
+        let Some(crew) = self.crews.get_mut(crew.0) else { return };
+        let free = session.map_or(0, |session| sessions.free(now, session));
+        let member = session.filter(|_| free > 0).map(|session| {
+            self.sure_until = self.sure_until.min(Some(session.silent_from()));
+            Member { session: id, instance: session.hello.instance, free, taken: false }
+        });
+        let place = crew.members.binary_search_by_key(&id, |member| member.session);
+        crew.free = crew.free + free - place.map_or(0, |place| crew.members[place].free);
+        match (place, member) {
+            (Ok(place), Some(member)) => crew.members[place] = member,
+            (Ok(place), None) => _ = crew.members.remove(place),
+            (Err(place), Some(member)) => crew.members.insert(place, member),
+            (Err(_), None) => {}
+        }
+    }
+}
