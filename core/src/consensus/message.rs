@@ -165,6 +165,18 @@ impl SnapshotMeta {
         Self { index: 0, term: 0, members: Membership::founded(founders) }
     }
 
+    /// Who begins a cluster with this state: nobody here ever had the number.
+    pub const fn heir(&self) -> NodeId {
+        NodeId(self.members.highest.0 + 1)
+    }
+
+    /// The same place in a cluster that these begin with it. Upholds S45: of the old table nothing is left
+    /// but how many are to vote.
+    pub fn founded_anew(&self, founders: &[(NodeId, Incarnation)]) -> Self {
+        let members = Membership { seats: self.members.seats, ..Membership::founded(founders) };
+        Self { members, ..*self }
+    }
+
     /// Goes on to the next entry.
     pub fn take(&mut self, entry: &LogEntry) {
         (self.index, self.term) = (entry.index, entry.term);

@@ -5,6 +5,7 @@
 //! turn ends: plan, propose, drain raft's Ready, apply, answer, emit (P1.2).
 
 mod answers;
+mod backup;
 mod clocks;
 pub mod config;
 mod disk;
@@ -48,6 +49,7 @@ use crate::pass::Asker;
 use crate::state::{Changes, State};
 use crate::time::{Instant, Now};
 
+pub use backup::Backup;
 pub use config::{Addresses, NodeConfig};
 pub use input::Input;
 pub use start::index_key;

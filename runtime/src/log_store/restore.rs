@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use dtask_core::consensus::{Membership, SnapshotMeta, cluster_id};
+use dtask_core::consensus::{SnapshotMeta, cluster_id};
 use dtask_core::id::{ClusterId, NodeId};
 use dtask_core::limits;
 use dtask_core::log::{File, Identity, Recovered, Writer};
@@ -68,8 +68,7 @@ pub fn restore(
     snapshots::put(path, before.index, pieces)?;
     let incarnation = fresh_incarnation();
     let founders = vec![(node, incarnation)];
-    let members = Membership { seats: before.members.seats, ..Membership::founded(&founders) };
-    let meta = SnapshotMeta { members, ..*before };
+    let meta = before.founded_anew(&founders);
     let identity = Identity { group: options.group, node, incarnation };
     let cluster = cluster_id(&founders);
     let formed = (cluster, founders);

@@ -6,24 +6,15 @@ use std::io::{BufReader, Read as _, Write as _};
 use std::path::Path;
 
 use bytes::Bytes;
-use dtask_core::consensus::{LogEntry, SnapshotMeta};
 use dtask_core::id::NodeId;
 use dtask_core::limits::SNAPSHOT_PIECE_BYTES;
-use dtask_core::log::{BackupError, BackupHead};
-use dtask_core::node::index_key;
+use dtask_core::log::{BackupError, BackupHead, Recovered};
+use dtask_core::member::Levels;
+pub use dtask_core::node::Backup;
 use dtask_core::state::snapshot::Loader;
-use dtask_core::state::{Changes, State, Tail};
+use dtask_core::state::{State, Tail};
 
 use crate::log_store;
-
-/// A backup that was read whole and found sound.
-#[derive(Debug)]
-pub struct Backup {
-    /// Whose it is, and of when.
-    pub head: BackupHead,
-    /// What it holds.
-    pub state: State,
-}
 
 /// Reads a backup, and checks all of it.
 ///
@@ -54,57 +45,30 @@ pub fn read(path: &Path) -> Result<Backup, String> {
     Ok(Backup { head, state })
 }
 
-/// Takes a backup of the directory of a node that does not run: its newest snapshot and its whole log. Of
-/// what the cluster had confirmed, perhaps only lost nodes knew that it was; so nothing is left out. Tells
+/// Takes a backup of the directory of a node that does not run: its newest snapshot and its whole log. Tells
 /// whose directory it is, and what that node did not know to be agreed.
 ///
 /// # Errors
 /// In words: the directory cannot be read, or the file not written.
 pub fn take(data: &Path, file: &Path) -> Result<(NodeId, Backup, Tail), String> {
-    let (node, mut backup, rest) = agreed(data)?;
-    let mut tail = Tail::behind(&backup.state);
-    for entry in &rest {
-        backup.apply(entry)?;
-        tail.grow(&backup.state);
-    }
+    let (found, mut backup) = agreed(data)?;
+    let tail = backup.take_tail(&found)?;
     if backup.head.meta.index == 0 || backup.head.meta.term == 0 {
         return Err(format!("{}: nothing was agreed on there yet", data.display()));
     }
     let mut growing = Growing::new(file)?;
     growing.push(&backup.head.encode())?;
     walk(&mut backup.state).try_for_each(|piece| growing.push(&piece))?;
-    Ok((node, growing.finish()?, tail))
+    Ok((found.node, growing.finish()?, tail))
 }
 
-/// Whose directory it is, what that node knew to be agreed, and the rest of its log.
-pub(super) fn agreed(data: &Path) -> Result<(NodeId, Backup, Vec<LogEntry>), String> {
+/// All that a directory holds, and what its node knew to be agreed.
+pub(super) fn agreed(data: &Path) -> Result<(Recovered, Backup), String> {
     let found = log_store::look(data).map_err(|error| error.to_string())?;
     let mut found = found.ok_or_else(|| format!("{}: no node's directory", data.display()))?;
-    let (cluster, founders) = found.formed.ok_or("it belongs to no cluster")?;
-    let (state, meta) = match found.meta {
-        Some(meta) => {
-            let mut loader = Loader::new();
-            for piece in &found.snapshot {
-                loader.push(piece).map_err(|error| error.to_string())?;
-            }
-            (loader.finish().map_err(|error| error.to_string())?, meta)
-        }
-        None => (State::new(index_key(&founders)), SnapshotMeta::founded(&founders)),
-    };
-    let mut backup = Backup { head: BackupHead { cluster, at: state.at(), meta }, state };
-    let known = found.entries.partition_point(|entry| entry.index <= found.hard_state.commit);
-    found.entries.drain(..known).try_for_each(|entry| backup.apply(&entry))?;
-    Ok((found.node, backup, found.entries))
-}
-
-impl Backup {
-    fn apply(&mut self, entry: &LogEntry) -> Result<(), String> {
-        let data: &[u8] = if entry.conf_change { &[] } else { &entry.data };
-        let applied = self.state.apply(entry.index, data, &mut Changes::default());
-        self.head.meta.take(entry);
-        self.head.at = self.state.at();
-        applied.map_err(|error| error.to_string())
-    }
+    let backup = Backup::agreed(&found, Levels::OWN, &State::new)?;
+    found.snapshot.clear();
+    Ok((found, backup))
 }
 
 /// A state's snapshot, in pieces.

@@ -118,8 +118,7 @@ async fn begin(
         }
         None => state.begin_again(now, &note).map_err(|error| error.to_string())?,
     }
-    // Nobody in the old cluster ever had this number.
-    let node = NodeId(head.meta.members.highest.0 + 1);
+    let node = head.meta.heir();
     let before = SnapshotMeta { index: state.applied_index(), ..head.meta };
     let half = log_store::restore(data, tail.is_some(), node, &before, backup::walk(&mut state));
     let half = half.map_err(|error| error.to_string())?;
