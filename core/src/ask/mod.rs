@@ -1,6 +1,7 @@
 //! What callers ask a node, and what they are answered.
 
 mod alike;
+mod doctor;
 mod refusal;
 mod reply;
 mod request;
@@ -9,6 +10,7 @@ mod trouble;
 
 pub use crate::state::{Moment, QueueView};
 pub use alike::pattern;
+pub use doctor::{Ailment, NodeSigns, Signs, is_history_late};
 pub use refusal::Rejection;
 pub use reply::{Accepted, Joined, ProgressView, Reply};
 pub use request::{MemberWish, Request, Seen, StoredTask, Stretch, TaskFilter};

@@ -75,6 +75,8 @@ pub struct ClusterView {
     /// Schedules that are due and wait for a leader whose program knows their time zone, while this
     /// node leads.
     pub unknown_calendars: u64,
+    /// What this node's syncs take, when that is too long for a leader again and again (P3.9).
+    pub slow_sync_ms: Option<u64>,
     /// Who belongs to it.
     pub members: Membership,
     /// One row a member.

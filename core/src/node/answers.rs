@@ -165,7 +165,8 @@ impl Node {
         Reply::Tasks { tasks, deleted: Vec::new(), next }
     }
 
-    pub(super) fn cluster_view(&self) -> ClusterView {
+    /// The answer to [`Request::Cluster`].
+    pub fn cluster_view(&self) -> ClusterView {
         let (clocks, _) = self.vitals.clocks(self.now);
         let median = clocks::median(&clocks);
         let standing = self.consensus.standing();
@@ -211,6 +212,7 @@ impl Node {
                 },
             }
         };
+        let sync = self.syncs.usual(self.now.mono);
         ClusterView {
             cluster: self.consensus.cluster_id(),
             node: self.config.id,
@@ -230,6 +232,7 @@ impl Node {
             attempts_opened: self.state.attempts_opened(),
             attempts_running: self.state.attempts_running(),
             unknown_calendars: self.leader.as_ref().map_or(0, |leader| leader.schedules_left()),
+            slow_sync_ms: (sync > self.sync_max()).then_some(sync.as_millis() as u64),
             nodes: members.into_iter().map(node).collect(),
             members: table.clone(),
             at: self.state.at(),

@@ -17,6 +17,8 @@ pub(super) struct Syncs {
     began: Instant,
     slowest: Duration,
     before: Duration,
+    /// What the last three took.
+    last: [Duration; 3],
 }
 
 impl Syncs {
@@ -28,6 +30,7 @@ impl Syncs {
     /// Every `Persist` up to `n` is durable.
     pub(super) fn done(&mut self, now: Instant, n: u64) {
         self.turn(now);
+        self.last = [self.last[1], self.last[2], self.waits(now)];
         while let Some((_, since)) = self.asked.pop_front_if(|(asked, _)| *asked <= n) {
             self.slowest = self.slowest.max(now.since(since));
         }
@@ -36,6 +39,12 @@ impl Syncs {
     /// For how long the oldest `Persist` has been under way.
     pub(super) fn waits(&self, now: Instant) -> Duration {
         self.asked.front().map_or(Duration::ZERO, |(_, since)| now.since(*since))
+    }
+
+    /// What a sync takes at least, by the last few or by one that hangs: one slow sync says nothing.
+    pub(super) fn usual(&self, now: Instant) -> Duration {
+        let hangs = Some(self.waits(now)).filter(|waits| *waits >= WINDOW);
+        hangs.or(self.last.into_iter().min()).unwrap_or_default()
     }
 
     /// The slowest sync of late, one that is under way included.

@@ -155,7 +155,7 @@ impl Node {
     }
 
     /// A leader's disk may take this long to sync (P3.9).
-    fn sync_max(&self) -> Duration {
+    pub(super) fn sync_max(&self) -> Duration {
         self.consensus.election_timeout() / 2
     }
 }

@@ -1,12 +1,11 @@
-//! What is wrong with a cluster, and what mends it: a function of what its leader shows.
+//! What is wrong with a cluster, in words, and what mends it.
 
 use std::fmt;
 
+use dtask_core::ask::{Ailment, NodeSigns, Signs};
+use dtask_core::id::NodeId;
 use dtask_proto::v1;
 use dtask_runtime::api::{REMEDY, behind};
-
-/// A clock that is further off does not lead.
-const CLOCK_OFF_MS: u64 = 1_000;
 
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,76 +27,78 @@ impl fmt::Display for Finding {
 
 /// All that is wrong, the gravest first.
 pub(super) fn findings(cluster: &v1::Cluster) -> Vec<Finding> {
-    let mut found = Vec::new();
-    let mut add = |is_grave: bool, what: String, remedy: &str| {
-        found.push(Finding { what, remedy: remedy.to_owned(), is_grave });
+    let node = |node: &v1::Node| NodeSigns {
+        id: NodeId(node.id),
+        alive: node.alive,
+        diverged: node.diverged,
+        clock_offset_ms: node.clock_offset_ms,
     };
-    if cluster.leader.is_none() {
-        add(
+    let signs = Signs {
+        led: cluster.leader.is_some(),
+        nodes: cluster.nodes.iter().map(node).collect(),
+        unknown_calendars: cluster.unknown_calendars,
+        history_late: behind(cluster).is_some(),
+        paused: cluster.paused.is_some(),
+        troubles: cluster.troubles.clone(),
+        spare: cluster.spare,
+    };
+    let mut found: Vec<Finding> =
+        signs.ailments().into_iter().map(|it| word(it, cluster)).collect();
+    found.sort_by_key(|finding| !finding.is_grave);
+    found
+}
+
+fn word(ailment: Ailment<'_>, cluster: &v1::Cluster) -> Finding {
+    let say = |is_grave: bool, what: String, remedy: &str| Finding {
+        what,
+        remedy: remedy.to_owned(),
+        is_grave,
+    };
+    match ailment {
+        Ailment::NoLeader => say(
             true,
             "there is no leader".to_owned(),
             "start the nodes that are down: more than half of those that vote must live. If they are \
              lost for good: dtask cluster recover",
-        );
-    }
-    for node in &cluster.nodes {
-        let id = node.id;
-        if node.alive == Some(false) {
-            add(
-                true,
-                format!("node {id} is silent"),
-                &format!(
-                    "start it; if its machine or its disk is lost: dtask cluster remove {id}, then \
-                     dtask cluster add"
-                ),
-            );
-        }
-        if node.diverged {
-            add(
-                true,
-                format!("node {id} has another state than the majority"),
-                &format!(
-                    "keep a copy of its data directory and restart it; if it says so again: \
-                     dtask cluster remove {id}, then dtask cluster add"
-                ),
-            );
-        }
-        if let Some(off) = node.clock_offset_ms.filter(|off| off.unsigned_abs() > CLOCK_OFF_MS) {
-            add(
-                false,
-                format!("the clock of node {id} is {off:+} ms off, so it should not lead"),
-                "let the machine keep its time by NTP (`timedatectl set-ntp true`)",
-            );
-        }
-    }
-    if cluster.unknown_calendars > 0 {
-        let late = format!(
-            "{} schedules are due and do not fire: the leader's program does not know their time zones",
-            cluster.unknown_calendars
-        );
-        add(true, late, "upgrade it");
-    }
-    if let Some(late) = behind(cluster) {
-        add(true, late, REMEDY);
-    }
-    if let Some(pause) = &cluster.paused {
-        let note = if pause.note.is_empty() { String::new() } else { format!(": {}", pause.note) };
-        add(
+        ),
+        Ailment::Silent(id) => say(
+            true,
+            format!("node {id} is silent"),
+            &format!(
+                "start it; if its machine or its disk is lost: dtask cluster remove {id}, then \
+                 dtask cluster add"
+            ),
+        ),
+        Ailment::Diverged(id) => say(
+            true,
+            format!("node {id} has another state than the majority"),
+            &format!(
+                "keep a copy of its data directory and restart it; if it says so again: \
+                 dtask cluster remove {id}, then dtask cluster add"
+            ),
+        ),
+        Ailment::Clock(id, off) => say(
             false,
-            format!("the cluster is paused, and nothing starts{note}"),
-            "dtask cluster resume",
-        );
+            format!("the clock of node {id} is {off:+} ms off, so it should not lead"),
+            "let the machine keep its time by NTP (`timedatectl set-ntp true`)",
+        ),
+        Ailment::UnknownCalendars(count) => {
+            let why = "the leader's program does not know their time zones";
+            say(true, format!("{count} schedules are due and do not fire: {why}"), "upgrade it")
+        }
+        Ailment::HistoryLate => say(true, behind(cluster).unwrap_or_default(), REMEDY),
+        Ailment::Paused => {
+            let pause = cluster.paused.as_ref().filter(|pause| !pause.note.is_empty());
+            let note = pause.map(|pause| format!(": {}", pause.note)).unwrap_or_default();
+            let what = format!("the cluster is paused, and nothing starts{note}");
+            say(false, what, "dtask cluster resume")
+        }
+        Ailment::Told(trouble) => say(false, trouble.to_owned(), ""),
+        Ailment::NoSpare => {
+            let more = "dtask cluster add says how a further machine joins";
+            say(false, "no voter may fail, or nobody could lead".to_owned(), more)
+        }
     }
-    for trouble in &cluster.troubles {
-        add(false, trouble.clone(), "");
-    }
-    // A single node was meant to be one.
-    if cluster.spare == Some(0) && cluster.nodes.len() > 1 {
-        let more = "dtask cluster add says how a further machine joins";
-        add(false, "no voter may fail, or nobody could lead".to_owned(), more);
-    }
-    found.sort_by_key(|finding| !finding.is_grave);
-    found
 }
 
 #[cfg(test)]

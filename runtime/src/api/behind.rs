@@ -1,11 +1,8 @@
 //! What people are told while history is behind: the command line, readiness.
 
+use dtask_core::ask::is_history_late;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
-
-/// A change that has waited for longer is worth a word: a burst and a restart of the database are
-/// over by then.
-const LATE_MS: i64 = 10_000;
 
 /// What helps.
 pub const REMEDY: &str = "accepted tasks run on; bring the history database back, or put an empty \
@@ -13,7 +10,7 @@ pub const REMEDY: &str = "accepted tasks run on; bring the history database back
 
 /// Why history is late, if it is.
 pub fn behind(cluster: &v1::Cluster) -> Option<String> {
-    if cluster.history_age < LATE_MS && !cluster.history_full {
+    if !is_history_late(cluster.history_age.unsigned_abs(), cluster.history_full) {
         return None;
     }
     let age = duration::format(cluster.history_age / 1_000 * 1_000);

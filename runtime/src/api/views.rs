@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dtask_core::ask::{Accepted, ClusterView, NodeView, QueueView, WorkerView};
-use dtask_core::consensus::{Role, quorum};
+use dtask_core::consensus::Role;
 use dtask_core::limits;
 use dtask_core::spec::{
     AttemptOutcome, Backoff, Debounce, DstFold, DstGap, Misfire, NewTask, Overlap, Profile, Rule,
@@ -226,7 +226,7 @@ pub fn queue(view: QueueView) -> v1::Queue {
 
 /// The cluster.
 pub fn cluster(view: ClusterView) -> v1::Cluster {
-    let spare = spare(&view);
+    let (spare, trouble) = (view.spare(), view.trouble());
     v1::Cluster {
         seats: view.members.seats,
         spare,
@@ -255,18 +255,9 @@ pub fn cluster(view: ClusterView) -> v1::Cluster {
         history_age: millis(view.history_age_ms),
         history_trouble: view.history_trouble.into(),
         history_full: view.history_full,
-        // The node's host knows them.
-        troubles: Vec::new(),
+        // The node's host knows more.
+        troubles: trouble.into_iter().collect(),
     }
-}
-
-/// How many voters may fail, as the leader knows.
-fn spare(view: &ClusterView) -> Option<u32> {
-    let votes = |id| view.members.place(id).is_some_and(|place| place.votes);
-    let voters: Vec<_> = view.nodes.iter().filter(|node| votes(node.id)).collect();
-    let leads = view.leader == Some(view.node);
-    let living = voters.iter().filter(|node| node.alive == Some(true)).count();
-    leads.then(|| living.saturating_sub(quorum(voters.len())) as u32)
 }
 
 fn node(view: NodeView) -> v1::Node {

@@ -251,8 +251,8 @@ impl Calls {
     pub async fn cluster(&self) -> Result<v1::Cluster, Fault> {
         match self.put(Call::default(), Request::Cluster).await {
             Ok(Reply::Cluster(view)) => {
-                let troubles = self.status().troubles().list();
-                let mut cluster = v1::Cluster { troubles, ..views::cluster(*view) };
+                let mut cluster = views::cluster(*view);
+                cluster.troubles.extend(self.status().troubles().list());
                 #[cfg(not(madsim))]
                 {
                     cluster.closed = self.status().door().locks().is_some();

@@ -202,6 +202,7 @@ fn cluster_view() -> ClusterView {
         level: 1,
         paused: None,
         unknown_calendars: 0,
+        slow_sync_ms: None,
         cluster: Some(OURS),
         node: NodeId(1),
         leader: Some(NodeId(1)),
