@@ -185,6 +185,8 @@ impl Node {
             let (grpc, http) = self.state.addresses(id).or(known).unwrap_or(("", ""));
             let peer = progress.iter().find(|peer| peer.id == id);
             let leads = standing.leader == Some(id);
+            // Upholds L11: raft forgets who is alive at each count, until the next answer has come.
+            let answers = self.vitals.answers(self.now, id);
             NodeView {
                 id,
                 grpc: if grpc.is_empty() {
@@ -202,7 +204,7 @@ impl Node {
                     (false, false) => Role::Follower,
                 },
                 match_index: peer.map(|peer| peer.match_index),
-                alive: if own { Some(true) } else { peer.map(|peer| peer.alive) },
+                alive: if own { Some(true) } else { peer.map(|peer| peer.alive || answers) },
                 clock_offset_ms: if own { Some(0) } else { self.vitals.ahead(self.now, id) }
                     .map(|ahead| (ahead - median) / 1_000),
                 levels: self.state.member(id).map(|member| member.levels),

@@ -44,7 +44,8 @@ impl Node {
         if let Some(leader) = &mut self.leader {
             leader.end_turn(now, &self.state, out);
         }
-        self.lag.look(now.mono, &self.state);
+        let fails = self.leader.as_ref().is_some_and(|leader| leader.history_trouble().is_some());
+        self.lag.look(now.mono, &self.state, fails);
         if self.state.applied_index() > applied {
             out.push(Effect::Note(Note::Applied { index: self.state.applied_index() }));
         }

@@ -173,6 +173,13 @@ impl PeerVitals {
         heard.is_some_and(|(_, at)| now.mono.since(at) <= ALIVE)
     }
 
+    /// Whether it has just spoken, and hears this node too.
+    pub(super) fn answers(&self, now: Now, peer: NodeId) -> bool {
+        let heard = self.peers.get(&peer).and_then(|peer| peer.heard);
+        heard.is_some_and(|(_, at)| now.mono.since(at) <= 2 * EVERY)
+            && self.ahead(now, peer).is_some()
+    }
+
     /// Who was heard of late, and where each says that it is reached.
     pub(super) fn heard(&self, now: Now) -> impl Iterator<Item = (NodeId, &str)> {
         let heard = self.peers.iter().filter(move |(_, peer)| peer.is_heard(now));

@@ -270,13 +270,14 @@ async fn show(calls: &Calls, out: &Out) -> Result<(), Failure> {
 /// Says all that is wrong, and what mends it.
 async fn diagnose(calls: &Calls, out: &Out) -> Result<(), Failure> {
     let mut cluster = from_leader(calls).await?;
-    // Of its certificates and its links each node knows by itself.
+    // Of its certificates, its links, its disk, and whether it has stopped serving, each node knows by itself.
     let mut troubles = Vec::new();
-    for node in cluster.nodes.iter().filter(|node| node.alive == Some(true)) {
+    for node in cluster.nodes.iter_mut().filter(|node| node.alive == Some(true)) {
         let own = Calls::new(std::slice::from_ref(&node.grpc));
         if node.id != cluster.node_id
             && let Ok(Ok(told)) = timeout(LEADER_WAIT, status(&own)).await
         {
+            node.diverged |= told.nodes.iter().any(|own| own.id == node.id && own.diverged);
             troubles.extend(told.troubles.into_iter().map(|trouble| (node.id, trouble)));
         }
     }
