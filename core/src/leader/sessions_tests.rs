@@ -93,3 +93,11 @@ fn the_floor_follows_loads_silence_and_ends_from_plan_to_plan() {
     sessions.gone(id);
     assert!(is_full(later, &mut sessions));
 }
+
+#[test]
+fn a_new_leader_gives_nothing_to_a_worker_that_drains_already() {
+    let (now, id, mut sessions) = (Instant::from_micros(0), SessionId(1), Sessions::default());
+    sessions.hello(now, id, Hello { draining: true, ..hello(7) }, &mut Outbox::new());
+    sessions.session_mut(id).expect("it has come").active = true;
+    assert_eq!(sessions.session(id).map(|session| sessions.free(now, session)), Some(0));
+}

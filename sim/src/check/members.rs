@@ -151,6 +151,22 @@ impl Members {
         Ok(())
     }
 
+    /// S23: a leader proposes that a learner votes only when its disk holds at least its own admission.
+    pub fn s23_who_votes_has_caught_up(&self, images: &[&Image], step: &[u8]) -> Verdict {
+        let Some(Step { change: Change::Promote(id), .. }) = Step::decode(step) else {
+            return Ok(());
+        };
+        let admitted =
+            self.tables.iter().find(|it| it.nodes.contains_key(&id)).map_or(0, |it| it.since);
+        let last = images.get(place(id)).map_or(0, |image| image.last());
+        hold!(
+            "S23",
+            last >= admitted,
+            "node {id} came by entry {admitted}, has {last}, and is to vote"
+        );
+        Ok(())
+    }
+
     /// Whether a majority of those who decided on an entry have it on disk. A change counts from its apply
     /// on, which may be behind the commit of the entries after it: that of the table before.
     pub fn is_held(&self, images: &[&Image], index: u64, term: u64) -> bool {

@@ -10,6 +10,7 @@ pub mod durable;
 pub mod effects;
 pub mod fence;
 pub mod gaps;
+pub mod heritage;
 pub mod history;
 pub mod ledger;
 pub mod levels;

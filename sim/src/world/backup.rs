@@ -13,10 +13,11 @@ use dtask_core::state::{Applied, Changes, Command, Create, Refusal, Start, State
 use super::World;
 use super::store::snapshot_name;
 use super::trace::Probe;
+use crate::check::members::Part;
 use crate::check::{Verdict, Violation, hold};
 
 /// Any program's.
-const ANY: Levels = Levels { from: FIRST, to: u32::MAX };
+pub(super) const ANY: Levels = Levels { from: FIRST, to: u32::MAX };
 
 /// A cluster that was restored from this one.
 pub(super) const HEIR: ClusterId = ClusterId(0x4e12);
@@ -39,19 +40,47 @@ impl World {
         self.answer_leaves(who, ticket, Reply::Copy { data: Default::default(), end: true });
     }
 
-    /// S30, when all else is judged: somebody restores a cluster beside this one, which lives on.
+    /// S30, when all else is judged: somebody restores a cluster beside this one, which lives on or
+    /// comes back.
     pub(super) fn s30_it_gives_place_to_its_heir(&mut self) -> Verdict {
         if !self.rng.history.chance(1, 4) || self.is_split() {
             return Ok(());
         }
+        let lost = self.majority_is_lost()?;
         self.history.hand_to(HEIR);
+        lost.into_iter().for_each(|who| self.node_start(who));
         self.history_reset();
         let until = self.at + STANDS_STILL_MICROS;
         let stands = |world: &Self| world.chain.state().pause_of("").is_some();
         self.run_until(|world| stands(world) || world.at > until);
         hold!("S30", stands(self), "it goes on beside a cluster that has taken its database over");
         self.probes.hit(Probe::GavePlace);
-        Ok(())
+        if self.odd.is_none() { self.doctor_watches() } else { Ok(()) }
+    }
+
+    /// Whether another cluster has the database.
+    pub(super) fn has_heir(&self) -> bool {
+        self.history.claim().is_some_and(|(owner, _)| owner == HEIR)
+    }
+
+    /// Where they are a majority, all nodes but one lose their power, and that one is recovered: who they are.
+    fn majority_is_lost(&mut self) -> Result<Vec<usize>, Violation> {
+        let table = self.chain.members().now();
+        let mut lost: Vec<usize> =
+            self.core.iter().copied().filter(|&who| self.nodes[who].is_up()).collect();
+        let left = lost.remove(self.recovery.rng.below(lost.len() as u64) as usize);
+        let voting = table.all(Part::Votes).filter(|who| lost.contains(who)).count();
+        if 2 * voting <= table.all(Part::Votes).count()
+            || self.odd.is_some_and(|it| it.mistaken > 0)
+        {
+            return Ok(Vec::new());
+        }
+        lost.iter().for_each(|&who| self.node_crash(who, true));
+        self.doctor_watches()?;
+        self.node_crash(left, false);
+        self.recover(left)?;
+        self.probes.hit(Probe::MajorityBack);
+        Ok(lost)
     }
 
     /// What becomes of a submit that the backup does not know, and that is marked as sent before.
@@ -89,6 +118,7 @@ impl World {
         let read = loader.push(file).and_then(|()| loader.finish());
         let mut state = read.map_err(|error| broken(error.to_string()))?;
         hold!("S29", state.applied_index() == head.meta.index, "its head is of another state");
+        self.recovery.kept = Some((head, file.to_vec()));
         if let Some(asked_at) = asked_at {
             let ledger = self.chain.ledger();
             let holds = |id: &str| state.find(id).is_some();

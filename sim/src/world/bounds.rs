@@ -25,6 +25,7 @@ impl World {
         self.agenda.push(self.at + LOOK_MICROS, Event::Sample);
         self.l15_who_is_asked_answers()?;
         self.b1_within_bounds()?;
+        self.the_worst_may_happen()?;
         self.s6_derived_structures_fit((self.at / LOOK_MICROS) as usize % self.nodes.len())?;
         self.chain.s10_everything_unfinished_is_awaited()
     }

@@ -97,6 +97,16 @@ impl HistoryDb {
         self.now.acts.get(&number)
     }
 
+    /// What callers did after a change, oldest first.
+    pub fn acts_after(&self, number: u64) -> impl Iterator<Item = &Act> {
+        self.now.acts.range(number + 1..).map(|(_, act)| act)
+    }
+
+    /// Another database with the same rows.
+    pub fn copy(&self) -> Self {
+        Self { now: self.now.clone(), ..Self::default() }
+    }
+
     /// Whose rows these are, and in which life of the database.
     pub fn claim(&self) -> Option<(ClusterId, u64)> {
         self.now.cursor.map(|cursor| (cursor.cluster, cursor.epoch))
@@ -167,6 +177,20 @@ impl HistoryDb {
     /// A run of a creation of a task.
     pub fn run(&self, (id, serial, run): (&str, u64, RunNumber)) -> Option<&RunRow> {
         self.now.runs.get(&(id.into(), serial, run.0))
+    }
+
+    /// One row an id, as SQL has them.
+    pub fn newest_tasks(&self) -> impl Iterator<Item = &TaskRow> {
+        let next = self.tasks().skip(1).map(|row| Some(&row.view.id)).chain([None]);
+        self.tasks().zip(next).filter(|(row, next)| *next != Some(&row.view.id)).map(|(row, _)| row)
+    }
+
+    /// The runs of a creation of a task.
+    pub fn runs_of(&self, id: &str, serial: u64) -> impl Iterator<Item = &RunRow> {
+        self.now
+            .runs
+            .range((id.into(), serial, 0)..=(id.into(), serial, u32::MAX))
+            .map(|(_, row)| row)
     }
 
     /// All run rows.

@@ -252,7 +252,7 @@ impl World {
     }
 
     /// P9.5: new work is refused.
-    fn is_full_of_history(&self) -> bool {
+    pub(super) fn is_full_of_history(&self) -> bool {
         self.chain.state().outbox_bytes() > self.config.history.outbox_bound() / 4 * 3
     }
 

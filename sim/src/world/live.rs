@@ -72,6 +72,7 @@ impl World {
         let odd = self.l9_the_odd_one_does_not_lead()?;
         self.l6_no_slot_stands_idle(odd)?;
         self.l15_who_is_asked_answers()?;
+        self.l11_the_doctor_is_right()?;
         let seats = self.l10_free_seats_are_taken(since)?;
         let lull = self.lull_goes_on(odd)? && seats;
         // Where nothing is dispatched for good the later ones wait.

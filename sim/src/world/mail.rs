@@ -7,7 +7,6 @@ use dtask_core::node::Input;
 
 use super::World;
 use super::event::{Event, Life};
-use super::node::node_of;
 use super::trace::Probe;
 
 impl World {
@@ -58,9 +57,9 @@ impl World {
 
     /// P13.6: a host sends to those whom its node names, and where they are.
     fn has_link(&self, who: usize, to: NodeId) -> bool {
-        let there = to.0.checked_sub(1).map(|place| place as usize);
+        let there = self.enrolment.address(to);
         let addresses = self.nodes[who].links.get(&to);
-        addresses.is_some_and(|all| all.iter().any(|address| node_of(address) == there))
+        addresses.is_some_and(|all| all.contains(&there))
     }
 
     /// A peer's message arrives, at whatever life is there.

@@ -1,5 +1,6 @@
 //! The operator changes who belongs to the cluster (P13): machines join, are removed, and lose their disks
-//! for good. He asks for one thing at a time, again and again until it is answered for certain.
+//! for good. He asks for one thing at a time, again and again until it is answered for certain;
+//! a second one may come in between.
 
 use std::collections::BTreeSet;
 
@@ -35,12 +36,23 @@ pub(super) struct Enrolment {
     wish: Option<Request>,
     /// Machines that never come back as who they were: the disk is gone, or they were switched off.
     lost: BTreeSet<usize>,
+    /// A second operator has wanted a removal, and nobody knows what became of that.
+    rival: bool,
+    /// Where all nodes listen.
+    port: u32,
+    /// How many ids were given when that changed: each node is told where those are.
+    pub(super) moved: usize,
 }
 
 impl Enrolment {
     /// Nothing is wanted yet.
     pub(super) const fn new(rng: Rng) -> Self {
-        Self { rng, wish: None, lost: BTreeSet::new() }
+        Self { rng, wish: None, lost: BTreeSet::new(), rival: false, port: 7171, moved: 0 }
+    }
+
+    /// Where a node is reached.
+    pub(super) fn address(&self, id: NodeId) -> Box<str> {
+        format!("n{id}:{}", self.port).into()
     }
 }
 
@@ -63,7 +75,7 @@ impl World {
         let members: Vec<usize> = table.all(Part::Votes).chain(table.all(Part::Learns)).collect();
         let dead = members.iter().copied().find(|place| self.is_lost(*place));
         let rng = &mut self.enrolment.rng;
-        let (what, pick) = (rng.below(10), rng.below(members.len() as u64) as usize);
+        let (what, pick) = (rng.below(11), rng.below(members.len() as u64) as usize);
         let (life, seats, any) =
             (Incarnation(rng.next_u64() | 1), 1 + rng.below(5), rng.chance(1, 2));
         let place = members[pick];
@@ -73,7 +85,7 @@ impl World {
             (0..=4, Some(dead)) => Some(remove(dead)),
             (0..=4, None) if table.given() < self.nodes.len() => {
                 let place = table.given();
-                let grpc = format!("n{}:7171", place + 1).into();
+                let grpc = self.enrolment.address(NodeId(place as u64 + 1));
                 let levels = self.programs.now[place];
                 let member = Box::new(Member { grpc, http: "".into(), levels });
                 Some(Request::Members(MemberWish::Join {
@@ -92,9 +104,26 @@ impl World {
                 let to = any.then_some(NodeId(place as u64 + 1));
                 Some(Request::Transfer { to })
             }
+            (10, _) if any => {
+                self.all_move(table.given());
+                None
+            }
             _ => None,
         };
         self.members_ask();
+        if dead.is_none() && self.enrolment.wish.is_some() && self.enrolment.rng.chance(1, 12) {
+            self.enrolment.rival = true;
+            self.probes.hit(Probe::TwoOperators);
+            self.aside(place, remove(members[(pick + 1) % members.len()]));
+        }
+    }
+
+    /// All machines stop, and come back at other addresses than those that are agreed (P13.6).
+    fn all_move(&mut self, given: usize) {
+        (0..self.nodes.len()).for_each(|who| self.strike(who));
+        self.enrolment.port += 1;
+        self.enrolment.moved = given;
+        self.probes.hit(Probe::Moved);
     }
 
     /// Whether its disk is gone, or there never was a machine for this id.
@@ -118,6 +147,7 @@ impl World {
         (self.config.nodes > 1 || place > 0)
             && table.all(Part::Votes).all(|voter| voter == place || near(voter))
             && table.is_confirmed()
+            && !self.enrolment.rival
             && self.enrolment.wish.is_none()
             && members().all(|place| !self.is_lost(place))
             && members().any(|member| member == place)
@@ -239,7 +269,10 @@ impl World {
         );
         if self.enrolment.rng.chance(1, 2) && self.nodes.get(who).is_some() {
             self.node_crash(who, true);
-            self.nodes[who].halted = true;
+            // Somebody may switch it on again, long after any farewell.
+            self.nodes[who].halted |= self.enrolment.rng.chance(1, 2);
+            let back = self.at + self.enrolment.rng.below(60_000_000);
+            self.agenda.push(back, Event::Fault(Fault::Restart(who)));
             self.probes.hit(Probe::SwitchedOff);
         }
         Ok(())

@@ -14,11 +14,13 @@ mod conditions;
 pub mod config;
 pub mod database;
 pub mod disk;
+mod doctor;
 mod door;
 mod edge;
 pub mod event;
 pub mod files;
 pub mod flood;
+mod heir;
 pub mod history;
 pub mod idle;
 pub mod judge;
@@ -35,6 +37,7 @@ pub mod output;
 pub mod patience;
 pub mod profile;
 pub mod programs;
+mod recovery;
 mod requests;
 pub mod rot;
 pub mod script;
@@ -54,6 +57,7 @@ use self::call::Calls;
 use self::changes::Editors;
 use self::client::Client;
 use self::config::Config;
+use self::doctor::Chart;
 use self::event::{Agenda, Event};
 use self::flood::Flood;
 use self::history::HistoryDb;
@@ -67,6 +71,7 @@ use self::odd::Odd;
 use self::output::Outputs;
 use self::patience::Patience;
 use self::programs::Programs;
+use self::recovery::Recovery;
 use self::trace::{Line, Probes, Trace};
 use self::transfer::Transfers;
 use self::worker::WorkerHost;
@@ -112,6 +117,8 @@ pub struct World {
     nodes: Vec<NodeHost>,
     programs: Programs,
     enrolment: Enrolment,
+    recovery: Recovery,
+    chart: Chart,
     editors: Editors,
     workers: Vec<WorkerHost>,
     /// The first of the two workers that start with the liveness phase.
@@ -207,6 +214,8 @@ impl World {
             },
             programs: Programs::draw(&mut root.fork("programs"), config.profile, nodes.len()),
             enrolment: Enrolment::new(root.fork("enrolment")),
+            recovery: Recovery { rng: root.fork("recovery"), kept: None },
+            chart: Chart::default(),
             editors: Editors::draw(root.fork("editors"), config.profile),
             workers,
             spare,

@@ -125,7 +125,7 @@ impl World {
         }
     }
 
-    fn leading(&self) -> Option<usize> {
+    pub(super) fn leading(&self) -> Option<usize> {
         self.nodes.iter().position(|node| node.leads_since.is_some())
     }
 

@@ -99,6 +99,24 @@ pub(crate) fn perform_some(disk: &mut Disk, ops: &[DiskOp], rng: &mut Rng) {
     }
 }
 
+/// The log on a disk.
+pub(super) fn find_log(disk: &Disk, node: NodeId) -> Result<Option<Found>, Violation> {
+    let mut segments: BTreeMap<u64, &[u8]> = BTreeMap::new();
+    let mut others = Vec::new();
+    for name in disk.names() {
+        match File::parse(name) {
+            Some(File::Segment(number)) => {
+                segments.insert(number, disk.read(name).unwrap_or_default());
+            }
+            Some(file) => others.push(file),
+            None => {}
+        }
+    }
+    let owner = Owner { group: GROUP, node, others: Vec::new() };
+    recover(&owner, &segments, &others)
+        .map_err(|error| Violation::new("S25", format!("node {node} cannot read its log: {error}")))
+}
+
 impl World {
     /// Starts a node from what its disk holds. Now and then, while crashes are drawn, it dies
     /// again before it has said anything.
@@ -150,22 +168,7 @@ impl World {
     }
 
     pub(super) fn find_log(&self, who: usize) -> Result<Option<Found>, Violation> {
-        let disk = &self.nodes[who].disk;
-        let mut segments: BTreeMap<u64, &[u8]> = BTreeMap::new();
-        let mut others = Vec::new();
-        for name in disk.names() {
-            match File::parse(name) {
-                Some(File::Segment(number)) => {
-                    segments.insert(number, disk.read(name).unwrap_or_default());
-                }
-                Some(file) => others.push(file),
-                None => {}
-            }
-        }
-        let owner = Owner { group: GROUP, node: NodeId(who as u64 + 1), others: Vec::new() };
-        recover(&owner, &segments, &others).map_err(|error| {
-            Violation::new("S25", format!("node {} cannot read its log: {error}", who + 1))
-        })
+        find_log(&self.nodes[who].disk, NodeId(who as u64 + 1))
     }
 
     /// Performs the operations of a start, or a prefix of them and a crash.
@@ -234,9 +237,10 @@ impl World {
 
     fn node_config(&mut self, id: NodeId, incarnation: Incarnation) -> NodeConfig {
         let voters: Vec<NodeId> = (1..=self.config.nodes as u64).map(NodeId).collect();
-        let address = |id: &NodeId| format!("n{id}:7171").into();
-        let peers = voters.iter().map(|id| (*id, address(id))).collect();
-        let addresses = Addresses { grpc: address(&id), http: "".into() };
+        let address = |id: NodeId| self.enrolment.address(id);
+        let told = self.config.nodes.max(self.enrolment.moved) as u64;
+        let peers = (1..=told).map(NodeId).map(|id| (id, address(id))).collect();
+        let addresses = Addresses { grpc: address(id), http: "".into() };
         NodeConfig {
             addresses,
             levels: self.programs.now[id.0 as usize - 1],
@@ -255,6 +259,9 @@ impl World {
     pub(super) fn log_write(&mut self, who: usize, persist: Persist) {
         if let Some(LogFact::Formed { voters, .. }) = &persist.fact {
             self.chain.formed(voters);
+        }
+        if let Err(violation) = self.the_worst_may_come_before(who, &persist) {
+            self.violate(violation);
         }
         let n = persist.n;
         let numbers = [n, persist.entries.len() as u64, persist.hard_state.term];

@@ -122,6 +122,20 @@ probes! {
     BackupTaken = "backup taken and restored",
     /// The cluster stood still for one that was restored in its place.
     GavePlace = "gave place to its heir",
+    /// A majority came back after one of the others was recovered.
+    MajorityBack = "lost majority came back",
+    /// A node was recovered with agreed entries that it did not know to be so.
+    TailRecovered = "recovered with an agreed tail",
+    /// History showed that the end of a recovered log was never agreed.
+    TailBelied = "recovered without a false tail",
+    /// History added tasks to a backup, moved some on, and ended some.
+    Recalled = "restored with history",
+    /// The doctor named a fault that had lasted.
+    FaultNamed = "doctor named a fault",
+    /// All nodes got new addresses.
+    Moved = "all addresses new",
+    /// A second operator wanted a removal while the first one waited.
+    TwoOperators = "two operators",
     /// A machine joined the cluster.
     Joined = "node joined",
     /// A node was switched off when its removal was told as done.

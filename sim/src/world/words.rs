@@ -60,7 +60,7 @@ impl World {
         self.settled.s42_a_caller_may_forget(ledger, ticket, request, reply)
     }
 
-    /// L12, L13 and S43: what a leader puts into the log.
+    /// L12, L13, S23 and S43: what a leader puts into the log.
     pub(super) fn judge_opens(&mut self, who: usize, effects: &[Effect]) -> Verdict {
         if self.nodes[who].leads_since.is_none() {
             return Ok(());
@@ -68,6 +68,10 @@ impl World {
         let own = Some(NodeId(who as u64 + 1));
         for effect in effects {
             let Effect::Persist(persist) = effect else { continue };
+            for step in persist.entries.iter().filter(|entry| entry.conf_change) {
+                let images: Vec<_> = self.nodes.iter().map(NodeHost::vouches).collect();
+                self.chain.members().s23_who_votes_has_caught_up(&images, &step.data)?;
+            }
             for entry in persist.entries.iter().filter(|entry| !entry.conf_change) {
                 // It may follow another by now, and write what that one says.
                 if self.wire.leader_of(entry.term) == own {
