@@ -104,7 +104,7 @@ fn a_day(closed: &Closed, team: &str) -> Result<()> {
 /// Whether an answer has no whole name, and nothing of the other team.
 fn is_short(team: &str, said: &str) -> bool {
     let is_foreign = |it: &&str| *it != team && said.contains(&format!("-{it}-"));
-    !TEAMS.iter().any(|it| said.contains(&format!("\"{it}/")) || is_foreign(&it))
+    !TEAMS.iter().any(|it| said.contains(&format!("\"{it}/")) || is_foreign(it))
 }
 
 /// At each node, so that calls are passed on too. Both teams have the same keys for other requests.
