@@ -86,17 +86,10 @@ pub(crate) struct Anew {
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// The old cluster's history database: it tells what came later, and is the new one's from then on
-    #[arg(
-        long,
-        env = "DTASK_HISTORY",
-        hide_env_values = true,
-        value_name = "URL",
-        default_value = "none",
-        conflicts_with = "history_file"
-    )]
+    #[arg(long, value_name = "URL", default_value = "none", conflicts_with = "history_file")]
     history: String,
     /// A file that holds that URL
-    #[arg(long, env = "DTASK_HISTORY_FILE", value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     history_file: Option<PathBuf>,
 }
 

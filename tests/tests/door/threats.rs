@@ -239,8 +239,8 @@ fn thief(mut closed: Closed) -> Result<()> {
     std::fs::remove_dir_all(closed.cluster.data(1))?;
     let (file, data, url) =
         (path("all.dtask"), path("node1"), format!("sqlite:{}", path("history.db")));
-    let restore = ["cluster", "restore", &file, "--data", &data];
-    ensure!(dtask().args(restore).env("DTASK_HISTORY", url).status()?.success(), "no restore");
+    closed
+        .done(&closed.proof, &["cluster", "restore", &file, "--data", &data, "--history", &url])?;
     closed.cluster.start(1)?;
     let tokens = closed.done(&closed.proof, &["token", "list"])?;
     ensure!(tokens.contains("shop") && !tokens.contains("planted"), "{tokens}");
