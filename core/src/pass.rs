@@ -74,6 +74,8 @@ pub struct Pass {
     pub kinds: Vec<Box<str>>,
     /// The only queues that it reaches, which share a namespace: `shop/*` is all of one. None means all.
     pub queues: Vec<Box<str>>,
+    /// Its holder is inside their namespace. Queues had slashes before there were any: those passes stay outside.
+    pub inside: bool,
     /// When it was made.
     pub made_at: Timestamp,
     /// From when on it opens nothing.
@@ -105,7 +107,7 @@ impl Pass {
 
     /// The only namespace that it reaches, that of its queues; it may be the one without a name.
     pub fn namespace(&self) -> Option<&str> {
-        self.queues.first().map(|queue| namespace::of(queue))
+        self.queues.first().map(|queue| if self.inside { namespace::of(queue) } else { "" })
     }
 
     /// Whether its holder may use this id, of a task or of a request.
@@ -145,6 +147,7 @@ mod tests {
             role,
             kinds: kinds.iter().map(|&kind| kind.into()).collect(),
             queues: Vec::new(),
+            inside: false,
             made_at: Timestamp::default(),
             until: None,
         };

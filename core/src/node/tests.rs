@@ -168,7 +168,15 @@ fn a_leader_that_has_not_woken_takes_nothing_where_passes_are_asked_for() {
     assert_eq!(follower.tell(ask()), [], "it waits until the leader wakes");
     let made_at = Timestamp::default();
     let (kinds, queues) = (Vec::new(), Vec::new());
-    let pass = Pass { hash: [1; 32], role: Role::Submit, kinds, queues, made_at, until: None };
+    let pass = Pass {
+        hash: [1; 32],
+        role: Role::Submit,
+        kinds,
+        queues,
+        inside: false,
+        made_at,
+        until: None,
+    };
     let mut entry = EntryBuilder::new(1, made_at);
     entry.push(&Command::Pass { name: "ci", pass: Some(Box::new(pass)) });
     follower.node.state.apply(1, &entry.finish(), &mut Changes::default()).expect("it is ours");

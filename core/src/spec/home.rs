@@ -40,6 +40,10 @@ impl NewTask {
     /// Gives its queue, and the tasks that it comes after, their whole names.
     pub(super) fn come_home(&mut self) -> Result<(), FieldError> {
         let home = namespace::of(&self.id);
+        // From outside all can be named; what may be reached is for passes to say.
+        if home.is_empty() {
+            return Ok(());
+        }
         bring("queue", home, &mut self.profile.queue)?;
         let Some(conditions) = &mut self.profile.conditions else { return Ok(()) };
         conditions.after.iter_mut().try_for_each(|id| bring("after_task", home, id))?;
@@ -55,9 +59,6 @@ fn bring(field: &str, home: &str, name: &mut Box<str>) -> Result<(), FieldError>
         let detail = format!("{name} is in another namespace than the task");
         let hint = "write it without a slash; --namespace, or the task's id, says where both are";
         return Err(FieldError::invalid(field, detail, hint));
-    }
-    if home.is_empty() {
-        return Ok(());
     }
     if ["", namespace::ALL].contains(&own) {
         return Err(FieldError::invalid(field, "it stands for a whole namespace", "name one"));

@@ -139,6 +139,7 @@ pub(crate) fn command<'a>(
                 role: *u.choose(&Role::ALL)?,
                 kinds: vec![word(u)?.into()],
                 queues: Vec::new(),
+                inside: false,
                 made_at: Timestamp::default(),
                 until: None,
             };

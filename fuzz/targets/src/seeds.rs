@@ -184,6 +184,7 @@ fn pass() -> Pass {
         role: Role::Worker,
         kinds: vec!["resize".into()],
         queues: vec!["default".into()],
+        inside: false,
         made_at: Timestamp::from_seconds(1_000),
         until: Some(Timestamp::from_seconds(2_000)),
     }

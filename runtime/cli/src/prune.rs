@@ -37,6 +37,23 @@ pub(super) fn conflict(held: &v1::Task, owner: &str) -> Option<String> {
     })
 }
 
+/// Inside a namespace a file may name a task by its whole id; outside, that is another task.
+async fn is_named(
+    calls: &Calls,
+    named: &BTreeSet<String>,
+    task: &v1::Task,
+) -> Result<bool, Failure> {
+    if named.contains(&task.id) {
+        return Ok(true);
+    }
+    for whole in named.iter().filter(|id| namespace::short(namespace::of(id), id) == task.id) {
+        if look(calls, whole).await?.is_some_and(|it| it.id == task.id) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Removes the owner's schedules that the files do not name, and adds what became of each to `rows`. What
 /// runs once no file has to name: somebody has submitted it.
 ///
@@ -49,12 +66,9 @@ pub(super) async fn prune(
     dry_run: bool,
     rows: &mut Vec<Row>,
 ) -> Result<(), Failure> {
-    // Inside a namespace a file may name a task by its whole id.
-    let named: BTreeSet<_> =
-        named.iter().map(|id| namespace::short(namespace::of(id), id)).collect();
     for task in schedules_of(calls, owner).await? {
         // In another namespace an owner of the same name is somebody else.
-        if named.contains(&*task.id) || !namespace::of(&task.id).is_empty() {
+        if !namespace::of(&task.id).is_empty() || is_named(calls, named, &task).await? {
             continue;
         }
         let removed = Row::new(task.id.clone(), Act::Removed);

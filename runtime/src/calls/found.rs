@@ -25,6 +25,10 @@ impl Calls {
             Some(Place::Found(found)) => Some(found),
             Some(_) | None => None,
         };
+        // The token of a page names its last row, before any filter.
+        if self.would_find_others() {
+            return self.walk(walk, 0).await;
+        }
         let (history, mut partial) = self.readable(walk.stale).await?;
         let Some(history) = history else { return self.walk(walk, 0).await };
         let rows = history.found(&prefix, after, walk.limit + 1).await;

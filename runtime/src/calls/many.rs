@@ -197,7 +197,7 @@ impl Calls {
                 Ok(view) => {
                     found.tasks.push(views::task(TaskView { payload: Bytes::new(), ..view }))
                 }
-                Err(fault) if fault.code() == Code::NotFound => {
+                Err(fault) if matches!(fault.code(), Code::NotFound | Code::PermissionDenied) => {
                     found.missing.push(v1::RefusedTask { id: id.clone(), error: Some(fault.0) });
                 }
                 Err(fault) => return Err(fault),

@@ -50,6 +50,11 @@ impl Calls {
         if task.serial == row.incarnation { Ok(()) } else { Err(missing()) }
     }
 
+    /// Whether ids that begin as he says may be of tasks that his namespace does not have, nor his token reach.
+    pub(super) fn would_find_others(&self) -> bool {
+        door::confined().is_some() && door::namespace().is_none()
+    }
+
     /// Lets a list name what its caller reaches, if that is one thing; else he must.
     pub(super) fn narrow(&self, filter: &mut TaskFilter) -> Result<(), Fault> {
         let holder = door::confined();
@@ -111,6 +116,10 @@ impl Calls {
 
     pub(super) async fn may_look_into(&self, _: &AttemptRow) -> Result<(), Fault> {
         Ok(())
+    }
+
+    pub(super) const fn would_find_others(&self) -> bool {
+        false
     }
 
     pub(super) fn narrow(&self, _: &mut TaskFilter) -> Result<(), Fault> {

@@ -136,6 +136,7 @@ fn asked_for(request: &v1::CreateTokenRequest) -> Result<Pass, Fault> {
         role,
         kinds: words(&request.types),
         queues: words(&request.queues),
+        inside: request.queues.iter().any(|queue| queue.contains('/')),
         made_at: when::now(),
         until,
     })

@@ -207,23 +207,23 @@ impl Calls {
                 }
             };
             tokio::select! {
-                            biased;
-                            (attempt, ending) = ended => {
-                                sending = None;
-                                latest = ending.result;
-                                if let (Verdict::NotLeader { .. } | Verdict::Busy { .. }, Err(why)) =
-                                    (&ending.verdict, &latest)
-                                    && begun.elapsed() > QUIET
-                                    && !std::mem::replace(&mut is_told, true)
-                                {
-                                    let left = (PATIENCE + wait).saturating_sub(begun.elapsed()).as_secs();
-                                    let cause = why.cause();
-            let _unseen = writeln!(stderr(), "note: {cause}; trying for {left} s more");
-                                }
-                                driver.feed(self.now(), Input::Ended { attempt, verdict: ending.verdict });
-                            }
-                            () = tokio::time::sleep(sleep.unwrap_or_default()) => driver.wake(self.now()),
-                        }
+                biased;
+                (attempt, ending) = ended => {
+                    sending = None;
+                    latest = ending.result;
+                    if let (Verdict::NotLeader { .. } | Verdict::Busy { .. }, Err(why)) =
+                        (&ending.verdict, &latest)
+                        && begun.elapsed() > QUIET
+                        && !std::mem::replace(&mut is_told, true)
+                    {
+                        let left = (PATIENCE + wait).saturating_sub(begun.elapsed()).as_secs();
+                        let cause = why.cause();
+                        let _unseen = writeln!(stderr(), "note: {cause}; trying for {left} s more");
+                    }
+                    driver.feed(self.now(), Input::Ended { attempt, verdict: ending.verdict });
+                }
+                () = tokio::time::sleep(sleep.unwrap_or_default()) => driver.wake(self.now()),
+            }
         }
     }
 

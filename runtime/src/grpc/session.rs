@@ -198,6 +198,7 @@ mod tests {
             role: Role::Worker,
             kinds,
             queues: words(queues),
+            inside: true,
             made_at,
             until,
         };

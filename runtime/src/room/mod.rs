@@ -388,7 +388,7 @@ mod tests {
 
     fn holder(name: &str, role: Role) -> Caller {
         let (door, (kinds, queues, made_at, until)) = (Door::open(), Default::default());
-        let pass = Pass { hash: [1; 32], role, kinds, queues, made_at, until };
+        let pass = Pass { hash: [1; 32], role, kinds, queues, inside: false, made_at, until };
         door.learn([(name.into(), pass)].into());
         Caller::Holder(door.holder(&[1; 32]).expect("it was just learnt"))
     }

@@ -63,7 +63,8 @@ function form(at) {
   if (!at.ui.form) {
     const from = at.got.main;
     const begun = from ? formOf(from) : { type: 'exec' };
-    if (!at.params.id) delete begun.id;
+    // A copy stays in its namespace.
+    if (!at.params.id) begun.id = begun.id?.match(/.*\//)?.[0] ?? '';
     at.ui.before = begun;
     at.ui.form = { ...begun };
     at.ui.rule = RULES.map(([rule]) => rule).find((rule) => rule && begun[rule]) ?? '';

@@ -46,7 +46,7 @@ impl World {
             words.iter().filter(|_| confined && rng.chance(1, 2)).map(|&word| word.into()).collect()
         };
         let (kinds, queues) = (some(&KINDS), some(&QUEUES));
-        let pass = Pass { hash, role, kinds, queues, made_at, until: None };
+        let pass = Pass { hash, role, kinds, queues, inside: false, made_at, until: None };
         let pass = rng.chance(1, 2).then(|| Box::new(pass));
         if pass.is_some() {
             let holder = Asker { name: Box::clone(&name), hash: Some(hash) };

@@ -185,6 +185,8 @@ fn submitter_of_another_namespace(closed: &Closed, bearer: &str) -> Result<()> {
         let (status, body) = closed.http(2, &[&mailer], &line)?;
         ensure!(status == 403, "{line}: {status} {body}");
     }
+    let (_, body) = closed.http(1, &[&mailer], "GET /v1/tasks?prefix=shop2/&page_size=1")?;
+    ensure!(!body.contains("shop2"), "the token of a page names a task: {body}");
     let status = || {
         Ok::<_, anyhow::Error>(
             closed.json(&closed.team("shop"), "task get later")?["status"].take(),
@@ -210,6 +212,17 @@ fn administrator(closed: &Closed) -> Result<()> {
     closed.line(&key, &format!("export --dir {folder}/all"))?;
     closed
         .line(&key, &format!("apply -f {folder}/all/shop2%2Fnightly.yaml --dry-run --exit-code"))?;
+    // A whole id is another task outside, and the same one inside.
+    let moved = "{id: shop/moved, type: whose, every: 1h}";
+    std::fs::write(format!("{folder}/moved.yaml"), moved)?;
+    closed.line(&key, "submit whose --id moved --every 1h --owner mover")?;
+    let apply = format!("apply -f {folder}/moved.yaml --owner mover --prune");
+    for (who, expected) in
+        [(&key, "+ shop/moved\n- moved\n"), (&closed.team("shop"), "= 1 unchanged\n")]
+    {
+        let said = closed.line(who, &apply)?;
+        ensure!(said == expected, "{said}");
+    }
     let said = closed.refused(&key, &["--namespace", "shop", "cluster", "pause"])?;
     ensure!(said.contains("whole cluster"), "{said}");
     let both =

@@ -99,7 +99,10 @@ impl State {
             let alone = it.debounce.is_none() || pass.only_kinds().is_empty();
             let tells = it.conditions().notify.is_empty()
                 || pass.starts(NOTIFY_KIND)
-                    && pass.covers_queue(&namespace::whole(namespace::of(&it.queue), NOTIFY_QUEUE));
+                    && pass.covers_queue(&namespace::whole(
+                        pass.namespace().unwrap_or(""),
+                        NOTIFY_QUEUE,
+                    ));
             alone && tells && pass.sees(&it.queue, &it.kind) && pass.starts(&it.kind)
         };
         let mut before = self.ids_before(profile).filter_map(|id| self.find(id));

@@ -48,7 +48,7 @@ impl State {
         };
         let profile = Profile {
             kind: NOTIFY_KIND.into(),
-            queue: namespace::whole(namespace::of(&own.queue), NOTIFY_QUEUE).into(),
+            queue: namespace::whole(namespace::of(&task), NOTIFY_QUEUE).into(),
             retry: RETRY,
             run_timeout_ms: RUN_TIMEOUT_MS,
             key: Box::default(),

@@ -255,6 +255,7 @@ fn command(m: &Material, profile: u16) -> Command<'_> {
                 role: Role::ALL[m.small[1] as usize % 5],
                 kinds: words.clone(),
                 queues: words,
+                inside: m.flag,
                 made_at: time,
                 until: later,
             };

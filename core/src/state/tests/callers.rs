@@ -18,6 +18,7 @@ fn let_in(rig: &mut Rig, name: &str, role: Role, queues: &[&str]) {
         role,
         kinds: Vec::new(),
         queues: queues.iter().map(|&queue| queue.into()).collect(),
+        inside: queues.iter().any(|queue| queue.ends_with('*')),
         made_at: rig.at,
         until: Some(rig.at.plus_micros(60_000_000)),
     };
@@ -79,6 +80,14 @@ fn a_pass_takes_no_name_outside_its_namespace() {
             assert_eq!(forbidden, name != "shop/b", "{command:?} in {queue}");
         }
     }
+}
+
+#[test]
+fn a_log_from_before_namespaces_is_applied_as_it_was() {
+    let mut rig = Rig::new();
+    let_in(&mut rig, "eu", Role::Submit, &["eu/mail"]);
+    let profile = Profile { queue: "eu/mail".into(), ..mail() };
+    created(rig.run_with(&profile, &[by("eu"), Command::Create(create("a"))])[1]);
 }
 
 #[test]

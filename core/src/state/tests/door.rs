@@ -15,6 +15,7 @@ fn pass(name: &str, token: u8) -> Command<'_> {
         role: Role::Worker,
         kinds: alloc::vec!["resize".into()],
         queues: Vec::new(),
+        inside: false,
         made_at: Timestamp::from_seconds(1_000),
         until: None,
     };

@@ -76,8 +76,15 @@ fn a_cancel_waits_for_what_runs_and_begins_no_clean_up() {
 fn a_pass_must_reach_every_step() {
     let mut rig = Rig::new();
     let (kinds, queues) = Default::default();
-    let pass =
-        Pass { hash: [1; 32], role: Role::Submit, kinds, queues, made_at: rig.at, until: None };
+    let pass = Pass {
+        hash: [1; 32],
+        role: Role::Submit,
+        kinds,
+        queues,
+        inside: false,
+        made_at: rig.at,
+        until: None,
+    };
     rig.one(Command::Pass { name: "ci", pass: Some(Box::new(pass)) });
     let (by, mut step) = (Some(By { name: "ci", hash: Some([1; 32]) }), [step("a", &[])]);
     assert_eq!(submit(&mut rig, by, &step), Applied::Refused(Refusal::Forbidden));

@@ -28,7 +28,17 @@ pub(crate) struct Change {
 /// # Errors
 /// Every wrong field of `wanted`.
 pub(crate) fn changes(held: &v1::Task, wanted: v1::TaskSpec) -> Result<Vec<Change>, Fault> {
-    let wanted = values(&views::defined(new_task(wanted, String::new)?))?;
+    let mut wanted = views::defined(new_task(wanted, String::new)?);
+    // Inside a namespace a file may say whole names, and hears short ones.
+    let home = wanted.id.strip_suffix(&held.id).unwrap_or_default().to_owned();
+    let steps = wanted.steps.iter_mut().map(|step| &mut step.queue);
+    let name = (wanted.name == wanted.id).then_some(&mut wanted.name);
+    for name in
+        steps.chain(name).chain(&mut wanted.after_task).chain([&mut wanted.id, &mut wanted.queue])
+    {
+        *name = name.strip_prefix(&home).unwrap_or(name).to_owned();
+    }
+    let wanted = values(&wanted)?;
     let held = values(held)?;
     let mut changes = Vec::new();
     for field in FIELDS.iter() {
