@@ -105,6 +105,8 @@ pub fn socket_of(address: &str) -> Option<&str> {
 
 /// HTTP/2 windows: a full batch is under way without waiting for an update.
 pub const WINDOW_BYTES: u32 = 8 << 20;
+/// HTTP/2 frames. Each is a system call, and at the usual 16 KiB an entry is a dozen of them.
+pub(crate) const FRAME_BYTES: u32 = 128 << 10;
 /// A connection that cannot be made within this counts as refused.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// A connection on which nothing arrives is probed after this long, so that a frozen process or a
@@ -132,6 +134,8 @@ async fn dial(address: &str) -> Result<Channel, Status> {
         .http2_keep_alive_interval(KEEP_ALIVE_AFTER)
         .keep_alive_timeout(KEEP_ALIVE_WAIT)
         .keep_alive_while_idle(true);
+    #[cfg(not(madsim))]
+    let endpoint = endpoint.max_frame_size(FRAME_BYTES);
     reach(&endpoint).await.map_err(|error| Status::unavailable(cause(&error)))
 }
 

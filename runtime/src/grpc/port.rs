@@ -21,7 +21,7 @@ use super::{
 };
 use crate::calls::Calls;
 use crate::host::inbox::NodeHandle;
-use crate::net::{Socket, WINDOW_BYTES};
+use crate::net::{FRAME_BYTES, Socket, WINDOW_BYTES};
 
 #[cfg(not(madsim))]
 use tower::layer::util::{Identity, Stack};
@@ -75,6 +75,7 @@ fn services(node: NodeHandle, calls: Arc<Calls>) -> Services {
     let server = server()
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES)
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .max_concurrent_streams(STREAMS_MAX);
     let tasks = TaskServiceServer::new(TaskEdge(calls.clone()))

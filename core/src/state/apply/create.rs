@@ -287,11 +287,21 @@ impl State {
 
     fn hash_spec(&self, texts: (&str, &[u8]), priority: u8, profile: u32, when: &When<'_>) -> u64 {
         let seed = digest::seed(self.key);
+        let payload = xxh3_128_with_seed(texts.1, seed);
+        let profile = self.profiles.at(profile).map_or(0, |held| held.hash);
+        if let ("", When::Now) = (texts.0, when) {
+            // The same bytes as below: each plain task comes here, and pays for no allocation.
+            let mut row = [0; 36];
+            row[2..18].copy_from_slice(&payload.to_le_bytes());
+            row[19..35].copy_from_slice(&profile.to_le_bytes());
+            (row[18], row[35]) = (priority, 1);
+            return xxh3_64_with_seed(&row, seed);
+        }
         let mut row = Vec::with_capacity(128);
         row.put_text(texts.0);
-        row.put_u128(xxh3_128_with_seed(texts.1, seed));
+        row.put_u128(payload);
         row.put_u8(priority);
-        row.put_u128(self.profiles.at(profile).map_or(0, |held| held.hash));
+        row.put_u128(profile);
         match when {
             When::Now => row.put_u8(1),
             When::At(at) => {

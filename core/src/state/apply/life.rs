@@ -251,6 +251,7 @@ impl State {
     pub(super) fn release_id(&mut self, slot: u32) {
         self.touch(slot);
         self.end_id(slot);
+        self.ids.settle();
         self.ids.add_nameless();
         if let Some(record) = self.slab.at_mut(slot) {
             record.flags |= flag::NAMELESS;

@@ -75,6 +75,7 @@ impl State {
                 Change::Passed => {}
             }
         }
+        self.ids.settle();
     }
 
     fn act_stored(&mut self, number: u64) {

@@ -2,6 +2,8 @@
 //! both, because most tasks pass from one to the other, and a look-up costs little beside the
 //! memory that it touches.
 
+use alloc::vec::Vec;
+
 use super::fifo::Queue;
 use super::table::Index;
 use crate::limits;
@@ -27,12 +29,20 @@ pub(crate) struct Ids {
     live: usize,
     /// Deleted tasks in memory whose ids were let go of. Derived.
     nameless: usize,
+    /// Ends of which the index has not heard: hash, slot, number. Empty between commands.
+    ending: Vec<(u64, u32, u64)>,
 }
 
 impl Ids {
     /// Empty tables; the next ended id gets the number `first`.
     pub(crate) fn starting_at(first: u64) -> Self {
-        Self { ended: Queue::starting_at(first), index: Index::default(), live: 0, nameless: 0 }
+        Self {
+            ended: Queue::starting_at(first),
+            index: Index::default(),
+            live: 0,
+            nameless: 0,
+            ending: Vec::new(),
+        }
     }
 
     /// Tasks in memory that have their ids.
@@ -57,6 +67,7 @@ impl Ids {
 
     /// The slot with this hash that `same` accepts.
     pub(crate) fn live(&self, hash: u64, mut same: impl FnMut(u32) -> bool) -> Option<u32> {
+        debug_assert!(self.ending.is_empty(), "ends were not settled");
         self.index.find(hash, |number| number < ENDED && same(number))
     }
 
@@ -66,15 +77,25 @@ impl Ids {
         self.live += 1;
     }
 
-    /// A task leaves memory: its id has ended. Returns the entry's number.
+    /// A task leaves memory: its id has ended. Returns the entry's number. [`Ids::settle`] follows before
+    /// an id is looked up.
     pub(crate) fn end(&mut self, slot: u32, ended: Ended) -> u64 {
         let number = self.ended.end();
-        if self.index.replace(ended.id, slot, mark(number)) {
-            self.live -= 1;
-            self.ended.push(ended);
-            number
-        } else {
-            self.push(ended)
+        self.ended.push(ended);
+        self.ending.push((ended.id, slot, number));
+        number
+    }
+
+    /// Tells the index of those ends. They come by the thousand, and their lines have long left the caches:
+    /// asked for together, many are on their way at once.
+    pub(crate) fn settle(&mut self) {
+        self.index.fetch(self.ending.iter().map(|(hash, ..)| *hash));
+        for (hash, slot, number) in self.ending.drain(..) {
+            if self.index.replace(hash, slot, mark(number)) {
+                self.live -= 1;
+            } else {
+                self.index.insert(hash, mark(number));
+            }
         }
     }
 

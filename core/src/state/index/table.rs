@@ -46,6 +46,14 @@ impl Index {
         shard.place(hash as u32, same).map(|(line, place)| shard.lines[line].numbers[place])
     }
 
+    /// Brings the lines of these hashes into the caches.
+    pub(crate) fn fetch(&self, hashes: impl Iterator<Item = u64>) {
+        for hash in hashes {
+            let shard = &self.shards[shard(hash)];
+            core::hint::black_box(shard.lines.get(shard.home(hash as u32)).map(|line| line.len));
+        }
+    }
+
     pub(crate) fn insert(&mut self, hash: u64, number: u32) {
         self.shards[shard(hash)].insert(hash as u32, number);
     }

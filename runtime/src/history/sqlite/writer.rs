@@ -1,5 +1,6 @@
 //! The leader's connection: the cursor's compare-and-set, and the rows behind it (P9.2).
 
+use std::hint::black_box;
 use std::path::{Path, PathBuf};
 
 use dtask_core::id::ClusterId;
@@ -74,6 +75,7 @@ impl SqliteWriter {
         if let Some(gap) = &batch.gap {
             statements::gap(&transaction, gap)?;
         }
+        fetch(batch);
         statements::tasks(&transaction, &batch.tasks)?;
         statements::runs(&transaction, &batch.runs)?;
         statements::attempts(&transaction, &batch.attempts)?;
@@ -219,6 +221,22 @@ impl Writer for SqliteWriter {
         {
             tracing::debug!(%error, "the history database was not closed cleanly");
         }
+    }
+}
+
+/// Another core has written the rows' texts. Asked for together, many are on their way at once; SQLite would
+/// wait for each.
+fn fetch(batch: &HistoryBatch) {
+    let ends = |text: &[u8]| black_box((text.first().copied(), text.last().copied()));
+    for row in &batch.tasks {
+        ends(row.view.id.as_bytes());
+        ends(row.view.name.as_bytes());
+        ends(&row.view.payload);
+    }
+    for row in &batch.attempts {
+        ends(row.task_id.as_bytes());
+        ends(row.queue.as_bytes());
+        ends(row.view.worker.as_bytes());
     }
 }
 

@@ -58,6 +58,7 @@ impl State {
             }
             let serial = record.serial;
             self.free_if_stored(slot, serial, u64::MAX);
+            self.ids.settle();
         }
         self.settle_keys();
     }
