@@ -89,7 +89,7 @@ impl World {
         certain.extend(state.pause_of("").map(|_| Ill::Paused));
         let is_away = self.history.down_until > self.at || self.has_heir();
         certain.extend((is_away && state.changes() > state.stored()).then_some(Ill::History));
-        arguable.extend(self.is_full_of_history().then_some(Ill::History));
+        arguable.extend((is_away || self.is_full_of_history()).then_some(Ill::History));
         let Some((odd, (who, _))) = self.odd.and_then(|odd| Some((odd, odd.struck?))) else {
             return (certain, arguable);
         };
