@@ -15,6 +15,9 @@ use crate::check::{Verdict, hold};
 /// How long it may take until a fault is named, and until one that is over is no longer.
 const NAMED_MICROS: u64 = 14_000_000;
 
+/// For so long a dead node may still be heard, by duplicates.
+const ECHO_MICROS: u64 = 20_000_000;
+
 /// A fault, and whose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Ill {
@@ -53,7 +56,12 @@ impl World {
             if matches!(ill, Ill::Silent(_) | Ill::NoSpare | Ill::History) {
                 since = since.max(led.unwrap_or(at));
             }
-            if at - since > NAMED_MICROS && (led.is_some() || ill == Ill::NoLeader) {
+            if matches!(ill, Ill::Silent(_) | Ill::NoSpare)
+                && self.config.net.duplicate_permille > 0
+            {
+                since += ECHO_MICROS;
+            }
+            if at > since + NAMED_MICROS && (led.is_some() || ill == Ill::NoLeader) {
                 hold!(
                     "L11",
                     named.contains(&ill),
