@@ -82,6 +82,9 @@ impl Ties {
         state.attempts.open(token).filter(|open| open.instance == InstanceId::SCHEDULER)?;
         let prefix = steps::id_of(state.id_of(state.reference(slot))?, Token(token), "");
         let mut names: Vec<&str> = state.rows_of(slot).iter().map(|row| row.name).collect();
+        // The steps of a broadcast begin with it or never: one that is not found would be awaited for ever.
+        let end = names.is_empty().then(|| Handed::bare(Fate::Cancelled));
+        let unknown = |name| Part { end: end.clone(), ..Part::named(name) };
         if names.is_empty() {
             // Of a broadcast.
             let made =
@@ -91,9 +94,7 @@ impl Ties {
             names.truncate(crate::limits::STEPS_MAX);
         }
         let part = |name| self.part(state, before, (name, &format!("{prefix}{name}")));
-        Some(
-            names.into_iter().map(|name| part(name).unwrap_or_else(|| Part::named(name))).collect(),
-        )
+        Some(names.into_iter().map(|name| part(name).unwrap_or_else(|| unknown(name))).collect())
     }
 }
 
