@@ -30,7 +30,7 @@ pub(crate) struct ApplyArgs {
     #[arg(short, long, value_name = "FILE", required = true, num_args = 1..)]
     file: Vec<PathBuf>,
     /// Whose they are: no task of another owner is changed
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = super::filter::not_empty)]
     owner: Option<String>,
     /// With --owner: remove the owner's schedules that the files no longer name
     #[arg(long, requires = "owner")]

@@ -15,16 +15,16 @@ pub(crate) struct FilterArgs {
     #[arg(long, value_name = "STATUS", value_delimiter = ',')]
     status: Vec<String>,
     /// Only of this type
-    #[arg(long)]
+    #[arg(long, value_parser = not_empty)]
     r#type: Option<String>,
     /// Only of this queue
-    #[arg(long)]
+    #[arg(long, value_parser = not_empty)]
     queue: Option<String>,
     /// Only of this name
-    #[arg(long)]
+    #[arg(long, value_parser = not_empty)]
     name: Option<String>,
     /// Only of this owner
-    #[arg(long)]
+    #[arg(long, value_parser = not_empty)]
     owner: Option<String>,
     /// Only with this tag
     #[arg(long, value_name = "NAME=VALUE")]
@@ -65,5 +65,14 @@ impl FilterArgs {
             failing: self.failing,
             ..v1::ListTasksRequest::default()
         })
+    }
+}
+
+/// An empty word is most likely a variable that was not set, and would mean all tasks.
+pub(crate) fn not_empty(word: &str) -> Result<String, &'static str> {
+    if word.is_empty() {
+        Err("it is empty; name one, or leave the option out")
+    } else {
+        Ok(word.to_owned())
     }
 }

@@ -274,6 +274,14 @@ mod tests {
         Line::command().debug_assert();
     }
 
+    #[test]
+    fn an_empty_word_does_not_widen_what_is_deleted() {
+        for line in ["dtask apply -f a --prune --owner", "dtask task delete --recurring --queue"] {
+            let with = |word| command().try_get_matches_from(line.split(' ').chain([word]));
+            assert!(with("mail").is_ok() && with("").is_err(), "{line}");
+        }
+    }
+
     /// Every `dtask WORD` in a text, with the word after it; "another dtask process" is prose.
     fn named(text: &str) -> Vec<(&str, &str)> {
         let prose = |before: &str| {
