@@ -36,7 +36,21 @@ impl<'a> Heritage<'a> {
     pub fn of(backup: &State, sure: u64, history: &'a HistoryDb, chain: &'a Chain) -> Self {
         let mut unfinished: BTreeMap<_, _> =
             tasks(backup).into_iter().map(|task| (task.id.clone(), task)).collect();
+        // What a caller asked of a deposed leader takes effect unless a row belies it: the backup may have a
+        // later word of the very task.
+        let mut changed = BTreeMap::new();
+        backup.walk_tasks(0, 1 << 24, |task| {
+            changed.extend(
+                backup.task_brief(task).map(|it| ((it.serial, it.created_at), it.updated_at)),
+            );
+            true
+        });
         for row in history.newest_tasks().filter(|row| row.number > sure) {
+            let later =
+                changed.get(&(row.view.serial, row.view.created_at)) > Some(&row.view.updated_at);
+            if later && row.number < backup.changes() {
+                continue;
+            }
             if unfinished.get(&row.view.id).is_none_or(|held| held.serial <= row.view.serial) {
                 unfinished.insert(row.view.id.clone(), row.view.clone());
                 if row.deleted {
