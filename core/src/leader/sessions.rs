@@ -104,6 +104,14 @@ impl Sessions {
             out.push(Effect::CloseSession { session: id });
             return false;
         }
+        // A worker whose connection broke is here before its old session is seen to have ended, and takes the
+        // place of that one. Others try again: one that is refused ends what it runs.
+        let returns =
+            self.by_instance.contains_key(&hello.instance) || self.load(hello.instance).running > 0;
+        if !returns && self.sessions.len() >= limits::WORKERS_MAX {
+            out.push(Effect::CloseSession { session: id });
+            return false;
+        }
         if let Some(older) = self.by_instance.insert(hello.instance, id)
             && older != id
             && self.remove(older).is_some()
@@ -388,11 +396,9 @@ impl Sessions {
             let reason = alloc::format!("lease: {given:?}; {low:?} to {high:?} fit");
             return Some(reason.into());
         }
-        // A worker whose connection broke is here before its old session is seen to have ended, and
-        // takes the place of that one.
-        let returns = self.by_instance.contains_key(&hello.instance);
-        if !returns && self.sessions.len() >= limits::WORKERS_MAX {
-            return Some(alloc::format!("{} workers are connected", limits::WORKERS_MAX).into());
+        // It becomes part of the ids and labels of a broadcast's steps.
+        if hello.name.contains(char::is_control) {
+            return Some("name: it has a control character".into());
         }
         None
     }

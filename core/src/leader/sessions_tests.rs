@@ -25,6 +25,10 @@ fn worker_that_comes_back_takes_its_own_place_when_all_are_taken() {
         assert!(sessions.hello(now, SessionId(worker), hello(worker), &mut out));
     }
     assert!(!sessions.hello(now, SessionId(full), hello(full), &mut out), "one too many");
+    let said: Vec<Effect> = out.drain().collect();
+    assert_eq!(said, [Effect::CloseSession { session: SessionId(full) }], "but not for good");
+    let odd = Hello { name: "a\0b".into(), ..hello(7) };
+    assert!(!sessions.hello(now, SessionId(full), odd, &mut out));
     out.drain();
     // The old session of worker 7 has not been seen to end.
     assert!(sessions.hello(now, SessionId(full + 1), hello(7), &mut out));

@@ -243,8 +243,7 @@ impl Leader {
     ) {
         let Some(session) = self.sessions.of(instance) else { return };
         if matches!(answer, Applied::Refused(_)) {
-            let reason = "the registry of workers is full, or the name does not fit".into();
-            out.push(Effect::ToWorker { session, frame: LeaderFrame::Refused { reason } });
+            // The registry is full until instances are retired: the worker tries again.
             out.push(Effect::CloseSession { session });
             self.sessions.gone(session);
             return;

@@ -44,7 +44,13 @@ impl From<&Conditions> for Stored {
             queue_timeout: it.queue_timeout_ms,
             deadline: it.deadline_ms,
             at_most_once: it.at_most_once,
-            require: it.needs.require.clone(),
+            // PostgreSQL's JSON has no such character, and a worker's name once could.
+            require: it
+                .needs
+                .require
+                .iter()
+                .map(|it| it.replace('\0', "\u{fffd}").into())
+                .collect(),
             prefer: it.needs.prefer.clone(),
             slots: Some(it.needs.slots()).filter(|slots| *slots > 1),
             broadcast: it.needs.broadcast,

@@ -112,7 +112,7 @@ impl NodeStatus {
             }
             Note::Fenced { token } => {
                 self.metrics.fenced();
-                tracing::info!(node, token = token.0, "a stale report was refused");
+                tracing::debug!(node, token = token.0, "a stale report was refused");
             }
             Note::SnapshotTaken { index } => tracing::info!(node, index, "snapshot taken"),
             Note::SnapshotInstalled { index } => tracing::info!(node, index, "snapshot installed"),

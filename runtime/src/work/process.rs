@@ -191,6 +191,15 @@ impl Launch {
             let out = flow.read(stdout, shown, |data| kept.push(data));
             let err = flow.read(stderr, Some(Pipe::Stderr), |_| {});
             let report = async { again_after = folder.listen(flow.log, flow.over.clone()).await };
+            // What the command has left behind may hold stdin for ever.
+            let mut over = flow.over.clone();
+            let stdin = async {
+                tokio::select! {
+                    biased;
+                    () = stdin => {}
+                    _ = over.changed() => {}
+                }
+            };
             let mut pipes = std::pin::pin!(async { tokio::join!(out, err, stdin, report) });
             let mut piped = false;
             let status = loop {
@@ -288,7 +297,7 @@ impl Flow<'_> {
     ) {
         let Some(mut pipe) = pipe else { return };
         let mut over = self.over.clone();
-        let mut left = PIPE_BYTES_MAX;
+        let (mut left, mut grace) = (PIPE_BYTES_MAX, PIPE_GRACE);
         let mut buffer = BytesMut::new();
         loop {
             // What is left of a block is used up first: small writes do not cost a block each.
@@ -297,7 +306,10 @@ impl Flow<'_> {
             }
             let is_over = *over.borrow();
             let read = if is_over {
-                tokio::time::timeout(PIPE_GRACE, pipe.read_buf(&mut buffer)).await
+                let began = tokio::time::Instant::now();
+                let read = tokio::time::timeout(grace, pipe.read_buf(&mut buffer)).await;
+                grace = grace.saturating_sub(began.elapsed());
+                read
             } else {
                 tokio::select! {
                     biased;

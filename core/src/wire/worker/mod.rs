@@ -368,8 +368,9 @@ fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, Fr
     bounded("payload", assignment.payload.len(), limits::PAYLOAD_BYTES_MAX)?;
     Ok(Assignment {
         token: token(assignment.token)?,
-        task_id: name("task_id", assignment.task_id)?,
-        task_name: short("task_name", assignment.task_name)?,
+        // Those of steps and notifications are longer than what a caller may give.
+        task_id: assignment.task_id.into(),
+        task_name: assignment.task_name.into(),
         run: RunNumber(assignment.run),
         attempt: u16::try_from(assignment.attempt)
             .map_err(|_| FrameError::Invalid { field: "attempt" })?,

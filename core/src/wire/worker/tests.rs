@@ -78,8 +78,8 @@ fn leader_frames() -> Vec<LeaderFrame> {
         LeaderFrame::Refused { reason: "no".into() },
         LeaderFrame::Open(vec![Assignment {
             token: Token((1 << 53) - 1),
-            task_id: "t".into(),
-            task_name: "".into(),
+            task_id: ("t".repeat(128) + "~7~load").into(),
+            task_name: ("t".repeat(128) + "~7~load").into(),
             run: RunNumber(1),
             attempt: 2,
             kind: "exec".into(),

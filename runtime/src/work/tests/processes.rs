@@ -326,6 +326,15 @@ async fn a_process_that_left_the_group_with_the_pipe_does_not_hang_the_attempt()
 }
 
 #[tokio::test]
+async fn nor_does_one_that_goes_on_printing() {
+    // It ends with its pipe.
+    let shell = "setsid sh -c 'for n in $(seq 600); do echo x; sleep 0.1; done' & sleep 0.3";
+    let begin = Instant::now();
+    assert!(Attempt::exec(script(shell)).end().await.0.succeeded);
+    assert!(begin.elapsed() < Duration::from_secs(30), "{:?}", begin.elapsed());
+}
+
+#[tokio::test]
 async fn everything_is_killed_when_the_worker_goes() {
     let folder = tempfile::tempdir().expect("a directory");
     let pid = folder.path().join("pid");

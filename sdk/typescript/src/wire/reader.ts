@@ -19,7 +19,8 @@ export class Reader {
       // The tenth byte is there for negative numbers alone.
       if (length === 10) return this.#negative();
       value += (byte & 0x7f) * factor;
-      if (byte < 0x80) return safe(value);
+      // Only a moment after the year 2255 lies above 2^53, and may lose its last digits.
+      if (byte < 0x80) return value;
       factor *= 128;
     }
     throw new RangeError('a number without an end');

@@ -301,4 +301,4 @@ class Attempts:
 
 def _cut(text: str) -> str:
     """At most 4 KiB: the end is cut by the leader otherwise, and says most."""
-    return text if len(text) <= 1_000 else text.encode()[:4_096].decode(errors="ignore")
+    return text.encode(errors="replace")[:4_096].decode(errors="ignore")
