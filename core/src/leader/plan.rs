@@ -278,7 +278,12 @@ impl Leader {
     /// Backfills go on by one fire time each.
     fn plan_hands(&mut self, at: Timestamp, state: &State, floor: &mut Floor) {
         let hands: Vec<DueHand<'_>> = self.hands(state).take(FIRES_MAX).collect();
+        let mut asked = 0;
         for hand in hands {
+            if asked > SEARCHES_MAX {
+                break;
+            }
+            asked += searches(hand.recurrence, core::time::Duration::ZERO, 0);
             let Some(mut fire) = self.firing.fire_again(&hand) else { continue };
             let profile = state.profile_of(hand.task);
             fire.open = profile.and_then(|profile| self.slot_for_new(profile, state, floor));

@@ -185,14 +185,17 @@ pub fn decide(
 /// How often its calendars were asked to decide about a fire time that was so late, and `also_missed`
 /// others: about, for plans to keep short.
 pub fn searches(recurrence: &Recurrence, late: Duration, also_missed: u32) -> u32 {
-    let Rule::Cron { expr, .. } = &recurrence.rule else { return 0 };
+    let Rule::Cron { expr, gap, .. } = &recurrence.rule else { return 0 };
     let asked = match recurrence.misfire {
         _ if late.as_millis() <= u128::from(FIRE_ON_TIME_MS) => 1,
         Misfire::Skip | Misfire::FireOnce => 2 + also_missed,
         // As far ahead of each as many are to run.
         Misfire::FireAll => 2 + FIRE_ALL_MAX + 2 * also_missed,
     };
-    asked * (1 + expr.matches(';').count() as u32)
+    // Excluded days are passed one by one, and so are the years of a time that each spring skips.
+    let far = recurrence.details.except.len() as u32 / 8
+        + if *gap == super::DstGap::Skip { 8 } else { 1 };
+    asked.saturating_mul(far * (1 + expr.matches(';').count() as u32))
 }
 
 /// Says which missed fire times do not run.

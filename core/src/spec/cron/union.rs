@@ -60,11 +60,18 @@ impl Calendars {
     /// The same, but on none of these days: the date that clocks in the zone show at an instant counts,
     /// whatever the expression names.
     pub fn next_but(&self, after: Timestamp, except: &[Day]) -> Option<Timestamp> {
-        let mut next = self.next_after(after)?;
+        if except.is_empty() {
+            return self.next_after(after);
+        }
+        // Only who was passed is asked again: one that never fires searches through centuries.
+        let mut each: Vec<_> = self.each.iter().map(|it| it.next_after(after)).collect();
         for _ in 0..EXCLUDED_MAX {
-            match end_of_excluded(next, &self.zone, except) {
-                None => return Some(next),
-                Some(end) => next = self.next_after(end.plus_micros(-1))?,
+            let next = *each.iter().flatten().min()?;
+            let Some(end) = end_of_excluded(next, &self.zone, except) else { return Some(next) };
+            for (own, calendar) in each.iter_mut().zip(&self.each) {
+                if own.is_some_and(|at| at < end) {
+                    *own = calendar.next_after(end.plus_micros(-1));
+                }
             }
         }
         None
