@@ -204,6 +204,7 @@ fn the_last_node_begins_again() -> Result<()> {
     drop(silent);
     refused(&cluster, &recover[..6], "--lost 2,3")?;
     ok(&cluster, &recover)?;
+    refused(&cluster, &recover, "of an earlier recovery")?;
     cluster.start(1)?;
     cluster.start_worker("w1", 8)?;
     line(&cluster, "cluster resume")?;

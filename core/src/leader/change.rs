@@ -193,6 +193,13 @@ impl Leader {
         out: &mut Outbox<Effect>,
     ) {
         let Asked { ticket, id, change, confirmed: _, past: _, by: _ } = asked;
+        // Whoever writes to the database could make an entry that no node can be sent.
+        if !stored.view.is_bounded() {
+            let (field, detail) =
+                ("id".into(), "its row in history is larger than a node writes one".into());
+            let reply = Reply::Rejected(Rejection::Invalid { field, detail });
+            return out.push(Effect::Answer { ticket, reply });
+        }
         let StoredTask { view, as_of, before_gap } = stored;
         // Upholds S13: in the gap the task may have run again, or have been deleted, unless what the
         // state remembers of its end says that the row is right.

@@ -7,6 +7,7 @@ use alloc::sync::Arc;
 use bytes::Bytes;
 
 use crate::id::{RunNumber, Token};
+use crate::spec::codec::{put_profile, put_recurrence};
 use crate::spec::{AttemptOutcome, Fate, Profile, Recurrence};
 use crate::time::Timestamp;
 
@@ -123,6 +124,18 @@ pub struct TaskView {
     pub paused: Option<PauseView>,
     /// What is made up for.
     pub backfill: Option<BackfillView>,
+}
+
+impl TaskView {
+    /// Whether a row of history is no heavier than a node writes one.
+    pub fn is_bounded(&self) -> bool {
+        let mut spec = alloc::vec::Vec::new();
+        put_profile(&mut spec, &self.profile);
+        self.recurrence.iter().for_each(|it| put_recurrence(&mut spec, it));
+        let reason = self.last_run.as_ref().map_or(0, |run| run.reason.len());
+        self.payload.len().max(spec.len() + self.name.len() + reason)
+            <= crate::limits::PAYLOAD_BYTES_MAX
+    }
 }
 
 impl TaskView {

@@ -89,11 +89,17 @@ impl Survivor {
     pub async fn recall(&self, seen: Seen, state: State, now: Timestamp) -> Result<Recall> {
         let (Cursor { epoch, through }, then) = (seen.cursor, state.at());
         let token = self.highest("id", "execution_logs").await?;
+        let is_older = through < state.stored();
         let mut recall = Recall::begin(state, state::Survivor { epoch, through, token }, now)?;
         if self.highest("last", "dtask_gaps").await? > recall.after() {
             let gap = "history has a gap after the backup (dtask_gaps): what ended in it runs again, and tokens \
                  that were revoked in it are valid";
             recall.doubt(gap.to_owned());
+        }
+        if is_older {
+            let doubt = "history is older than the backup: what ended since runs again, and tokens that \
+                 were revoked since are valid";
+            recall.doubt(doubt.to_owned());
         }
         self.acts(&mut recall, then).await?;
         let mut behind = Some(Box::default());
@@ -220,7 +226,8 @@ impl Survivor {
             let page = self.read().acts(query.clone()).await?;
             let Some(last) = page.last() else { break };
             query.after = Some((last.at, last.change));
-            acts.extend(page.into_iter().filter(|act| act.change > after));
+            // A deposed leader's last entries have given the same numbers to other changes.
+            acts.extend(page.into_iter().filter(|act| act.change > after || act.at > since));
         }
         for act in acts.iter().rev() {
             if let Some((_, verb)) = Verb::ALL.into_iter().find(|(name, _)| *name == &*act.act) {

@@ -117,16 +117,21 @@ impl Growing {
         temp.push(".part");
         let temp = std::path::PathBuf::from(temp);
         loop {
-            let file = open_private(&temp).map_err(|error| wrong(&error))?;
+            let fresh = open_private(&temp, true);
+            let was_there = fresh.is_err();
+            let file =
+                fresh.or_else(|_| open_private(&temp, false)).map_err(|error| wrong(&error))?;
             // File systems without locks have others by their own names.
             if matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) {
                 return Err(wrong(&"another backup is being written to it"));
             }
             // Another one may have given its own file the name since it was opened.
             if is_at(&file, &temp) {
-                // What a killed backup has left is written over.
-                file.set_len(0).map_err(|error| wrong(&error))?;
-                return Ok(Self { file, temp, place, placed: false });
+                if !was_there {
+                    return Ok(Self { file, temp, place, placed: false });
+                }
+                // A killed backup has left it, or somebody who wants to read this one.
+                fs::remove_file(&temp).map_err(|error| wrong(&error))?;
             }
         }
     }
@@ -173,9 +178,9 @@ fn is_at(file: &fs::File, path: &Path) -> bool {
 }
 
 /// Payloads are in it: nobody else may read it.
-fn open_private(path: &Path) -> std::io::Result<fs::File> {
+fn open_private(path: &Path, new: bool) -> std::io::Result<fs::File> {
     use std::os::unix::fs::OpenOptionsExt as _;
     let mut options = fs::OpenOptions::new();
-    options.write(true).create(true).truncate(false).mode(0o600);
+    options.write(true).create(true).create_new(new).truncate(false).mode(0o600);
     options.custom_flags(rustix::fs::OFlags::NOFOLLOW.bits().cast_signed()).open(path)
 }

@@ -56,6 +56,12 @@ pub async fn recover(
     now: Timestamp,
 ) -> Result<Restored, String> {
     let file = data.join(BEFORE);
+    if let Ok(earlier) = backup::read(&file)
+        && earlier.head.cluster != backup::agreed(data)?.1.head.cluster
+    {
+        let remedy = "restore it to do that one anew, or move it away";
+        return Err(format!("{} is of an earlier recovery: {remedy}", file.display()));
+    }
     let (own, backup, tail) = backup::take(data, &file)?;
     if let Some((address, found)) = living(&backup.state, backup.head.cluster).await?.pop() {
         let remedy = match found.leader {
@@ -65,6 +71,9 @@ pub async fn recover(
         return Err(format!("node {} answers at {address}; {remedy}", found.node_id));
     }
     let others: Vec<NodeId> = backup.head.meta.members.ids().filter(|id| *id != own).collect();
+    if others.is_empty() {
+        return Err(format!("node {own} is the only member, and has lost nobody: start it again"));
+    }
     if others.iter().any(|id| !lost.contains(&id.0)) {
         let others: Vec<String> = others.iter().map(ToString::to_string).collect();
         let SnapshotMeta { index, term, .. } = backup.head.meta;
@@ -91,6 +100,7 @@ async fn begin(
     tail: Option<Tail>,
 ) -> Result<Restored, String> {
     let wrong = |error: Box<dyn std::error::Error>| format!("--history: {error}");
+    let was_closed = !state.passes().is_empty();
     let note = format!("restored from a backup of {}", state.at());
     let survivor = match history {
         HistoryChoice::None => None,
@@ -122,7 +132,7 @@ async fn begin(
     let before = SnapshotMeta { index: state.applied_index(), ..head.meta };
     let half = log_store::restore(data, tail.is_some(), node, &before, backup::walk(&mut state));
     let half = half.map_err(|error| error.to_string())?;
-    if !state.passes().is_empty() {
+    if was_closed {
         let mark = data.join(door::MARK);
         std::fs::write(&mark, "").map_err(|error| format!("{}: {error}", mark.display()))?;
     }

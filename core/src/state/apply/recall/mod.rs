@@ -28,8 +28,8 @@ use crate::state::view::TaskView;
 use crate::state::{Changes, RebornError, State, Verb};
 use crate::time::Timestamp;
 
-/// No number that users see comes this far.
-const NUMBER_MAX: u64 = 1 << 53;
+/// No number that users see comes this far, and as many again fit into JSON. An epoch is any of both.
+const NUMBER_MAX: u64 = 1 << 52;
 /// How far a row may be ahead of the cursor: further than any outbox is long.
 const AHEAD_MAX: u64 = 1 << 26;
 
@@ -82,7 +82,7 @@ impl Recall {
     /// # Errors
     /// The clock is wrong, or the database's numbers are.
     pub fn begin(mut state: State, found: Survivor, now: Timestamp) -> Result<Self, RebornError> {
-        if found.epoch.max(found.through).max(found.token) >= NUMBER_MAX {
+        if (found.epoch / 2).max(found.through).max(found.token) >= NUMBER_MAX {
             return Err(RebornError::Row("the cursor".into(), "a number is too large".into()));
         }
         let (after, stored, taken) = (state.changes(), state.stored(), state.at());
@@ -268,7 +268,7 @@ impl Recall {
     /// Whoever can write to the database has had his say: a row is held to the bounds of a submit.
     fn check(&self, TaskRow { number, view, .. }: &TaskRow) -> Result<(), &'static str> {
         State::check_names(&view.id, &view.name).map_err(|_| "its id or name is too long")?;
-        if view.priority > 9 || view.payload.len() > limits::PAYLOAD_BYTES_MAX {
+        if view.priority > 9 || !view.is_bounded() {
             return Err("its priority or its payload is out of bounds");
         }
         if view.serial >= NUMBER_MAX || *number > self.level + AHEAD_MAX {
