@@ -145,3 +145,19 @@ fn a_command_whose_reader_is_killed_goes_on() -> Result<()> {
         Ok((task["status"] == "succeeded").then_some(()))
     })
 }
+
+#[test]
+fn whoever_waits_is_not_told_that_nothing_was_done() -> Result<()> {
+    let mut cluster = cluster_of(1)?;
+    let mut child = dtask()
+        .args(["submit", "unserved", "--server", &cluster.servers(), "--id", "pay", "--wait"])
+        .stderr(Stdio::piped())
+        .spawn()?;
+    // It says why the task waits, once that is accepted.
+    child.stderr.as_mut().context("a pipe")?.read_exact(&mut [0])?;
+    cluster.kill_all();
+    let ended = child.wait_with_output()?;
+    let said = String::from_utf8_lossy(&ended.stderr);
+    ensure!(ended.status.code() == Some(6) && said.contains("pay was accepted"), "{ended:?}");
+    Ok(())
+}

@@ -109,17 +109,20 @@ fn run_keeps_stdout_and_stderr_apart_and_fails_when_output_is_lost() {
 fn each_attempt_s_output_is_printed() {
     let of = |id, data| vec![Ok(v1::LogChunk { execution_id: id, ..chunk(data) })];
     let attempt = |id, status| v1::Execution { id, ..ended(status) };
-    let script = Script {
+    let script = || Script {
         logs: [of(7, "one\n"), of(8, "two\n"), of(9, "three\n")].into(),
         earlier: [7, 8].map(|id| attempt(id, ExecutionStatus::Failed)).into(),
         end: Some(attempt(9, ExecutionStatus::Succeeded)),
         ..Script::default()
     };
-    let (node, server) = Node::start(script);
+    let (node, server) = Node::start(script());
     let output = dtask(&server, &["run", "--max-retries", "2", "--", "true"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "one\ntwo\nthree\n");
     let asked: Vec<_> = node.script().read.iter().map(|(execution, _)| *execution).collect();
     assert_eq!(asked, [None, Some(8), Some(9)]);
+    // Whoever has not asked for that must not take it for the command's output.
+    let unasked = dtask(&Node::start(script()).1, &["run", "--", "true"]);
+    assert_eq!((output.status.code(), unasked.status.code()), (Some(0), Some(123)));
 }
 
 #[test]

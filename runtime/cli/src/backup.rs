@@ -97,11 +97,13 @@ impl Anew {
     /// Makes a directory whose node begins a cluster with what a backup holds.
     pub(super) async fn restore(&self, file: &Path) -> Result<(), Failure> {
         let history = self.history()?;
+        super::serve::write_privately();
         self.tell(restore::restore(read(file)?, &self.data, &history, now()).await)
     }
 
     /// Lets a stopped node begin a cluster with what it holds.
     pub(super) async fn recover(&self, lost: &[u64]) -> Result<(), Failure> {
+        super::serve::write_privately();
         self.tell(restore::recover(&self.data, lost, &self.history()?, now()).await)
     }
 

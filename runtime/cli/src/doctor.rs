@@ -91,7 +91,9 @@ fn word(ailment: Ailment<'_>, cluster: &v1::Cluster) -> Finding {
             let pause = cluster.paused.as_ref().filter(|pause| !pause.note.is_empty());
             let note = pause.map(|pause| format!(": {}", pause.note)).unwrap_or_default();
             let what = format!("the cluster is paused, and nothing starts{note}");
-            say(false, what, "dtask cluster resume")
+            // Beside its heir it would run everything a second time.
+            let is_old = note.ends_with("switch this one off");
+            say(is_old, what, if is_old { "" } else { "dtask cluster resume" })
         }
         Ailment::Told(trouble) => say(false, trouble.to_owned(), ""),
         Ailment::NoSpare => {

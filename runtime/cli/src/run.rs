@@ -70,7 +70,7 @@ impl RunArgs {
         let payload = Value::from(payload).to_string();
         let mut spec = self.options.spec(EXEC, payload.into(), super::now())?;
         spec.max_retries = Some(spec.max_retries.unwrap_or(0));
-        let id = spec.id.clone();
+        let (id, once) = (spec.id.clone(), spec.max_retries == Some(0));
         let accepted = tokio::select! {
             biased;
             stopped = signals::asked() => {
@@ -82,12 +82,12 @@ impl RunArgs {
         if self.detach {
             return out.show(&accepted, |accepted| accepted.id.clone());
         }
-        attend(calls, &accepted.id).await
+        attend(calls, &accepted.id, once).await
     }
 }
 
 /// Streams the task's output to its end; whoever stops this command stops the task.
-async fn attend(calls: &Calls, id: &str) -> Result<(), Failure> {
+async fn attend(calls: &Calls, id: &str, once: bool) -> Result<(), Failure> {
     tokio::select! {
         biased;
         stopped = signals::asked() => cancel(calls, id, stopped.map_err(deaf)?).await,
@@ -98,8 +98,12 @@ async fn attend(calls: &Calls, id: &str) -> Result<(), Failure> {
                 // It may have ended meanwhile.
                 let _ = task::cancel(calls, id, None).await;
             }
-            let (ended, last, missing) = ended.map_err(own)?;
-            let outcome = outcome(&ended, last.as_ref());
+            let (ended, last, Flaws { missing, twice }) = ended.map_err(|it| own(wait::left_alone(id, it)))?;
+            let mut outcome = outcome(&ended, last.as_ref());
+            // Whoever asks for retries knows that output begins anew.
+            if twice && once {
+                outcome = outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)));
+            }
             if missing == 0 {
                 return outcome;
             }
@@ -116,11 +120,11 @@ async fn attend(calls: &Calls, id: &str) -> Result<(), Failure> {
 async fn to_the_end(
     calls: &Calls,
     id: &str,
-) -> Result<(wait::Ended, Option<v1::Execution>, u64), Failure> {
-    let missing = stream(calls, id).await?;
+) -> Result<(wait::Ended, Option<v1::Execution>, Flaws), Failure> {
+    let flaws = stream(calls, id).await?;
     let ended = wait::until_done(calls, id, None, None).await?;
     let last = wait::last_execution(calls, id, None).await?;
-    Ok((ended, last, missing))
+    Ok((ended, last, flaws))
 }
 
 /// What DTask fails at has an exit code of its own, since the others are the command's.
@@ -133,21 +137,29 @@ fn deaf(error: std::io::Error) -> Failure {
     Failure::new(code::RUN_FAILED, format!("cannot wait for signals: {error}"))
 }
 
-/// Prints the output of every attempt until the task has ended. Returns how many bytes of it came
-/// while nobody read, and are lost.
-async fn stream(calls: &Calls, id: &str) -> Result<u64, Failure> {
-    let mut place = Place::default();
-    let mut missing = 0;
+/// What is wrong with the output that was printed.
+#[derive(Default)]
+struct Flaws {
+    /// Bytes that came while nobody read, and are lost.
+    missing: u64,
+    /// It has begun more than once.
+    twice: bool,
+}
+
+/// Prints the output of every attempt until the task has ended.
+async fn stream(calls: &Calls, id: &str) -> Result<Flaws, Failure> {
+    let (mut place, mut flaws) = (Place::default(), Flaws::default());
     loop {
-        match attach::read(calls, id, &mut place, &mut missing).await? {
+        match attach::read(calls, id, &mut place, &mut flaws.missing).await? {
             Stop::Broken => continue,
             Stop::End | Stop::Nothing => {}
         }
-        // Each attempt's output begins anew.
-        match next_attempt(calls, id, place.execution).await? {
-            Some(next) => place = Place { execution: Some(next), offset: 0 },
-            None => return Ok(missing),
+        let Some(next) = next_attempt(calls, id, place.execution).await? else { return Ok(flaws) };
+        if place.offset > 0 {
+            flaws.twice = true;
+            out::note("note: the command is run again, and its output begins anew");
         }
+        place = Place { execution: Some(next), offset: 0 };
     }
 }
 

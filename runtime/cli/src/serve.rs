@@ -56,6 +56,7 @@ pub(crate) struct ServeArgs {
     #[arg(
         long,
         env = "DTASK_HISTORY",
+        hide_env_values = true,
         value_name = "URL",
         default_value = "none",
         conflicts_with = "history_file"
@@ -99,8 +100,7 @@ impl ServeArgs {
     /// Why it did not start, or ended by itself.
     pub(crate) fn run(self, proof: Option<Proof>) -> Result<(), Failure> {
         log::start(&self.log)?;
-        // Payloads are in whatever it writes.
-        rustix::process::umask(Mode::RWXG | Mode::RWXO);
+        write_privately();
         let config = || self.clone().config(proof.clone());
         let first = config()?;
         until_signalled(async |mut shutdown| {
@@ -150,6 +150,11 @@ impl ServeArgs {
             snapshot_log_bytes_min: self.snapshot_log_bytes_min,
         })
     }
+}
+
+/// Payloads are in whatever a data directory holds.
+pub(crate) fn write_privately() {
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
 /// What resolves when the process is asked to stop.

@@ -115,10 +115,12 @@ impl SubmitArgs {
         let id = &accepted.id;
         let ended = tokio::select! {
             biased;
-            ended = wait::until_done(calls, id, None, timeout) => ended?,
+            ended = wait::until_done(calls, id, None, timeout) => {
+                ended.map_err(|it| wait::left_alone(id, it))?
+            }
             never = wait::say_why(calls, id, said.unwrap_or_default()) => match never {},
         };
-        ended.show(calls, out).await
+        ended.show(calls, out).await.map_err(|it| wait::left_alone(id, it))
     }
 
     /// The task of a file, with the options laid over it.

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -167,6 +168,10 @@ async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     let text = text.map_err(|error| Failure::new(code::REFUSED, error.to_string()))?;
     let new = path.with_extension("new");
     let written = secret_file(&new)?.write_all(text.as_bytes());
+    // Root refreshes the files of workers. Others cannot give a file away, and it stays theirs.
+    if let Ok(old) = std::fs::metadata(path) {
+        let _not_root = std::os::unix::fs::chown(&new, Some(old.uid()), Some(old.gid()));
+    }
     written.and_then(|()| std::fs::rename(&new, path)).map_err(|error| cannot_write(path, &error))
 }
 

@@ -95,6 +95,15 @@ fn timed_out(id: &str, timeout_ms: Option<i64>, task: Option<&v1::Task>) -> Fail
     }
 }
 
+/// Nobody answers any more, once a task is accepted: "nothing was done" would have it submitted again.
+pub(crate) fn left_alone(id: &str, failure: Failure) -> Failure {
+    if failure.code != code::UNREACHABLE {
+        return failure;
+    }
+    Failure::new(code::UNKNOWN, format!("{}; task {id} was accepted", failure.cause()))
+        .hint(format!("dtask task wait {id}"))
+}
+
 impl Ended {
     /// The task itself, or its latest run.
     #[cfg(test)]

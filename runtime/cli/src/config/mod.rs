@@ -8,6 +8,7 @@ mod file;
 mod sources;
 
 use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 pub use file::{File, FileError, Value};
@@ -26,8 +27,18 @@ const FILE_VARIABLE: &str = "DTASK_CONFIG";
 pub fn read(words: &[OsString], root: &clap::Command) -> Result<File, FileError> {
     let named = flag(words).or_else(|| std::env::var_os(FILE_VARIABLE).map(PathBuf::from));
     let known = known(root);
+    let trusted = [0, rustix::process::geteuid().as_raw()];
     match named {
         Some(path) => File::read(&path, &known),
+        // In a folder that others write to, it would have a worker run their commands.
+        None if std::fs::symlink_metadata(FILE).is_ok_and(|it| !trusted.contains(&it.uid())) => {
+            Err(FileError {
+                path: FILE.into(),
+                line: 0,
+                detail: "it is another user's".to_owned(),
+                hint: format!("if you trust it, name it: --config {FILE}"),
+            })
+        }
         None if Path::new(FILE).exists() => File::read(Path::new(FILE), &known),
         None => Ok(File::default()),
     }
