@@ -3,12 +3,19 @@
 //! prost reads and writes byte by byte. Through tonic's buffers each byte costs a call; through `Bytes`
 //! and a vector it does not.
 
+use std::any::TypeId;
 use std::marker::PhantomData;
 
 use bytes::{Buf as _, BufMut as _};
 use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+
+use crate::v1;
+
+/// Tasks, steps or reports in one message. An empty one has two bytes, and hundreds once it is read.
+const PARTS_MAX: usize = 200_000;
 
 /// Sends `S` and receives `R`.
 #[derive(Default)]
@@ -46,17 +53,61 @@ impl<M: Message> Encoder for Of<M> {
     }
 }
 
-impl<M: Message + Default> Decoder for Of<M> {
+impl<M: Message + Default + 'static> Decoder for Of<M> {
     type Item = M;
     type Error = Status;
 
     fn decode(&mut self, frame: &mut DecodeBuf<'_>) -> Result<Option<M>, Status> {
-        M::decode(frame.copy_to_bytes(frame.remaining())).map(Some).map_err(unreadable)
+        let bytes = frame.copy_to_bytes(frame.remaining());
+        check_parts(TypeId::of::<M>(), &bytes)?;
+        M::decode(bytes).map(Some).map_err(unreadable)
     }
 
     fn buffer_settings(&self) -> BufferSettings {
         buffers()
     }
+}
+
+/// Counts the wide parts of a message before memory is taken for them.
+fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
+    let with_specs = [
+        TypeId::of::<v1::SubmitTaskRequest>(),
+        TypeId::of::<v1::SubmitTasksRequest>(),
+        TypeId::of::<v1::UpdateTaskRequest>(),
+    ];
+    let path = match bytes.len() > 2 * PARTS_MAX {
+        // `tasks`, and their `steps`.
+        true if with_specs.contains(&kind) => [1, 92],
+        // `reports`, and each of them.
+        true if kind == TypeId::of::<v1::WorkerToLeader>() => [5, 1],
+        _ => return Ok(()),
+    };
+    if parts(bytes, &path) > PARTS_MAX {
+        return Err(Status::invalid_argument(format!(
+            "more than {PARTS_MAX} tasks, steps or reports: send them in parts"
+        )));
+    }
+    Ok(())
+}
+
+/// How many fields lie along a path of their numbers. What is malformed is told when it is read.
+fn parts(mut rest: &[u8], path: &[u32]) -> usize {
+    let Some((wanted, inner)) = path.split_first() else { return 0 };
+    let mut sum = 0;
+    while !rest.is_empty()
+        && let Ok((number, kind)) = decode_key(&mut rest)
+    {
+        let from = rest;
+        if skip_field(kind, number, &mut rest, DecodeContext::default()).is_err() {
+            // prost would read what there is of it.
+            rest = &[];
+        }
+        let mut field = &from[..from.len() - rest.len()];
+        if number == *wanted && decode_varint(&mut field).is_ok() {
+            sum += 1 + parts(field, inner);
+        }
+    }
+    sum
 }
 
 /// Each call has its own, and most messages are small; a stream hands on 32 KiB at a time, as tonic's do.
@@ -67,4 +118,25 @@ fn buffers() -> BufferSettings {
 /// The code that gRPC's specification gives it.
 fn unreadable(error: prost::DecodeError) -> Status {
     Status::internal(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a message passes that has so many parts, each a copy of one.
+    fn passes<M: Message + 'static>(one: &M, times: usize) -> bool {
+        check_parts(TypeId::of::<M>(), &one.encode_to_vec().repeat(times)).is_ok()
+    }
+
+    #[test]
+    fn empty_parts_are_counted_before_they_are_read() {
+        let spec = v1::TaskSpec { steps: vec![v1::Step::default(); 999], ..Default::default() };
+        let batch = v1::SubmitTasksRequest { tasks: vec![spec.clone()], ..Default::default() };
+        assert!(passes(&batch, 200) && !passes(&batch, 201));
+        assert!(!passes(&v1::UpdateTaskRequest { task: Some(spec), ..Default::default() }, 201));
+        let reports = v1::WorkerReports { reports: vec![Default::default(); 999] };
+        let frame = Some(v1::worker_to_leader::Frame::Reports(reports));
+        assert!(!passes(&v1::WorkerToLeader { session: 0, frame }, 201));
+    }
 }

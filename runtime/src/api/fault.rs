@@ -191,7 +191,16 @@ impl Fault {
     /// that know it.
     pub fn into_status(self) -> Status {
         let code = self.code();
-        let error = self.0;
+        let mut error = self.0;
+        // All this travels in headers. Large ones end a connection, which callers of a follower share.
+        let cut = |text: &mut String, most| text.truncate(text.floor_char_boundary(most));
+        cut(&mut error.detail, 800);
+        error.errors.truncate(8);
+        for it in &mut error.errors {
+            cut(&mut it.field, 64);
+            cut(&mut it.detail, 200);
+            cut(&mut it.hint, 250);
+        }
         let mut details = vec![any(
             "google.rpc.ErrorInfo",
             &ErrorInfo {
@@ -432,6 +441,12 @@ mod tests {
         let status = fault.clone().into_status();
         assert_eq!(status.code(), Code::InvalidArgument);
         assert_eq!(Fault::from_status(&status), Some(fault));
+    }
+
+    #[test]
+    fn status_fits_into_headers_whatever_was_asked() {
+        let status = Fault::not_found("task", &"é".repeat(20_000)).into_status();
+        assert!(status.message().len() + status.details().len() < 4_000);
     }
 
     #[test]

@@ -121,7 +121,7 @@ fn header_map(written: &BTreeMap<String, String>) -> Result<HeaderMap, String> {
             return Err(format!("its header {name:?} holds characters that no header may"));
         };
         // Some servers make no difference between the two.
-        let plain = name.as_str().replace('_', "-");
+        let plain = name.as_str().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         if FRAMING.contains(&&*plain) || OWN.iter().any(|own| plain.starts_with(own)) {
             return Err(format!("its header {name:?} is the worker's to set"));
         }

@@ -149,7 +149,8 @@ fn unknown_key(detail: &str) -> Option<(&str, Vec<&str>)> {
 
 /// The known word that a wrong one was probably meant to be.
 pub fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
-    let word = word.to_ascii_lowercase().replace('-', "_");
+    // No known word is near a longer one, and a caller's may have megabytes.
+    let word = word[..word.floor_char_boundary(100)].to_ascii_lowercase().replace('-', "_");
     known
         .iter()
         .map(|near| (edits(&word, near), *near))

@@ -167,6 +167,13 @@ pub fn statuses(numbers: &[i32]) -> Result<Vec<TaskStatus>, Fault> {
 /// # Errors
 /// A status of a newer schema.
 pub fn task_filter(request: &v1::ListTasksRequest) -> Result<TaskFilter, Fault> {
+    if request.tag.len() > limits::TAGS_MAX {
+        return Err(Fault::invalid(
+            "tag",
+            format!("no task has more than {}", limits::TAGS_MAX),
+            "name fewer",
+        ));
+    }
     let statuses = statuses(&request.status)?;
     let moment = |field, micros: Option<i64>| {
         let moment = micros.map(Timestamp::from_micros);

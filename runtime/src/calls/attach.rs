@@ -63,8 +63,10 @@ impl Calls {
                 No::Refused(fault) => Err(fault),
             },
             Some(Reply::NotLive { .. }) => self.ended_before(&first, token).await,
-            Some(first) => {
-                pieces.put_back(first);
+            Some(piece) => {
+                // It may have moved while it was waited for.
+                self.may_look_at(&first.task_id).await?;
+                pieces.put_back(piece);
                 Ok(Attachment::Here { pieces, said: Some(Box::new(said)), place })
             }
             None => Err(Fault::stopping()),

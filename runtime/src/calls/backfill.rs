@@ -54,6 +54,7 @@ impl Calls {
         let Some(range) = range else {
             return self.act_on_live(call, &asked.id, question(None)).await;
         };
+        self.may_look_at(&asked.id).await?;
         let look = question(Some(Stretch { dry_run: true, ..range }));
         let mut task = self.live_view(call, &asked.id, look).await?;
         let mut counted = fires(&task).await;

@@ -73,6 +73,8 @@ impl Calls {
             },
             Ok(Some(Reply::NotLive { .. })) => self.ended(&request, token).await,
             Ok(Some(first)) => {
+                // It may have moved while it was waited for.
+                self.may_look_at(&request.task_id).await?;
                 pieces.put_back(first);
                 Ok(reader(Source::Here(pieces)))
             }

@@ -276,7 +276,11 @@ impl Calls {
     /// # Errors
     /// The reason, for people.
     pub async fn ready(&self) -> Result<Option<String>, Fault> {
-        let cluster = self.cluster().await?;
+        let mut cluster = self.cluster().await?;
+        // Strangers may ask, and the trouble names the database.
+        if cluster.closed {
+            cluster.history_trouble = "`dtask cluster doctor` says why".to_owned();
+        }
         if cluster.leader.is_none() {
             return Err(Fault::no_leader());
         }

@@ -50,9 +50,12 @@ impl Calls {
         if task.serial == row.incarnation { Ok(()) } else { Err(missing()) }
     }
 
-    /// Whether ids that begin as he says may be of tasks that his namespace does not have, nor his token reach.
+    /// Whether ids that begin as he says may be of tasks that his token does not reach.
     pub(super) fn would_find_others(&self) -> bool {
-        door::confined().is_some() && door::namespace().is_none()
+        let all = door::namespace().map(|home| namespace::whole(&home, namespace::ALL));
+        door::confined().is_some_and(|it| {
+            !it.pass.only_kinds().is_empty() || all.is_none_or(|all| !it.pass.covers_queue(&all))
+        })
     }
 
     /// Lets a list name what its caller reaches, if that is one thing; else he must.

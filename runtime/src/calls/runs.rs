@@ -358,7 +358,11 @@ fn execution_query(
     limit: u32,
 ) -> Result<ExecutionQuery, Fault> {
     let given = |text: &str| (!text.is_empty()).then(|| text.into());
-    let outcomes = request.status.iter().map(|number| outcome(*number));
+    // Each becomes a part of a statement.
+    let mut asked = request.status.clone();
+    asked.sort_unstable();
+    asked.dedup();
+    let outcomes = asked.into_iter().map(outcome);
     let (after, before) = if newest_first { (None, place) } else { (place, None) };
     Ok(ExecutionQuery {
         task_id: given(&request.task_id),

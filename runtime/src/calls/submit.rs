@@ -60,8 +60,8 @@ impl Calls {
         call: Call,
         mut request: v1::SubmitTasksRequest,
     ) -> Result<v1::SubmitTasksResponse, Fault> {
-        names::lengthen_tasks(&mut request.request_id, &mut request.tasks);
         check_size(&request).map_err(|fault| self.refused(fault))?;
+        names::lengthen_tasks(&mut request.request_id, &mut request.tasks);
         let key = Key::check(&request.request_id, REQUEST_ID_OF_BATCH_MAX)
             .map_err(|fault| self.refused(fault))?;
         for (place, task) in request.tasks.iter_mut().enumerate() {
@@ -107,9 +107,17 @@ impl Calls {
     fn drafts(&self, mut drafts: Vec<v1::TaskSpec>) -> (Vec<NewTask>, Vec<Result<String, Fault>>) {
         let mut tasks = Vec::with_capacity(drafts.len());
         let mut results = Vec::with_capacity(drafts.len());
+        let mut bytes = 0;
         for draft in &mut drafts {
+            // Steps inherit from their task, and so weigh more than they did on the wire.
+            if bytes > limits::MESSAGE_BYTES_MAX {
+                let detail = "the steps of the tasks before it fill the batch: send it in another";
+                results.push(Err(Fault::new(Code::InvalidArgument, "BATCH_TOO_LARGE", detail)));
+                continue;
+            }
             match spec::take_task(draft) {
                 Ok((task, id)) => {
+                    bytes += task.payload.len();
                     tasks.push(task);
                     results.push(Ok(id));
                 }

@@ -92,7 +92,8 @@ pub(super) async fn backup(State(surface): State<Surface>) -> Answer {
         Some((piece.map_err(|fault| std::io::Error::other(fault.0.detail)), reader))
     });
     let kind = [(CONTENT_TYPE, "application/octet-stream")];
-    Ok((kind, Body::from_stream(pieces)).into_response())
+    // What compresses it asks once more behind its end.
+    Ok((kind, Body::from_stream(futures_util::StreamExt::fuse(pieces))).into_response())
 }
 
 pub(super) async fn remove(State(surface): State<Surface>, body: Body) -> Answer {

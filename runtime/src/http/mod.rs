@@ -149,6 +149,11 @@ pub async fn serve(
             let guest = connection.guest().clone();
             let service =
                 hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
+                    // A balancer keeps its connection, on which it asks one question at a time.
+                    let probes = ["/healthz", "/readyz"].contains(&request.uri().path());
+                    if !probes || request.version() >= hyper::Version::HTTP_2 {
+                        guest.knocks();
+                    }
                     request.extensions_mut().insert(guest.clone());
                     routes.clone().oneshot(request.map(|body| Body::new(rest::Rest::new(body))))
                 });

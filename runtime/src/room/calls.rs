@@ -268,6 +268,7 @@ where
         let call = match call {
             Ok(call) => call,
             Err(fault) => {
+                guest.knocks();
                 let call = Call::new(guest, is_caller, Visit::default());
                 return Box::pin(async move {
                     let answer = fault.into_status().into_http();

@@ -32,6 +32,8 @@ pub(crate) struct Guarded {
     guest: Arc<Guest>,
     /// What was heard before it counts as begun, and until when that may take.
     opening: Option<(usize, Pin<Box<Sleep>>)>,
+    /// Bytes that have not counted as a knock yet.
+    heard: usize,
 }
 
 /// Waits for the next connection, and for room for it.
@@ -46,7 +48,7 @@ pub(crate) async fn accept(listener: &TcpListener, room: &Arc<Room>) -> Guarded 
                 let _ = stream.set_nodelay(true);
                 let (number, guest) = room.enter();
                 let opening = Some((0, Box::pin(tokio::time::sleep(HEADERS_MAX))));
-                return Guarded { stream, number, guest, opening };
+                return Guarded { stream, number, guest, opening, heard: 0 };
             }
             // The caller has left before it was let in.
             Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
@@ -262,6 +264,12 @@ impl AsyncRead for Guarded {
         }
         let before = buffer.filled().len();
         let read = Pin::new(&mut this.stream).poll_read(context, buffer);
+        // Parsers keep what a stranger says, whether it becomes a request or not.
+        this.heard += buffer.filled().len() - before;
+        if this.heard >= super::strangers::KNOCK_BYTES {
+            this.heard = 0;
+            this.guest.knocks();
+        }
         if this.is_late(buffer.filled().len() - before, context) {
             return Poll::Ready(Err(ErrorKind::TimedOut.into()));
         }
@@ -284,6 +292,8 @@ impl AsyncWrite for Guarded {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
+        // It may never read again, and must still hear that it is to leave.
+        this.guest.reader.register(context.waker());
         if this.leaves() {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }

@@ -11,6 +11,7 @@
 
 mod calls;
 mod guarded;
+mod strangers;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -51,6 +52,7 @@ pub(crate) struct Room {
     began: Instant,
     connections_max: usize,
     guests: Mutex<Guests>,
+    strangers: strangers::Strangers,
     /// Somebody has left.
     left: Notify,
     /// Connections of callers with a call at work.
@@ -123,6 +125,7 @@ impl Room {
             began: Instant::now(),
             connections_max,
             guests: Mutex::default(),
+            strangers: Mutex::default(),
             left: Notify::new(),
             callers: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),

@@ -13,7 +13,7 @@ export default {
   calls(at) {
     const row = at.got.main;
     return {
-      main: `/v1/executions/${at.params.id}`,
+      main: `/v1/executions/${part(at.params.id)}`,
       live: live(row),
       others:
         row &&

@@ -195,7 +195,7 @@ export default {
     return {
       main: place,
       runs: `${place}/runs${query({ order_by: 'run desc', page_size: RUNS })}`,
-      run: at.params.run && at.got.runs && !known && `${place}/runs/${at.params.run}`,
+      run: at.params.run && at.got.runs && !known && `${place}/runs/${Number(at.params.run)}`,
       executions:
         run &&
         `${place}/executions${query({ run: run.run, order_by: 'id desc', page_size: 20, view: 'full' })}`,
