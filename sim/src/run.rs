@@ -1,6 +1,6 @@
 //! Many seeds: run in parallel, judged, counted, reported; and the commands around them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 use std::time::Instant;
@@ -25,14 +25,17 @@ pub const EXIT_UNPROBED: i32 = 131;
 
 thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
+    static IN_SEED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Panics are caught and reported with their place; the default hook would print them in between.
+/// Panics of a seed are caught and reported with their place; the default hook would print them in between.
 fn quiet_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        std::panic::set_hook(Box::new(|info| {
-            PANIC.with(|slot| *slot.borrow_mut() = Some(info.to_string()));
+        let usual = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| match IN_SEED.get() {
+            true => PANIC.set(Some(info.to_string())),
+            false => usual(info),
         }));
     });
 }
@@ -47,7 +50,10 @@ pub fn run_seed(config: Config, sabotage: Sabotage, verbose: bool) -> Outcome {
         }
         world.run()
     });
-    match catch_unwind(run) {
+    IN_SEED.set(true);
+    let ran = catch_unwind(run);
+    IN_SEED.set(false);
+    match ran {
         Ok(outcome) => outcome,
         Err(_) => {
             let text = PANIC.with(|slot| slot.borrow_mut().take()).unwrap_or_default();

@@ -75,3 +75,16 @@ fn history_belies_what_a_deposed_leader_kept_to_itself() {
     successor.start(task, 1);
     assert!(tail.is_belied_by(&rows(&successor)[0]), "by its serial");
 }
+
+#[test]
+fn so_it_does_when_the_successor_has_the_stamp_of_an_agreed_entry_in_that_tail() {
+    let (mut deposed, mut successor) = (Rig::new(), Rig::new());
+    let mut tail = Tail::behind(&deposed.state);
+    deposed.run(&[]);
+    tail.grow(&deposed.state);
+    deposed.at = deposed.at + Duration::from_secs(1);
+    deposed.one(Command::Create(create("never-accepted")));
+    tail.grow(&deposed.state);
+    successor.one(Command::Create(create("accepted")));
+    assert!(tail.is_belied_by(&rows(&successor)[0]));
+}
