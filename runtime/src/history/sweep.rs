@@ -6,6 +6,9 @@ use dtask_core::time::Timestamp;
 /// Rows of one statement: as many as a batch may bring, so that sweeping keeps up.
 const SLICE: i64 = 2_000;
 
+/// What a statement counts for that finds nothing: anybody can name thousands of different `retain`s.
+const STATEMENT: i64 = 10;
+
 /// A connection, and how its database says two things.
 pub(super) trait Swept {
     /// A task's `retain`, in the words of the index `tasks_to_forget`.
@@ -21,22 +24,27 @@ pub(super) trait Swept {
     async fn delete(&mut self, sql: String) -> Result<i64, String>;
 }
 
-/// Deletes a slice; tells whether more is due.
-pub(super) async fn slice<D: Swept>(database: &mut D, now: Timestamp) -> Result<bool, String> {
+/// Deletes a slice; tells whether more may be due. `done` is the longest `retain` that this sweep is through
+/// with.
+pub(super) async fn slice<D: Swept>(
+    database: &mut D,
+    now: Timestamp,
+    done: &mut i64,
+) -> Result<bool, String> {
     let retain = D::RETAIN;
     let with = format!("FROM tasks WHERE more IS NOT NULL AND {retain} IS NOT NULL AND {retain}");
-    let (mut span, mut deleted) = (0, 0);
-    // Each `retain` that there is: a team has a few.
-    while let Some(next) = database.number(format!("SELECT min({retain}) {with} > {span}")).await? {
-        span = next;
+    let mut deleted = 0;
+    while let Some(span) = database.number(format!("SELECT min({retain}) {with} > {done}")).await? {
         let before = D::moment(now.plus_micros(span.saturating_mul(-1_000)));
         for sql in statements(&format!("{with} = {span}"), &before) {
-            deleted += database.delete(sql).await?;
+            deleted += database.delete(sql).await?.max(STATEMENT);
             if deleted >= SLICE {
                 return Ok(true);
             }
         }
+        *done = span;
     }
+    *done = 0;
     Ok(false)
 }
 

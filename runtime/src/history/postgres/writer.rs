@@ -29,6 +29,8 @@ pub struct PostgresWriter {
     /// How long the server may take for one statement.
     statement_max: Duration,
     connection: Option<PgConnection>,
+    /// How far a sweep has come.
+    swept: i64,
 }
 
 /// The cursor row as it stands.
@@ -40,7 +42,7 @@ struct Claim {
 impl PostgresWriter {
     /// A writer of the database at `url`, whose tables the first leader makes.
     pub const fn new(url: PostgresUrl) -> Self {
-        Self { url, statement_max: STATEMENT_MAX, connection: None }
+        Self { url, statement_max: STATEMENT_MAX, connection: None, swept: 0 }
     }
 
     /// The same writer, to be opened, for a server that may take at most `max` for one statement,
@@ -268,9 +270,9 @@ impl Writer for PostgresWriter {
 
     async fn sweep(&mut self, now: Timestamp) -> Result<bool, WriteError> {
         let Some(mut connection) = self.connection.take() else { return Ok(false) };
-        let slice = async { Ok(sweep::slice(&mut connection, now).await) };
-        let swept =
-            in_time(self.transaction_max(), slice).await.map_err(|error| self.away(&error))?;
+        let most = self.transaction_max();
+        let slice = async { Ok(sweep::slice(&mut connection, now, &mut self.swept).await) };
+        let swept = in_time(most, slice).await.map_err(|error| self.away(&error))?;
         self.connection = Some(connection);
         swept.map_err(WriteError::Away)
     }

@@ -27,6 +27,8 @@ use crate::history::writer::{Cursor, WriteError, Writer};
 pub struct SqliteWriter {
     path: PathBuf,
     open: Option<Open>,
+    /// How far a sweep has come.
+    swept: i64,
 }
 
 /// A connection, and the files that it has open.
@@ -45,7 +47,7 @@ struct Claim {
 impl SqliteWriter {
     /// A writer of the file at `path`, which the first leader makes.
     pub const fn new(path: PathBuf) -> Self {
-        Self { path, open: None }
+        Self { path, open: None, swept: 0 }
     }
 
     /// One statement beside the batches; whether it has changed a row.
@@ -212,7 +214,7 @@ impl Writer for SqliteWriter {
 
     async fn sweep(&mut self, now: Timestamp) -> Result<bool, WriteError> {
         let Some(open) = &mut self.open else { return Ok(false) };
-        sweep::slice(&mut open.connection, now).await.map_err(WriteError::Away)
+        sweep::slice(&mut open.connection, now, &mut self.swept).await.map_err(WriteError::Away)
     }
 
     async fn close(&mut self) {

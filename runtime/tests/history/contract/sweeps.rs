@@ -9,7 +9,10 @@ pub(crate) async fn what_has_outlived_its_retain_is_forgotten_and_nothing_else<B
     let mut batch = db.lives(1, 2_500);
     for row in batch.tasks.iter_mut().skip(1) {
         let conditions = Conditions {
-            retain_ms: Some(if row.number == 2 { 86_400_000 } else { 3_600_000 }),
+            retain_ms: Some(match row.number {
+                2 => 86_400_000,
+                number => 3_600_000 + number % 100,
+            }),
             needs: Needs { require: vec!["a=b".into()], more_slots: 3, ..Needs::default() },
             notify: vec![(Event::Late, "http://x".into())],
             on_failure: OnFailure::Only,
@@ -36,7 +39,10 @@ pub(crate) async fn what_has_outlived_its_retain_is_forgotten_and_nothing_else<B
     }
     db.writer.store(&batch).await.expect("stored");
     let counts = "SELECT (SELECT count(*) FROM tasks), (SELECT count(*) FROM runs), (SELECT count(*) FROM execution_logs)";
-    assert!(!db.writer.sweep(at(3_600)).await.expect("swept"));
+    // A hundred different ones take three slices, also when nothing is due.
+    for more in [true, true, false] {
+        assert_eq!(db.writer.sweep(at(3_600)).await.expect("swept"), more);
+    }
     assert_eq!(db.backend.numbers(counts).await, [2_500, 2, 2_500]);
     assert!(db.writer.sweep(at(7_200)).await.expect("swept"), "it takes several slices");
     while db.writer.sweep(at(7_200)).await.expect("swept") {}
