@@ -179,6 +179,8 @@ pub const PASS_WORDS_MAX: usize = 100;
 pub const POSITION_MAX: usize = 1_000;
 /// Queues with a limit of their own.
 pub const QUEUES_SET_MAX: usize = 10_000;
+/// Of those that are paused, and of those with a limit, in one namespace: others need some too.
+pub const QUEUES_OF_NAMESPACE_MAX: usize = 1_000;
 /// The shortest time between two starts of a queue with a rate, in microseconds: 10,000 a second. Faster
 /// ones would be rounded to something else.
 pub const RATE_GAP_MICROS_MIN: i64 = 100;

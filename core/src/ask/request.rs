@@ -167,6 +167,8 @@ pub enum Request {
         /// Why it stands still; `None` lets it go on.
         pause: Option<Box<str>>,
     },
+    /// Let the cluster go on, and skip the fire times that it has missed: answered as `Valve`.
+    SkipAhead,
     /// Bound how many attempts of a queue are open at once, or open in a while: answered
     /// `Reply::Queues` with that queue.
     Limit {
@@ -244,6 +246,7 @@ impl Request {
                 | Self::Resume { .. }
                 | Self::Backfill { .. }
                 | Self::Valve { .. }
+                | Self::SkipAhead
                 | Self::Limit { .. }
                 | Self::Pass { .. }
         )

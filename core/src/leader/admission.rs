@@ -98,6 +98,8 @@ pub enum Change {
         /// Why it stands still.
         pause: Option<Box<str>>,
     },
+    /// Let the cluster go on without what it has missed.
+    SkipAhead,
     /// Bound what the queue lets start whose name stands in the task's place.
     Limit {
         /// What becomes of each limit.
@@ -204,6 +206,7 @@ impl Admission {
             Change::Cancel { .. }
             | Change::Pause { .. }
             | Change::Valve { .. }
+            | Change::SkipAhead
             | Change::Limit { .. }
             | Change::Pass { .. } => {}
             Change::Rerun { .. }
@@ -314,6 +317,7 @@ fn weight_of(asked: &Asked) -> usize {
             recalled_bytes(recalled) + payload.as_ref().map_or(0, Bytes::len)
         }
         Change::Valve { pause: None }
+        | Change::SkipAhead
         | Change::Limit { .. }
         | Change::Pass { .. }
         | Change::Cancel { .. }

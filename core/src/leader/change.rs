@@ -48,6 +48,11 @@ impl Leader {
                 self.plan_valve(at, (asked.ticket, asked.id), pause.as_deref(), state);
                 continue;
             }
+            if asked.change == Change::SkipAhead {
+                let origin = Origin::Valve { ticket: asked.ticket, queue: asked.id };
+                self.push(at, &Command::SkipAhead, origin);
+                continue;
+            }
             if let Change::Limit { new } = asked.change {
                 let command = Command::Limit { queue: &asked.id, new };
                 let origin = Origin::Valve { ticket: asked.ticket, queue: asked.id.clone() };
@@ -72,6 +77,7 @@ impl Leader {
                 | Change::Resume { .. } => Some(task),
                 Change::Claim { .. }
                 | Change::Valve { .. }
+                | Change::SkipAhead
                 | Change::Limit { .. }
                 | Change::Pass { .. } => None,
             });
@@ -176,6 +182,7 @@ impl Leader {
             // Planned above.
             Change::Claim { .. }
             | Change::Valve { .. }
+            | Change::SkipAhead
             | Change::Limit { .. }
             | Change::Pass { .. }
             | Change::Update { .. } => {}
@@ -230,6 +237,7 @@ impl Leader {
             | Change::Backfill { .. }
             | Change::Resume { .. }
             | Change::Valve { .. }
+            | Change::SkipAhead
             | Change::Limit { .. }
             | Change::Pass { .. } => {
                 let reply = Reply::missing(&id, state);
@@ -253,6 +261,7 @@ impl Leader {
             | Change::Backfill { .. }
             | Change::Resume { .. }
             | Change::Valve { .. }
+            | Change::SkipAhead
             | Change::Limit { .. }
             | Change::Pass { .. } => {
                 let (id, loose) = (id.clone(), open.is_none());
@@ -350,6 +359,7 @@ fn key<'a>(id: &str, change: &'a Change) -> Option<Key<'a>> {
         | Change::Pause { .. }
         | Change::Resume { .. }
         | Change::Valve { .. }
+        | Change::SkipAhead
         | Change::Limit { .. }
         | Change::Pass { .. } => return None,
     };

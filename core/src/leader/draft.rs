@@ -412,6 +412,7 @@ fn weight(command: &Command<'_>) -> usize {
         Command::Limit { queue, .. } => NUMBERS + queue.len(),
         Command::Update(update) => REST + update.name.len() + update.payload.len(),
         Command::Pause { note, .. } => NUMBERS + note.len(),
+        Command::SkipAhead => NUMBERS,
         Command::Valve { queue, pause } => NUMBERS + queue.len() + pause.map_or(0, str::len),
         Command::Pass { name, pass } => {
             let words = pass.iter().flat_map(|pass| pass.kinds.iter().chain(&pass.queues));

@@ -14,7 +14,7 @@ use alloc::string::String;
 
 use crate::id::Serial;
 use crate::spec::schedule::{self, Clock, Clockwork};
-use crate::spec::{DstFold, DstGap, Recurrence, Rule};
+use crate::spec::{DstFold, DstGap, Recurrence, Rule, cron};
 use crate::state::{DueHand, DueSchedule, Fire, Onward, Passed};
 use crate::time::Timestamp;
 
@@ -22,20 +22,39 @@ use crate::time::Timestamp;
 /// is the price.
 const CALENDARS_MAX: usize = 10_000;
 
-type Key = (Box<str>, Box<str>, DstGap, DstFold);
+/// Expressions that one plan reads, or searches from where it has not before. Each takes tens of
+/// microseconds, and up to half a millisecond when clocks skip all that it names.
+const FRESH_MAX: u32 = 128;
+
+type Wording = (Box<str>, Box<str>, DstGap, DstFold);
 
 /// The parsed rules of one leadership.
 #[derive(Debug, Default)]
 pub struct Firing {
-    calendars: BTreeMap<Key, Clockwork>,
+    calendars: BTreeMap<Wording, Clockwork>,
     /// Schedules that were due and whose calendars this program does not know.
     unknown: BTreeSet<Serial>,
+    /// Of [`FRESH_MAX`], since the last [`Firing::rest`].
+    fresh: u32,
 }
 
 impl Firing {
+    /// Begins a stretch of a plan.
+    pub const fn rest(&mut self) {
+        self.fresh = 0;
+    }
+
+    /// Whether calendars have taken as long as a turn can spare: what is left is for the next one.
+    pub const fn is_spent(&self) -> bool {
+        self.fresh >= FRESH_MAX
+    }
+
     /// The first fire time of a task accepted at `at`.
     pub fn first(&mut self, recurrence: &Recurrence, at: Timestamp) -> Option<Timestamp> {
         let first = |work: &Clockwork| Clock::new(work, &recurrence.details).first(at);
+        if let Rule::Cron { expr, .. } = &recurrence.rule {
+            self.fresh += cron::count(expr);
+        }
         self.with(&recurrence.rule, first).flatten()
     }
 
@@ -52,9 +71,14 @@ impl Firing {
     /// What to propose for a schedule that is due by `at`; nothing, from then on, when its calendar
     /// is not known here.
     pub fn fire(&mut self, due: &DueSchedule, at: Timestamp) -> Option<Fire<'static>> {
-        let decision = self.with(&due.recurrence.rule, |clockwork| {
-            schedule::decide(&due.recurrence, clockwork, due.fire_time, at)
+        let DueSchedule { recurrence, fire_time, skips_through, .. } = due;
+        let decision = self.with(&recurrence.rule, |work| match *skips_through {
+            Some(through) => {
+                schedule::skip_through(Clock::new(work, &recurrence.details), *fire_time, through)
+            }
+            None => schedule::decide(recurrence, work, *fire_time, at),
         });
+        let why = skips_through.map_or(schedule::SKIPPED_MISFIRE, |_| schedule::SKIPPED_PAUSED);
         let Some(decision) = decision else {
             self.unknown.insert(due.task.serial);
             return None;
@@ -64,7 +88,7 @@ impl Firing {
             revision: due.revision,
             fire_time: decision.fire_time,
             next: decision.next,
-            skip: decision.skip.then_some(schedule::SKIPPED_MISFIRE),
+            skip: decision.skip.then_some(why),
             also_missed: decision.also_missed,
             open: None,
             again: false,
@@ -145,6 +169,7 @@ impl Firing {
         if let Some(clockwork) = self.calendars.get(&key) {
             return Some(ask(clockwork));
         }
+        self.fresh += cron::count(expr);
         let clockwork = Clockwork::new(rule).ok()?;
         if self.calendars.len() >= CALENDARS_MAX {
             self.calendars.clear();

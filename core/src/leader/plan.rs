@@ -5,6 +5,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::admission::{Asked, Staged};
 use super::dispatch::Floor;
@@ -240,6 +241,7 @@ impl Leader {
         let mut asked = 0;
         // `apply` refuses a fire time above the entry's stamp.
         self.drafts.cut_before(at);
+        self.firing.rest();
         for schedule in due {
             let Some(mut fire) = self.firing.fire(&schedule, at) else {
                 out.push(Effect::Note(unknown_calendar(&schedule, state)));
@@ -258,10 +260,11 @@ impl Leader {
             let open = fire.open;
             let free = state.class_of(schedule.task).is_none_or(|(queue, _)| is_free(queue, state));
             let loose = open.is_none() && free;
-            let late = at.since(fire.fire_time);
+            // What a pause has missed is counted however young it is.
+            let late = schedule.skips_through.map_or(at.since(fire.fire_time), |_| Duration::MAX);
             asked += searches(&schedule.recurrence, late, fire.also_missed);
             self.push(at, &Command::Fire(fire), Origin::Fire { open, loose });
-            if asked > SEARCHES_MAX {
+            if asked > SEARCHES_MAX || self.firing.is_spent() {
                 // The others are due in the next turn.
                 break;
             }
@@ -279,11 +282,12 @@ impl Leader {
     fn plan_hands(&mut self, at: Timestamp, state: &State, floor: &mut Floor) {
         let hands: Vec<DueHand<'_>> = self.hands(state).take(FIRES_MAX).collect();
         let mut asked = 0;
+        self.firing.rest();
         for hand in hands {
-            if asked > SEARCHES_MAX {
+            if asked > SEARCHES_MAX || self.firing.is_spent() {
                 break;
             }
-            asked += searches(hand.recurrence, core::time::Duration::ZERO, 0);
+            asked += searches(hand.recurrence, Duration::ZERO, 0);
             let Some(mut fire) = self.firing.fire_again(&hand) else { continue };
             let profile = state.profile_of(hand.task);
             fire.open = profile.and_then(|profile| self.slot_for_new(profile, state, floor));
@@ -329,8 +333,12 @@ impl Leader {
         floor.take_unwanted(&profile.queue, &profile.kind)
     }
 
+    /// Those that are left stay first in line: what becomes of this entry begins another turn.
     fn plan_creates(&mut self, at: Timestamp, state: &State, floor: &mut Floor) {
-        while let Some(staged) = self.admission.pop() {
+        self.firing.rest();
+        while !self.firing.is_spent()
+            && let Some(staged) = self.admission.pop()
+        {
             let Staged { call, place, task, retry, by } = staged;
             self.drafts.speak_for(by);
             let (start, status, due) = self.start(&task, at);

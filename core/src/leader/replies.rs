@@ -104,6 +104,12 @@ pub(super) fn refused(
             field: "payload".into(),
             detail: "the task runs once and has not ended: change its payload with an update".into(),
         },
+        Refusal::OtherKind => Rejection::Invalid {
+            field: "type".into(),
+            detail: "a run waits with a payload of its own, which was meant for the present type: \
+                     cancel that run, or let it begin"
+                .into(),
+        },
         Refusal::Forgotten => Rejection::Forgotten,
         Refusal::UpstreamUnknown => Rejection::UpstreamUnknown,
         Refusal::Awaited => awaited(),

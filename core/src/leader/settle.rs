@@ -167,7 +167,13 @@ impl Leader {
                 out.push(Effect::Answer { ticket, reply });
             }
             Origin::Valve { ticket, queue } => {
-                let most = (limits::QUEUES_SET_MAX, "queues have settings");
+                let most = match crate::namespace::of(&queue) {
+                    "" => (limits::QUEUES_SET_MAX, "queues have settings"),
+                    _ => (
+                        limits::QUEUES_OF_NAMESPACE_MAX,
+                        "queues of this namespace have settings, or ten times as many of all",
+                    ),
+                };
                 let reply = not_set(answer, &queue, most, state)
                     .unwrap_or_else(|| Reply::Queues(alloc::vec![state.queue(&queue)]));
                 out.push(Effect::Answer { ticket, reply });
@@ -271,6 +277,7 @@ impl Leader {
             | Refusal::Full
             | Refusal::PayloadsKept
             | Refusal::OwnPayload
+            | Refusal::OtherKind
             | Refusal::Backfilling
             | Refusal::Forgotten
             | Refusal::Deleted

@@ -77,6 +77,7 @@ impl Node {
             | Request::Resume { .. }
             | Request::Backfill { .. }
             | Request::Valve { .. }
+            | Request::SkipAhead
             | Request::Dismiss { .. }
             | Request::Members(_)
             | Request::Transfer { .. }

@@ -280,6 +280,7 @@ impl Node {
             | Request::Resume { .. }
             | Request::Backfill { .. }
             | Request::Valve { .. }
+            | Request::SkipAhead
             | Request::Limit { .. }
             | Request::Pass { .. }
             | Request::Follow { .. }
@@ -377,6 +378,9 @@ impl Node {
             Request::Backfill { id, range, request, retry } => {
                 let change = Change::Backfill { range, request, retry };
                 leader.change(asked(id, change, None), &self.state, out);
+            }
+            Request::SkipAhead => {
+                leader.change(asked("".into(), Change::SkipAhead, None), &self.state, out);
             }
             Request::Valve { queue, pause } => {
                 leader.change(asked(queue, Change::Valve { pause }, None), &self.state, out);

@@ -112,6 +112,8 @@ impl Conditions {
         self.notify.iter().find(|(own, _)| *own == event).map(|(_, url)| &**url)
     }
 
+    /// They are the last bytes of their profile. A further field is written behind these and only where it
+    /// is set, and read by `Cursor::last`: then no task that lacks it has other bytes.
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         for span in [self.queue_timeout_ms, self.deadline_ms, self.late_after_ms, self.retain_ms] {
             out.put_option(span, Vec::put_u64);

@@ -15,6 +15,8 @@ use crate::time::Timestamp;
 
 /// The reason that a run skipped for its age carries.
 pub const SKIPPED_MISFIRE: &str = "misfire";
+/// The same of one that fell into a pause, when whoever ended that wanted none made up for.
+pub const SKIPPED_PAUSED: &str = "paused";
 
 /// A rule ready to be asked: what leaders cache.
 #[derive(Clone, Debug)]
@@ -182,6 +184,22 @@ pub fn decide(
     decision
 }
 
+/// Skips the fire time `due` and those after it up to `through`, whatever the policy; as many at a time as
+/// [`decide`] does.
+pub fn skip_through(clock: Clock<'_>, due: Timestamp, through: Timestamp) -> Decision {
+    let next = clock.next_after(due, due);
+    let mut decision = Decision { fire_time: due, next, skip: true, also_missed: 0 };
+    if let (Clockwork::Every { .. }, Some(_)) = (clock.work, next) {
+        (decision.next, decision.also_missed) = clock.pass_over(due, through);
+    }
+    for _ in 0..FIRES_COUNTED_MAX {
+        let Some(passed) = decision.next.filter(|next| *next <= through) else { break };
+        decision.next = clock.next_after(due, passed);
+        decision.also_missed += 1;
+    }
+    decision
+}
+
 /// How often its calendars were asked to decide about a fire time that was so late, and `also_missed`
 /// others: about, for plans to keep short.
 pub fn searches(recurrence: &Recurrence, late: Duration, also_missed: u32) -> u32 {
@@ -195,7 +213,7 @@ pub fn searches(recurrence: &Recurrence, late: Duration, also_missed: u32) -> u3
     // Excluded days are passed one by one, and so are the years of a time that each spring skips.
     let far = recurrence.details.except.len() as u32 / 8
         + if *gap == super::DstGap::Skip { 8 } else { 1 };
-    asked.saturating_mul(far * (1 + expr.matches(';').count() as u32))
+    asked.saturating_mul(far * super::cron::count(expr))
 }
 
 /// Says which missed fire times do not run.

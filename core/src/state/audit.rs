@@ -350,6 +350,10 @@ impl State {
             let rows = digest.course(slot, course);
             digest.add(rows);
         }
+        if let Some(through) = self.skips_through {
+            let row = digest.skips(through);
+            digest.add(row);
+        }
         for (queue, at) in &self.resumed {
             let row = digest.resumed(queue, *at);
             digest.add(row);

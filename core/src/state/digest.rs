@@ -104,6 +104,10 @@ impl Digest {
         })
     }
 
+    pub(crate) fn skips(&mut self, through: Timestamp) -> u128 {
+        self.row(kind::SKIPS, |out| out.put_time(through))
+    }
+
     pub(crate) fn resumed(&mut self, queue: &str, at: Timestamp) -> u128 {
         self.row(kind::RESUMED, |out| codec::put_resumed(out, queue, at))
     }
@@ -247,6 +251,16 @@ impl State {
             self.digest.add(row);
             self.resumed.insert(queue.into(), at);
         }
+    }
+
+    /// Says up to when no fire time runs.
+    pub(crate) fn set_skips(&mut self, through: Timestamp) {
+        if let Some(before) = self.skips_through.replace(through) {
+            let row = self.digest.skips(before);
+            self.digest.subtract(row);
+        }
+        let row = self.digest.skips(through);
+        self.digest.add(row);
     }
 
     /// The hash of a record's row as it is.

@@ -73,6 +73,8 @@ pub struct State {
     courses: rows::course::Courses,
     /// When queues, or the cluster, went on after a pause: a `queue_timeout` begins anew there.
     resumed: BTreeMap<Box<str>, Timestamp>,
+    /// When the cluster last went on without what it had missed: no fire time up to then runs.
+    skips_through: Option<Timestamp>,
     /// Of queues that do not let everything start.
     limits: BTreeMap<Box<str>, rows::limits::Limits>,
     /// Queues that start nothing; the empty name is the whole cluster.
@@ -117,6 +119,7 @@ impl State {
             extras: BTreeMap::new(),
             courses: rows::course::Courses::default(),
             resumed: BTreeMap::new(),
+            skips_through: None,
             limits: BTreeMap::new(),
             pauses: BTreeMap::new(),
             passes: Passes::new(),

@@ -3,10 +3,10 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 
-use super::command::entry::EntryBuilder;
-use super::{Changes, Command, State};
 use crate::id::NodeId;
 use crate::member::Levels;
+use crate::state::command::entry::EntryBuilder;
+use crate::state::{Changes, Command, State};
 use crate::time::Timestamp;
 
 /// How far numbers that others may hold are raised, at least: more than can be given in a day.

@@ -122,7 +122,10 @@ pub(crate) fn command<'a>(
         }
         24 => {
             let pause = if bool::arbitrary(u)? { Some(word(u)?) } else { None };
-            Command::Valve { queue: u.choose(&["", "a", "b"])?, pause }
+            match (*u.choose(&["", "a", "b"])?, pause) {
+                ("", None) if state.applied_index().is_multiple_of(2) => Command::SkipAhead,
+                (queue, pause) => Command::Valve { queue, pause },
+            }
         }
         25 => {
             let most =

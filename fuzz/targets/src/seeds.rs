@@ -157,6 +157,7 @@ fn commands() -> Vec<Command<'static>> {
         Command::Resume { target: schedule, onward },
         Command::Valve { queue: "default", pause: Some("a release") },
         Command::Valve { queue: "default", pause: None },
+        Command::SkipAhead,
         Command::Limit {
             queue: "default",
             new: NewLimits {

@@ -116,6 +116,8 @@ pub struct Chain {
     level: Level,
     members: Members,
     round: Round,
+    /// The run whose reason to wait was looked at last.
+    asked: u64,
     /// What callers did, by change number.
     acts: BTreeMap<u64, Act>,
 }
@@ -156,6 +158,7 @@ impl Chain {
             level: Level::default(),
             members: Members::default(),
             round: Round::default(),
+            asked: 0,
             acts: BTreeMap::new(),
         }
     }
@@ -277,6 +280,15 @@ impl Chain {
         s34_nothing_else_changes(&self.state, &self.ledger, &touched)?;
         s35_nobody_loses_a_task_to_another_s_wish(&self.changes.finished, &self.ledger, &touched)?;
         self.round.s32_a_run_is_held_by_rule_alone(&self.state, &self.ledger, &touched)?;
+        // Those that the entry was about, and the task of one run after the other.
+        let next = self.ledger.unfinished_after(self.asked).next();
+        self.asked = next.unwrap_or_default();
+        for serial in touched.tasks.iter().copied().chain(next) {
+            let task = self.ledger.record(serial).and_then(|it| self.state.find(&it.id));
+            if let Some(view) = task.and_then(|task| self.state.task_brief(task)) {
+                meanings.push(self.ledger.s27_a_reason_is_true(&view)?);
+            }
+        }
         back.into_iter().try_for_each(|(id, serial)| self.s13_a_task_comes_back_whole(id, serial))
     }
 

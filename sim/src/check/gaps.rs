@@ -89,6 +89,7 @@ pub(super) fn trims(entry: &[u8]) -> Vec<Trim> {
         | Command::Backfill(_)
         | Command::Resume { .. }
         | Command::Valve { .. }
+        | Command::SkipAhead
         | Command::Limit { .. }
         | Command::Pass { .. }
         | Command::TimeOut { .. }

@@ -24,6 +24,8 @@ pub struct Offer {
     pub hello: Hello,
     /// It takes nothing new, since then.
     pub drains_since: Option<u64>,
+    /// Its first word behind the introduction, which it says once it is welcomed.
+    pub welcomed_at: Option<u64>,
     /// Its last word.
     pub heard_at: u64,
 }
@@ -58,7 +60,8 @@ impl Offers {
     pub fn hears(&mut self, at: u64, session: SessionId, frame: &WorkerFrame) {
         if let WorkerFrame::Hello(hello) = frame {
             let drains_since = hello.draining.then_some(at);
-            let offer = Offer { hello: hello.clone(), drains_since, heard_at: at };
+            let offer =
+                Offer { hello: hello.clone(), drains_since, welcomed_at: None, heard_at: at };
             self.by_instance.insert(hello.instance, offer);
             self.sessions.insert(session, hello.instance);
         }
@@ -66,6 +69,9 @@ impl Offers {
         let offer = instance.and_then(|instance| self.by_instance.get_mut(instance));
         let Some(offer) = offer else { return };
         offer.heard_at = at;
+        if !matches!(frame, WorkerFrame::Hello(_)) {
+            offer.welcomed_at.get_or_insert(at);
+        }
         if *frame == WorkerFrame::Draining {
             offer.drains_since.get_or_insert(at);
         }
@@ -75,6 +81,7 @@ impl Offers {
     pub fn thaws(&mut self, at: u64) {
         for offer in self.by_instance.values_mut() {
             offer.drains_since = offer.drains_since.map(|_| at);
+            offer.welcomed_at = None;
         }
     }
 
@@ -86,6 +93,11 @@ impl Offers {
     /// The workers that are connected.
     pub fn connected(&self) -> impl Iterator<Item = (InstanceId, &Offer)> {
         self.sessions.values().filter_map(|&instance| Some((instance, self.of(instance)?)))
+    }
+
+    /// Those that ever were, too.
+    pub fn all(&self) -> impl Iterator<Item = &Offer> {
+        self.by_instance.values()
     }
 
     /// What an instance told.

@@ -291,6 +291,8 @@ impl Books {
                 | Meaning::EditOvertaken
                 | Meaning::Resumed { .. }
                 | Meaning::PauseMet
+                | Meaning::SkippedAhead
+                | Meaning::Waits(_)
                 | Meaning::LimitMet
                 | Meaning::StaleRow
                 | Meaning::RequestRepeated

@@ -252,7 +252,7 @@ fn request_name(request: &Request) -> &'static str {
         Request::Pause { .. } => "ask pause",
         Request::Resume { .. } => "ask resume",
         Request::Backfill { .. } => "ask backfill",
-        Request::Valve { .. } => "ask valve",
+        Request::Valve { .. } | Request::SkipAhead => "ask valve",
         Request::Limit { .. } => "ask limit",
         Request::Pass { .. } => "ask pass",
         Request::Members(_) => "ask members",

@@ -61,6 +61,8 @@ pub struct Editors {
     backfill_every: u64,
     limit_every: u64,
     pass_every: u64,
+    /// Says whether a cluster that goes on skips what it has missed.
+    skips: Rng,
     /// What passes are drawn from.
     pub(super) passes: Rng,
     /// Everybody who ever had one.
@@ -94,6 +96,7 @@ impl Editors {
             holders: Vec::new(),
             pause_max: log_uniform(&mut rng, 100_000, 15_000_000),
             leaves_tasks: rng.chance(1, 2),
+            skips: rng.fork("skips"),
             rng,
             made: 0,
             asked: BTreeMap::new(),
@@ -227,7 +230,10 @@ impl World {
             Change::Valve => {
                 let place = self.editors.rng.below(3) as usize;
                 let queue: Box<str> = [QUEUES[0], QUEUES[1], ""][place].into();
-                let open = Request::Valve { queue: queue.clone(), pause: None };
+                let open = match queue.is_empty() && self.editors.skips.chance(1, 2) {
+                    true => Request::SkipAhead,
+                    false => Request::Valve { queue: queue.clone(), pause: None },
+                };
                 self.for_a_while(Request::Valve { queue, pause: Some("".into()) }, open);
             }
             Change::Backfill => self.somebody_backfills(),

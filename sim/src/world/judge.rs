@@ -183,6 +183,8 @@ impl World {
                 Probe::ResumedAfterMisses
             }
             Meaning::PauseMet => Probe::PauseMet,
+            Meaning::SkippedAhead => Probe::SkippedAhead,
+            Meaning::Waits(code) => return self.probe_reason(code),
             Meaning::LimitMet => {
                 let leads = self.nodes[who].leads_since;
                 let new = leads.is_some_and(|since| self.at - since < NEW_LEADER_MICROS);
@@ -324,10 +326,12 @@ impl World {
                 let moment = (call.asked_at, self.nodes[who].applied);
                 self.promises.s19_a_read_sees_what_was_acknowledged(id, moment, ledger)?;
             }
-            (Request::Task { stale: false, id }, Reply::Task(view)) => {
+            (Request::Task { stale: false, .. }, Reply::Task(view)) => {
                 self.told.s19_a_read_sees_a_change(call.asked_at, view, self.chain.ledger())?;
-                let leads = self.nodes[who].leads_since.is_some();
-                answers::s27_a_waiting_task_has_a_reason(id, view, leads)?;
+                self.judge_reason(who, view)?;
+            }
+            (Request::Task { stale: true, .. }, Reply::Task(view)) => {
+                self.judge_reason(who, view)?
             }
             (Request::Queues { stale: false }, Reply::Queues(views)) => {
                 let ledger = self.chain.ledger();

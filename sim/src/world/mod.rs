@@ -37,6 +37,7 @@ pub mod output;
 pub mod patience;
 pub mod profile;
 pub mod programs;
+mod reasons;
 mod recovery;
 mod requests;
 pub mod rot;

@@ -82,6 +82,7 @@ impl Patience {
             | Request::Resume { .. }
             | Request::Backfill { .. }
             | Request::Valve { .. }
+            | Request::SkipAhead
             | Request::Dismiss { .. }
             | Request::Limit { .. }
             | Request::Transfer { .. }

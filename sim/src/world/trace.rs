@@ -332,6 +332,23 @@ probes! {
     Backfilled = "past fire time made up for",
     /// An attempt or a fire time was on its way when a pause came.
     PauseMet = "pause met by an open on its way",
+    /// The cluster went on, and a fire time that it had missed was skipped for that.
+    SkippedAhead = "missed by a paused cluster, and skipped",
+    /// Each reason to wait was given, and found right.
+    WaitsNotDue = "waits: not_due",
+    WaitsBackoff = "waits: backoff",
+    WaitsForType = "waits: no_worker_for_type",
+    WaitsForLabels = "waits: no_worker_for_labels",
+    WaitsForUpstream = "waits: dependency",
+    WaitsForSlot = "waits: no_free_slot",
+    WaitsForRun = "waits: previous_run",
+    WaitsForTask = "waits: paused_task",
+    WaitsForQueue = "waits: paused_queue",
+    WaitsForCluster = "waits: paused_cluster",
+    WaitsForPlace = "waits: queue_limit",
+    WaitsForRate = "waits: rate_limit",
+    WaitsForKey = "waits: key_limit",
+    WaitsForLeader = "waits: no_leader",
     /// A run started in a queue that let no more start then.
     LimitMet = "limit of a queue met",
     /// The same under a leader elected within the last two seconds.

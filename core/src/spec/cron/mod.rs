@@ -18,7 +18,7 @@ pub use clocks::{Mark, Marked, MarkedFire, Reading};
 pub use explain::explain;
 pub use expression::{CronError, Expression};
 pub use field::Part;
-pub use union::{Calendars, EXCLUDED_MAX, check, end_of_excluded};
+pub use union::{Calendars, EXCLUDED_MAX, check, count, end_of_excluded};
 
 use super::error::FieldError;
 use super::task::{DstFold, DstGap};

@@ -5,6 +5,7 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::sync::atomic::{AtomicU64, Ordering};
 
 use jiff::tz::TimeZone;
 
@@ -26,8 +27,47 @@ pub const EXCLUDED_MAX: usize = 1_000;
 #[derive(Clone, Debug)]
 pub struct Calendars {
     /// At least one.
-    each: Vec<Calendar>,
+    each: Vec<Remembering>,
     zone: TimeZone,
+}
+
+/// A calendar and its latest search. One whose times clocks skip each spring is searched through decades,
+/// and beside one that fires each second it would be for every fire time.
+#[derive(Debug)]
+struct Remembering {
+    calendar: Calendar,
+    /// Two seconds since 1970 in one word, so that calendars can be shared: the later one is the first fire
+    /// time after the earlier.
+    quiet: AtomicU64,
+}
+
+/// As the later second: there is no further fire time. Calendars end with the year 2099, before it.
+const NEVER: u32 = u32::MAX;
+
+impl Remembering {
+    const fn new(calendar: Calendar) -> Self {
+        Self { calendar, quiet: AtomicU64::new(0) }
+    }
+
+    fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
+        let second = |at: Timestamp| u32::try_from(at.as_micros().div_euclid(1_000_000)).ok();
+        let Some(asked) = second(after) else { return self.calendar.next_after(after) };
+        let quiet = self.quiet.load(Ordering::Relaxed);
+        let (from, until) = ((quiet >> 32) as u32, quiet as u32);
+        if (from..until).contains(&asked) {
+            return (until != NEVER).then(|| Timestamp::from_seconds(until.into()));
+        }
+        let next = self.calendar.next_after(after);
+        let until = next.and_then(second).unwrap_or(NEVER);
+        self.quiet.store(u64::from(asked) << 32 | u64::from(until), Ordering::Relaxed);
+        next
+    }
+}
+
+impl Clone for Remembering {
+    fn clone(&self) -> Self {
+        Self::new(self.calendar.clone())
+    }
 }
 
 impl Calendars {
@@ -37,13 +77,16 @@ impl Calendars {
     /// As [`Calendar::parse`]; and too many.
     pub fn parse(expr: &str, zone: &str, gap: DstGap, fold: DstFold) -> Result<Self, FieldError> {
         check(expr)?;
-        let each = expr.split(JOINT).map(|expr| Calendar::parse(expr, zone, gap, fold));
+        let each = expr
+            .split(JOINT)
+            .map(|expr| Calendar::parse(expr, zone, gap, fold).map(Remembering::new));
         Ok(Self { each: each.collect::<Result<_, _>>()?, zone: zone::find("timezone", zone)? })
     }
 
     /// The expressions as they were written, with one space between them.
     pub fn source(&self) -> Box<str> {
-        let sources: Vec<&str> = self.each.iter().map(|it| it.expression().source()).collect();
+        let sources: Vec<&str> =
+            self.each.iter().map(|it| it.calendar.expression().source()).collect();
         sources.join("; ").into()
     }
 
@@ -60,19 +103,11 @@ impl Calendars {
     /// The same, but on none of these days: the date that clocks in the zone show at an instant counts,
     /// whatever the expression names.
     pub fn next_but(&self, after: Timestamp, except: &[Day]) -> Option<Timestamp> {
-        if except.is_empty() {
-            return self.next_after(after);
-        }
-        // Only who was passed is asked again: one that never fires searches through centuries.
-        let mut each: Vec<_> = self.each.iter().map(|it| it.next_after(after)).collect();
+        let mut after = after;
         for _ in 0..EXCLUDED_MAX {
-            let next = *each.iter().flatten().min()?;
+            let next = self.next_after(after)?;
             let Some(end) = end_of_excluded(next, &self.zone, except) else { return Some(next) };
-            for (own, calendar) in each.iter_mut().zip(&self.each) {
-                if own.is_some_and(|at| at < end) {
-                    *own = calendar.next_after(end.plus_micros(-1));
-                }
-            }
+            after = end.plus_micros(-1);
         }
         None
     }
@@ -120,4 +155,32 @@ pub fn check(expr: &str) -> Result<(), CronError> {
         begin += part.len() + JOINT.len_utf8();
     }
     Ok(())
+}
+
+/// How many expressions a schedule has.
+pub fn count(expr: &str) -> u32 {
+    expr.split(JOINT).count() as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_remembered_is_what_a_search_finds() {
+        for expr in ["30 2 * * *", "* 2 * 3 0L", "0 0 0 1 1 * 2027", "* * * * * *"] {
+            let calendar = Calendar::parse(expr, "Europe/Paris", DstGap::Auto, DstFold::Auto);
+            let kept = Remembering::new(calendar.expect("it is legal"));
+            let mut at = Timestamp::from_seconds(1_790_000_000);
+            for _ in 0..50 {
+                let next = kept.calendar.next_after(at).unwrap_or(at);
+                let near = [-86_400_000_000, -1, 0, 1].map(|micros| next.plus_micros(micros));
+                for asked in [at, at, Timestamp::MAX, Timestamp::default()].into_iter().chain(near)
+                {
+                    assert_eq!(kept.next_after(asked), kept.calendar.next_after(asked), "{expr}");
+                }
+                at = next;
+            }
+        }
+    }
 }

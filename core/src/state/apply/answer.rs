@@ -90,6 +90,8 @@ pub enum Refusal {
     Backfilling,
     /// The only run of the task has not begun: an edit changes its payload.
     OwnPayload,
+    /// An edit names another type, and a run waits that has a payload of its own.
+    OtherKind,
     /// Runs that have begun hold too many payloads of earlier specs.
     PayloadsKept,
     /// It comes after a task that is not in memory, and of which history has told nothing.

@@ -156,6 +156,7 @@ impl State {
             Command::Valve { queue, .. } | Command::Limit { queue, .. } => {
                 (Role::Operate, Reach::Queue(queue))
             }
+            Command::SkipAhead => (Role::Operate, Reach::Queue("")),
             // What nobody asks for takes the highest.
             Command::Pass { .. }
             | Command::Open(_)
@@ -224,6 +225,9 @@ impl State {
                 };
                 (verb, (*queue).into(), pause.unwrap_or_default().into())
             }
+            Command::SkipAhead => {
+                (Verb::ResumeCluster, Box::default(), "what it missed is skipped".into())
+            }
             Command::Limit { queue, .. } => (Verb::LimitQueue, (*queue).into(), nothing()),
             Command::Pass { name, pass } => match pass {
                 Some(pass) => (Verb::CreateToken, (*name).into(), pass.role.name().into()),
@@ -271,6 +275,7 @@ fn ids_of<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
         | Command::Pause { .. }
         | Command::Resume { .. }
         | Command::Valve { .. }
+        | Command::SkipAhead
         | Command::Limit { .. }
         | Command::Pass { .. }
         | Command::Open(_)

@@ -111,6 +111,7 @@ impl State {
         let Some(held) = self.schedules.at(slot).filter(|held| held.recurrence.is_some()) else {
             return Err(Refusal::Malformed);
         };
+        self.check_kind(slot, profile)?;
         // Upholds S34: an edit that leaves the rule leaves the clock; another one waits until what is
         // due has fired, or says that it never will.
         let new_rule = held.is_set_by(recurrence);
@@ -211,6 +212,20 @@ impl State {
         let Some(record) = self.slab.at_mut(slot) else { return };
         let before = core::mem::replace(&mut record.profile, profile);
         self.release_profile(before);
+    }
+
+    /// A payload that somebody gave a run was meant, and allowed, for the type of its time: whoever makes
+    /// the task a command would else run what somebody else has written.
+    fn check_kind(&self, slot: u32, profile: u32) -> Result<(), Refusal> {
+        let (Some(extras), Some(schedule)) = (self.extras.get(&slot), self.schedules.at(slot))
+        else {
+            return Ok(());
+        };
+        let kind = |profile| self.profiles.at(profile).map(|it| &it.profile.kind);
+        let own = schedule.live.iter().filter(|(run, _)| extras.kept_for(**run).is_some());
+        let mut own = own.filter_map(|(_, run)| self.slab.at(*run));
+        let changes = own.any(|run| run.attempts == 0 && kind(run.profile) != kind(profile));
+        if changes { Err(Refusal::OtherKind) } else { Ok(()) }
     }
 
     /// The payload, for the runs that have begun with it, when there are any and it changes.

@@ -1,12 +1,16 @@
 //! How many attempts of a queue may be open at once, and how many may open in a while. Nothing is
 //! reserved and nothing given back: a limit looks at how many there are.
 
-use crate::limits;
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use core::ops::Bound;
+
 use crate::state::command::limits::{Becomes, NewLimits};
 use crate::state::index::ready::ClassId;
 use crate::state::rows::codec::kind;
 use crate::state::rows::limits::{ANY, Limits, put_limits};
 use crate::state::{Applied, Refusal, State};
+use crate::{limits, namespace};
 
 impl State {
     /// Limits a queue, or lifts its limits. What is open goes on; nothing opens until there is room.
@@ -30,7 +34,7 @@ impl State {
             Becomes::Is(most) => most,
         };
         let more = before.is_none() && !wanted.is_empty();
-        if more && self.limits.len() >= limits::QUEUES_SET_MAX {
+        if more && !has_room(&self.limits, queue, limits::QUEUES_SET_MAX) {
             return Err(Refusal::Full);
         }
         self.put_limits(queue, wanted);
@@ -66,4 +70,12 @@ impl State {
         }
         self.classes.queues.set_valve(queue, self.valve_of(queue));
     }
+}
+
+/// Whether a further queue fits among `most` that have a setting. No namespace takes them all (P12.10).
+pub(super) fn has_room<T>(set: &BTreeMap<Box<str>, T>, queue: &str, most: usize) -> bool {
+    let stem = namespace::whole(namespace::of(queue), "");
+    let from = set.range::<str, _>((Bound::Included(&*stem), Bound::Unbounded));
+    let own = from.take_while(|(name, _)| !stem.is_empty() && name.starts_with(&stem));
+    set.len() < most && own.count() < limits::QUEUES_OF_NAMESPACE_MAX
 }

@@ -136,6 +136,7 @@ impl State {
             Command::Pause { target, note } => self.pause(*target, note, changes),
             Command::Resume { target, onward } => self.resume(*target, *onward, changes),
             Command::Valve { queue, pause } => self.set_valve(queue, *pause),
+            Command::SkipAhead => self.skip_ahead(),
             Command::Limit { queue, new } => self.set_limits(queue, new),
             Command::Pass { name, pass } => self.set_pass(name, pass.as_deref(), changes),
             Command::Begin { target, workers } => self.begin(*target, workers, changes),

@@ -4,9 +4,11 @@
 use alloc::vec::Vec;
 
 use super::attempt::skip_reason;
+use super::limit::has_room;
 use super::recurring::NewRun;
 use crate::id::RecordRef;
 use crate::limits;
+use crate::spec::schedule::SKIPPED_PAUSED;
 use crate::state::apply::Changes;
 use crate::state::rows::codec::{kind, put_queue_pause};
 use crate::state::rows::record::{Phase, Record, flag};
@@ -86,7 +88,7 @@ impl State {
         self.touch(slot);
         self.unpause(slot);
         if let Some(onward) = onward {
-            self.pass_over(target, onward.passed, onward.next, "paused", changes)?;
+            self.pass_over(target, onward.passed, onward.next, SKIPPED_PAUSED, changes)?;
         }
         let runs = self.waiting_runs(slot);
         // What has begun goes on, and keeps the others waiting again.
@@ -159,6 +161,15 @@ impl State {
         }
     }
 
+    /// Lets the cluster go on from this moment: it touches no task, the leader skips schedule by schedule.
+    /// Sent again after a lost answer it finds no pause, and skips nothing more.
+    pub(super) fn skip_ahead(&mut self) -> Result<Applied, Refusal> {
+        if self.pause_of("").is_some() {
+            self.set_skips(self.meta.at);
+        }
+        self.set_valve("", None)
+    }
+
     /// Pauses a queue, or the whole cluster, whose name is empty; or lets it go on.
     pub(super) fn set_valve(
         &mut self,
@@ -172,7 +183,7 @@ impl State {
         let before = self.pauses.get(queue).cloned();
         // The cluster can always be paused.
         let further = pause.is_some() && before.is_none() && !queue.is_empty();
-        if further && self.pauses.len() >= limits::QUEUES_PAUSED_MAX {
+        if further && !has_room(&self.pauses, queue, limits::QUEUES_PAUSED_MAX) {
             return Err(Refusal::Full);
         }
         if let Some(before) = &before {

@@ -74,6 +74,7 @@ impl State {
             || schedule.next_run_at != Some(fire.fire_time)
             || fire.fire_time > self.meta.at
             || fire.next.is_some_and(|next| next <= fire.fire_time)
+            || fire.skip.is_none() && Some(fire.fire_time) <= self.skips_through
         {
             return Err(Refusal::Stale);
         }

@@ -106,6 +106,7 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             out.put_text(queue);
             out.put_option(*pause, Vec::put_text);
         }
+        Command::SkipAhead => out.put_u8(35),
         Command::Limit { queue, new } => {
             out.put_u8(21);
             out.put_text(queue);

@@ -70,6 +70,7 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
             workers: from.list(limits::STEPS_MAX, Cursor::text)?,
         },
         34 => Command::Save { token: Token(from.u64()?), data: from.bytes()? },
+        35 => Command::SkipAhead,
         21 => Command::Limit { queue: from.text()?, new: read_limits(&mut from)? },
         30 => Command::Backfill(Backfill {
             target: read_record(&mut from)?,

@@ -103,6 +103,8 @@ pub enum Command<'a> {
         /// For people; `None` lets it go on.
         pause: Option<&'a str>,
     },
+    /// Let the cluster go on, and skip the fire times that it has missed.
+    SkipAhead,
     /// Bound how many attempts of a queue are open at once, or open in a while.
     Limit {
         /// Its name.

@@ -235,6 +235,7 @@ fn command(m: &Material, profile: u16) -> Command<'_> {
             let onward = Onward { revision: m.small[0], next: later, passed };
             Command::Resume { target, onward: m.flag.then_some(onward) }
         }
+        18 if m.small[0].is_multiple_of(8) => Command::SkipAhead,
         18 => Command::Valve { queue: &m.other, pause: m.flag.then_some(m.text.as_str()) },
         19 => {
             let concurrency = if m.flag { Becomes::Is(m.small[0]) } else { Becomes::Lifted };

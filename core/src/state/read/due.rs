@@ -289,7 +289,8 @@ impl State {
                 let recurrence = schedule.recurrence.clone()?;
                 let starts = self.starts_at_once(schedule) && recurrence.details.jitter_ms == 0;
                 let revision = schedule.revision;
-                Some(DueSchedule { task, revision, fire_time, recurrence, starts })
+                let skips_through = self.skips_through.filter(|through| fire_time <= *through);
+                Some(DueSchedule { task, revision, fire_time, recurrence, starts, skips_through })
             })
             .collect()
     }
@@ -457,6 +458,8 @@ pub struct DueSchedule {
     pub recurrence: Recurrence,
     /// Its run could start at once: none before it is unfinished, or the policy does not care.
     pub starts: bool,
+    /// It fell into a pause of the cluster that ended then, and is not to be made up for (P16.1).
+    pub skips_through: Option<Timestamp>,
 }
 
 /// A backfill that may go on.

@@ -46,7 +46,8 @@ pub(crate) struct Record {
 pub(crate) mod flag {
     /// A child run; its body names the parent.
     pub(crate) const RUN: u8 = 1;
-    /// A recurring task; its schedule is in the side table.
+    /// A task whose runs are records of their own, with a row in the side table of schedules: one that
+    /// recurs, or one that was run again.
     pub(crate) const RECURRING: u8 = 2;
     /// A one-shot whose owner named a time.
     pub(crate) const HAS_AT: u8 = 4;

@@ -163,6 +163,7 @@ impl Loader {
             kind::MEMBER => member(self.state()?, &mut from)?,
             kind::PAUSE => pause(self.state()?, &mut from)?,
             kind::RESUMED => self.state()?.set_resumed(from.text()?, Some(from.time()?)),
+            kind::SKIPS => self.state()?.set_skips(from.time()?),
             kind::LIMIT => limit(self.state()?, &mut from)?,
             kind::PASS => pass(self.state()?, &mut from)?,
             kind::ACT => {

@@ -105,6 +105,9 @@ impl State {
         for (queue, at) in &self.resumed {
             walk.hashed_item(kind::RESUMED, |out| codec::put_resumed(out, queue, *at));
         }
+        if let Some(through) = self.skips_through {
+            walk.hashed_item(kind::SKIPS, |out| out.put_time(through));
+        }
         for (queue, limits) in &self.limits {
             walk.hashed_item(kind::LIMIT, |out| put_limits(out, queue, limits));
         }

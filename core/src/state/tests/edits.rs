@@ -294,3 +294,20 @@ fn a_task_does_not_become_one_of_the_other_kind() {
     let new = edit(&rig, recurs, create("r"));
     assert_eq!(rig.one(update(new)), malformed);
 }
+
+#[test]
+fn a_payload_that_was_given_to_a_run_does_not_run_as_another_type() {
+    let mut rig = Rig::new();
+    let task = minutely(&mut rig);
+    let rerun = Rerun { payload: Some(b"of a stranger"), ..Rerun::default() };
+    let Applied::Fired { run: Some(run), .. } = rig.one(Command::Trigger { target: task, rerun })
+    else {
+        panic!("it is triggered")
+    };
+    let other = crate::spec::Profile { kind: "shell".into(), ..profile(3) };
+    let new = [update(edit(&rig, task, Create { start: every(60, 1_060), ..create("r") }))];
+    assert_eq!(rig.run_with(&other, &new), [Applied::Refused(Refusal::OtherKind)]);
+    // Once it has begun it keeps its type.
+    rig.start(run, 1);
+    assert_eq!(rig.run_with(&other, &new), [Applied::Done]);
+}

@@ -169,7 +169,7 @@ impl Model {
             Command::Limit { queue, new } => self.set_limits(queue, new),
             Command::RaiseLevel(_) => Err(Refusal::Stale),
             // Doors are no concern of tasks.
-            Command::Begin { .. } | Command::Save { .. } => {
+            Command::Begin { .. } | Command::Save { .. } | Command::SkipAhead => {
                 unreachable!("the World has the model of these")
             }
             Command::Pass { .. } | Command::By(_) => Ok(Applied::Done),

@@ -289,3 +289,35 @@ fn a_retry_stands_in_the_queue_in_which_its_run_began() {
     rig.end(token, AttemptOutcome::Interrupted);
     assert_eq!((rig.in_line(), wait(&rig, task)), (1, None));
 }
+
+#[test]
+fn what_a_cluster_has_missed_is_skipped_once_and_by_every_leader() {
+    let mut rig = Rig::new();
+    let task = minutely(&mut rig);
+    let through = |rig: &Rig| rig.state.due_schedules(rig.at, 1, |_| true)[0].skips_through;
+    rig.one(valve("", Some("")));
+    rig.pass(90);
+    assert_eq!(rig.one(Command::SkipAhead), Applied::Done);
+    rig.restart();
+    rig.pass(60);
+    assert_eq!(rig.one(Command::SkipAhead), Applied::Done, "its answer was lost");
+    assert_eq!(through(&rig), Some(seconds(1_090)));
+    // It was planned before the pause.
+    assert_eq!(rig.one(fire(task, 1)), Applied::Refused(Refusal::Stale));
+    let Command::Fire(fire) = fire(task, 1) else { panic!("it fires") };
+    rig.one(Command::Fire(Fire { skip: Some("paused"), ..fire }));
+    assert_eq!((&*rig.status("r"), through(&rig)), ("skipped paused", None));
+}
+
+#[test]
+fn no_namespace_takes_all_settings_of_queues() {
+    let mut rig = Rig::new();
+    let most = crate::limits::QUEUES_OF_NAMESPACE_MAX;
+    let names: alloc::vec::Vec<_> = (0..most).map(|n| alloc::format!("shop/{n}")).collect();
+    let all: alloc::vec::Vec<_> = names.iter().map(|name| valve(name, Some(""))).collect();
+    assert!(rig.run(&all).iter().all(|answer| *answer == Applied::Done));
+    assert_eq!(rig.one(valve("shop/more", Some(""))), Applied::Refused(Refusal::Full));
+    for queue in ["shop/0", "shop", "shop2/mail", "bank/mail", "mail", ""] {
+        assert_eq!(rig.one(valve(queue, Some("why"))), Applied::Done, "{queue}");
+    }
+}

@@ -62,6 +62,19 @@ struct Wish {
     perhaps: Option<Profile>,
 }
 
+impl Wish {
+    fn of_queue(queue: &str) -> Self {
+        Self {
+            starts: false,
+            least: Role::Operate,
+            profiles: Vec::new(),
+            queue: Some(queue.into()),
+            target: Some(queue.into()),
+            perhaps: None,
+        }
+    }
+}
+
 impl Ledger {
     /// S22: a command takes effect exactly when its caller's pass is valid at its index and reaches the
     /// task as it is and as it becomes. Tells whether it was turned away.
@@ -214,14 +227,8 @@ impl Ledger {
                 target: None,
                 perhaps: None,
             },
-            Command::Valve { queue, .. } | Command::Limit { queue, .. } => Wish {
-                starts: false,
-                least: Role::Operate,
-                profiles: Vec::new(),
-                queue: Some((*queue).into()),
-                target: Some((*queue).into()),
-                perhaps: None,
-            },
+            Command::Valve { queue, .. } | Command::Limit { queue, .. } => Wish::of_queue(queue),
+            Command::SkipAhead => Wish::of_queue(""),
             Command::Pass { name, .. } => Wish {
                 starts: false,
                 least: Role::Admin,

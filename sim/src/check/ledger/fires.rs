@@ -50,6 +50,9 @@ impl Ledger {
             self.number(serial, None);
         }
         self.go_on(serial, fire.next, run.is_some(), entry.at);
+        if Some(fire.fire_time) <= self.skips_through {
+            return Ok(Meaning::SkippedAhead);
+        }
         Ok(Meaning::Fired { skipped: run.is_none() })
     }
 
@@ -85,6 +88,14 @@ impl Ledger {
         hold!("S15", *next == Some(time), "{id} fires at {time}; its next is {next:?}");
         hold!("S15", taken.insert(time), "{id} fires twice at {time}");
         hold!("S16", entry.at >= time, "{id} fires at {}, before {time}", entry.at);
+        let ahead = self.skips_through.filter(|through| time <= *through);
+        hold!(
+            "S15",
+            ahead.is_some() == (fire.skip == Some("paused")),
+            "{id} takes {time} as {:?}; the cluster skipped what it missed up to {:?}",
+            fire.skip,
+            self.skips_through
+        );
         if let (Some(timetable), Some(after)) = (&*timetable, after) {
             hold!("S15", after > time, "{id}: {after} does not follow {time}");
             hold!("S15", timetable.names(after), "{id}: {timetable:?} does not name {after}");
@@ -95,7 +106,17 @@ impl Ledger {
                 "{id}: {between} fire times between {time} and {after}, {} accounted for",
                 fire.also_missed
             );
-            s15_a_missed_fire_time_has_its_policy(&id, recurrence, timetable, entry.at, fire)?;
+            match ahead {
+                Some(through) => {
+                    let last = timetable.last_between(time, after).unwrap_or(time);
+                    hold!("S15", last <= through, "{id} skips {last} for a pause until {through}");
+                }
+                None => {
+                    s15_a_missed_fire_time_has_its_policy(
+                        &id, recurrence, timetable, entry.at, fire,
+                    )?;
+                }
+            }
         }
         if fire.also_missed > 0 {
             hold!("S15", run.is_none(), "{id}: a run stands for {} others", fire.also_missed);

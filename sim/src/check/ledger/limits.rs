@@ -110,6 +110,22 @@ impl Ledger {
         }
     }
 
+    /// Whether as many runs of its queue go as may.
+    pub(super) fn is_at_its_limit(&self, run: &Record) -> bool {
+        let queue = &run.profile.queue;
+        let most = self.limits.get(queue).and_then(|limited| limited.concurrency);
+        most.is_some_and(|most| self.open_in.get(queue).is_some_and(|open| *open >= most))
+    }
+
+    /// Whether its queue has a rate by which the next start may have to wait until then.
+    pub(super) fn is_ahead_of_its_rate(&self, run: &Record, until: Option<Timestamp>) -> bool {
+        let rate = self.limits.get(&run.profile.queue).and_then(|limited| limited.rate);
+        rate.zip(until).is_some_and(|(rate, until)| {
+            let gap = i128::from(rate.period_ms * 1_000 / u64::from(rate.starts) + 1);
+            (1..=gap + AHEAD_MICROS).contains(&i128::from(until.as_micros() - self.at.as_micros()))
+        })
+    }
+
     /// Whether as many runs of its key go as may.
     pub fn is_key_full(&self, run: &Record) -> bool {
         let Profile { queue, key, .. } = &run.profile;

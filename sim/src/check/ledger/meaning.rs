@@ -2,6 +2,7 @@
 
 use dtask_core::id::Token;
 use dtask_core::spec::AttemptOutcome;
+use dtask_core::state::view::WaitCode;
 
 /// What became of the earlier tasks of a new task's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,10 @@ pub enum Meaning {
         /// Another follows.
         retried: bool,
     },
+    /// A fire time was skipped, since the cluster went on without what it had missed.
+    SkippedAhead,
+    /// A task was rightly said to wait for this.
+    Waits(WaitCode),
     /// A fire time was taken.
     Fired {
         /// Its run was skipped.

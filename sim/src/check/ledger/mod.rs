@@ -18,6 +18,7 @@ mod limits;
 mod meaning;
 mod overlap;
 mod policy;
+mod reasons;
 mod record;
 mod requests;
 mod reruns;
@@ -71,6 +72,8 @@ pub struct Ledger {
     schedules: BTreeSet<u64>,
     /// Paused queues, and since which entry; the empty name stands for the cluster.
     valves: BTreeMap<Box<str>, u64>,
+    /// When the cluster last went on without what it had missed.
+    skips_through: Option<Timestamp>,
     /// Queues that ever were.
     valves_known: BTreeSet<Box<str>>,
     /// The entry by which a queue was last paused or limited, or let go on.
@@ -183,6 +186,13 @@ impl Ledger {
             }
             Command::Valve { queue, pause } => {
                 self.set_valve(entry, queue, pause.is_some(), answer);
+                Ok(Meaning::Nothing)
+            }
+            Command::SkipAhead => {
+                if answer == Applied::Done && self.valves.contains_key("") {
+                    self.skips_through = Some(entry.at);
+                }
+                self.set_valve(entry, "", false, answer);
                 Ok(Meaning::Nothing)
             }
             Command::Limit { queue, new } => {

@@ -167,6 +167,14 @@ impl Model {
             Start::Ready | Start::At(_) if recurs => return Err(Refusal::Malformed),
             Start::Ready | Start::At(_) if begun => return Err(Refusal::Begun),
             Start::Recurring { recurrence, next } => {
+                let other = super::keys::KINDS[usize::from(update.profile)];
+                let meant = |run: &u64| {
+                    let it = &self.entities[run];
+                    it.own_payload && it.attempts == 0 && self.kind(*run) != other
+                };
+                if self.live_runs(serial).iter().any(meant) {
+                    return Err(Refusal::OtherKind);
+                }
                 self.change_clock(serial, recurrence, *next, update.passed)?;
             }
             Start::Ready | Start::At(_) => {}

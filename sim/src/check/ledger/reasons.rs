@@ -1,0 +1,64 @@
+//! Why tasks wait (S27): the reason that the state gives is held against the ledger's own books.
+
+use dtask_core::state::view::{TaskStatus, TaskView, WaitCode};
+
+use super::{Kind, Ledger, Meaning, Record};
+use crate::check::{Violation, hold};
+
+impl Ledger {
+    /// S27: the reason is true of the task or of one of its unfinished runs; and where none is given of a
+    /// ready task, nothing but workers keeps a run of it from starting.
+    pub fn s27_a_reason_is_true(&self, view: &TaskView) -> Result<Meaning, Violation> {
+        let Some(task) = self.record(view.serial) else { return Ok(Meaning::Nothing) };
+        let runs = self.runs_left(view.serial);
+        let waiting = runs.iter().filter_map(|run| self.record(*run));
+        let mut waiting = waiting.filter(|run| run.open.is_none());
+        let Some(wait) = &view.wait else {
+            let mut free = waiting.filter(|run| !self.stands(&run.profile.queue));
+            let free = free.any(|run| !self.is_at_its_limit(run) && !self.is_key_full(run));
+            let id = &task.id;
+            hold!(
+                "S27",
+                view.status != TaskStatus::Ready || free,
+                "{id} is held, and does not say so"
+            );
+            return Ok(Meaning::Nothing);
+        };
+        let then = |run: &Record| {
+            wait.until.is_some_and(|until| (run.not_before..=run.due_by).contains(&until))
+        };
+        let right = match wait.code {
+            WaitCode::NotDue => {
+                matches!(task.kind, Kind::Recurring { next, .. } if next.is_some() && next == wait.until)
+                    || waiting.any(|run| run.began.is_none() && then(run))
+            }
+            WaitCode::Backoff => waiting.any(|run| run.began.is_some() && then(run)),
+            WaitCode::PausedTask => task.paused.is_some(),
+            WaitCode::Dependency => waiting.any(Record::awaits),
+            WaitCode::PreviousRun => {
+                waiting.any(|run| self.is_behind(run) || self.rivals(run).len() > 1)
+            }
+            WaitCode::KeyLimit => {
+                waiting.any(|run| self.is_key_full(run) || self.sharing(run).next().is_some())
+            }
+            WaitCode::PausedCluster => self.valve("").is_some(),
+            WaitCode::PausedQueue => waiting.any(|run| self.valve(&run.profile.queue).is_some()),
+            WaitCode::QueueLimit => waiting.any(|run| self.is_at_its_limit(run)),
+            WaitCode::RateLimit => waiting.any(|run| self.is_ahead_of_its_rate(run, wait.until)),
+            WaitCode::NoWorkerForType
+            | WaitCode::NoWorkerForLabels
+            | WaitCode::NoFreeSlot
+            | WaitCode::NoLeader
+            | WaitCode::UnknownCalendar => false,
+        };
+        hold!(
+            "S27",
+            right,
+            "{} is said to wait at {}: {wait:?}; its runs are {:?}",
+            task.id,
+            self.at(),
+            runs.iter().map(|run| self.record(*run)).collect::<Vec<_>>()
+        );
+        Ok(Meaning::Waits(wait.code))
+    }
+}
