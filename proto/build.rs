@@ -167,6 +167,12 @@ fn mapping(message: &DescriptorProto, field: &FieldDescriptorProto) -> Option<St
                  deserialize_with = \"{module}::deserialize::<{of}, _>\""
             ));
         }
+        Type::Message
+            if field.label() == Label::Repeated
+                && [".dtask.v1.TaskSpec", ".dtask.v1.Step"].contains(&field.type_name()) =>
+        {
+            return Some("deserialize_with = \"crate::json::parts::deserialize\"".to_owned());
+        }
         Type::Bytes if message.name() == "LogChunk" => "text",
         Type::Bytes => "value",
         Type::Int64 if MOMENTS.contains(&name) || name.ends_with("_at") => "moment",

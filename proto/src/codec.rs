@@ -12,10 +12,7 @@ use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-use crate::v1;
-
-/// Tasks, steps or reports in one message. An empty one has two bytes, and hundreds once it is read.
-const PARTS_MAX: usize = 200_000;
+use crate::{PARTS_MAX, v1};
 
 /// Sends `S` and receives `R`.
 #[derive(Default)]

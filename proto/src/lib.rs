@@ -25,3 +25,6 @@ pub mod schema;
 
 /// The encoded `FileDescriptorSet` of the schema, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
+/// Tasks, steps or reports in one message. An empty one has two or three bytes, and hundreds once it is read.
+pub const PARTS_MAX: usize = 200_000;

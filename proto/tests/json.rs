@@ -220,7 +220,7 @@ fn questions_match_their_golden_files() {
     golden("ResumeQueueRequest", &ResumeQueueRequest { name: "mail".into() });
     golden("ListQueuesRequest", &ListQueuesRequest { stale: true });
     golden("PauseClusterRequest", &PauseClusterRequest { note });
-    golden("ResumeClusterRequest", &ResumeClusterRequest {});
+    golden("ResumeClusterRequest", &ResumeClusterRequest { missed: Missed::Skip.into() });
     let backfill = BackfillTaskRequest {
         id: id.clone(),
         from: Some(NINE),

@@ -1,7 +1,7 @@
 //! How fast PostgreSQL finds the API's pages in a long history:
 //! `cargo run --release -p dtask-runtime --example history_pages -- URL [MILLIONS]`.
 //!
-//! Fills an empty database with that many million tasks (10 unless told) and as many executions,
+//! Fills an empty database with that many million tasks (10 unless told) and as many executions and runs,
 //! all made by the server, and prints what EXPLAIN (ANALYZE, BUFFERS) says of each filter and page.
 //! A database that is filled already is asked only.
 
@@ -12,7 +12,7 @@ use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 use dtask_runtime::history::postgres::Page;
 use dtask_runtime::history::{PostgresReader, PostgresUrl, PostgresWriter, Writer as _};
-use dtask_runtime::ports::{BadRunQuery, ExecutionQuery, RunQuery, TaskQuery};
+use dtask_runtime::ports::{BadRunQuery, ExecutionQuery, HourQuery, RunQuery, TaskQuery};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
 /// The first task's creation: 2026-01-01. One more each 10 ms.
@@ -90,10 +90,14 @@ fn fill(rows: i64) -> Vec<String> {
          'worker' || i % 40 END, {outcome}, false, convert_to('{{\"ok\":true}}', 'UTF8'), \
          ''::bytea, '', 0, {at}, {at}, {at}, {at} FROM generate_series(1, {rows}) AS i"
     );
-    let runs = "INSERT INTO runs SELECT 'nightly' || i % 100, 1, i / 100 + 1, i, 'schedule', \
-                to_timestamp(1767225600 + i), CASE WHEN i % 50 = 1 THEN 'skipped' WHEN i % 70 = 2 THEN \
-                'failed' ELSE 'succeeded' END, '', 1 FROM generate_series(1, 1000000) i";
-    vec![tasks, executions, runs.to_owned(), "VACUUM ANALYZE".to_owned()]
+    let runs = format!(
+        "INSERT INTO runs SELECT 'nightly' || i % 100, 1, i / 100 + 1, i, 'schedule', \
+         to_timestamp({START} + i), CASE WHEN i % 50 = 1 THEN 'skipped' WHEN i % 70 = 2 THEN \
+         'failed' ELSE 'succeeded' END, '', 1 FROM generate_series(1, {rows}) i"
+    );
+    let hours = "INSERT INTO dtask_hours SELECT date_trunc('hour', opened_at), status, queue, \
+                 count(*), 0, 0, 0 FROM execution_logs GROUP BY 1, 2, 3";
+    vec![tasks, executions, runs, hours.to_owned(), "VACUUM ANALYZE".to_owned()]
 }
 
 fn pages(rows: i64) -> Vec<(&'static str, Page)> {
@@ -129,6 +133,11 @@ fn pages(rows: i64) -> Vec<(&'static str, Page)> {
     let half = Some(Token(rows as u64 / 2));
     let lost = vec![Some(AttemptOutcome::Lost)];
     let ended_badly = vec![Some(AttemptOutcome::Failed), Some(AttemptOutcome::TimedOut)];
+    let failed = [AttemptOutcome::Failed, AttemptOutcome::TimedOut, AttemptOutcome::Lost];
+    let outcomes = failed.map(Some).to_vec();
+    let errors = ExecutionQuery { outcomes, newest_first: true, limit: 1_001, ..base.clone() };
+    let (from, to) = (Timestamp::from_seconds(START), Timestamp::from_seconds(START + 86_400));
+    let day = HourQuery { from, to, by_status: true, by_queue: false, limit: 10_001 };
     vec![
         ("tasks, newest first", tasks(all.clone(), None)),
         ("tasks, oldest first", oldest),
@@ -203,6 +212,9 @@ fn pages(rows: i64) -> Vec<(&'static str, Page)> {
             execution(ExecutionQuery { queue: Some("rare".into()), ..base }),
         ),
         ("one execution", Page::Execution(Token(rows as u64 / 3))),
+        ("executions, from or to: one of some 25 steps", Page::Opened(Token(rows as u64 / 5))),
+        ("errors: the newest 1,000 failures", execution(errors)),
+        ("stats: a day of 500 queues, by status", Page::Hours(day)),
     ]
 }
 

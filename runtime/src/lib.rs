@@ -11,6 +11,7 @@ pub mod api;
 #[cfg(not(madsim))]
 pub mod bench;
 pub mod calls;
+mod cause;
 pub mod client;
 pub mod clock;
 #[cfg(not(madsim))]

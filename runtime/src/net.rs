@@ -8,6 +8,7 @@ use tokio::sync::Semaphore;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
+use crate::cause::cause;
 use crate::door::Door;
 
 /// Where a node listens: bound already, so that a taken port is told before anything starts.
@@ -152,14 +153,4 @@ pub(crate) fn said(status: &Status) -> &str {
 /// Whether the door is closed to a process without an identity.
 pub(crate) fn is_closed(status: &Status) -> bool {
     status.code() == Code::PermissionDenied && status.details().is_empty()
-}
-
-/// The innermost cause: "connection refused" rather than "transport error".
-pub(crate) fn cause(error: &dyn std::error::Error) -> String {
-    let mut inner = error;
-    while let Some(source) = inner.source() {
-        inner = source;
-    }
-    let text = inner.to_string().to_lowercase();
-    text.split(" (os error").next().unwrap_or(&text).to_owned()
 }

@@ -112,7 +112,16 @@ export const restOfCluster = () => {
   const both = rest('everything', 'the cluster', '/v1/cluster', ['cluster']);
   // One click must not stop everybody's work.
   both.pause = { ...both.pause, atOnce: false, note: true, grave: true };
-  return both;
+  const skip = {
+    ...both.resume,
+    title: 'Resume, and skip what was missed?',
+    explains: 'No schedule makes up for a fire time that has passed. Each is recorded as skipped.',
+    button: 'Skip and resume',
+    atOnce: false,
+    wish: { ...both.resume.wish, body: { missed: 'skip' } },
+    command: [...both.resume.command, '--missed', 'skip'],
+  };
+  return { ...both, skip };
 };
 
 /** @param {string} name @param {number} [concurrency] @returns {Act} */

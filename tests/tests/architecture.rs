@@ -51,13 +51,14 @@ const STATE: House = House {
         ("audit", &["digest", "index", "outbox", "rows"]),
         ("snapshot", &["digest", "index", "outbox", "rows"]),
         ("level", &["apply", "command", "snapshot"]),
+        ("reborn", &["command"]),
     ],
 };
 
 const RUNTIME: House = House {
     folder: "runtime/src",
     prefix: "crate::",
-    ground: &["address", "api", "clock", "door", "files"],
+    ground: &["address", "api", "cause", "clock", "door", "files", "percent", "this_thread"],
     rooms: &[
         ("ports", &[]),
         ("room", &[]),
@@ -101,10 +102,17 @@ fn arrows_against(house: &House) -> Vec<String> {
         let (name, source) = text(&path);
         let place = name.trim_start_matches(house.folder).trim_start_matches('/');
         let room = place.split('/').next().unwrap_or_default().trim_end_matches(".rs");
-        let Some((_, named)) = house.rooms.iter().find(|(one, _)| *one == room) else { continue };
-        if place.contains("tests") {
+        if place.contains("tests") || ["lib", "mod"].contains(&room) {
             continue;
         }
+        let named = match house.rooms.iter().find(|(one, _)| *one == room) {
+            Some((_, named)) => *named,
+            None if house.ground.contains(&room) => &[],
+            None => {
+                wrong.push(format!("{name} is in no room"));
+                continue;
+            }
+        };
         for (line, path) in paths(&source, house.prefix) {
             let other = path.split("::").next().unwrap_or_default();
             unused.retain(|arrow| *arrow != (room, other));

@@ -3,6 +3,9 @@
 //! browser must have had nothing to complain about: no script that broke, nothing that the page's own
 //! policy forbids, no missing file.
 
+#[path = "browser/anybody.rs"]
+mod anybody;
+
 use std::process::Command;
 use std::time::Duration;
 
@@ -97,8 +100,10 @@ fn people_find_and_change_things() -> Result<()> {
         ("an edit", edit),
         ("keyboard alone", keyboard),
         ("the shown command does the same", command),
-        ("texts that try to be more", hostile),
-        ("every page, for everybody", judged),
+        ("texts that try to be more", anybody::hostile),
+        ("a page of somebody else", anybody::another_page),
+        ("everything rests", all_rest),
+        ("every page, for everybody", anybody::judged),
         ("twelve tabs", twelve_tabs),
         ("the database is away", database_away),
         ("a log outlives its node's leader", leader_dies),
@@ -258,6 +263,10 @@ fn same_again(office: &Office) -> Result<()> {
     office.browser.ready()?;
     ensure!(office.browser.text("return location.search")? == "?status=failed", "the filter stays");
     ensure!(office.browser.text(main)? == first, "back shows another list");
+    office.browser.run("window.before = true; location.reload()")?;
+    office.browser.until("the page anew", "return !window.before")?;
+    office.browser.ready()?;
+    ensure!(office.browser.text(main)? == first, "a reload shows another list");
     office.go("/tasks?status=failed")?;
     ensure!(office.browser.text(main)? == first, "the link shows another list");
     office.quiet("back and forth")
@@ -350,10 +359,16 @@ fn keyboard(office: &Office) -> Result<()> {
     office.quiet("keys alone")
 }
 
-/// What stands below a page, run by a shell, ends well.
+/// What stands below a page, run by a shell, ends well; what stands in a dialog does what its button does.
 fn command(office: &Office) -> Result<()> {
     let folder = binary("dtask").parent().context("a folder")?.to_owned();
     let path = format!("{}:{}", folder.display(), std::env::var("PATH")?);
+    let shell = |line: &str, code: i32| {
+        let output = Command::new("sh").args(["-c", line]).env("PATH", &path).output()?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.code() == Some(code), "`{line}` is shown, and says {said}");
+        Ok(())
+    };
     for page in PAGES {
         office.go(page)?;
         let shown = "return document.querySelector('footer.as code')?.textContent ?? ''";
@@ -361,55 +376,37 @@ fn command(office: &Office) -> Result<()> {
         if line.is_empty() {
             continue;
         }
-        let output = Command::new("sh").args(["-c", &line]).env("PATH", &path).output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{page} shows `{line}`, which says {said}");
+        // There are troubles.
+        shell(&line, if page == "/" { 4 } else { 0 })?;
+    }
+    for (id, button) in [("by-dtask", "Copy"), ("by-curl", "Copy as curl")] {
+        story::post(&office.cluster, "/v1/tasks", &json!({"id": id, "type": "fax"}))?;
+        office.go(&format!("/tasks/{id}"))?;
+        office.browser.click("button", "Cancel")?;
+        office.browser.until("a dialog", "return !!document.querySelector('dialog[open] code')")?;
+        office
+            .browser
+            .run("navigator.clipboard.writeText = async (text) => (window.copied = text)")?;
+        office.browser.click("dialog .as button", button)?;
+        shell(&office.browser.text("return window.copied")?, 0)?;
+        ensure!(office.task(id)?["status"] == "cancelled", "`{button}` gives something else");
     }
     office.quiet("all pages")
 }
 
-fn hostile(office: &Office) -> Result<()> {
-    for page in [
-        "/",
-        "/tasks/hostile",
-        "/tasks/hostile/runs/1",
-        "/tasks?recurring=true",
-        "/tasks?name=%3Cb%3E",
-    ] {
-        office.go(page)?;
-        let alien = "return !!window.hacked || !!document.querySelector('img, main script, main b:not(.filters b)')";
-        ensure!(office.browser.run(alien)? == Value::Bool(false), "{page}: a text became more");
-    }
-    office.go("/tasks/hostile")?;
-    office.shows("<script>window.hacked=1</script>")?;
-    office.shows("‹U+202E›gpj.exe")?;
-    office.shows("cleared")?;
-    office.quiet("hostile texts")
-}
-
-/// axe-core finds nothing up to WCAG 2.2 AA, and only logs and maps scroll sideways.
-fn judged(office: &Office) -> Result<()> {
-    let axe = std::fs::read_to_string(root().join("tests/web/node_modules/axe-core/axe.min.js"))
-        .context("run `npm ci` in tests/web, or `cargo xtask test web`")?;
-    let judge = "const rules = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'];
-        return axe.run(document, {runOnly: rules, resultTypes: ['violations']}).then((found) =>
-            found.violations.flatMap((rule) => rule.nodes.map((node) =>
-                rule.id + ': ' + node.html.slice(0, 200) + ' ' + node.failureSummary)))";
-    for (width, theme) in [(WIDE, "light"), (NARROW, "dark")] {
-        office.browser.look(width, theme)?;
-        for page in PAGES {
-            office.go(page)?;
-            // It is code from outside the page, which a policy on texts must not stop.
-            office.browser.run(&format!("{axe}; return true"))?;
-            let found = office.browser.run(judge)?;
-            let found = found.as_array().context("axe says nothing")?;
-            ensure!(found.is_empty(), "{page}, {width} px, {theme}: {found:#?}");
-            let wide = office.browser.run("return document.documentElement.scrollWidth")?;
-            ensure!(wide.as_u64() <= Some(width.into()), "{page} is {wide} px wide at {width}");
-        }
-    }
-    office.browser.look(WIDE, "light")?;
-    office.quiet("axe")
+/// The whole cluster rests, and goes on without what it has missed.
+fn all_rest(office: &Office) -> Result<()> {
+    story::post(&office.cluster, "/v1/cluster/pause", &json!({}))?;
+    std::thread::sleep(Duration::from_secs(4));
+    office.go("/cluster")?;
+    office.browser.click("button", "Resume without")?;
+    office.browser.click("dialog button", "Skip and resume")?;
+    office.shows("Pause everything")?;
+    office.cluster.until("it is skipped", Duration::from_secs(30), |cluster| {
+        let runs = http::get(cluster, 1, "/v1/tasks/slow-sync/runs?order_by=run+desc")?.body;
+        Ok(runs.to_string().contains("\"paused").then_some(()))
+    })?;
+    office.quiet("a pause of everything")
 }
 
 /// A browser has six connections to a host: unless hidden tabs let their logs go, the seventh hangs.
@@ -452,5 +449,10 @@ fn leader_dies(office: &Office) -> Result<()> {
     office.cluster.signal(leader, rustix::process::Signal::KILL)?;
     let before = office.browser.run(lines)?.as_u64().context("a number")?;
     std::thread::sleep(Duration::from_secs(1));
-    office.browser.until("further lines", &format!("{lines} > {}", before + 4))
+    office.browser.until("further lines", &format!("{lines} > {}", before + 4))?;
+    // While nobody leads, questions are refused.
+    let complaints = office.browser.complaints()?;
+    let ours: Vec<_> = complaints.iter().filter(|it| !it.contains("Failed to load")).collect();
+    ensure!(ours.is_empty(), "after the leader's death the browser complains: {ours:#?}");
+    Ok(())
 }

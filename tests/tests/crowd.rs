@@ -108,6 +108,27 @@ fn crowd_of_silent_callers_takes_nothing_from_the_others() -> Result<()> {
 }
 
 #[test]
+fn a_head_that_never_ends_loses_its_connection() -> Result<()> {
+    let cluster = start("-n")?;
+    let halves = [
+        (cluster.http_port(1), &b"GET /v1/tasks HTTP/1.1\r\nHost: local"[..]),
+        (cluster.grpc_port(1), &HTTP2[..9]),
+    ];
+    let mut streams = Vec::new();
+    for (port, half) in halves {
+        let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+        stream.set_read_timeout(Some(2 * dtask_core::limits::HEADERS_MAX))?;
+        stream.write_all(half)?;
+        streams.push(stream);
+    }
+    for mut stream in streams {
+        let ended = stream.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
+        ensure!(matches!(ended, Ok(_) | Err(ErrorKind::ConnectionReset)), "it stays: {ended:?}");
+    }
+    Ok(())
+}
+
+#[test]
 fn requests_weigh_only_so_much_together() -> Result<()> {
     let cluster = start("-n")?;
     let mebibytes = |count: usize| vec![b' '; count << 20];

@@ -41,7 +41,7 @@ const LIMITS: [(&str, u64); 25] = [
 #[test]
 fn reasons_of_refusals_are_listed() {
     let source = sources();
-    same(quoted(between(&source, "pub const REASONS", "];")), column("## Errors", 0));
+    same(quoted(between(&source, "\nreasons! {", "}")), column("## Errors", 0));
 }
 
 #[test]

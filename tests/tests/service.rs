@@ -36,7 +36,32 @@ fn metrics_count_what_ran_without_history_too() -> Result<()> {
     cluster.until("what ran is counted", Duration::from_secs(30), |cluster| {
         let page = text(cluster, 1, "/metrics")?;
         Ok(counted.iter().all(|line| page.contains(line)).then_some(()))
-    })
+    })?;
+    let log = cluster.log_of(1);
+    let told = |line: &str| line.contains("INFO") && line.contains("a task failed");
+    ensure!(log.lines().any(told), "nobody is told of the failure: {log}");
+    let refusal = |words: &str| {
+        let output =
+            dtask().args(["--server", &cluster.address(1)]).args(words.split(' ')).output()?;
+        anyhow::Ok(String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let said = refusal("stats")?;
+    ensure!(said.contains("keeps no history") && !said.contains("away"), "{said}");
+    refusal("submit --id long -- sleep 30")?;
+    cluster.until("it runs", Duration::from_secs(30), |cluster| {
+        Ok((cluster.http(1, "/v1/tasks/long")?["status"] == "running").then_some(()))
+    })?;
+    let said = refusal("task trigger long")?;
+    ensure!(said.contains("wait for it, or cancel it"), "{said}");
+    Ok(())
+}
+
+/// docs/performance.md has the time that it takes to build.
+#[test]
+fn the_program_is_small() -> Result<()> {
+    let bytes = dtask_tests::cluster::binary("dtask").metadata()?.len();
+    ensure!(bytes <= 30_000_000, "it has {bytes} bytes");
+    Ok(())
 }
 
 #[test]

@@ -84,7 +84,7 @@ pub(crate) fn refused(fault: Fault) {
     assert!(!fault.0.detail.is_empty());
     assert!(errors.iter().all(|error| !error.field.is_empty() && !error.detail.is_empty()));
     assert!((400..500).contains(&fault.http_status()), "the caller's mistake: {fault:?}");
-    assert_eq!(Fault::from_status(&fault.clone().into_status()), Some(fault));
+    assert_eq!(Fault::from_status(&fault.clone().into_status()), Some(fault.brief()));
 }
 
 fn bounds(task: &NewTask) {

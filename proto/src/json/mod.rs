@@ -9,6 +9,7 @@
 pub mod duration;
 pub mod moment;
 pub mod names;
+pub mod parts;
 pub mod text;
 pub mod value;
 

@@ -326,6 +326,7 @@ fn units_of_the_docs_start_what_there_is() {
     let docs = include_str!("../../../docs/operations.md").replace("\\\n", " ");
     let starts: Vec<_> = docs.lines().filter_map(|line| line.strip_prefix("ExecStart=")).collect();
     assert_eq!(starts.len(), 2, "a scheduler and a worker");
+    assert!(docs.contains("\nKillMode=mixed"), "SIGTERM would reach handlers that are to finish");
     for start in starts {
         let parsed = dtask_cli::command().try_get_matches_from(start.split_whitespace());
         assert!(parsed.is_ok(), "{start}: {}", parsed.expect_err("it is wrong"));

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::process::{Command, Output};
 
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
-use dtask_runtime::api::Fault;
+use dtask_runtime::api::{Fault, Reason};
 use tonic::{Code, Status};
 
 use scripted::{Node, Script};
@@ -140,7 +140,7 @@ fn a_submit_is_repeated_with_the_same_id_until_it_is_answered() {
 
 #[test]
 fn a_refusal_is_told_and_not_repeated() {
-    let conflict = Fault::new(Code::AlreadyExists, "ID_CONFLICT", "the id \"a\" is taken");
+    let conflict = Fault::new(Code::AlreadyExists, Reason::IdConflict, "the id \"a\" is taken");
     let submits = [conflict.into_status()].into();
     let (node, server) = Node::start(Script { submits, ..Script::default() });
     let output = dtask(&server, &["submit", "--id", "a", "x"]);

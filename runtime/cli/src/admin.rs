@@ -5,11 +5,12 @@ use std::time::Duration;
 use clap::Subcommand;
 use dtask_core::client::Repeat;
 use dtask_core::spec::Rate;
+use dtask_proto::json::duration;
 use dtask_proto::v1;
 
 use super::calls::Calls;
 use super::fail::{Failure, code};
-use super::out::Out;
+use super::out::{Out, table};
 use super::tables;
 
 /// How long the cluster may take until a worker has heard that it is to end.
@@ -117,7 +118,7 @@ impl QueueCommand {
                 let listed = calls
                     .call(Repeat::Read, async |mut to| to.queues.list_queues(request).await)
                     .await?;
-                return out.show(&listed, |listed| tables::queues(&listed.queues));
+                return out.show(&listed, |listed| queue_table(&listed.queues));
             }
             Self::Pause { name, note } => {
                 let request = v1::PauseQueueRequest { name: name.clone(), note: note.clone() };
@@ -146,7 +147,7 @@ impl QueueCommand {
                         to.queues.limit_queue(request.clone()).await
                     })
                     .await?;
-                return out.show(&queue, tables::limited);
+                return out.show(&queue, limited);
             }
             Self::Resume { name } => {
                 let request = v1::ResumeQueueRequest { name: name.clone() };
@@ -171,7 +172,7 @@ impl WorkerCommand {
         match self {
             Self::List => {
                 let listed = workers(calls).await?;
-                out.show(&listed, |listed| tables::workers(&listed.workers))
+                out.show(&listed, |listed| worker_table(&listed.workers))
             }
             Self::Drain { name, wait } => drain(calls, out, name, *wait).await,
         }
@@ -211,4 +212,73 @@ async fn drain(calls: &Calls, out: &Out, name: &str, wait: bool) -> Result<(), F
             (false, running) => format!("{name} finishes {running} runs and ends"),
         }
     })
+}
+
+/// What a queue lets start.
+fn limited(queue: &v1::Queue) -> String {
+    let limits = [
+        queue.concurrency.map(|most| format!("runs at most {most} at once")),
+        queue.rate.as_ref().map(|rate| format!("starts at most {rate}")),
+        match queue.per_key {
+            Some(1) => None,
+            Some(most) => Some(format!("runs at most {most} of a key at once")),
+            None => Some("lets keys only take turns".to_owned()),
+        },
+    ];
+    let limits: Vec<_> = limits.into_iter().flatten().collect();
+    if limits.is_empty() {
+        return format!("queue {} has no limit", queue.name);
+    }
+    format!("queue {} {}; {} run now", queue.name, limits.join(" and "), queue.running)
+}
+
+/// Queues.
+fn queue_table(queues: &[v1::Queue]) -> String {
+    let rows = queues.iter().map(|queue| {
+        let paused = queue.paused.as_ref().map(tables::pause).unwrap_or_default();
+        let running = match queue.concurrency {
+            Some(most) => format!("{} of {most}", queue.running),
+            None => queue.running.to_string(),
+        };
+        let rate = queue.rate.clone().unwrap_or_default();
+        let per_key = match queue.per_key {
+            Some(1) => String::new(),
+            Some(most) => most.to_string(),
+            None => "any".to_owned(),
+        };
+        let types = queue.types.iter().map(|of_type| match of_type.workers {
+            Some(0) => format!("{} (no worker)", of_type.r#type),
+            Some(_) | None => of_type.r#type.clone(),
+        });
+        let types = types.collect::<Vec<_>>().join(", ");
+        // No worker would help these.
+        let ready = match queue.behind {
+            0 => queue.ready.to_string(),
+            behind => format!("{} and {behind} behind their keys", queue.ready),
+        };
+        [queue.name.clone(), running, rate, per_key, ready, types, paused]
+    });
+    table(["QUEUE", "RUNNING", "RATE", "PER KEY", "READY", "TYPES", "PAUSED"], rows)
+}
+
+/// Workers.
+fn worker_table(workers: &[v1::Worker]) -> String {
+    let rows = workers.iter().map(|worker| {
+        let state = match (worker.connected, worker.draining) {
+            (false, _) => "silent",
+            (true, true) => "draining",
+            (true, false) => "connected",
+        };
+        let labels: Vec<_> = worker.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
+        [
+            worker.name.clone(),
+            state.to_owned(),
+            format!("{}/{}", worker.running, worker.slots),
+            worker.types.join(","),
+            if worker.queues.is_empty() { "all".to_owned() } else { worker.queues.join(",") },
+            labels.join(","),
+            duration::format(worker.silent),
+        ]
+    });
+    table(["WORKER", "STATE", "RUNNING", "TYPES", "QUEUES", "LABELS", "SILENT"], rows)
 }

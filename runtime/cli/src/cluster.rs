@@ -14,7 +14,7 @@ use super::calls::Calls;
 use super::doctor::{self, Finding};
 use super::fail::{Failure, code};
 use super::out::{self, Out};
-use super::{backup, tables};
+use super::{backup, options, tables};
 
 /// How long the leader may take to answer: a frozen one leads on, by others' word, until they elect
 /// another.
@@ -46,9 +46,15 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "TEXT", default_value = "")]
         note: String,
     },
-    /// Let a paused cluster go on: each schedule's --misfire judges what it missed
-    #[command(after_help = "Example:\n  dtask cluster resume")]
-    Resume,
+    /// Let a paused cluster go on
+    #[command(
+        after_help = "Examples:\n  dtask cluster resume\n  dtask cluster resume --missed skip"
+    )]
+    Resume {
+        /// What becomes of the fire times that have passed: run as each schedule's --misfire says, or skip
+        #[arg(long, value_name = "RULE", default_value = "run")]
+        missed: String,
+    },
     /// Say what is wrong and which command mends it; exit code 4 when something is
     #[command(after_help = "Example:\n  dtask cluster doctor")]
     Doctor,
@@ -141,9 +147,10 @@ impl ClusterCommand {
                 });
                 held(out, &paused.await?)
             }
-            Self::Resume => {
+            Self::Resume { missed } => {
+                let missed = options::word::<v1::Missed>("missed", Some(missed))?;
                 let resumed = calls.call(Repeat::SameId, async |mut to| {
-                    to.cluster.resume_cluster(v1::ResumeClusterRequest {}).await
+                    to.cluster.resume_cluster(v1::ResumeClusterRequest { missed }).await
                 });
                 held(out, &resumed.await?)
             }

@@ -22,10 +22,25 @@ pub(crate) fn tasks(tasks: &[v1::Task], now: Timestamp) -> String {
             name::<TaskStatus>(task.status),
             schedule(task),
             lately(task, now),
-            next(task, now),
+            kept(task).unwrap_or_else(|| next(task, now)),
         ]
     });
     table(["ID", "NAME", "TYPE", "STATUS", "SCHEDULE", "LAST RUN", "NEXT RUN"], rows)
+}
+
+/// What keeps a run from starting whose moment has come.
+fn kept(task: &v1::Task) -> Option<String> {
+    let by_time = [v1::WaitCode::NotDue, v1::WaitCode::PausedTask];
+    let wait = task.wait.as_ref().filter(|wait| !by_time.contains(&wait.code()))?;
+    Some(format!("waits: {}", wait.message))
+}
+
+/// Why a task waits, and its place in line if others are before it.
+pub(crate) fn waits(wait: &v1::Wait) -> String {
+    match wait.position {
+        Some(place) if place > 1 => format!("{}; it is number {place} in line", wait.message),
+        Some(_) | None => wait.message.clone(),
+    }
 }
 
 /// How the latest run that has begun went: `failed 6h ago, 3 in a row`.
@@ -79,7 +94,7 @@ fn next(task: &v1::Task, now: Timestamp) -> String {
 pub(crate) fn task(task: &v1::Task) -> String {
     let waits = task.wait.as_ref().map(|wait| {
         let until = wait.until.map(|at| format!(", until {}", when(Some(at)))).unwrap_or_default();
-        format!("{} ({}{until})", wait.message, name::<v1::WaitCode>(wait.code))
+        format!("{} ({}{until})", self::waits(wait), name::<v1::WaitCode>(wait.code))
     });
     let stands = [
         ("id", Some(task.id.clone())),
@@ -163,25 +178,7 @@ fn stretch(backfill: &v1::Backfill) -> String {
     format!("from {next} to {to}, {} at once", backfill.parallel)
 }
 
-/// What a queue lets start.
-pub(crate) fn limited(queue: &v1::Queue) -> String {
-    let limits = [
-        queue.concurrency.map(|most| format!("runs at most {most} at once")),
-        queue.rate.as_ref().map(|rate| format!("starts at most {rate}")),
-        match queue.per_key {
-            Some(1) => None,
-            Some(most) => Some(format!("runs at most {most} of a key at once")),
-            None => Some("lets keys only take turns".to_owned()),
-        },
-    ];
-    let limits: Vec<_> = limits.into_iter().flatten().collect();
-    if limits.is_empty() {
-        return format!("queue {} has no limit", queue.name);
-    }
-    format!("queue {} {}; {} run now", queue.name, limits.join(" and "), queue.running)
-}
-
-/// The same of a task, with its next run.
+/// Whether a task stands still, or its next run.
 pub(crate) fn goes_on(task: &v1::Task, now: Timestamp) -> String {
     let next = Some(next(task, now)).filter(|next| !next.is_empty() && task.paused.is_none());
     let next = next.map(|next| format!(": next run {next}")).unwrap_or_default();
@@ -189,7 +186,7 @@ pub(crate) fn goes_on(task: &v1::Task, now: Timestamp) -> String {
 }
 
 /// `since 2026-12-22T17:00:00Z: holidays`.
-fn pause(pause: &v1::Pause) -> String {
+pub(crate) fn pause(pause: &v1::Pause) -> String {
     format!("since {}{}", when(Some(pause.since)), noted(pause))
 }
 
@@ -305,57 +302,6 @@ pub(crate) fn execution(execution: &v1::Execution) -> String {
         ("started", execution.started_at.map(|at| when(Some(at)))),
         ("finished", execution.finished_at.map(|at| when(Some(at)))),
     ])
-}
-
-/// Queues.
-pub(crate) fn queues(queues: &[v1::Queue]) -> String {
-    let rows = queues.iter().map(|queue| {
-        let paused = queue.paused.as_ref().map(pause).unwrap_or_default();
-        let running = match queue.concurrency {
-            Some(most) => format!("{} of {most}", queue.running),
-            None => queue.running.to_string(),
-        };
-        let rate = queue.rate.clone().unwrap_or_default();
-        let per_key = match queue.per_key {
-            Some(1) => String::new(),
-            Some(most) => most.to_string(),
-            None => "any".to_owned(),
-        };
-        let types = queue.types.iter().map(|of_type| match of_type.workers {
-            Some(0) => format!("{} (no worker)", of_type.r#type),
-            Some(_) | None => of_type.r#type.clone(),
-        });
-        let types = types.collect::<Vec<_>>().join(", ");
-        // No worker would help these.
-        let ready = match queue.behind {
-            0 => queue.ready.to_string(),
-            behind => format!("{} and {behind} behind their keys", queue.ready),
-        };
-        [queue.name.clone(), running, rate, per_key, ready, types, paused]
-    });
-    table(["QUEUE", "RUNNING", "RATE", "PER KEY", "READY", "TYPES", "PAUSED"], rows)
-}
-
-/// Workers.
-pub(crate) fn workers(workers: &[v1::Worker]) -> String {
-    let rows = workers.iter().map(|worker| {
-        let state = match (worker.connected, worker.draining) {
-            (false, _) => "silent",
-            (true, true) => "draining",
-            (true, false) => "connected",
-        };
-        let labels: Vec<_> = worker.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
-        [
-            worker.name.clone(),
-            state.to_owned(),
-            format!("{}/{}", worker.running, worker.slots),
-            worker.types.join(","),
-            if worker.queues.is_empty() { "all".to_owned() } else { worker.queues.join(",") },
-            labels.join(","),
-            duration::format(worker.silent),
-        ]
-    });
-    table(["WORKER", "STATE", "RUNNING", "TYPES", "QUEUES", "LABELS", "SILENT"], rows)
 }
 
 /// The cluster.
@@ -482,3 +428,7 @@ fn payload(bytes: &[u8]) -> String {
         text.chars().take(SHOWN).map(|c| if c.is_control() { ' ' } else { c }).collect();
     if text.chars().count() > SHOWN { format!("{line}… ({} bytes)", bytes.len()) } else { line }
 }
+
+#[cfg(test)]
+#[path = "tables_tests.rs"]
+mod tests;

@@ -74,10 +74,10 @@ pub(crate) async fn say_why(calls: &Calls, id: &str, mut said: String) -> Infall
             .call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await)
             .await;
         let Ok(status) = asked else { continue };
-        match status.wait {
-            Some(wait) if wait.message != said => {
-                out::note(&format!("waiting: {}", wait.message));
-                said = wait.message;
+        match status.wait.as_ref().map(super::tables::waits) {
+            Some(why) if why != said => {
+                out::note(&format!("waiting: {why}"));
+                said = why;
             }
             Some(_) => {}
             None => said.clear(),

@@ -10,47 +10,10 @@ use dtask_proto::v1;
 use prost::Message;
 use tonic::{Code, Status};
 
-use super::views;
+use super::{Reason, views};
 
 /// When to try again while nobody leads: an election's length.
 const ELECTION_RETRY_MS: i64 = 500;
-
-/// The closed list of reasons (`types.proto` documents each).
-pub const REASONS: [&str; 33] = [
-    "FIELD_INVALID",
-    "CRON_INVALID",
-    "TIMEZONE_UNKNOWN",
-    "JSON_INVALID",
-    "PAYLOAD_TOO_LARGE",
-    "BATCH_TOO_LARGE",
-    "STEP_CYCLE",
-    "UPSTREAM_UNKNOWN",
-    "NOT_FOUND",
-    "METHOD_NOT_ALLOWED",
-    "CROSS_SITE",
-    "MEDIA_TYPE_UNSUPPORTED",
-    "ID_CONFLICT",
-    "DELETED",
-    "TERMINAL",
-    "RUNNING",
-    "BEGUN",
-    "BACKFILL_UNDER_WAY",
-    "QUORUM_AT_RISK",
-    "REVISION_MISMATCH",
-    "IDEMPOTENCY_KEY_REUSED",
-    "QUEUE_FULL",
-    "NO_LEADER",
-    "OUTCOME_UNKNOWN",
-    "UNAVAILABLE",
-    "LAGGING",
-    "HISTORY_UNAVAILABLE",
-    "HISTORY_GAP",
-    "WRONG_PORT",
-    "UNAUTHENTICATED",
-    "FORBIDDEN",
-    "NO_CLUSTER_KEY",
-    "INTERNAL",
-];
 
 /// A refused call: the wire's own error, which every surface renders.
 #[derive(Clone, Debug, PartialEq)]
@@ -58,11 +21,10 @@ pub struct Fault(pub v1::Error);
 
 impl Fault {
     /// A refusal with a reason of the closed list in docs/interface.md.
-    pub fn new(code: Code, reason: &str, detail: impl Into<String>) -> Self {
-        debug_assert!(REASONS.contains(&reason), "{reason} is not in the documented list");
+    pub fn new(code: Code, reason: Reason, detail: impl Into<String>) -> Self {
         Self(v1::Error {
             code: code_name(code).to_owned(),
-            reason: reason.to_owned(),
+            reason: reason.word().to_owned(),
             detail: detail.into(),
             errors: Vec::new(),
             retry_after: None,
@@ -80,7 +42,7 @@ impl Fault {
     pub fn invalid(field: &str, detail: impl Into<String>, hint: impl Into<String>) -> Self {
         let detail = detail.into();
         let mut fault =
-            Self::new(Code::InvalidArgument, "FIELD_INVALID", format!("{field}: {detail}"));
+            Self::new(Code::InvalidArgument, Reason::FieldInvalid, format!("{field}: {detail}"));
         let hint = hint.into();
         fault.0.errors.push(v1::FieldError { field: field.to_owned(), detail, hint });
         fault
@@ -88,12 +50,12 @@ impl Fault {
 
     /// Nothing is known by this id.
     pub fn not_found(what: &str, id: &str) -> Self {
-        Self::new(Code::NotFound, "NOT_FOUND", format!("no {what} has the id {id:?}"))
+        Self::new(Code::NotFound, Reason::NotFound, format!("no {what} has the id {id:?}"))
     }
 
     /// Nobody leads; nothing was done.
     pub fn no_leader() -> Self {
-        Self::new(Code::Unavailable, "NO_LEADER", "no leader is known; nothing was done")
+        Self::new(Code::Unavailable, Reason::NoLeader, "no leader is known; nothing was done")
             .retry_after_ms(ELECTION_RETRY_MS)
     }
 
@@ -101,27 +63,27 @@ impl Fault {
     pub fn outcome_unknown() -> Self {
         let detail = "the leader was lost before it answered; repeat with the same id to learn \
                       whether it was done";
-        Self::new(Code::Unknown, "OUTCOME_UNKNOWN", detail).retry_after_ms(ELECTION_RETRY_MS)
+        Self::new(Code::Unknown, Reason::OutcomeUnknown, detail).retry_after_ms(ELECTION_RETRY_MS)
     }
 
     /// A re-send whose id may have been forgotten: final, so there is no time to retry after.
     fn forgotten() -> Self {
         let detail = "this id is not known, and may be one of those that had to be forgotten early: \
                       it may have run, and is not run again";
-        Self::new(Code::Unknown, "OUTCOME_UNKNOWN", detail)
+        Self::new(Code::Unknown, Reason::OutcomeUnknown, detail)
     }
 
     /// The history database is away (P8.6: never "not found").
     pub fn history_unavailable() -> Self {
         let detail = "the history database cannot be reached, and the task is not in memory";
-        Self::new(Code::Unavailable, "HISTORY_UNAVAILABLE", detail).retry_after_ms(2_000)
+        Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
     }
 
     /// `--history none`: there is no database that could be asked.
     pub fn no_history() -> Self {
         let detail = "this cluster keeps no history (--history none): executions are found by their \
                       task only";
-        Self::new(Code::Unimplemented, "HISTORY_UNAVAILABLE", detail)
+        Self::new(Code::Unimplemented, Reason::HistoryUnavailable, detail)
     }
 
     /// The history database is not this cluster's: as good as away (P9.2).
@@ -130,7 +92,7 @@ impl Fault {
             "the history database belongs to cluster {:016x}, which is another one",
             found.0
         );
-        Self::new(Code::Unavailable, "HISTORY_UNAVAILABLE", detail).retry_after_ms(2_000)
+        Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
     }
 
     /// The history database is this cluster's, and not the one that is written: as good as away.
@@ -138,24 +100,38 @@ impl Fault {
         let detail = "this node was given another history database than the cluster writes to, and \
                       the task is not in memory; if that lasts, start it with the same --history as \
                       the others";
-        Self::new(Code::Unavailable, "HISTORY_UNAVAILABLE", detail).retry_after_ms(2_000)
+        Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
     }
 
     /// The node is going down; nothing was done.
     pub fn stopping() -> Self {
-        Self::new(Code::Unavailable, "UNAVAILABLE", "the node is shutting down; nothing was done")
-            .retry_after_ms(ELECTION_RETRY_MS)
+        Self::new(
+            Code::Unavailable,
+            Reason::Unavailable,
+            "the node is shutting down; nothing was done",
+        )
+        .retry_after_ms(ELECTION_RETRY_MS)
     }
 
     /// Others were in the way all the time; nothing was done.
     pub fn busy(why: &str) -> Self {
         let detail = format!("{why}; nothing was done, try again");
-        Self::new(Code::Unavailable, "UNAVAILABLE", detail).retry_after_ms(100)
+        Self::new(Code::Unavailable, Reason::Unavailable, detail).retry_after_ms(100)
     }
 
     /// The node answered something that the question does not have: a fault of ours.
     pub fn internal(detail: impl Into<String>) -> Self {
-        Self::new(Code::Internal, "INTERNAL", detail)
+        Self::new(Code::Internal, Reason::Internal, detail)
+    }
+
+    /// Why; `None` for a reason of a newer node.
+    pub fn reason(&self) -> Option<Reason> {
+        Reason::of(&self.0.reason)
+    }
+
+    /// Whether it is for this reason.
+    pub fn is(&self, reason: Reason) -> bool {
+        self.0.reason == reason.word()
     }
 
     /// gRPC's code.
@@ -165,13 +141,13 @@ impl Fault {
 
     /// HTTP's number.
     pub fn http_status(&self) -> u16 {
-        match (self.code(), self.0.reason.as_str()) {
-            (_, "PAYLOAD_TOO_LARGE" | "BATCH_TOO_LARGE") => 413,
-            (_, "MEDIA_TYPE_UNSUPPORTED") => 415,
-            (_, "OUTCOME_UNKNOWN") => 503,
-            (_, "IDEMPOTENCY_KEY_REUSED") => 422,
-            (_, "DELETED") => 410,
-            (_, "REVISION_MISMATCH") => 412,
+        match (self.code(), self.reason()) {
+            (_, Some(Reason::PayloadTooLarge | Reason::BatchTooLarge)) => 413,
+            (_, Some(Reason::MediaTypeUnsupported)) => 415,
+            (_, Some(Reason::OutcomeUnknown)) => 503,
+            (_, Some(Reason::IdempotencyKeyReused)) => 422,
+            (_, Some(Reason::Deleted)) => 410,
+            (_, Some(Reason::RevisionMismatch)) => 412,
             (Code::InvalidArgument | Code::OutOfRange, _) => 400,
             (Code::Unauthenticated, _) => 401,
             (Code::PermissionDenied, _) => 403,
@@ -187,20 +163,30 @@ impl Fault {
         }
     }
 
-    /// gRPC's status with `ErrorInfo`, `BadRequest`, `RetryInfo`, and our own `Error` for clients
-    /// that know it.
-    pub fn into_status(self) -> Status {
-        let code = self.code();
-        let mut error = self.0;
-        // All this travels in headers. Large ones end a connection, which callers of a follower share.
-        let cut = |text: &mut String, most| text.truncate(text.floor_char_boundary(most));
-        cut(&mut error.detail, 800);
-        error.errors.truncate(8);
-        for it in &mut error.errors {
+    /// As gRPC carries it: in headers. Large ones end a connection, which callers of a follower share.
+    #[must_use]
+    pub fn brief(mut self) -> Self {
+        let cut = |text: &mut String, most: usize| {
+            if text.len() > most {
+                text.truncate(text.floor_char_boundary(most - '…'.len_utf8()));
+                text.push('…');
+            }
+        };
+        cut(&mut self.0.detail, 800);
+        self.0.errors.truncate(8);
+        for it in &mut self.0.errors {
             cut(&mut it.field, 64);
             cut(&mut it.detail, 200);
             cut(&mut it.hint, 250);
         }
+        self
+    }
+
+    /// gRPC's status with `ErrorInfo`, `BadRequest`, `RetryInfo`, and our own `Error` for clients
+    /// that know it.
+    pub fn into_status(self) -> Status {
+        let code = self.code();
+        let error = self.brief().0;
         let mut details = vec![any(
             "google.rpc.ErrorInfo",
             &ErrorInfo {
@@ -250,7 +236,7 @@ impl From<Rejection> for Fault {
         match rejection {
             Rejection::IdConflict { id } => Self::new(
                 Code::AlreadyExists,
-                "ID_CONFLICT",
+                Reason::IdConflict,
                 format!(
                     "the id {id:?} names a task with another specification (a delay is another \
                      moment each time): change that task, delete it first, or take another id"
@@ -258,54 +244,54 @@ impl From<Rejection> for Fault {
             ),
             Rejection::RequestReused => Self::new(
                 Code::AlreadyExists,
-                "IDEMPOTENCY_KEY_REUSED",
+                Reason::IdempotencyKeyReused,
                 "the request id came before, with another request: take a new one",
             ),
             Rejection::NotFound { id } => Self::not_found("task", &id),
             Rejection::Terminal { status } => Self::new(
                 Code::FailedPrecondition,
-                "TERMINAL",
+                Reason::Terminal,
                 format!("the task has already ended: {}", views::status_word(status)),
             ),
             Rejection::Running => {
-                Self::new(Code::FailedPrecondition, "RUNNING", "the task is running")
+                Self::new(Code::FailedPrecondition, Reason::Running, "the task is running")
             }
             Rejection::Revision { is } => Self::new(
                 Code::Aborted,
-                "REVISION_MISMATCH",
+                Reason::RevisionMismatch,
                 format!("the task has revision {is} by now: look at it, and change that one"),
             ),
             Rejection::Forbidden => Self::new(
                 Code::PermissionDenied,
-                "FORBIDDEN",
+                Reason::Forbidden,
                 "the token does not reach the queue or type of the task, of a step or of `notify` (`exec` and \
                  `http` must be named), or has been taken back: an administrator's `dtask token list` tells",
             ),
             Rejection::UpstreamUnknown => Self::new(
                 Code::NotFound,
-                "UPSTREAM_UNKNOWN",
+                Reason::UpstreamUnknown,
                 "after_task names a task that does not exist, or was deleted: submit that one first",
             ),
             Rejection::Begun => Self::new(
                 Code::FailedPrecondition,
-                "BEGUN",
+                Reason::Begun,
                 "the task's only run has begun and keeps what it began with: cancel it and submit \
                  another one",
             ),
             Rejection::Backfilling => Self::new(
                 Code::FailedPrecondition,
-                "BACKFILL_UNDER_WAY",
+                Reason::BackfillUnderWay,
                 "another backfill of the task is under way: wait for its end, or stop it",
             ),
             Rejection::QuorumAtRisk { detail } => {
-                Self::new(Code::FailedPrecondition, "QUORUM_AT_RISK", detail)
+                Self::new(Code::FailedPrecondition, Reason::QuorumAtRisk, detail)
             }
             Rejection::NotLeader { leader: _ } | Rejection::NoLeader => Self::no_leader(),
             Rejection::OutcomeUnknown => Self::outcome_unknown(),
             Rejection::Forgotten => Self::forgotten(),
             Rejection::Deleted { id } => Self::new(
                 Code::NotFound,
-                "DELETED",
+                Reason::Deleted,
                 format!(
                     "the task {id:?} was accepted when this was first sent, and deleted since; \
                      nothing was submitted now"
@@ -313,17 +299,17 @@ impl From<Rejection> for Fault {
             ),
             Rejection::InGap => Self::new(
                 Code::FailedPrecondition,
-                "HISTORY_GAP",
+                Reason::HistoryGap,
                 "the history database was restored from an older backup, or was away for too long, \
                  after it heard of this task: what became of the task since is lost, so it is left \
                  as it is; submit a new one instead",
             ),
             Rejection::Full { what, retry_after_ms } => {
-                Self::new(Code::ResourceExhausted, "QUEUE_FULL", what)
+                Self::new(Code::ResourceExhausted, Reason::QueueFull, what)
                     .retry_after_ms(i64::try_from(retry_after_ms).unwrap_or(i64::MAX))
             }
             Rejection::Unavailable { reason } => {
-                Self::new(Code::Unavailable, "UNAVAILABLE", reason)
+                Self::new(Code::Unavailable, Reason::Unavailable, reason)
                     .retry_after_ms(ELECTION_RETRY_MS)
             }
             Rejection::Invalid { field, detail } => Self::invalid(&field, detail, ""),
@@ -470,7 +456,7 @@ mod tests {
     #[test]
     fn every_reason_is_documented_in_the_schema() {
         let schema = include_str!("../../../proto/dtask/v1/types.proto");
-        for reason in REASONS {
+        for reason in Reason::ALL.iter().map(|reason| reason.word()) {
             assert!(schema.contains(&format!("//   {reason} (")), "{reason} is not documented");
         }
     }

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tonic::Code;
 
-use super::{Fault, fields};
+use super::{Fault, Reason, fields};
 
 /// Reads a JSON body.
 ///
@@ -87,7 +87,7 @@ fn fault(path: &str, error: &serde_json::Error) -> Fault {
     let text = error.to_string();
     if !error.is_data() {
         let detail = format!("the body is not JSON: {text}");
-        return Fault::new(Code::InvalidArgument, "JSON_INVALID", detail);
+        return Fault::new(Code::InvalidArgument, Reason::JsonInvalid, detail);
     }
     let place = format!(" at line {} column {}", error.line(), error.column());
     wrong(path, text.strip_suffix(&place).unwrap_or(&text))
@@ -250,6 +250,16 @@ mod tests {
             assert_eq!(wrong.field, place.trim_end_matches('.'), "{error:?}");
             assert!(wrong.detail.contains(detail), "{error:?}");
             assert_eq!(wrong.hint, hint, "{error:?}");
+        }
+    }
+
+    #[test]
+    fn empty_tasks_and_steps_are_counted_as_they_are_read() {
+        let list = |one: &str, times: usize| format!("[{}]", vec![one; times].join(","));
+        let graph = format!(r#"{{"steps":{}}}"#, list("[]", 999));
+        for tasks in [list("{}", 200_001), list(&graph, 201)] {
+            let error = refused(&format!(r#"{{"tasks":{tasks}}}"#));
+            assert!(error.detail.contains("send them in parts"), "{}", error.detail);
         }
     }
 

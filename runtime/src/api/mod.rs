@@ -12,6 +12,7 @@ pub mod fields;
 pub mod http;
 pub mod json;
 pub mod limits;
+mod reason;
 pub mod spec;
 mod steps;
 pub mod views;
@@ -20,4 +21,5 @@ pub mod why;
 
 pub use behind::{REMEDY, behind};
 pub use fault::Fault;
+pub use reason::Reason;
 pub use why::why;

@@ -11,7 +11,7 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use tonic::Code;
 
-use super::{Fault, conditions, exec};
+use super::{Fault, Reason, conditions, exec};
 
 /// Checks a spec. `fresh_id` makes the id of a task that comes without one (P8.3).
 ///
@@ -116,7 +116,7 @@ pub fn clocks(dst_gap: i32, dst_fold: i32) -> Result<(DstGap, DstFold), Fault> {
 
 /// What is wrong with a spec, as an answer.
 pub fn wrong_fields(faults: &[FieldError]) -> Fault {
-    let reason = faults.first().map_or("FIELD_INVALID", |fault| fault.reason.as_str());
+    let reason = faults.first().map_or(Reason::FieldInvalid, |fault| fault.reason.into());
     let lines: Vec<_> = faults.iter().map(|f| format!("{}: {}", f.field, f.detail)).collect();
     let mut answer = Fault::new(Code::InvalidArgument, reason, lines.join("; "));
     answer.0.errors = faults

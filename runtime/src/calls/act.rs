@@ -18,7 +18,7 @@ use super::forward::{Tasks, marked};
 use super::look::LEVEL_MAX;
 use super::{Call, Calls, No, names, odd};
 use crate::api::spec::{wrong_fields, wrong_payload};
-use crate::api::{Fault, views};
+use crate::api::{Fault, Reason, views};
 
 /// How often history is read for one call: each time others may have acted on the task meanwhile.
 const LOOKS_MAX: u32 = 3;
@@ -84,7 +84,8 @@ impl Calls {
         let (id, cancel) = (&*request.id, request.cancel);
         let question = |past| Request::Delete { id: id.into(), cancel, past };
         let remedy = "cancel it first, or ask for both at once: `--cancel`, or `?cancel=true`";
-        let deleted = self.act(call, id, question).await.map_err(|no| no.with("RUNNING", remedy));
+        let deleted =
+            self.act(call, id, question).await.map_err(|no| no.with(Reason::Running, remedy));
         let forward = |mut client: Tasks| async move { client.delete_task(marked(request)).await };
         self.or_leader(deleted, forward).await
     }
@@ -115,7 +116,7 @@ impl Calls {
             past,
         };
         let remedy = "it runs again on request once that run has ended; wait for it, or cancel it";
-        self.act(call, id, question).await.map_err(|no| no.with("RUNNING", remedy))
+        self.act(call, id, question).await.map_err(|no| no.with(Reason::Running, remedy))
     }
 
     /// A run's own payload is checked as the task's was: its type says how. Who acts on the task says
@@ -254,7 +255,7 @@ impl Calls {
         match self.stored(id).await {
             Ok(TaskView { status, .. }) => Fault::new(
                 Code::FailedPrecondition,
-                "TERMINAL",
+                Reason::Terminal,
                 format!("the task has already ended: {}", views::status_word(status)),
             ),
             Err(fault) => fault,

@@ -12,7 +12,7 @@ use super::forward::{Tasks, marked};
 use super::{Call, Calls, No, names};
 use crate::api::edit::{check_note, edited, spec_of};
 use crate::api::spec::new_task;
-use crate::api::{Fault, views};
+use crate::api::{Fault, Reason, views};
 
 /// How often one edit is written: each time somebody else was faster.
 const EDITS_MAX: u32 = 8;
@@ -26,7 +26,8 @@ impl Calls {
     ) -> Result<v1::Task, Fault> {
         names::lengthen_tasks(&mut String::new(), request.task.as_mut_slice());
         let remedy = "it stays as it ended; submit a new one";
-        let updated = self.update(call, &request).await.map_err(|no| no.with("TERMINAL", remedy));
+        let updated =
+            self.update(call, &request).await.map_err(|no| no.with(Reason::Terminal, remedy));
         let forward = |mut client: Tasks| async move { client.update_task(marked(request)).await };
         self.or_leader(updated, forward).await
     }
@@ -35,6 +36,7 @@ impl Calls {
         let id = request.task.as_ref().map_or("", |task| &*task.id);
         for _ in 0..EDITS_MAX {
             let held = views::task(self.view(id, false).await?);
+            self.turns.wait().await;
             let is = held.revision;
             let task = new_task(edited(held.clone(), request)?, String::new)?;
             // Sent again after a lost answer it finds its own work, also when the task has ended since.
@@ -48,7 +50,7 @@ impl Calls {
             let seen = Seen { serial: Some(Serial(held.incarnation)), revision: Some(is) };
             let question = Request::Update { task: Box::new(task), seen };
             match self.act_on_live(call, id, question).await {
-                Err(No::Refused(Fault(error))) if error.reason == "REVISION_MISMATCH" => {}
+                Err(No::Refused(fault)) if fault.is(Reason::RevisionMismatch) => {}
                 done => return done,
             }
         }
@@ -81,7 +83,7 @@ impl Calls {
         names::lengthen(&mut [&mut request.id]);
         let id = &*request.id;
         let question = |missed| Request::Resume { id: id.into(), missed };
-        let resumed = match missed(request.missed) {
+        let resumed = match missed(request.missed, Missed::Skip) {
             Ok(missed) => self.act_on_live(call, id, question(missed)).await,
             Err(wrong) => Err(wrong.into()),
         };
@@ -90,9 +92,11 @@ impl Calls {
     }
 }
 
-fn missed(number: i32) -> Result<Missed, Fault> {
+/// What is to become of fire times that have passed; `usual` where nobody says.
+pub(super) fn missed(number: i32, usual: Missed) -> Result<Missed, Fault> {
     match v1::Missed::try_from(number) {
-        Ok(v1::Missed::Unspecified | v1::Missed::Skip) => Ok(Missed::Skip),
+        Ok(v1::Missed::Unspecified) => Ok(usual),
+        Ok(v1::Missed::Skip) => Ok(Missed::Skip),
         Ok(v1::Missed::Run) => Ok(Missed::Run),
         Err(_) => {
             let detail = format!("{number} is not a choice that this node knows");

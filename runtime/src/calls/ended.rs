@@ -7,7 +7,7 @@ use dtask_proto::v1;
 use tonic::Code;
 
 use super::Calls;
-use crate::api::{Fault, views};
+use crate::api::{Fault, Reason, views};
 
 impl Calls {
     /// `fault` is why the cancel found nothing to end.
@@ -19,7 +19,7 @@ impl Calls {
         let (id, Some(number)) = (&*request.id, request.run) else {
             return self.cancelled_task(&request.id, fault).await;
         };
-        if !matches!(fault.0.reason.as_str(), "TERMINAL" | "NOT_FOUND") {
+        if !matches!(fault.reason(), Some(Reason::Terminal | Reason::NotFound)) {
             return Err(fault);
         }
         let run = self.run(id, number, false).await?;
@@ -34,13 +34,13 @@ impl Calls {
             v1::TaskStatus::Succeeded | v1::TaskStatus::Failed | v1::TaskStatus::Skipped => {
                 let word = names::name::<v1::TaskStatus>(run.status).unwrap_or_default();
                 let detail = format!("run {number} has already ended: {word}");
-                Err(Fault::new(Code::FailedPrecondition, "TERMINAL", detail))
+                Err(Fault::new(Code::FailedPrecondition, Reason::Terminal, detail))
             }
         }
     }
 
     async fn cancelled_task(&self, id: &str, fault: Fault) -> Result<v1::Task, Fault> {
-        if fault.0.reason != "TERMINAL" {
+        if !fault.is(Reason::Terminal) {
             return Err(fault);
         }
         match self.view(id, false).await {

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tonic::Code;
 
 use super::Calls;
-use crate::api::Fault;
+use crate::api::{Fault, Reason};
 
 /// Readers of events on one node: each asks the database ten times a second.
 pub(super) const READERS_MAX: usize = 100;
@@ -40,7 +40,7 @@ impl Calls {
         }
         let Ok(place) = self.event_readers.clone().try_acquire_owned() else {
             let detail = format!("{READERS_MAX} readers follow events on this node; ask another");
-            let full = Fault::new(Code::ResourceExhausted, "QUEUE_FULL", detail);
+            let full = Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail);
             return Err(full.retry_after_ms(1_000));
         };
         // Whatever was seen of this cluster was agreed on before, and is known here by then. A change

@@ -115,7 +115,11 @@ impl Calls {
     ///
     /// # Errors
     /// The expression or the zone is wrong.
-    pub fn cron(&self, request: &v1::ExplainCronRequest) -> Result<v1::ExplainCronResponse, Fault> {
+    pub async fn cron(
+        &self,
+        request: &v1::ExplainCronRequest,
+    ) -> Result<v1::ExplainCronResponse, Fault> {
+        self.turns.wait().await;
         let count = request.count.unwrap_or(COUNT_DEFAULT);
         if count > COUNT_MAX {
             let detail = format!("{count} fire times are too many");

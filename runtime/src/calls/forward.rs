@@ -11,7 +11,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status};
 
 use super::FORWARDED;
-use crate::api::Fault;
+use crate::api::{Fault, Reason};
 use crate::net::{self, Channel};
 
 /// A client of the leader's `TaskService`.
@@ -90,7 +90,7 @@ impl Leaders {
     {
         let Ok(place) = self.streams.clone().try_acquire_owned() else {
             let detail = format!("this node passes on as many outputs as it can; ask {address}");
-            let full = Fault::new(Code::ResourceExhausted, "QUEUE_FULL", detail);
+            let full = Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail);
             return Err(full.retry_after_ms(1_000));
         };
         let channel = net::connect(address).await.map_err(|_| Fault::no_leader())?;

@@ -39,6 +39,18 @@ impl Calls {
     /// A page of tasks.
     pub async fn tasks(
         &self,
+        request: v1::ListTasksRequest,
+    ) -> Result<v1::ListTasksResponse, Fault> {
+        let stale = request.stale;
+        let mut page = self.page_of_tasks(request).await?;
+        if !stale {
+            self.add_reasons(&mut page.tasks).await;
+        }
+        Ok(page)
+    }
+
+    pub(super) async fn page_of_tasks(
+        &self,
         mut request: v1::ListTasksRequest,
     ) -> Result<v1::ListTasksResponse, Fault> {
         names::lengthen_filter(&mut request);

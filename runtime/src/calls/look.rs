@@ -11,7 +11,7 @@ use tonic::Code;
 
 use super::forward::{Kind, Tasks, marked};
 use super::{Call, Calls, No, names, odd};
-use crate::api::{Fault, behind, views};
+use crate::api::{Fault, Reason, behind, views};
 use crate::ports::HistoryRead;
 
 /// How long a read waits for the history database to come level (P8.7).
@@ -47,20 +47,6 @@ impl Calls {
         Ok(status)
     }
 
-    /// Why a ready task does not run: only the leader knows its workers (S27). It is asked for a
-    /// stale answer, from its memory, and so it asks nobody else. A leader that says nothing leaves
-    /// the answer as it is.
-    async fn why_ready(&self, id: String) -> Option<v1::Wait> {
-        // Whatever only the leader answers tells where it is.
-        let Err(No::AskLeader(leader)) = self.put(Call::default(), Request::Workers).await else {
-            return None;
-        };
-        let request = v1::GetTaskRequest { id, stale: true };
-        let ask = |mut client: Tasks| async move { client.get_status(marked(request)).await };
-        let asked = self.leaders.call(&leader, Kind::Read, ask);
-        tokio::time::timeout(REASON_MAX, asked).await.ok()?.ok()?.wait
-    }
-
     /// State first, then history (P8.7).
     pub(super) async fn view(&self, id: &str, stale: bool) -> Result<TaskView, Fault> {
         match self.put(Call::default(), Request::Task { id: id.into(), stale }).await {
@@ -90,7 +76,7 @@ impl Calls {
             runs => format!("its latest is run {runs}"),
         };
         let detail = format!("task {id} has no run {run}: {latest}");
-        Err(Fault::new(Code::NotFound, "NOT_FOUND", detail))
+        Err(Fault::new(Code::NotFound, Reason::NotFound, detail))
     }
 
     /// A task that is not in memory. A body leaves memory only once it is stored, so what the
@@ -287,7 +273,7 @@ impl Calls {
         let trouble = behind(&cluster);
         if cluster.history_full {
             let detail = trouble.unwrap_or_else(|| "new tasks are refused".to_owned());
-            return Err(Fault::new(Code::Unavailable, "HISTORY_UNAVAILABLE", detail));
+            return Err(Fault::new(Code::Unavailable, Reason::HistoryUnavailable, detail));
         }
         let barrier = self.put(Call::default(), Request::Barrier);
         match tokio::time::timeout(READY_MAX, barrier).await {
@@ -296,7 +282,7 @@ impl Calls {
             Ok(Err(No::AskLeader(_))) => Err(Fault::no_leader()),
             Err(_) => {
                 let detail = format!("this node is more than {} s behind", READY_MAX.as_secs());
-                Err(Fault::new(Code::Unavailable, "LAGGING", detail))
+                Err(Fault::new(Code::Unavailable, Reason::Lagging, detail))
             }
         }
     }

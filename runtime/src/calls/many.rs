@@ -18,7 +18,7 @@ use super::key::{ID_MAX, Key};
 use super::look::LEVEL_MAX;
 use super::seen::Seen;
 use super::{Call, Calls, fresh_id, names};
-use crate::api::{Fault, views};
+use crate::api::{Fault, Reason, views};
 
 /// How many tasks are acted on at a time: what arrives together shares a sync of the log, and leaves
 /// most of the leader's inbox to others.
@@ -172,7 +172,7 @@ impl Calls {
                 continue;
             };
             // It has ended between the look and the deed.
-            if lived && fault.0.reason == "TERMINAL" {
+            if lived && fault.is(Reason::Terminal) {
                 answer.left += 1;
                 continue;
             }
@@ -217,7 +217,7 @@ impl Calls {
     ) -> Result<Found, Fault> {
         let page_token = place.to_owned();
         let list = v1::ListTasksRequest { page_token, page_size: Some(size), ..filter.clone() };
-        let page = self.tasks(list).await?;
+        let page = self.page_of_tasks(list).await?;
         let (tasks, next, partial) = (page.tasks, page.next_page_token, page.partial);
         Ok(Found { tasks, next, partial, missing: Vec::new() })
     }
@@ -294,7 +294,7 @@ fn passes(fault: &Fault) -> Option<Duration> {
 }
 
 fn is_unknown(fault: &Fault) -> bool {
-    fault.0.reason == "OUTCOME_UNKNOWN"
+    fault.is(Reason::OutcomeUnknown)
 }
 
 fn foreign() -> Fault {
@@ -386,7 +386,7 @@ fn which(request: &mut v1::ActOnTasksRequest) -> Result<Which, Fault> {
 
 /// Whether a task is not there any more that was to be deleted.
 fn is_gone(request: &v1::ActOnTasksRequest, error: &v1::Error) -> bool {
-    request.act() == Act::Delete && error.reason == "NOT_FOUND"
+    request.act() == Act::Delete && error.reason == Reason::NotFound.word()
 }
 
 /// Counts a refusal, and names the first ones.

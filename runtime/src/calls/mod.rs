@@ -31,6 +31,7 @@ mod progress;
 mod queues;
 mod reach;
 mod reading;
+mod reasons;
 mod runs;
 mod seen;
 mod stats;
@@ -41,6 +42,7 @@ mod tests;
 #[cfg(not(madsim))]
 mod tokens;
 mod troubles;
+mod turns;
 mod whose;
 mod workers;
 
@@ -54,7 +56,7 @@ use tonic::{Response, Status};
 
 use forward::{Kind, Leaders, Tasks, tasks};
 
-use crate::api::Fault;
+use crate::api::{Fault, Reason};
 #[cfg(not(madsim))]
 use crate::door;
 use crate::host::inbox::NodeHandle;
@@ -95,6 +97,7 @@ pub struct Calls {
     counts: counts::Kept,
     successes: reading::Successes,
     leaders: Leaders,
+    turns: turns::Turns,
     /// Places for readers of events.
     event_readers: Arc<Semaphore>,
 }
@@ -114,9 +117,9 @@ impl From<Fault> for No {
 
 impl No {
     /// What to do about it, if it is refused for `reason`.
-    fn with(mut self, reason: &str, remedy: &str) -> Self {
+    fn with(mut self, reason: Reason, remedy: &str) -> Self {
         if let Self::Refused(Fault(error)) = &mut self
-            && error.reason == reason
+            && error.reason == reason.word()
         {
             error.detail = format!("{}; {remedy}", error.detail);
         }
@@ -135,8 +138,8 @@ impl Calls {
         let leaders = Leaders::new(Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
         let event_readers = Arc::new(Semaphore::new(events::READERS_MAX));
         let (whose, counts) = (whose::Whose::default(), counts::Kept::default());
-        let successes = reading::Successes::default();
-        Self { node, status, history, whose, counts, successes, leaders, event_readers }
+        let (successes, turns) = (reading::Successes::default(), turns::Turns::default());
+        Self { node, status, history, whose, counts, successes, leaders, turns, event_readers }
     }
 
     /// Bounds the connections that it makes for streams.

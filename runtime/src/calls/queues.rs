@@ -3,10 +3,12 @@
 use dtask_core::ask::{Reply, Request};
 use dtask_core::namespace;
 use dtask_core::spec::draft::check_name;
+use dtask_core::state::Missed;
 use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::queue_service_client::QueueServiceClient;
 
+use super::edit::missed;
 use super::forward::marked;
 use super::{Call, Calls, No, names, odd};
 use crate::api::edit::check_note;
@@ -87,7 +89,7 @@ impl Calls {
         call: Call,
         request: v1::PauseClusterRequest,
     ) -> Result<v1::Cluster, Fault> {
-        let paused = self.set_cluster(call, Some(&request.note)).await;
+        let paused = self.cluster_after(self.set_valve(call, "", Some(&request.note)).await).await;
         let forward = |channel| async move {
             ClusterServiceClient::new(channel).pause_cluster(marked(request)).await
         };
@@ -100,7 +102,11 @@ impl Calls {
         call: Call,
         request: v1::ResumeClusterRequest,
     ) -> Result<v1::Cluster, Fault> {
-        let resumed = self.set_cluster(call, None).await;
+        let resumed = match missed(request.missed, Missed::Run)? {
+            Missed::Run => self.set_valve(call, "", None).await,
+            Missed::Skip => self.ask_about_queue(call, Request::SkipAhead).await,
+        };
+        let resumed = self.cluster_after(resumed).await;
         let forward = |channel| async move {
             ClusterServiceClient::new(channel).resume_cluster(marked(request)).await
         };
@@ -136,8 +142,8 @@ impl Calls {
         self.ask_about_queue(call, Request::Limit { queue, new }).await
     }
 
-    async fn set_cluster(&self, call: Call, pause: Option<&str>) -> Result<v1::Cluster, No> {
-        self.set_valve(call, "", pause).await?;
+    async fn cluster_after(&self, valve: Result<v1::Queue, No>) -> Result<v1::Cluster, No> {
+        valve?;
         Ok(self.cluster().await?)
     }
 

@@ -14,7 +14,7 @@ use dtask_proto::v1::{self, TaskStatus};
 
 use super::{Calls, names};
 use crate::api::spec::wrong_fields;
-use crate::api::{Fault, json};
+use crate::api::{Fault, Reason, json};
 
 impl Calls {
     /// The steps of a run, and how each stands.
@@ -187,7 +187,7 @@ impl Calls {
 
 fn found<T>(looked: Result<T, Fault>) -> Result<Option<T>, Fault> {
     match looked {
-        Err(fault) if fault.0.reason == "NOT_FOUND" => Ok(None),
+        Err(fault) if fault.is(Reason::NotFound) => Ok(None),
         other => other.map(Some),
     }
 }

@@ -11,7 +11,7 @@ use tonic::Code;
 use super::forward::{Kind, marked};
 use super::key::{ID_MAX, Key, REQUEST_ID_OF_BATCH_MAX};
 use super::{Call, Calls, No, names, odd};
-use crate::api::{Fault, spec, views};
+use crate::api::{Fault, Reason, spec, views};
 
 impl Calls {
     /// Accepts one task.
@@ -31,8 +31,14 @@ impl Calls {
             ..v1::SubmitTasksRequest::default()
         });
         let retry = request.retry;
-        let (task, id) = spec::take_task(&mut request.task.unwrap_or_default())
-            .map_err(|fault| self.refused(fault))?;
+        let (task, id) = {
+            let mut draft = request.task.unwrap_or_default();
+            let places = self.turns.line_up(std::slice::from_ref(&draft));
+            if let Some(_places) = places.map_err(|fault| self.refused(fault))? {
+                Box::pin(self.turns.wait()).await;
+            }
+            spec::take_task(&mut draft).map_err(|fault| self.refused(fault))?
+        };
         let results = match self.claim(call, &key, content).await {
             Ok(before) => self.accept(call, vec![task], retry || before).await,
             Err(no) => Err(no),
@@ -73,7 +79,7 @@ impl Calls {
             tasks: request.tasks.clone(),
             retry: false,
         });
-        let (tasks, results) = self.drafts(request.tasks);
+        let (tasks, results) = self.drafts(request.tasks).await?;
         let answers = match self.claim(call, &key, content).await {
             Ok(before) => self.accept(call, tasks, request.retry || before).await,
             Err(no) => Err(no),
@@ -104,7 +110,11 @@ impl Calls {
     }
 
     /// The tasks of a batch that are well formed, and for each task its id or what is wrong.
-    fn drafts(&self, mut drafts: Vec<v1::TaskSpec>) -> (Vec<NewTask>, Vec<Result<String, Fault>>) {
+    async fn drafts(
+        &self,
+        mut drafts: Vec<v1::TaskSpec>,
+    ) -> Result<(Vec<NewTask>, Vec<Result<String, Fault>>), Fault> {
+        let _places = self.turns.line_up(&drafts).map_err(|fault| self.refused(fault))?;
         let mut tasks = Vec::with_capacity(drafts.len());
         let mut results = Vec::with_capacity(drafts.len());
         let mut bytes = 0;
@@ -112,8 +122,11 @@ impl Calls {
             // Steps inherit from their task, and so weigh more than they did on the wire.
             if bytes > limits::MESSAGE_BYTES_MAX {
                 let detail = "the steps of the tasks before it fill the batch: send it in another";
-                results.push(Err(Fault::new(Code::InvalidArgument, "BATCH_TOO_LARGE", detail)));
+                results.push(Err(Fault::new(Code::InvalidArgument, Reason::BatchTooLarge, detail)));
                 continue;
+            }
+            if !draft.cron_expr.is_empty() {
+                self.turns.wait().await;
             }
             match spec::take_task(draft) {
                 Ok((task, id)) => {
@@ -124,7 +137,7 @@ impl Calls {
                 Err(fault) => results.push(Err(self.refused(fault))),
             }
         }
-        (tasks, results)
+        Ok((tasks, results))
     }
 
     /// Puts the request's id on record, if it has one, before its tasks are created (P8.3). When
@@ -168,7 +181,7 @@ impl Calls {
                 Ok(None) => return Ok(results),
                 Err(no) if places.len() == results.len() => return Err(no),
                 // Others of the batch were accepted, and must be told as that.
-                Err(No::Refused(fault)) if fault.0.reason == "FORBIDDEN" => {
+                Err(No::Refused(fault)) if fault.is(Reason::Forbidden) => {
                     vec![Err(Rejection::Forbidden); places.len()]
                 }
                 Err(_) => vec![Err(Rejection::OutcomeUnknown); places.len()],
@@ -240,7 +253,7 @@ fn check_size(request: &v1::SubmitTasksRequest) -> Result<(), Fault> {
     } else {
         return Ok(());
     };
-    Err(Fault::new(Code::InvalidArgument, "BATCH_TOO_LARGE", detail))
+    Err(Fault::new(Code::InvalidArgument, Reason::BatchTooLarge, detail))
 }
 
 fn accepted_one(accepted: v1::SubmitTaskResponse) -> v1::SubmitResult {

@@ -14,7 +14,7 @@ use tonic::Code;
 use super::forward::marked;
 use super::{Call, Calls, No, names, odd};
 use crate::api::spec::wrong_fields;
-use crate::api::{Fault, when};
+use crate::api::{Fault, Reason, when};
 use crate::door;
 
 impl Calls {
@@ -85,7 +85,7 @@ impl Calls {
         let passes = self.status.door().passes();
         let Some(pass) = passes.get(name) else {
             let detail = format!("there is no token of the name {name:?}");
-            return Err(Fault::new(Code::NotFound, "NOT_FOUND", detail).into());
+            return Err(Fault::new(Code::NotFound, Reason::NotFound, detail).into());
         };
         match self.put(call, Request::Pass { name: name.into(), pass: None }).await? {
             Reply::Applied { .. } => Ok(view(name, pass)),
@@ -202,7 +202,7 @@ fn view(name: &str, pass: &Pass) -> v1::AccessToken {
 /// The state speaks of ids as if all were tasks'.
 fn named_before(no: No) -> No {
     match no {
-        No::Refused(Fault(error)) if error.reason == "ID_CONFLICT" => {
+        No::Refused(Fault(error)) if error.reason == Reason::IdConflict.word() => {
             let hint = "take that one back first, or choose another name";
             Fault::invalid("name", "a token of this name is there", hint).into()
         }
@@ -213,5 +213,5 @@ fn named_before(no: No) -> No {
 fn stands_open() -> Fault {
     let detail = "this cluster has no key and asks nobody for a token: start its nodes with \
                   --cluster-key FILE";
-    Fault::new(Code::FailedPrecondition, "NO_CLUSTER_KEY", detail)
+    Fault::new(Code::FailedPrecondition, Reason::NoClusterKey, detail)
 }

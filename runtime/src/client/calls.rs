@@ -27,8 +27,9 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
 use super::fail::{Failure, code};
-use crate::api::{Fault, when};
-use crate::net::{self, Channel, cause, socket_of};
+use crate::api::{Fault, Reason, when};
+use crate::cause::cause;
+use crate::net::{self, Channel, socket_of};
 
 /// The wait for a connection.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -305,7 +306,7 @@ impl Calls {
             Ok(()) => Ending { verdict: Verdict::Answered, result: Ok(()) },
             Err(status) => {
                 let (verdict, mut failure) = judge(&status);
-                if Fault::from_status(&status).is_some_and(|it| it.0.reason == "WRONG_PORT") {
+                if Fault::from_status(&status).is_some_and(|it| it.is(Reason::WrongPort)) {
                     failure = Failure::usage(format!("--server {server}: {}", failure.message));
                 }
                 if verdict == Verdict::Unknown {
@@ -391,11 +392,11 @@ impl Services {
 fn judge(status: &Status) -> (Verdict, Failure) {
     if let Some(fault) = Fault::from_status(status) {
         let retry_after = fault.0.retry_after.unwrap_or_default();
-        let verdict = match fault.0.reason.as_str() {
-            "NO_LEADER" => Verdict::NotLeader { leader: None },
+        let verdict = match fault.reason() {
+            Some(Reason::NoLeader) => Verdict::NotLeader { leader: None },
             // Without a time to retry after it is final: a re-send whose id may be forgotten.
-            "OUTCOME_UNKNOWN" if fault.0.retry_after.is_some() => Verdict::Unknown,
-            "UNAVAILABLE" | "QUEUE_FULL" => {
+            Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_some() => Verdict::Unknown,
+            Some(Reason::Unavailable | Reason::QueueFull) => {
                 Verdict::Busy { retry_after_ms: u64::try_from(retry_after).unwrap_or(0) }
             }
             _ => Verdict::Answered,

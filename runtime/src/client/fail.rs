@@ -6,7 +6,7 @@ use std::io;
 use dtask_core::spec::FieldError;
 use tonic::Code;
 
-use crate::api::Fault;
+use crate::api::{Fault, Reason};
 
 /// The exit codes of docs/interface.md.
 pub mod code {
@@ -98,9 +98,9 @@ impl fmt::Display for Failure {
 impl From<Fault> for Failure {
     /// What a node refused.
     fn from(fault: Fault) -> Self {
-        let exit = match (fault.code(), fault.0.reason.as_str()) {
-            (_, "OUTCOME_UNKNOWN") => code::UNKNOWN,
-            (_, "NO_LEADER") => code::UNREACHABLE,
+        let exit = match (fault.code(), fault.reason()) {
+            (_, Some(Reason::OutcomeUnknown)) => code::UNKNOWN,
+            (_, Some(Reason::NoLeader)) => code::UNREACHABLE,
             (Code::InvalidArgument | Code::OutOfRange, _) => code::USAGE,
             (Code::NotFound, _) => code::NOT_FOUND,
             _ => code::REFUSED,
@@ -115,15 +115,17 @@ impl From<Fault> for Failure {
                 _ => format!("{}: {}", error.field, error.hint),
             })
             .collect();
-        let hint = match fault.0.reason.as_str() {
+        let hint = match fault.reason() {
             // No time to retry after: a repeat would be told the same.
-            "OUTCOME_UNKNOWN" if fault.0.retry_after.is_none() => {
+            Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_none() => {
                 "`dtask task get ID` shows whether it ran; under another --id it runs anew"
                     .to_owned()
             }
-            "OUTCOME_UNKNOWN" => "repeat the command with the same --id".to_owned(),
-            "ID_CONFLICT" => "`dtask task update ID` changes a task that is there".to_owned(),
-            "DELETED" => "run the command again to submit it anew".to_owned(),
+            Some(Reason::OutcomeUnknown) => "repeat the command with the same --id".to_owned(),
+            Some(Reason::IdConflict) => {
+                "`dtask task update ID` changes a task that is there".to_owned()
+            }
+            Some(Reason::Deleted) => "run the command again to submit it anew".to_owned(),
             _ => hints.join("; "),
         };
         Self::new(exit, fault.0.detail).hint(hint)
@@ -145,8 +147,8 @@ mod tests {
         let cases = [
             (Fault::invalid("queue", "too long", "shorten it"), code::USAGE),
             (Fault::not_found("task", "a"), code::NOT_FOUND),
-            (Fault::new(Code::AlreadyExists, "ID_CONFLICT", "taken"), code::REFUSED),
-            (Fault::new(Code::ResourceExhausted, "QUEUE_FULL", "full"), code::REFUSED),
+            (Fault::new(Code::AlreadyExists, Reason::IdConflict, "taken"), code::REFUSED),
+            (Fault::new(Code::ResourceExhausted, Reason::QueueFull, "full"), code::REFUSED),
             (Fault::history_unavailable(), code::REFUSED),
             (Fault::no_leader(), code::UNREACHABLE),
             (Fault::outcome_unknown(), code::UNKNOWN),

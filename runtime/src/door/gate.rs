@@ -7,7 +7,7 @@ use tonic::Code;
 
 use super::caller::{Holder, IN_THE_NAME_OF, Shown};
 use super::{Caller, Door, Needs, token};
-use crate::api::{Fault, when};
+use crate::api::{Fault, Reason, when};
 
 /// Where a browser keeps the token of whoever has logged in. Its prefix binds it to this host and to
 /// encrypted connections.
@@ -95,7 +95,7 @@ fn text(value: &HeaderValue) -> Option<&str> {
 pub(crate) fn unauthenticated() -> Fault {
     Fault::new(
         Code::Unauthenticated,
-        "UNAUTHENTICATED",
+        Reason::Unauthenticated,
         "this cluster lets in whoever shows a valid token, and there was none, or one that has expired or \
          was taken back: name its access file (--access FILE or DTASK_ACCESS), or send `authorization: \
          Bearer TOKEN`; `dtask token create` makes one",
@@ -105,7 +105,7 @@ pub(crate) fn unauthenticated() -> Fault {
 fn beyond(Holder { asker, pass }: &Holder, least: Role) -> Fault {
     let (name, has, needs) = (&asker.name, pass.role.name(), least.name());
     let detail = format!("token {name} has the role {has}, and this takes the role {needs}");
-    Fault::new(Code::PermissionDenied, "FORBIDDEN", detail)
+    Fault::new(Code::PermissionDenied, Reason::Forbidden, detail)
 }
 
 /// Says to what a token is confined, and why that is too little.
@@ -116,7 +116,7 @@ pub(crate) fn outside(Holder { asker, pass }: &Holder, why: &str) -> Fault {
     let reach = [list("queue", &pass.queues), list("type", &pass.kinds)];
     let reach = reach.into_iter().flatten().collect::<Vec<_>>().join(" and ");
     let detail = format!("token {} reaches {reach} alone, and {why}", asker.name);
-    Fault::new(Code::PermissionDenied, "FORBIDDEN", detail)
+    Fault::new(Code::PermissionDenied, Reason::Forbidden, detail)
 }
 
 #[cfg(test)]

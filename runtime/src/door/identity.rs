@@ -29,7 +29,7 @@ use super::moment::clock;
 use super::proof::{Papers, Proof};
 use super::shown::Shown;
 use super::visit::NAMESPACE;
-use crate::net::cause;
+use crate::cause::cause;
 
 static OWN: OnceLock<Identity> = OnceLock::new();
 static HOME: OnceLock<MetadataValue<Ascii>> = OnceLock::new();

@@ -40,7 +40,7 @@ impl OverviewService for OverviewEdge {
         &self,
         request: Request<v1::ExplainCronRequest>,
     ) -> Answer<v1::ExplainCronResponse> {
-        answer(self.0.cron(&request.into_inner()))
+        answer(self.0.cron(&request.into_inner()).await)
     }
 
     async fn latest_runs(

@@ -18,13 +18,17 @@ pub(super) const STATUSES: [(&str, TaskStatus); 7] = [
 /// `status` of `execution_logs`; `None` is an attempt that runs.
 pub(super) const OUTCOMES: [(&str, Option<AttemptOutcome>); 7] = [
     ("running", None),
-    ("succeeded", Some(AttemptOutcome::Succeeded)),
-    ("failed", Some(AttemptOutcome::Failed)),
-    ("timed_out", Some(AttemptOutcome::TimedOut)),
-    ("lost", Some(AttemptOutcome::Lost)),
-    ("cancelled", Some(AttemptOutcome::Cancelled)),
-    ("interrupted", Some(AttemptOutcome::Interrupted)),
+    ended(AttemptOutcome::Succeeded),
+    ended(AttemptOutcome::Failed),
+    ended(AttemptOutcome::TimedOut),
+    ended(AttemptOutcome::Lost),
+    ended(AttemptOutcome::Cancelled),
+    ended(AttemptOutcome::Interrupted),
 ];
+
+const fn ended(outcome: AttemptOutcome) -> (&'static str, Option<AttemptOutcome>) {
+    (outcome.name(), Some(outcome))
+}
 
 /// `cause`.
 pub(super) const CAUSES: [(&str, RunCause); 5] = [

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dtask_core::id::RunNumber;
-use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::{HistoryBatch, RunRow};
 use dtask_core::state::view::{RunCause, TaskStatus};
 use prometheus_client::encoding::EncodeLabelSet;
@@ -211,7 +210,7 @@ impl Metrics {
         for row in batch.attempts.iter().filter(|row| row.number > counted) {
             let view = &row.view;
             let Some(outcome) = view.outcome else { continue };
-            let outcome = outcome_word(outcome);
+            let outcome = outcome.name();
             self.attempts.get_or_create(&OutcomeLabel { outcome }).inc();
             if view.attempt == 1 {
                 let wait = view.opened_at.since(view.scheduled_for).as_secs_f64();
@@ -318,18 +317,6 @@ impl Default for Metrics {
 
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
-}
-
-/// The word of docs/interface.md for an outcome.
-const fn outcome_word(outcome: AttemptOutcome) -> &'static str {
-    match outcome {
-        AttemptOutcome::Succeeded => "succeeded",
-        AttemptOutcome::Failed => "failed",
-        AttemptOutcome::TimedOut => "timed_out",
-        AttemptOutcome::Lost => "lost",
-        AttemptOutcome::Cancelled => "cancelled",
-        AttemptOutcome::Interrupted => "interrupted",
-    }
 }
 
 /// A fire time counts when its run has come to an end.

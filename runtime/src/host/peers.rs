@@ -27,6 +27,7 @@ use tonic::{Response, Status};
 
 use super::inbox::NodeHandle;
 use super::status::NodeStatus;
+use crate::cause::cause;
 use crate::net::{self, Channel};
 use crate::ports::SnapshotRead;
 
@@ -228,7 +229,7 @@ async fn run_lane(
         let Err(error) = result else { continue };
         turn += 1;
         let error = match net::said(&error) {
-            "" => net::cause(&error),
+            "" => cause(&error),
             said => said.to_owned(),
         };
         if !broken && began.elapsed() > SETTLED {

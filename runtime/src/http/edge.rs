@@ -10,7 +10,7 @@ use serde::Serialize;
 use tonic::Code;
 
 use super::Surface;
-use crate::api::{Fault, json};
+use crate::api::{Fault, Reason, json};
 use crate::calls::shortened;
 use crate::door;
 
@@ -59,12 +59,12 @@ pub(super) fn answer_with(
 
 pub(super) async fn no_such_path(uri: Uri) -> Problem {
     let detail = format!("there is nothing at {}", uri.path());
-    Problem(Fault::new(Code::NotFound, "NOT_FOUND", detail))
+    Problem(Fault::new(Code::NotFound, Reason::NotFound, detail))
 }
 
 pub(super) async fn no_such_method(method: Method, uri: Uri) -> Response {
     let detail = format!("{} does not take {method}", uri.path());
-    let problem = Problem(Fault::new(Code::Unimplemented, "METHOD_NOT_ALLOWED", detail));
+    let problem = Problem(Fault::new(Code::Unimplemented, Reason::MethodNotAllowed, detail));
     let mut response = problem.into_response();
     *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
     response
@@ -131,7 +131,7 @@ async fn misdirected(surface: &Surface) -> Response {
     let at = surface.calls.other_port(|node| node.grpc).await;
     Fault::new(
         Code::FailedPrecondition,
-        "WRONG_PORT",
+        Reason::WrongPort,
         format!("this is an HTTP port; gRPC is at {at}"),
     )
     .into_status()

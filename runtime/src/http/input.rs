@@ -12,8 +12,8 @@ use tonic::Code;
 
 use super::edge::Problem;
 pub use super::query::{Pairs, query};
-use crate::api::{Fault, json};
-use crate::net::cause;
+use crate::api::{Fault, Reason, json};
+use crate::cause::cause;
 
 /// What a route takes for its body.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub(super) struct Wanted {
     /// At most so many bytes.
     pub(super) max: usize,
     /// The reason that a larger one is refused for.
-    pub(super) too_large: &'static str,
+    pub(super) too_large: Reason,
     /// What to do for whoever sends a list: read as a message it would give its fields by their places.
     pub(super) for_a_list: &'static str,
 }
@@ -54,7 +54,7 @@ async fn bytes(body: Body, wanted: Wanted) -> Result<Vec<u8>, Fault> {
     while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(|error| {
             let detail = format!("the body did not arrive whole: {}", cause(&error));
-            Fault::new(Code::InvalidArgument, "JSON_INVALID", detail)
+            Fault::new(Code::InvalidArgument, Reason::JsonInvalid, detail)
         })?;
         if whole.len() + piece.len() > wanted.max {
             let detail = format!("the body has more than {} bytes", wanted.max);

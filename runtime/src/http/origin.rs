@@ -24,7 +24,7 @@ use tonic::Code;
 
 use super::Surface;
 use super::edge::Problem;
-use crate::api::Fault;
+use crate::api::{Fault, Reason};
 
 /// The name of every machine for itself.
 const LOCALHOST: &str = "localhost";
@@ -110,7 +110,7 @@ fn check_site(headers: &HeaderMap, hosts: &[&[u8]]) -> Result<(), Fault> {
     let page = shown(&String::from_utf8_lossy(foreign.as_bytes()));
     Err(refusal(
         Code::PermissionDenied,
-        "CROSS_SITE",
+        Reason::CrossSite,
         "Origin",
         format!("a web page of another site ({page}) asks for a change; nothing was done"),
         "change tasks from a page that this node itself serves, or from a program outside a browser",
@@ -121,7 +121,7 @@ fn foreign_host(host: &str) -> Fault {
     let name = shown(host_of(host));
     refusal(
         Code::PermissionDenied,
-        "CROSS_SITE",
+        Reason::CrossSite,
         "Host",
         format!("this node does not go by the name `{name}`; nothing was done"),
         &format!("ask by IP address or localhost, or start the node with --http-name {name}"),
@@ -143,10 +143,10 @@ fn no_json(headers: &HeaderMap) -> Fault {
         None => "the body does not say what it is; nothing was done".to_owned(),
     };
     let hint = "send JSON with the header `Content-Type: application/json`";
-    refusal(Code::InvalidArgument, "MEDIA_TYPE_UNSUPPORTED", "Content-Type", detail, hint)
+    refusal(Code::InvalidArgument, Reason::MediaTypeUnsupported, "Content-Type", detail, hint)
 }
 
-fn refusal(code: Code, reason: &str, header: &str, detail: String, hint: &str) -> Fault {
+fn refusal(code: Code, reason: Reason, header: &str, detail: String, hint: &str) -> Fault {
     let mut fault = Fault::new(code, reason, format!("{header}: {detail}; {hint}"));
     fault.0.errors = Fault::invalid(header, detail, hint).0.errors;
     fault

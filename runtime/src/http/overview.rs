@@ -29,7 +29,7 @@ fn names(pairs: &Pairs, field: &str) -> bool {
 
 pub(super) async fn cron(State(surface): State<Surface>, pairs: Pairs) -> Answer {
     let request: v1::ExplainCronRequest = input::query(&pairs, &[])?;
-    answer(&surface.calls.cron(&request).map_err(Problem)?)
+    answer(&surface.calls.cron(&request).await.map_err(Problem)?)
 }
 
 /// The latest runs of the tasks that are named; or what ended badly, of all.

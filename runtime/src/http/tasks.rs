@@ -13,26 +13,29 @@ use serde_json::Value;
 use super::edge::{Answer, Problem, answer, answer_with, no_such_method};
 use super::input::{Pairs, Path, Sending, Wanted};
 use super::{Surface, input};
-use crate::api::{Fault, json};
+use crate::api::{Fault, Reason, json};
 use crate::calls::{Call, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_MANY_MAX, shortened};
 
 /// A body with one task: its payload as JSON text, escaped at worst sixfold.
 const TASK: Wanted = Wanted {
     max: limits::MESSAGE_BYTES_MAX,
-    too_large: "PAYLOAD_TOO_LARGE",
+    too_large: Reason::PayloadTooLarge,
     for_a_list: "this call takes one task; many go to POST /v1/tasks/batch, as {\"tasks\":[…]}",
 };
 /// A body with many tasks.
 const BATCH: Wanted = Wanted {
     max: limits::BATCH_BYTES_MAX,
-    too_large: "BATCH_TOO_LARGE",
+    too_large: Reason::BatchTooLarge,
     for_a_list: "write {\"tasks\":[…]}",
 };
 /// A body that names many tasks.
 const MANY: Wanted = Wanted { for_a_list: "write {\"ids\":[…]}, or {\"filter\":{…}}", ..BATCH };
 /// A body that says little.
-pub(super) const ACT: Wanted =
-    Wanted { max: 64 << 10, too_large: "PAYLOAD_TOO_LARGE", for_a_list: "write {}, or nothing" };
+pub(super) const ACT: Wanted = Wanted {
+    max: 64 << 10,
+    too_large: Reason::PayloadTooLarge,
+    for_a_list: "write {}, or nothing",
+};
 
 pub(super) async fn submit(
     State(surface): State<Surface>,
@@ -156,7 +159,7 @@ async fn edit(
     let request = v1::UpdateTaskRequest { task: Some(task), reset, replace, revision, incarnation };
     let mut edited = surface.calls.update_task(Call::default(), request).await;
     if let Err(Fault(error)) = &mut edited
-        && error.reason == "NOT_FOUND"
+        && error.reason == Reason::NotFound.word()
     {
         error.detail = format!("{}; POST /v1/tasks makes a new one", error.detail);
     }

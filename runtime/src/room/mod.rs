@@ -24,7 +24,7 @@ use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, Semaphore};
 use tonic::Code;
 
-use crate::api::Fault;
+use crate::api::{Fault, Reason};
 use crate::door::{Caller, Door, FORWARDED, Needs, Visit};
 
 pub(crate) use calls::{Answered, Call, Received, Watch};
@@ -379,7 +379,7 @@ impl From<Crowded> for Fault {
                 REQUESTS_BYTES_MAX >> 20
             ),
         };
-        Self::new(Code::ResourceExhausted, "QUEUE_FULL", detail).retry_after_ms(1_000)
+        Self::new(Code::ResourceExhausted, Reason::QueueFull, detail).retry_after_ms(1_000)
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::config::{ServeConfig, ServeError};
 use super::node::opened;
 use crate::api::Fault;
+use crate::cause::cause;
 use crate::door::identity::Identity;
 use crate::{log_store, net};
 
@@ -150,7 +151,7 @@ async fn ask(
                     }
                     Some(fault) => fault.0.detail,
                     None => match net::said(&status) {
-                        "" => net::cause(&status),
+                        "" => cause(&status),
                         said => said.to_owned(),
                     },
                 },

@@ -82,7 +82,7 @@ export default {
     if (!cluster) return head('Cluster');
     const rest = restOfCluster();
     const troubles = [...cluster.troubles, cluster.history_trouble].filter(Boolean);
-    return html`${head('Cluster', html`<div class="acts"><button @click=${() => at.act(cluster.paused ? rest.resume : rest.pause)}>${cluster.paused ? 'Resume' : 'Pause everything…'}</button>${leave(cluster)}</div>`)}
+    return html`${head('Cluster', html`<div class="acts"><button @click=${() => at.act(cluster.paused ? rest.resume : rest.pause)}>${cluster.paused ? 'Resume' : 'Pause everything…'}</button>${cluster.paused ? html`<button @click=${() => at.act(rest.skip)}>Resume without what was missed…</button>` : nothing}${leave(cluster)}</div>`)}
       ${cluster.paused ? html`<p class="notice">${shape('paused', false)} Paused since ${when(cluster.paused.since, at)}. <bdi>${line(cluster.paused.note)}</bdi></p>` : nothing}
       ${cluster.leader ? nothing : html`<p class="notice">${shape('failed', false)} Nobody leads: nothing is accepted or started until most nodes are there.</p>`}
       ${troubles.map((text) => html`<p class="notice">${shape('trouble', false)} ${plain(text)}</p>`)}

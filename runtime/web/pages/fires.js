@@ -130,6 +130,7 @@ export default {
       </div>`,
     )}
     ${at.got.counts ? heat(minutes(at.got.counts), from, to, at) : nothing}
+    ${at.got.counts?.partial ? html`<p class="notice">There are too many to count them all: the map shows the schedules that come first.</p>` : nothing}
     ${
       narrowed(at)
         ? html`<div class="bar">${filters(at)}</div>
@@ -137,5 +138,9 @@ export default {
         : schedules(at)
     }`;
   },
-  command: (at) => ['task', 'list', '--recurring'],
+  command: (at) => [
+    'fires',
+    ...(at.query.get('task_id')?.split(',') ?? []),
+    ...['from', 'to'].flatMap((name) => (at.query.get(name) ? [`--${name}=${at.query.get(name)}`] : [])),
+  ],
 };

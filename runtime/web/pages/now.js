@@ -290,5 +290,5 @@ export default {
         ${errors(at)}
       </div>`;
   },
-  command: () => ['task', 'list', '--failing'],
+  command: () => ['troubles'],
 };

@@ -14,7 +14,7 @@ use crate::history::rows::Columns;
 use crate::history::spans::Words;
 use crate::history::sql::{Sql, Value};
 use crate::history::{overviews, queries};
-use crate::ports::{BadRunQuery, ExecutionQuery, HistoryAway, RunQuery, TaskQuery};
+use crate::ports::{BadRunQuery, ExecutionQuery, HistoryAway, HourQuery, RunQuery, TaskQuery};
 
 /// Connections of one node, and so questions answered side by side; further ones wait.
 const CONNECTIONS_MAX: u32 = 4;
@@ -81,6 +81,10 @@ pub enum Page {
     Executions(ExecutionQuery),
     /// One execution.
     Execution(Token),
+    /// When an execution was opened: one step of the search for a moment.
+    Opened(Token),
+    /// Sums by the hour.
+    Hours(HourQuery),
 }
 
 impl PostgresReader {
@@ -98,6 +102,8 @@ impl PostgresReader {
             Page::BadRuns(query) => overviews::bad_runs(&query),
             Page::Executions(query) => queries::execution_page(&query, Questions::WORDS),
             Page::Execution(token) => queries::execution(token),
+            Page::Opened(token) => queries::opened(token),
+            Page::Hours(query) => overviews::hours(&query),
         };
         question.text.insert_str(0, "EXPLAIN (ANALYZE, BUFFERS) ");
         let line = |row: &dyn Columns| Ok(row.text("QUERY PLAN")?.unwrap_or_default().to_owned());

@@ -78,7 +78,13 @@ async fn every_node_says_why_a_task_waits() {
         assert_eq!(why.code(), v1::WaitCode::NoWorkerForType, "node {}: {why:?}", at + 1);
         assert_eq!(why.message, "no connected worker runs type resize in queue default");
         let task = answered(async || client.get_task(look.clone()).await).await;
-        assert_eq!(task.expect("it exists").wait, Some(why));
+        assert_eq!(task.expect("it exists").wait.as_ref(), Some(&why));
+        let listed = cluster.until("a list says why", async || {
+            let all = v1::ListTasksRequest::default();
+            let page = answered(async || client.list_tasks(all.clone()).await).await;
+            page.expect("any node lists").tasks.pop()?.wait
+        });
+        assert_eq!(listed.await, v1::Wait { position: None, ..why });
     }
     cluster.stop_all().await;
 }

@@ -53,3 +53,18 @@ async fn events_go_on_at_another_node_behind_the_last_one_seen() {
     assert!(next.iter().any(|event| event.task_id == "b"), "{next:?}");
     cluster.stop_all().await;
 }
+
+#[tokio::test]
+async fn the_stream_of_grpc_tells_the_same_events() {
+    let cluster = Nodes::start(1, None);
+    let _worker = cluster.worker();
+    let mut client = cluster.tasks(cluster.leader().await).await;
+    submit(&mut client, task("a", "noop")).await;
+    let ended = |event: &v1::Event| event.status() == TaskStatus::Succeeded;
+    let seen = follow(&cluster, 0, "?after=0 HTTP/1.1\r\nHost: localhost", ended).await;
+    let last = seen.last().expect("there is one");
+    let stream = client.watch_events(v1::WatchEventsRequest { after: Some(last.cursor - 1) }).await;
+    let first = stream.expect("it has history").into_inner().message().await.expect("it goes on");
+    assert_eq!(first.expect("it has not ended").events.first(), Some(last));
+    cluster.stop_all().await;
+}

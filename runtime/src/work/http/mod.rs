@@ -20,7 +20,8 @@ pub use allow::UrlPrefix;
 use super::function::{TaskError, TaskHandle};
 use super::process::result_of;
 use crate::api::http::{EXAMPLE, Payload, address, parse};
-use crate::{door, net};
+use crate::cause::cause;
+use crate::door;
 
 /// Redirects that one attempt follows.
 const REDIRECTS_MAX: usize = 5;
@@ -80,7 +81,7 @@ impl Requests {
             }
             let headers = headers::own(&task.assignment, &call.body, &self.keys);
             let answer = send::send(&self.tls, &call, headers).await.map_err(|error| {
-                TaskError::retry(format!("no answer from {host}: {}", net::cause(&*error)))
+                TaskError::retry(format!("no answer from {host}: {}", cause(&*error)))
             })?;
             let (head, mut body) = answer.into_parts();
             let (said, status) = (format!("{host} answered {}", head.status), head.status.as_u16());

@@ -1,0 +1,79 @@
+//! The closed list of reasons for which a call is refused. `types.proto` documents each; on the wire they
+//! are words, and a newer node may say one that is not here.
+
+use dtask_core::spec::InvalidReason;
+
+macro_rules! reasons {
+    ($($name:ident = $word:literal,)*) => {
+        /// Why a call is refused.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Reason {
+            $(#[doc = $word] $name,)*
+        }
+
+        impl Reason {
+            /// All of them.
+            pub const ALL: &[Self] = &[$(Self::$name,)*];
+
+            /// As it stands in answers.
+            pub const fn word(self) -> &'static str {
+                match self { $(Self::$name => $word,)* }
+            }
+        }
+    };
+}
+
+reasons! {
+    FieldInvalid = "FIELD_INVALID",
+    CronInvalid = "CRON_INVALID",
+    TimezoneUnknown = "TIMEZONE_UNKNOWN",
+    JsonInvalid = "JSON_INVALID",
+    PayloadTooLarge = "PAYLOAD_TOO_LARGE",
+    BatchTooLarge = "BATCH_TOO_LARGE",
+    StepCycle = "STEP_CYCLE",
+    UpstreamUnknown = "UPSTREAM_UNKNOWN",
+    NotFound = "NOT_FOUND",
+    MethodNotAllowed = "METHOD_NOT_ALLOWED",
+    CrossSite = "CROSS_SITE",
+    MediaTypeUnsupported = "MEDIA_TYPE_UNSUPPORTED",
+    IdConflict = "ID_CONFLICT",
+    Deleted = "DELETED",
+    Terminal = "TERMINAL",
+    Running = "RUNNING",
+    Begun = "BEGUN",
+    BackfillUnderWay = "BACKFILL_UNDER_WAY",
+    QuorumAtRisk = "QUORUM_AT_RISK",
+    RevisionMismatch = "REVISION_MISMATCH",
+    IdempotencyKeyReused = "IDEMPOTENCY_KEY_REUSED",
+    QueueFull = "QUEUE_FULL",
+    NoLeader = "NO_LEADER",
+    OutcomeUnknown = "OUTCOME_UNKNOWN",
+    Unavailable = "UNAVAILABLE",
+    Lagging = "LAGGING",
+    HistoryUnavailable = "HISTORY_UNAVAILABLE",
+    HistoryGap = "HISTORY_GAP",
+    WrongPort = "WRONG_PORT",
+    Unauthenticated = "UNAUTHENTICATED",
+    Forbidden = "FORBIDDEN",
+    NoClusterKey = "NO_CLUSTER_KEY",
+    Internal = "INTERNAL",
+}
+
+impl Reason {
+    /// The one that a word stands for.
+    pub fn of(word: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|reason| reason.word() == word)
+    }
+}
+
+impl From<InvalidReason> for Reason {
+    fn from(reason: InvalidReason) -> Self {
+        match reason {
+            InvalidReason::CronInvalid => Self::CronInvalid,
+            InvalidReason::TimezoneUnknown => Self::TimezoneUnknown,
+            InvalidReason::PayloadTooLarge => Self::PayloadTooLarge,
+            InvalidReason::StepCycle => Self::StepCycle,
+            InvalidReason::FieldInvalid => Self::FieldInvalid,
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The page holds whoever looks at it, and whatever others have written or send.
+
+use super::*;
+
+pub(super) fn hostile(office: &Office) -> Result<()> {
+    for page in [
+        "/",
+        "/tasks/hostile",
+        "/tasks/hostile/runs/1",
+        "/tasks?recurring=true",
+        "/tasks?name=%3Cb%3E",
+    ] {
+        office.go(page)?;
+        let alien = "return !!window.hacked || !!document.querySelector('img, main script, main b:not(.filters b)')";
+        ensure!(office.browser.run(alien)? == Value::Bool(false), "{page}: a text became more");
+    }
+    office.go("/tasks/hostile")?;
+    office.shows("<script>window.hacked=1</script>")?;
+    office.shows("‹U+202E›gpj.exe")?;
+    office.shows("cleared")?;
+    // A megabyte without a break, as the payload and as what is printed.
+    let mut wide = story::exec("wide", "head -c 1048576 /dev/zero | tr '\\0' x; exit 1");
+    wide["payload"]["env"] = json!({"A": "y".repeat(100_000)});
+    story::post(&office.cluster, "/v1/tasks", &wide)?;
+    let payload = json!({"id": "wider", "type": "fax", "payload": "z".repeat(1_048_000)});
+    story::post(&office.cluster, "/v1/tasks", &payload)?;
+    for (page, text) in [("/tasks/wide", "xxxxxxxx"), ("/tasks/wider", "fax")] {
+        office.go(page)?;
+        office.shows(text)?;
+        let width = office.browser.run("return document.documentElement.scrollWidth")?;
+        ensure!(width.as_u64() <= Some(WIDE.into()), "{page} is {width} px wide");
+    }
+    office.quiet("hostile texts")
+}
+
+/// A page on another port, which has no policy of its own, posts a task.
+pub(super) fn another_page(office: &Office) -> Result<()> {
+    let other = office.cluster.grpc_port(1);
+    office
+        .browser
+        .devtools("Page.navigate", &json!({"url": format!("http://127.0.0.1:{other}/")}))?;
+    office.browser.until("it", "return document.body?.innerText.includes('gRPC port') ?? false")?;
+    let (url, task) = (json!(office.url("/v1/tasks")), story::exec("foreign", "true"));
+    office.browser.run(&format!(
+        "const how = {{method: 'POST', mode: 'no-cors', body: JSON.stringify({task})}};
+         return fetch({url}, how).then(() => true, () => true)"
+    ))?;
+    ensure!(office.task("foreign")?["reason"] == "NOT_FOUND", "another page has made a task");
+    let complaints = office.browser.complaints()?;
+    ensure!(
+        complaints.iter().any(|it| it.contains("/v1/tasks")),
+        "it was not sent: {complaints:?}"
+    );
+    Ok(())
+}
+
+/// axe-core finds nothing up to WCAG 2.2 AA, and only logs and maps scroll sideways.
+pub(super) fn judged(office: &Office) -> Result<()> {
+    let axe = std::fs::read_to_string(root().join("tests/web/node_modules/axe-core/axe.min.js"))
+        .context("run `npm ci` in tests/web, or `cargo xtask test web`")?;
+    let judge = "const rules = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'];
+        return axe.run(document, {runOnly: rules, resultTypes: ['violations']}).then((found) =>
+            found.violations.flatMap((rule) => rule.nodes.map((node) =>
+                rule.id + ': ' + node.html.slice(0, 200) + ' ' + node.failureSummary)))";
+    for (width, theme) in [(WIDE, "light"), (WIDE, "dark"), (NARROW, "light"), (NARROW, "dark")] {
+        office.browser.look(width, theme)?;
+        for page in PAGES {
+            office.go(page)?;
+            // It is code from outside the page, which a policy on texts must not stop.
+            office.browser.run(&format!("{axe}; return true"))?;
+            let found = office.browser.run(judge)?;
+            let found = found.as_array().context("axe says nothing")?;
+            ensure!(found.is_empty(), "{page}, {width} px, {theme}: {found:#?}");
+            let wide = office.browser.run("return document.documentElement.scrollWidth")?;
+            ensure!(wide.as_u64() <= Some(width.into()), "{page} is {wide} px wide at {width}");
+        }
+    }
+    office.browser.look(WIDE, "light")?;
+    office.quiet("axe")
+}
