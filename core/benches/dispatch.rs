@@ -9,7 +9,7 @@ use std::time::Duration;
 use dtask_core::frame::Hello;
 use dtask_core::id::{IndexKey, InstanceId, SessionId};
 use dtask_core::leader::dispatch::{Floor, pair};
-use dtask_core::leader::sessions::Sessions;
+use dtask_core::leader::workers::sessions::Sessions;
 use dtask_core::limits::{ENTRY_COMMANDS_MAX, LEASE_TTL};
 use dtask_core::machine::Outbox;
 use dtask_core::spec::{About, Backoff, Profile, Retry};

@@ -4,37 +4,18 @@
 //! term is applied (P2.4), and is dropped whole at step-down; losing it costs time, never truth.
 //! It proposes and never changes agreed state: that happens in `State::apply` alone.
 
-pub mod admission;
-mod begin;
-pub mod calls;
-mod change;
-#[cfg(test)]
-mod change_tests;
-pub mod crews;
+pub mod callers;
 pub mod dispatch;
-#[cfg(test)]
-mod dispatch_tests;
 pub mod draft;
-mod edit;
 mod failures;
 pub mod firing;
-pub mod fit;
-pub mod follow;
-mod heir;
-#[cfg(test)]
-mod history_tests;
-pub mod leases;
-pub mod order;
+pub mod history;
 mod plan;
-pub mod projection;
-mod replies;
-pub mod sessions;
 mod settle;
 pub mod stamp;
 #[cfg(test)]
 pub(crate) mod tests;
-mod troubles;
-mod workers;
+pub mod workers;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -43,17 +24,17 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use admission::Admission;
+use callers::admission::Admission;
+use callers::follow::Follow;
 use dispatch::Floor;
 use draft::{Draft, Drafts, Origin};
 use failures::Failures;
 use firing::Firing;
-use follow::Follow;
-use leases::Leases;
-use projection::{Heard, Projection};
-use sessions::Sessions;
+use history::projection::{Heard, Projection};
 use stamp::Stamp;
 use workers::Registry;
+use workers::leases::Leases;
+use workers::sessions::Sessions;
 
 use crate::ask::{Rejection, Reply};
 use crate::effect::{Effect, Note};
@@ -65,7 +46,7 @@ use crate::member::{FIRST, Member};
 use crate::state::State;
 use crate::time::{Instant, Now, Timestamp};
 
-pub use fit::HistoryCursor;
+pub use history::fit::HistoryCursor;
 pub use workers::Confirm;
 
 /// A gap between turns above this means that the process was stopped (P7.8).

@@ -7,12 +7,13 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::admission::{Asked, Staged};
+use super::callers::admission::{Asked, Staged};
+use super::callers::intake;
 use super::dispatch::Floor;
 use super::draft::Origin;
-use super::leases::Due;
-use super::projection::Projection;
-use super::{Leader, calls, dispatch, firing};
+use super::history::projection::Projection;
+use super::workers::leases::Due;
+use super::{Leader, dispatch, firing};
 use crate::effect::{Effect, Note};
 use crate::id::InstanceId;
 use crate::machine::Outbox;
@@ -273,7 +274,7 @@ impl Leader {
 
     /// Backfills that may go on. P9.5: they can wait until history has taken what was made before them.
     pub(super) fn hands<'s>(&self, state: &'s State) -> impl Iterator<Item = DueHand<'s>> {
-        let full = calls::is_full_of_history(state, self.terms.outbox_bytes_max);
+        let full = intake::is_full_of_history(state, self.terms.outbox_bytes_max);
         let leaves = |hand: &DueHand<'_>| self.firing.leaves(hand.task.serial);
         state.due_hands().filter(move |hand| !full && !leaves(hand))
     }

@@ -4,8 +4,8 @@
 use alloc::boxed::Box;
 use core::time::Duration;
 
+use super::callers::replies::{accepted, not_set, refused};
 use super::draft::Origin;
-use super::replies::{accepted, not_set, refused};
 use super::{HOLD, InFlight, Leader};
 use crate::ask::{Rejection, Reply};
 use crate::effect::{Effect, Note};

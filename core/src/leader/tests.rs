@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::replies::refused;
+use super::callers::replies::refused;
 use super::{Leader, Terms};
 use crate::ask::{Rejection, Reply};
 use crate::effect::{Effect, Note};

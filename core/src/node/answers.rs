@@ -9,7 +9,7 @@ use crate::ask::{ClusterView, NodeView, Reply, Request, TaskFilter};
 use crate::consensus::Role;
 use crate::effect::Effect;
 use crate::id::{NodeId, RecordRef, Ticket, Token};
-use crate::leader::calls::is_full_of_history;
+use crate::leader::callers::intake::is_full_of_history;
 use crate::machine::Outbox;
 use crate::state::view::{TaskStatus, TaskView, WaitCode, WaitView};
 use crate::time::Now;

@@ -42,7 +42,7 @@ use crate::consensus::{Consensus, Envelope, RoleChange, Turn};
 use crate::effect::{Effect, Links, Unfit};
 use crate::frame::{LeaderFrame, WorkerFrame};
 use crate::id::{NodeId, SessionId, Ticket};
-use crate::leader::admission::{Asked, Change};
+use crate::leader::callers::admission::{Asked, Change};
 use crate::leader::{Confirm, HistoryCursor, Leader};
 use crate::machine::{Deadline, Machine, Outbox, When};
 use crate::pass::Asker;

@@ -9,7 +9,7 @@ use crate::ask::Request;
 use crate::consensus::ReadId;
 use crate::id::Ticket;
 use crate::leader::Confirm;
-use crate::leader::admission::Asked;
+use crate::leader::callers::admission::Asked;
 use crate::time::Instant;
 
 /// Rounds under way at once: more only wait in raft instead of here.

@@ -4,11 +4,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use super::out::Format;
-use super::{
-    admin, apply, audit, bench, cluster, cron, dev, errors, export, fires, import, lately, run,
-    runs, serve, stats, submit, task, token, troubles, work,
-};
+use super::cluster::{admin, token};
+use super::git::{apply, export};
+use super::overview::{audit, errors, fires, lately, stats, troubles};
+use super::process::{bench, dev, serve, work};
+use super::show::out::Format;
+use super::task::{run, runs, submit};
+use super::{cluster, cron, import, task};
 
 /// A distributed task scheduler: run this now, at nine, or every weekday at 02:30 in Paris, on
 /// one of your workers, through crashes and deployments.

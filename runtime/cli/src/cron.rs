@@ -8,7 +8,7 @@ use dtask_core::time::Timestamp;
 use serde::Serialize;
 
 use super::fail::Failure;
-use super::out::{self, Out};
+use super::show::out::{self, Out};
 
 /// A longer expression does not fit a terminal: nothing in it is pointed at.
 const LINE: usize = 100;

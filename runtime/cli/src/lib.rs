@@ -3,52 +3,22 @@
 //! Verbs start processes, nouns manage things (docs/interface.md). Nothing is decided here about
 //! tasks; a mistake is told before anything is asked, with the same checks that nodes apply.
 
-mod admin;
-mod apply;
 mod args;
-mod attach;
-mod audit;
-mod backup;
-mod bench;
 mod cluster;
 mod complete;
-mod conditions;
 pub mod config;
 mod cron;
-mod dev;
-mod doctor;
-mod errors;
-mod export;
 mod files;
-mod filter;
-mod fires;
 mod found;
+mod git;
 mod import;
-mod lately;
-mod log;
-mod logs;
-mod many;
-mod options;
-mod others;
-mod out;
-mod prune;
-mod run;
-mod runs;
-mod serve;
+mod overview;
+mod process;
+mod show;
 mod signals;
 mod socket;
-mod stats;
-mod steps;
-mod submit;
-mod tables;
 mod task;
-mod times;
-mod token;
-mod troubles;
-mod update;
 mod usage;
-mod wait;
-mod work;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -69,7 +39,7 @@ use calls::Calls;
 use config::File;
 use fail::{Failure, code};
 use found::Found;
-use out::Out;
+use show::out::Out;
 
 /// Which binary this is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +75,7 @@ pub fn main(program: Program) -> ExitCode {
         Ok(()) => ExitCode::from(code::DONE),
         Err(failure) => {
             if !failure.message.is_empty() {
-                out::note(&failure.to_string());
+                show::out::note(&failure.to_string());
             }
             ExitCode::from(failure.code)
         }
@@ -116,7 +86,7 @@ fn run(words: &[OsString]) -> Result<(), Failure> {
     if let [_, ask, line] = words
         && ask == complete::ASK
     {
-        return out::text(&complete::names(&line.to_string_lossy()));
+        return show::out::text(&complete::names(&line.to_string_lossy()));
     }
     let file = config::read(words, &Line::command())?;
     let mut command = config::under(Line::command(), &file);
@@ -147,7 +117,7 @@ fn run(words: &[OsString]) -> Result<(), Failure> {
             let settings = config::settings(&command, &file, &matches);
             out.show(&settings, |settings| config_table(settings))
         }
-        Command::Completions { shell } => out::raw(complete::script(shell).as_bytes()),
+        Command::Completions { shell } => show::out::raw(complete::script(shell).as_bytes()),
         Command::Cron(cron) => cron.run(&out),
         Command::Run(args) => call(to, async |calls| args.run(calls, &out).await),
         Command::Submit(args) => call(to, async |calls| args.run(calls, &out).await),
@@ -250,7 +220,7 @@ fn call(to: &To, work: impl AsyncFnOnce(&Calls) -> Result<(), Failure>) -> Resul
 
 /// Refuses nodes to ask whose address is none.
 fn check_servers(servers: &[String]) -> Result<(), Failure> {
-    servers.iter().try_for_each(|server| serve::check_address("--server", server, GRPC))
+    servers.iter().try_for_each(|server| process::serve::check_address("--server", server, GRPC))
 }
 
 fn config_table(settings: &[config::Setting]) -> String {
@@ -262,7 +232,7 @@ fn config_table(settings: &[config::Setting]) -> String {
         };
         [key, setting.values.join(","), setting.source.clone(), setting.env.clone()]
     });
-    out::table(["KEY", "VALUE", "SOURCE", "ENVIRONMENT"], rows)
+    show::out::table(["KEY", "VALUE", "SOURCE", "ENVIRONMENT"], rows)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::fail::Failure;
-use super::out;
+use super::show::out;
 use crate::config::File;
 
 /// Prints help or the version; anything else is a failure, with the place in the file when the

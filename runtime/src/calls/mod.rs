@@ -4,47 +4,19 @@
 //! A call is put to this node; what only the leader may do is forwarded to it, once, with the
 //! message as the caller sent it (P3.6). What is no longer in memory is read from history (P8.7).
 
-mod act;
-mod acts;
-mod attach;
-mod backfill;
-mod backup;
-mod counts;
-mod edit;
-mod ended;
-mod errors;
-mod events;
-mod fires;
+mod cluster;
 mod forward;
-mod found;
 mod key;
-mod lately;
-mod list;
-mod logs;
-mod look;
-mod many;
-mod members;
 mod names;
+mod overview;
 mod page;
-mod planned;
-mod progress;
-mod queues;
 mod reach;
-mod reading;
-mod reasons;
-mod runs;
-mod seen;
-mod stats;
-mod steps;
-mod submit;
+mod reads;
 #[cfg(all(test, not(madsim)))]
 mod tests;
-#[cfg(not(madsim))]
-mod tokens;
-mod troubles;
 mod turns;
 mod whose;
-mod workers;
+mod writes;
 
 use std::sync::Arc;
 
@@ -64,13 +36,13 @@ use crate::host::status::NodeStatus;
 use crate::net::Channel;
 use crate::ports::HistoryRead;
 
-pub use backup::BackupReader;
-pub use events::EventReader;
+pub use cluster::backup::BackupReader;
 pub(crate) use key::{ID_MAX, REQUEST_ID_OF_BATCH_MAX};
-pub use logs::LogReader;
-pub(crate) use many::REQUEST_ID_OF_MANY_MAX;
 pub(crate) use names::shortened;
-pub use submit::fresh_id;
+pub use reads::events::EventReader;
+pub use reads::logs::LogReader;
+pub(crate) use writes::many::REQUEST_ID_OF_MANY_MAX;
+pub use writes::submit::fresh_id;
 
 pub use crate::door::FORWARDED;
 
@@ -94,8 +66,8 @@ pub struct Calls {
     status: Arc<NodeStatus>,
     history: Option<Arc<dyn HistoryRead>>,
     whose: whose::Whose,
-    counts: counts::Kept,
-    successes: reading::Successes,
+    counts: overview::counts::Kept,
+    successes: overview::reading::Successes,
     leaders: Leaders,
     turns: turns::Turns,
     /// Places for readers of events.
@@ -136,9 +108,9 @@ impl Calls {
         history: Option<Arc<dyn HistoryRead>>,
     ) -> Self {
         let leaders = Leaders::new(Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
-        let event_readers = Arc::new(Semaphore::new(events::READERS_MAX));
-        let (whose, counts) = (whose::Whose::default(), counts::Kept::default());
-        let (successes, turns) = (reading::Successes::default(), turns::Turns::default());
+        let event_readers = Arc::new(Semaphore::new(reads::events::READERS_MAX));
+        let (whose, counts) = (whose::Whose::default(), overview::counts::Kept::default());
+        let (successes, turns) = (overview::reading::Successes::default(), turns::Turns::default());
         Self { node, status, history, whose, counts, successes, leaders, turns, event_readers }
     }
 

@@ -7,7 +7,7 @@ use dtask_core::ask::{Reply, Request};
 use dtask_core::id::ClusterId;
 use tokio::time::Instant;
 
-use super::look::LEVEL_MAX;
+use super::reads::one::LEVEL_MAX;
 use super::{Call, Calls};
 use crate::api::Fault;
 use crate::ports::{HistoryAway, HistoryRead};

@@ -3,10 +3,10 @@
 
 use alloc::collections::BTreeMap;
 
+use super::order::Next;
 use super::{Floor, Seat};
 use crate::id::InstanceId;
-use crate::leader::order::Next;
-use crate::leader::sessions::{Session, Sessions};
+use crate::leader::workers::sessions::{Session, Sessions};
 use crate::spec::Needs;
 use crate::time::Timestamp;
 

@@ -5,8 +5,8 @@ use core::time::Duration;
 
 use super::{Crew, Floor, LINES_KEPT_MAX, Member};
 use crate::id::SessionId;
-use crate::leader::crews::CrewId;
-use crate::leader::sessions::Sessions;
+use crate::leader::workers::crews::CrewId;
+use crate::leader::workers::sessions::Sessions;
 use crate::time::Instant;
 
 /// All are looked at this often, even when nobody is on the floor who could fall silent.

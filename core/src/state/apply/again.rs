@@ -5,7 +5,7 @@
 
 use super::EntryProfiles;
 use super::edit::check_payload;
-use super::recurring::NewRun;
+use super::schedules::recurring::NewRun;
 use crate::id::{RecordRef, RunNumber};
 use crate::limits;
 use crate::spec::steps;

@@ -5,7 +5,7 @@ use alloc::format;
 
 use bytes::Bytes;
 
-use super::alarms::deadline;
+use super::conditions::alarms::deadline;
 use crate::id::{InstanceId, RecordRef, Token};
 use crate::limits;
 use crate::rng::mix;

@@ -2,30 +2,19 @@
 //! is refused and changes nothing; nothing here can fail, assert or look around.
 
 mod admit;
-mod after;
 mod again;
-mod alarms;
 mod answer;
 mod attempt;
-mod backfill;
-mod caller;
 mod changes;
+mod conditions;
 mod create;
-mod debounce;
-mod details;
-mod door;
 mod edit;
-mod follow;
+mod holds;
 mod life;
-mod limit;
-mod notify;
-mod overlap;
-mod pause;
+mod parties;
 mod recall;
-mod recurring;
-mod registry;
 mod requests;
-mod steps;
+mod schedules;
 mod stop;
 mod stored;
 

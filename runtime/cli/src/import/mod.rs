@@ -14,7 +14,7 @@ use dtask_proto::v1;
 
 use super::fail::Failure;
 use super::files::{self, write};
-use super::out;
+use super::show::out;
 
 /// `dtask import …`
 #[derive(Debug, Subcommand)]

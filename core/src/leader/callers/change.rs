@@ -1,0 +1,384 @@
+//! What callers want done to one task, from the question to `apply`'s answer. A task that has ended
+//! and left memory is acted on as history tells it (P8.5).
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::admission::{Asked, Change};
+use super::replies::refused;
+use crate::ask::{Rejection, Reply, StoredTask};
+use crate::cursor::Put;
+use crate::effect::Effect;
+use crate::id::{RecordRef, Serial};
+use crate::leader::Leader;
+use crate::leader::dispatch::Floor;
+use crate::leader::draft::Origin;
+use crate::machine::Outbox;
+use crate::pass::Pass;
+use crate::spec::steps;
+use crate::spec::upstream::put_recalled;
+use crate::state::command::codec::put_wish;
+use crate::state::view::TaskView;
+use crate::state::{Again, Applied, Backfill, Command, Deed, Key, Past, Refusal, Rerun, State};
+use crate::time::Timestamp;
+
+impl Leader {
+    pub(in crate::leader) fn plan_changes(
+        &mut self,
+        (at, may_edit): (Timestamp, bool),
+        state: &State,
+        floor: &mut Floor,
+        unknown: &mut Vec<Asked>,
+        out: &mut Outbox<Effect>,
+    ) {
+        for mut asked in self.admission.take_changes() {
+            self.drafts.speak_for(asked.by.clone());
+            if !may_edit && matches!(asked.change, Change::Update { .. }) {
+                self.admission.put_back(asked);
+                continue;
+            }
+            if let Change::Claim { content } = asked.change {
+                let command = Command::Claim { request: &asked.id, content };
+                self.push(at, &command, Origin::Claim { ticket: asked.ticket });
+                continue;
+            }
+            if let Change::Valve { pause } = &asked.change {
+                self.plan_valve(at, (asked.ticket, asked.id), pause.as_deref(), state);
+                continue;
+            }
+            if asked.change == Change::SkipAhead {
+                let origin = Origin::Valve { ticket: asked.ticket, queue: asked.id };
+                self.push(at, &Command::SkipAhead, origin);
+                continue;
+            }
+            if let Change::Limit { new } = asked.change {
+                let command = Command::Limit { queue: &asked.id, new };
+                let origin = Origin::Valve { ticket: asked.ticket, queue: asked.id.clone() };
+                self.push(at, &command, origin);
+                continue;
+            }
+            if let Change::Pass { pass } = asked.change {
+                let pass = pass.map(|pass| Box::new(Pass { made_at: at, ..*pass }));
+                let command = Command::Pass { name: &asked.id, pass };
+                let origin = Origin::Pass { ticket: asked.ticket, name: asked.id.clone() };
+                self.push(at, &command, origin);
+                continue;
+            }
+            let target = state.find(&asked.id).and_then(|task| match asked.change {
+                Change::Cancel { run: Some(run), .. } => state.live_run(task, run),
+                Change::Cancel { run: None, .. }
+                | Change::Rerun { .. }
+                | Change::Delete { .. }
+                | Change::Update { .. }
+                | Change::Pause { .. }
+                | Change::Backfill { .. }
+                | Change::Resume { .. } => Some(task),
+                Change::Claim { .. }
+                | Change::Valve { .. }
+                | Change::SkipAhead
+                | Change::Limit { .. }
+                | Change::Pass { .. } => None,
+            });
+            match (target, asked.past.take()) {
+                (Some(target), _) => self.plan_change(at, asked, target, state, floor, out),
+                (None, Some(stored)) => self.plan_again(at, asked, *stored, state, floor, out),
+                // Only a confirmed leader may say that an id is unknown, and what came before does
+                // not depend on the task (P8.3).
+                (None, None) if asked.confirmed => {
+                    let reply = match state.asked_before(key(&asked.id, &asked.change)) {
+                        Some(answer) => {
+                            let answer = answer.unwrap_or_else(Applied::Refused);
+                            self.changed(&asked.id, None, answer, state)
+                        }
+                        None => Reply::missing(&asked.id, state),
+                    };
+                    out.push(Effect::Answer { ticket: asked.ticket, reply });
+                }
+                (None, None) => unknown.push(Asked { confirmed: true, ..asked }),
+            }
+        }
+    }
+
+    fn plan_change(
+        &mut self,
+        at: Timestamp,
+        asked: Asked,
+        target: RecordRef,
+        state: &State,
+        floor: &mut Floor,
+        out: &mut Outbox<Effect>,
+    ) {
+        let Asked { ticket, id, change, confirmed: _, past: _, by: _ } = asked;
+        self.drafts.reaches(state.unfinished_runs(target));
+        if let Change::Update { task, seen } = change {
+            return self.plan_update(at, (ticket, task, seen), target, state, out);
+        }
+        let key = key(&id, &change);
+        match &change {
+            Change::Pause { note } => {
+                // Whoever pauses it once more without a word leaves the words of the first.
+                let held = state.task_brief(target).and_then(|view| view.paused);
+                let note = match (&**note, &held) {
+                    ("", Some(pause)) => &pause.note,
+                    (_, Some(_) | None) => note,
+                };
+                let origin = Origin::Change { ticket, id, was: None, open: None, loose: false };
+                self.push(at, &Command::Pause { target, note }, origin);
+            }
+            Change::Resume { missed } => {
+                let onward = self.resumed(*missed, target, at, state);
+                let origin = Origin::Change { ticket, id, was: None, open: None, loose: true };
+                self.push(at, &Command::Resume { target, onward }, origin);
+            }
+            Change::Cancel { .. } => {
+                let origin = Origin::Change { ticket, id, was: None, open: None, loose: false };
+                self.push(at, &Command::Cancel { target, key }, origin);
+            }
+            Change::Backfill { range, .. } => {
+                // What was answered before is answered again, whatever the schedule names by now.
+                let known = state.asked_before(key).is_some();
+                let hand = match range.filter(|_| !known) {
+                    Some(range) => match self.second_hand(range, target, at, state) {
+                        Ok(hand) if range.dry_run => {
+                            let reply = self.with_hand(target, hand, state);
+                            return out.push(Effect::Answer { ticket, reply });
+                        }
+                        Ok(hand) => Some(hand),
+                        Err(why) => {
+                            let reply = Reply::Rejected(why);
+                            return out.push(Effect::Answer { ticket, reply });
+                        }
+                    },
+                    None => None,
+                };
+                let revision = state.revision_of(target);
+                let origin = Origin::Change { ticket, id, was: None, open: None, loose: false };
+                let backfill = Backfill { target, revision, hand, key };
+                self.push(at, &Command::Backfill(backfill), origin);
+            }
+            Change::Rerun { wish, beside, payload, recalled, .. } => {
+                let mut told = Vec::new();
+                put_recalled(&mut told, recalled);
+                let starts = *beside || state.would_start(target);
+                let profile = state.profile_of(target).filter(|_| starts);
+                let open = profile.and_then(|profile| self.slot_for_new(profile, state, floor));
+                let loose = open.is_none();
+                let origin = Origin::Change { ticket, id, was: None, open, loose };
+                let payload = payload.as_deref();
+                let rerun =
+                    Rerun { wish: *wish, key, open, beside: *beside, payload, recalled: &told };
+                self.push(at, &Command::Trigger { target, rerun }, origin);
+            }
+            Change::Delete { cancel } => {
+                let Some(was) = state.task_view(target) else {
+                    let reply = Reply::not_live(state);
+                    return out.push(Effect::Answer { ticket, reply });
+                };
+                let origin = Origin::Delete { ticket, was: Box::new(was) };
+                self.push(at, &Command::Delete { target, cancel: *cancel }, origin);
+            }
+            // Planned above.
+            Change::Claim { .. }
+            | Change::Valve { .. }
+            | Change::SkipAhead
+            | Change::Limit { .. }
+            | Change::Pass { .. }
+            | Change::Update { .. } => {}
+        }
+    }
+
+    /// P8.5: the command carries what history tells, with the creation's serial.
+    fn plan_again(
+        &mut self,
+        at: Timestamp,
+        asked: Asked,
+        stored: StoredTask,
+        state: &State,
+        floor: &mut Floor,
+        out: &mut Outbox<Effect>,
+    ) {
+        let Asked { ticket, id, change, confirmed: _, past: _, by: _ } = asked;
+        // Whoever writes to the database could make an entry that no node can be sent.
+        if !stored.view.is_bounded() {
+            let (field, detail) =
+                ("id".into(), "its row in history is larger than a node writes one".into());
+            let reply = Reply::Rejected(Rejection::Invalid { field, detail });
+            return out.push(Effect::Answer { ticket, reply });
+        }
+        let StoredTask { view, as_of, before_gap } = stored;
+        // Upholds S13: in the gap the task may have run again, or have been deleted, unless what the
+        // state remembers of its end says that the row is right.
+        if before_gap && !state.remembers_end(&id, view.serial, Past::of(&view, as_of).ended_at) {
+            return out.push(Effect::Answer { ticket, reply: Reply::Rejected(Rejection::InGap) });
+        }
+        let (mut open, mut told) = (None, Vec::new());
+        let deed = match &change {
+            Change::Rerun { wish, beside, payload, recalled, .. } => {
+                put_recalled(&mut told, recalled);
+                open = self.slot_for_new(&view.profile, state, floor);
+                let (key, payload) = (key(&id, &change), payload.as_deref());
+                Deed::Run(Rerun {
+                    wish: *wish,
+                    key,
+                    open,
+                    beside: *beside,
+                    payload,
+                    recalled: &told,
+                })
+            }
+            Change::Delete { cancel } => Deed::Delete { cancel: *cancel },
+            // What has ended cannot be changed, whatever history tells; a claim has no task.
+            Change::Cancel { .. }
+            | Change::Claim { .. }
+            | Change::Update { .. }
+            | Change::Pause { .. }
+            | Change::Backfill { .. }
+            | Change::Resume { .. }
+            | Change::Valve { .. }
+            | Change::SkipAhead
+            | Change::Limit { .. }
+            | Change::Pass { .. } => {
+                let reply = Reply::missing(&id, state);
+                return out.push(Effect::Answer { ticket, reply });
+            }
+        };
+        let (profile, was) = (view.profile.clone(), Box::new(view.clone()));
+        let again = Again {
+            id: &id,
+            serial: Serial(view.serial),
+            past: Box::new(Past::of(&view, as_of)),
+            deed,
+        };
+        let origin = match change {
+            Change::Delete { .. } => Origin::Delete { ticket, was },
+            Change::Rerun { .. }
+            | Change::Cancel { .. }
+            | Change::Claim { .. }
+            | Change::Update { .. }
+            | Change::Pause { .. }
+            | Change::Backfill { .. }
+            | Change::Resume { .. }
+            | Change::Valve { .. }
+            | Change::SkipAhead
+            | Change::Limit { .. }
+            | Change::Pass { .. } => {
+                let (id, loose) = (id.clone(), open.is_none());
+                Origin::Change { ticket, id, was: Some(was), open, loose }
+            }
+        };
+        self.count(&origin);
+        self.drafts.again(at, &profile, again, origin);
+    }
+
+    /// The answer to a cancel, a trigger or a retry. `was` is the task as history told of it.
+    pub(in crate::leader) fn changed(
+        &self,
+        id: &str,
+        was: Option<Box<TaskView>>,
+        answer: Applied,
+        state: &State,
+    ) -> Reply {
+        let task = state.find(id);
+        match answer {
+            Applied::Refused(refusal) => {
+                if was.is_none()
+                    && let Some(reply) = task.and_then(|task| moved(task, refusal, state))
+                {
+                    return reply;
+                }
+                let status = task.and_then(|task| state.task_glance(task)).map(|task| task.status);
+                moved_on(id, refusal, state).unwrap_or_else(|| refused(id, refusal, status, state))
+            }
+            Applied::Created { .. }
+            | Applied::Repeated { .. }
+            | Applied::Opened { .. }
+            | Applied::Closed { .. }
+            | Applied::Fired { .. }
+            | Applied::Stopping { .. }
+            | Applied::Done => match task.and_then(|task| self.task_view(task, state)).or(was) {
+                Some(view) => Reply::Task(view),
+                None if state.is_deleted(id) => Reply::missing(id, state),
+                None => Reply::Repeated { stored: state.stored() },
+            },
+        }
+    }
+
+    /// The answer to a delete: the task as it was.
+    pub(in crate::leader) fn deleted(was: Box<TaskView>, answer: Applied, state: &State) -> Reply {
+        match answer {
+            Applied::Refused(refusal) => moved_on(&was.id, refusal, state)
+                .unwrap_or_else(|| refused(&was.id, refusal, Some(was.status), state)),
+            Applied::Created { .. }
+            | Applied::Repeated { .. }
+            | Applied::Opened { .. }
+            | Applied::Closed { .. }
+            | Applied::Fired { .. }
+            | Applied::Stopping { .. }
+            | Applied::Done => Reply::Task(was),
+        }
+    }
+}
+
+/// The request id of a change, with a hash of what is asked for (P8.3): the task by the id that the
+/// caller knows it by, so that neither its end nor another creation of the id makes a repeat look
+/// like another request.
+fn key<'a>(id: &str, change: &'a Change) -> Option<Key<'a>> {
+    let mut said = Vec::with_capacity(id.len() + 8);
+    let (request, retry) = match change {
+        Change::Cancel { run, request, retry } => {
+            said.put_u8(1);
+            said.put_option(*run, |said, run| said.put_u32(run.0));
+            (request, *retry)
+        }
+        Change::Rerun { wish, beside, payload, request, retry, recalled: _ } => {
+            said.put_u8(2);
+            put_wish(&mut said, *wish);
+            // Which steps a retry takes over is not its caller's word, and differs when he asks again.
+            let payload = payload.as_deref().filter(|payload| !steps::is_table(payload));
+            if *beside || payload.is_some() {
+                said.put_flag(*beside);
+                said.put_option(payload, Vec::put_bytes);
+            }
+            (request, *retry)
+        }
+        Change::Backfill { range, request, retry } => {
+            said.put_u8(3);
+            said.put_option(*range, |said, range| {
+                said.put_time(range.from);
+                said.put_time(range.to);
+                said.put_u32(range.parallel);
+            });
+            (request, *retry)
+        }
+        // To say it again does no harm.
+        Change::Delete { .. }
+        | Change::Claim { .. }
+        | Change::Update { .. }
+        | Change::Pause { .. }
+        | Change::Resume { .. }
+        | Change::Valve { .. }
+        | Change::SkipAhead
+        | Change::Limit { .. }
+        | Change::Pass { .. } => return None,
+    };
+    let request = request.as_deref()?;
+    said.put_text(id);
+    Some(Key { request, content: xxh3_64(&said), retry })
+}
+
+/// The task is there, but not as the command was planned on it.
+fn moved(task: RecordRef, refusal: Refusal, state: &State) -> Option<Reply> {
+    if refusal == Refusal::Revision {
+        return Some(Reply::Rejected(Rejection::Revision { is: state.revision_of(task) }));
+    }
+    let reason = "the task has moved on meanwhile; ask again".into();
+    (refusal == Refusal::Stale).then_some(Reply::Rejected(Rejection::Unavailable { reason }))
+}
+
+/// What the command was planned on is no more (it left memory, or came back as another): the caller
+/// may look again, and at history.
+fn moved_on(id: &str, refusal: Refusal, state: &State) -> Option<Reply> {
+    matches!(refusal, Refusal::NotFound | Refusal::Stale).then(|| Reply::missing(id, state))
+}

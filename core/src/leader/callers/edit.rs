@@ -1,0 +1,247 @@
+//! Edits and resumes: what needs a calendar is answered here, and the command carries the answers
+//! (P2.1).
+
+use alloc::boxed::Box;
+
+use super::admission::{Asked, Change};
+use crate::ask::{Rejection, Reply, Seen, Stretch};
+use crate::effect::Effect;
+use crate::id::{RecordRef, Ticket};
+use crate::leader::Leader;
+use crate::leader::draft::Origin;
+use crate::machine::Outbox;
+use crate::spec::{NewTask, Recurrence, Schedule};
+use crate::state::view::BackfillView;
+use crate::state::{Command, Missed, Onward, Passed, Start, State, Update};
+use crate::time::Timestamp;
+
+impl Leader {
+    /// Plans an edit. While a fire time is due and will be taken, the edit of its rule waits.
+    pub(super) fn plan_update(
+        &mut self,
+        at: Timestamp,
+        (ticket, task, seen): (Ticket, Box<NewTask>, Seen),
+        target: RecordRef,
+        state: &State,
+        out: &mut Outbox<Effect>,
+    ) {
+        // Upholds S34: another task may have the id by now, and the same revision, or not yet that one.
+        let is = state.revision_of(target);
+        let is_other = seen.serial.is_some_and(|serial| serial != target.serial);
+        if is_other || seen.revision.is_some_and(|revision| revision > is) {
+            let reply = Reply::Rejected(Rejection::Revision { is });
+            return out.push(Effect::Answer { ticket, reply });
+        }
+        let held = state.recurrence(target);
+        let recurs = matches!(task.schedule, Schedule::Recurring(_));
+        let (start, passed) = match (&task.schedule, held) {
+            (Schedule::Now, None) => (Start::Ready, Due::Nothing),
+            (Schedule::At(due), None) => (Start::At(*due), Due::Nothing),
+            (Schedule::Recurring(recurrence), Some(held)) => {
+                let same = !state.sets_clock(target, recurrence);
+                let passed = match same {
+                    true => Due::Nothing,
+                    false if !self.firing.knows(&recurrence.rule) => Due::Refused(unknown_zone()),
+                    false => self.due_of(target, held, at, state),
+                };
+                let next = self.next_by((recurrence, held), target, at, state);
+                let recurrence = recurrence.clone();
+                let ends = next.is_none() && !same;
+                let passed = match passed {
+                    Due::Nothing | Due::Fires | Due::Passed { .. } if ends => {
+                        Due::Refused(never_fires())
+                    }
+                    passed => passed,
+                };
+                (Start::Recurring { recurrence, next }, passed)
+            }
+            (Schedule::Recurring(_), None) | (Schedule::Now | Schedule::At(_), Some(_)) => {
+                (Start::Ready, Due::Refused(other_kind(recurs)))
+            }
+        };
+        let passed = match passed {
+            Due::Nothing => None,
+            Due::Passed(passed) => Some(passed),
+            Due::Fires => {
+                let (id, change) = (task.id.clone(), Change::Update { task, seen });
+                let by = self.drafts.speaks_for().cloned();
+                let again = Asked { ticket, id, change, past: None, confirmed: true, by };
+                return self.admission.put_back(again);
+            }
+            Due::Refused(why) => {
+                return out.push(Effect::Answer { ticket, reply: Reply::Rejected(why) });
+            }
+        };
+        let NewTask { id, name, payload, priority, profile, schedule: _, recalled: _ } = *task;
+        let update = Update {
+            target,
+            // `apply` compares: an edit whose answer was lost is no other one.
+            revision: seen.revision.unwrap_or(is),
+            name: &name,
+            payload: &payload,
+            profile: 0,
+            priority,
+            start,
+            passed,
+        };
+        let origin = Origin::Edit { ticket, id, serial: target.serial };
+        self.count(&origin);
+        self.drafts.update(at, &profile, update, origin);
+    }
+
+    /// The first fire time of a schedule by its `new` spec. A period that stays goes on from where the
+    /// clock stands: who sets another end moves no run.
+    fn next_by(
+        &mut self,
+        (new, held): (&Recurrence, &Recurrence),
+        target: RecordRef,
+        at: Timestamp,
+        state: &State,
+    ) -> Option<Timestamp> {
+        let (from_finish, ends_at) = (new.details.from_finish, new.details.ends_at);
+        let next = state.due_time(target, Timestamp::MAX);
+        let stays = new.rule == held.rule && from_finish == held.details.from_finish;
+        match next.or_else(|| state.last_fire_time(target)).filter(|_| stays) {
+            Some(known) if !from_finish => self.firing.from(new, known, at.plus_micros(1)),
+            Some(known) if known > at => next.filter(|next| ends_at.is_none_or(|end| *next <= end)),
+            Some(_) | None => self.firing.first(new, at),
+        }
+    }
+
+    /// What becomes of a fire time that is due by the old rule.
+    fn due_of(
+        &mut self,
+        target: RecordRef,
+        held: &Recurrence,
+        at: Timestamp,
+        state: &State,
+    ) -> Due {
+        let Some(due) = state.due_time(target, at) else { return Due::Nothing };
+        let fires = state.is_ticking(target) && !self.firing.leaves(target.serial);
+        if fires && (self.still || self.hold_until.is_some()) {
+            // The last plan was refused, perhaps this very fire time, or the cluster is split: nobody
+            // waits for that.
+            let reason = "a fire time of the task is due and cannot be taken yet; ask again";
+            return Due::Refused(Rejection::Unavailable { reason: reason.into() });
+        }
+        if fires {
+            return Due::Fires;
+        }
+        let onward = self.firing.onward((0, held), due, at);
+        let unknown = Passed { due, also_missed: 0 };
+        Due::Passed(onward.map_or(unknown, |onward| onward.passed))
+    }
+
+    /// Where the clock of a resumed task goes on.
+    pub(super) fn resumed(
+        &mut self,
+        missed: Missed,
+        target: RecordRef,
+        at: Timestamp,
+        state: &State,
+    ) -> Option<Onward> {
+        let (due, revision) = (state.due_time(target, at)?, state.revision_of(target));
+        match missed {
+            Missed::Run => None,
+            Missed::Skip => self.firing.onward((revision, state.recurrence(target)?), due, at),
+        }
+    }
+
+    /// Where a backfill's hand begins, and where it ends: before the first fire time that is still the
+    /// schedule's own.
+    pub(super) fn second_hand(
+        &mut self,
+        range: Stretch,
+        target: RecordRef,
+        at: Timestamp,
+        state: &State,
+    ) -> Result<BackfillView, Rejection> {
+        let wrong = |field: &str, detail: &str| Rejection::Invalid {
+            field: field.into(),
+            detail: detail.into(),
+        };
+        let Some(recurrence) = state.recurrence(target) else {
+            return Err(wrong("id", "the task has no schedule: to run it once more, trigger it"));
+        };
+        if recurrence.details.from_finish {
+            return Err(wrong(
+                "id",
+                "its fire times count from the end of runs, so the past has none",
+            ));
+        }
+        let own = state.due_time(target, Timestamp::MAX);
+        let end = range.to.min(own.unwrap_or(range.to)).min(at.plus_micros(1));
+        // A period is counted from any of its fire times.
+        let known = own.or_else(|| state.last_fire_time(target)).unwrap_or(at);
+        match self.firing.from(recurrence, known, range.from).filter(|next| *next < end) {
+            Some(next) => Ok(BackfillView { next, end, parallel: range.parallel }),
+            None => {
+                Err(wrong("from", "the schedule names no fire time in this range that has passed"))
+            }
+        }
+    }
+
+    /// A task as a backfill would make it.
+    pub(super) fn with_hand(&self, target: RecordRef, hand: BackfillView, state: &State) -> Reply {
+        match self.task_view(target, state) {
+            Some(mut view) => {
+                view.backfill = Some(hand);
+                Reply::Task(view)
+            }
+            None => Reply::not_live(state),
+        }
+    }
+
+    /// Lets a queue, or the cluster, start nothing, or go on.
+    pub(super) fn plan_valve(
+        &mut self,
+        at: Timestamp,
+        (ticket, queue): (Ticket, Box<str>),
+        pause: Option<&str>,
+        state: &State,
+    ) {
+        // As of a task's pause.
+        let pause = match (pause, state.pause_of(&queue)) {
+            (Some(""), Some(held)) => Some(&*held.note),
+            (pause, _) => pause,
+        };
+        let command = Command::Valve { queue: &queue, pause };
+        let origin = Origin::Valve { ticket, queue: queue.clone() };
+        self.push(at, &command, origin);
+    }
+}
+
+/// A fire time of the old rule when an edit brings another rule.
+enum Due {
+    Nothing,
+    /// It is taken first; the edit comes again with the next turn.
+    Fires,
+    /// Nobody takes it, nor so many after it: they are recorded as skipped.
+    Passed(Passed),
+    Refused(Rejection),
+}
+
+/// To guess its first fire time, or none, would end the schedule.
+fn unknown_zone() -> Rejection {
+    let detail = "the program of the leading node does not know this time zone: upgrade that node";
+    Rejection::Invalid { field: "timezone".into(), detail: detail.into() }
+}
+
+/// It would end the schedule, which nobody asks for by another time.
+fn never_fires() -> Rejection {
+    let detail = "the schedule names no moment that is still to come; to end the task, cancel it";
+    Rejection::Invalid { field: "cron_expr".into(), detail: detail.into() }
+}
+
+/// A task of the other kind cannot be made by an edit: its runs would mean something else.
+fn other_kind(recurs: bool) -> Rejection {
+    let (field, detail) = if recurs {
+        ("schedule", "the task runs once and cannot become recurring: delete it and submit it anew")
+    } else {
+        (
+            "schedule",
+            "the task recurs and cannot become one that runs once: delete it and submit it anew",
+        )
+    };
+    Rejection::Invalid { field: field.into(), detail: detail.into() }
+}

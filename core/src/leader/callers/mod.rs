@@ -1,0 +1,11 @@
+//! What callers ask of a leader, from the question to its answer.
+
+pub mod admission;
+mod change;
+mod edit;
+pub mod follow;
+pub mod intake;
+pub(super) mod replies;
+#[cfg(test)]
+mod tests;
+mod troubles;

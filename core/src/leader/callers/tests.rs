@@ -1,0 +1,325 @@
+//! A leadership with a state and a worker: who gets a free slot, and what becomes of edits and pauses
+//! while fire times are due.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::admission::{Asked, Change};
+use crate::ask::{Rejection, Reply, Seen};
+use crate::effect::Effect;
+use crate::frame::{Hello, LeaderFrame, WorkerFrame};
+use crate::id::{IndexKey, InstanceId, SessionId, Ticket};
+use crate::leader::tests::{at, leading, profile};
+use crate::leader::{Confirm, Leader};
+use crate::limits;
+use crate::machine::Outbox;
+use crate::spec::{
+    Details, DstFold, DstGap, Misfire, NewTask, Overlap, Profile, Recurrence, Rule, Schedule,
+};
+use crate::state::view::{TaskStatus, TaskView};
+use crate::state::{Changes, Missed, State};
+use crate::time::{Now, Timestamp};
+
+struct Rig {
+    state: State,
+    leader: Leader,
+    index: u64,
+    out: Outbox<Effect>,
+}
+
+impl Rig {
+    fn new() -> Self {
+        let state = State::new(IndexKey([7; 16]));
+        let leader = leading(&state);
+        Self { state, leader, index: 0, out: Outbox::new() }
+    }
+
+    /// A worker with one slot, for one type.
+    fn worker(&mut self, number: u64, kind: &str) {
+        let (session, instance) = (SessionId(number), InstanceId(number));
+        let hello = Hello {
+            name: "w".into(),
+            instance,
+            slots: 1,
+            kinds: [kind.into()].into(),
+            queues: Vec::new(),
+            labels: Vec::new(),
+            tokens: Vec::new(),
+            draining: false,
+            lease: limits::LEASE_TTL,
+        };
+        let frame = WorkerFrame::Hello(hello);
+        self.leader.hear(at(0), session, frame, &self.state, &mut self.out);
+        self.leader.confirmed(at(0), Confirm::Hello(session), &self.state, &mut self.out);
+        self.turn(at(0));
+    }
+
+    fn submit(&mut self, task: NewTask) {
+        self.leader.submit(Ticket(1), ([task].into(), false), None, &self.state, &mut self.out);
+    }
+
+    fn ask(&mut self, id: &str, change: Change) {
+        let asked = Asked {
+            ticket: Ticket(2),
+            id: id.into(),
+            change,
+            past: None,
+            confirmed: true,
+            by: None,
+        };
+        self.leader.change(asked, &self.state, &mut self.out);
+    }
+
+    fn plan(&mut self, now: Now) -> Vec<Bytes> {
+        self.leader.plan(now, &self.state, &mut Vec::new(), &mut self.out);
+        let mut planned = Vec::new();
+        while let Some(data) = self.leader.next_proposal() {
+            planned.push(data);
+            self.leader.proposed(2, self.index + planned.len() as u64);
+        }
+        planned
+    }
+
+    fn apply(&mut self, now: Now, entries: Vec<Bytes>) {
+        for entry in entries {
+            self.index += 1;
+            let mut changes = Changes::default();
+            self.state.apply(self.index, &entry, &mut changes).expect("the level is ours");
+            let place = (2, self.index);
+            self.leader.applied(now, place, &self.state, &changes, &mut self.out);
+        }
+        self.leader.end_turn(now, &self.state, &mut self.out);
+    }
+
+    /// Plans and applies until there is nothing left to do.
+    fn turn(&mut self, now: Now) {
+        for _ in 0..10 {
+            let planned = self.plan(now);
+            if planned.is_empty() {
+                return;
+            }
+            self.apply(now, planned);
+        }
+        panic!("the leader spins");
+    }
+
+    fn replies(&mut self) -> Vec<Reply> {
+        let answered = |effect| match effect {
+            Effect::Answer { ticket: Ticket(2), reply } => Some(reply),
+            _ => None,
+        };
+        self.out.drain().filter_map(answered).collect()
+    }
+
+    /// What workers were told to run.
+    fn sent(&mut self) -> Vec<Box<str>> {
+        let opens = |effect| match effect {
+            Effect::ToWorker { frame: LeaderFrame::Open(opens), .. } => Some(opens),
+            _ => None,
+        };
+        self.out.drain().filter_map(opens).flatten().map(|open| open.task_id).collect()
+    }
+
+    fn view(&self, id: &str) -> TaskView {
+        let task = self.state.find(id).expect("it is in memory");
+        *self.leader.task_view(task, &self.state).expect("it is in memory")
+    }
+}
+
+fn second(second: u64) -> Timestamp {
+    at(second).wall
+}
+
+fn task(id: &str, kind: &str, priority: u8, schedule: Schedule) -> NewTask {
+    let (name, payload) = (Box::default(), Bytes::new());
+    let profile = Profile { kind: kind.into(), ..profile() };
+    NewTask { id: id.into(), name, payload, priority, schedule, profile, recalled: Vec::new() }
+}
+
+fn recurring(rule: Rule) -> NewTask {
+    let (misfire, overlap) = (Misfire::FireOnce, Overlap::Allow);
+    let recurrence =
+        Recurrence { rule, misfire, catch_up_ms: 86_400_000, overlap, details: Details::default() };
+    task("r", "exec", 5, Schedule::Recurring(Box::new(recurrence)))
+}
+
+fn every(seconds: u64) -> NewTask {
+    recurring(Rule::Every { period_ms: seconds * 1_000, start: None })
+}
+
+fn yearly(zone: &str) -> NewTask {
+    let (gap, fold) = (DstGap::Auto, DstFold::Auto);
+    recurring(Rule::Cron { expr: "0 0 1 1 *".into(), zone: zone.into(), gap, fold })
+}
+
+fn update(task: NewTask) -> Change {
+    Change::Update { task: Box::new(task), seen: Seen::default() }
+}
+
+fn pause(pause: Option<&str>) -> Change {
+    Change::Valve { pause: pause.map(Into::into) }
+}
+
+/// One slot is free, the moment of an urgent run has come, and a submit arrives before any entry has
+/// told the state so.
+#[test]
+fn a_new_task_never_takes_the_slot_of_a_run_that_wakes_with_it() {
+    let mut rig = Rig::new();
+    rig.worker(1, "exec");
+    rig.submit(task("urgent", "exec", 9, Schedule::At(second(2))));
+    rig.turn(at(1));
+    rig.submit(task("later", "exec", 0, Schedule::Now));
+    rig.turn(at(2));
+    assert_eq!(rig.sent(), ["urgent".into()]);
+    assert_eq!(rig.view("later").status, TaskStatus::Ready);
+}
+
+#[test]
+fn a_new_task_starts_within_one_commit_beside_timers_that_want_other_workers() {
+    let mut rig = Rig::new();
+    rig.worker(1, "exec");
+    rig.worker(2, "mail");
+    rig.submit(task("urgent", "exec", 9, Schedule::At(second(2))));
+    rig.turn(at(1));
+    rig.submit(task("letter", "mail", 0, Schedule::Now));
+    let planned = rig.plan(at(2));
+    rig.apply(at(2), planned);
+    assert_eq!(rig.sent(), ["letter".into()]);
+}
+
+#[test]
+fn a_new_task_of_a_paused_queue_is_promised_no_slot() {
+    let mut rig = Rig::new();
+    rig.worker(1, "exec");
+    rig.ask("default", pause(Some("")));
+    rig.turn(at(1));
+    rig.submit(task("held", "exec", 9, Schedule::Now));
+    let mut other = task("free", "exec", 0, Schedule::Now);
+    other.profile.queue = "mail".into();
+    let planned = rig.plan(at(2));
+    rig.apply(at(2), planned);
+    rig.submit(other);
+    rig.turn(at(2));
+    assert_eq!(rig.sent(), ["free".into()]);
+}
+
+#[test]
+fn another_rule_waits_until_what_is_due_has_fired() {
+    let mut rig = Rig::new();
+    rig.submit(every(60));
+    rig.turn(at(0));
+    rig.ask("r", update(every(7)));
+    let planned = rig.plan(at(60));
+    rig.apply(at(60), planned);
+    assert_eq!(rig.replies(), [], "it fires first");
+    let view = rig.view("r");
+    assert_eq!((view.status, view.revision, view.runs_count), (TaskStatus::Ready, 1, 1));
+    rig.turn(at(61));
+    let [Reply::Task(view)] = &rig.replies()[..] else { panic!("it is answered once") };
+    assert_eq!((view.revision, view.next_run_at), (2, Some(second(68))));
+}
+
+#[test]
+fn an_edit_that_waits_is_answered_when_leadership_ends() {
+    let mut rig = Rig::new();
+    rig.submit(every(60));
+    rig.turn(at(0));
+    rig.ask("r", update(every(7)));
+    rig.plan(at(60));
+    let mut out = Outbox::new();
+    rig.leader.step_down(&Rejection::NoLeader, &LeaderFrame::NotLeader { leader: None }, &mut out);
+    let answered = out.drain().any(|effect| {
+        let reply = Reply::Rejected(Rejection::NoLeader);
+        effect == Effect::Answer { ticket: Ticket(2), reply }
+    });
+    assert!(answered, "nothing was done, and it is told so");
+}
+
+#[test]
+fn while_the_cluster_is_paused_nothing_fires_and_an_edit_passes_over_what_is_due() {
+    let mut rig = Rig::new();
+    rig.submit(every(60));
+    rig.ask("", pause(Some("a release")));
+    rig.turn(at(0));
+    rig.replies();
+    assert_eq!(rig.plan(at(150)).len(), 0);
+    let woken = rig.leader.next_deadline(at(150), &rig.state).map(|deadline| deadline.why);
+    assert!(woken.is_none_or(|why| !why.contains("fire")), "{woken:?}");
+    rig.ask("r", update(every(7)));
+    rig.turn(at(150));
+    let [Reply::Task(view)] = &rig.replies()[..] else { panic!("it does not wait") };
+    let last = view.last_run.as_ref().expect("what was due has a run");
+    assert_eq!(&*last.reason, "edited; 1 further fire time was missed");
+    rig.ask("", pause(None));
+    rig.turn(at(156));
+    assert_eq!(rig.view("r").runs_count, 1);
+    rig.turn(at(157));
+    assert_eq!(rig.view("r").runs_count, 2);
+}
+
+#[test]
+fn a_resumed_schedule_passes_over_what_it_missed_or_hands_it_to_its_policy() {
+    for (missed, runs, status) in
+        [(Missed::Skip, 1, TaskStatus::Waiting), (Missed::Run, 2, TaskStatus::Ready)]
+    {
+        let mut rig = Rig::new();
+        rig.submit(every(60));
+        rig.turn(at(0));
+        rig.ask("r", Change::Pause { note: "".into() });
+        rig.turn(at(1));
+        rig.turn(at(200));
+        assert_eq!(rig.view("r").runs_count, 0);
+        rig.ask("r", Change::Resume { missed });
+        rig.turn(at(200));
+        let view = rig.view("r");
+        let next = Some(second(240));
+        assert_eq!((view.runs_count, view.status, view.next_run_at), (runs, status, next));
+    }
+}
+
+/// Mars has no time zone that this program knows.
+#[test]
+fn a_schedule_that_was_left_alone_fires_once_it_has_a_calendar_that_is_known() {
+    let mut rig = Rig::new();
+    rig.submit(every(60));
+    rig.turn(at(0));
+    rig.ask("r", update(yearly("Mars/Phobos")));
+    rig.turn(at(1));
+    let [Reply::Rejected(Rejection::Invalid { field, .. })] = &rig.replies()[..] else {
+        panic!("to guess its fire times would end it")
+    };
+    assert_eq!(&**field, "timezone");
+    // Another leader knew it.
+    let mut rig = Rig { state: crate::leader::tests::two_schedules(), index: 1, ..Rig::new() };
+    rig.turn(at(20));
+    assert_eq!(rig.leader.schedules_left(), 1);
+    let mut known = every(7);
+    known.id = "far".into();
+    rig.ask("far", update(known));
+    rig.turn(at(21));
+    assert_eq!(rig.leader.schedules_left(), 0);
+    rig.turn(at(28));
+    assert_eq!(rig.view("far").status, TaskStatus::Ready);
+}
+
+#[test]
+fn another_end_leaves_the_clock_of_a_period() {
+    for from_finish in [false, true] {
+        let task = |ends_at| {
+            let mut task = every(60);
+            if let Schedule::Recurring(recurrence) = &mut task.schedule {
+                recurrence.details = Details { ends_at, from_finish, ..Details::default() };
+            }
+            task
+        };
+        let mut rig = Rig::new();
+        rig.submit(task(None));
+        rig.turn(at(0));
+        rig.ask("r", update(task(Some(second(600)))));
+        rig.turn(at(50));
+        let view = rig.view("r");
+        assert_eq!((view.revision, view.next_run_at), (2, Some(second(60))));
+    }
+}

@@ -1,0 +1,314 @@
+//! What is wrong with tasks: what a person should look at first, with what to do about it.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::ask::{Reply, Trouble, TroubleKind, pattern};
+use crate::leader::Leader;
+use crate::spec::{Needs, steps};
+use crate::state::view::{PauseView, TaskStatus, WaitCode};
+use crate::state::{ReadyClass, ReadyRun, State};
+use crate::time::{Now, Timestamp};
+
+/// Tasks that one trouble names.
+const NAMED_MAX: usize = 20;
+/// Schedules, or changed tasks, that one answer looks at: it is given on the node's thread.
+const LOOK_MAX: usize = 2_000;
+/// Classes of ready runs that one answer looks at.
+const CLASSES_MAX: usize = 10_000;
+/// A run that waits for longer is late.
+const LATE: Duration = Duration::from_secs(10);
+/// A pause that lasts longer may be forgotten.
+const FORGOTTEN: Duration = Duration::from_secs(86_400);
+/// Fire times in a row that were skipped.
+const SKIPPED_MIN: u32 = 3;
+
+/// Tasks in the same trouble.
+#[derive(Debug)]
+struct Group {
+    since: Timestamp,
+    count: u64,
+    tasks: Vec<Box<str>>,
+}
+
+impl Group {
+    const fn new() -> Self {
+        Self { since: Timestamp::MAX, count: 0, tasks: Vec::new() }
+    }
+
+    fn add(&mut self, since: Timestamp, id: &str) {
+        self.since = self.since.min(since);
+        self.count += 1;
+        if self.tasks.len() < NAMED_MAX {
+            self.tasks.push(id.into());
+        }
+    }
+
+    /// The trouble, told by `one` of a single task and by `many` of several.
+    fn told(
+        self,
+        kind: TroubleKind,
+        one: impl FnOnce(&str) -> String,
+        many: impl FnOnce(u64) -> String,
+    ) -> Option<Trouble> {
+        let Self { since, count, tasks } = self;
+        let message = match (count, tasks.first()) {
+            (0, _) | (_, None) => return None,
+            (1, Some(id)) => one(id),
+            (_, Some(_)) => many(count),
+        };
+        Some(Trouble { kind, since, count, message, tasks })
+    }
+}
+
+impl Leader {
+    /// All troubles, the worst kinds first.
+    pub fn troubles(&self, now: Now, state: &State) -> Reply {
+        let mut troubles = failing(state);
+        troubles.extend(self.waiting(now, state));
+        troubles.extend(busy(state));
+        let (paused, more) = paused(now, state);
+        troubles.extend(paused);
+        troubles.sort_by_key(|trouble| (trouble.kind, trouble.since));
+        let capped = more || state.failing_len() > LOOK_MAX || state.busy_len() > LOOK_MAX;
+        Reply::Troubles { troubles, capped }
+    }
+
+    /// Runs that wait for a worker, line by line; and schedules that nobody here can read.
+    fn waiting(&self, now: Now, state: &State) -> Vec<Trouble> {
+        let late = |since: Timestamp| now.wall.since(since) > LATE;
+        let passed = state.passed();
+        let mut troubles: Vec<Trouble> = state
+            .ready_classes()
+            .take(CLASSES_MAX)
+            .filter_map(|class| {
+                let since = state.oldest_ready(class.class).filter(|since| late(*since))?;
+                let len = class.len - passed.get(&class.class).copied().unwrap_or(0);
+                Some(self.line(&ReadyClass { len, ..class }, since, state))
+            })
+            .collect();
+        let left = self.schedules_left();
+        if left > 0 {
+            let message = format!(
+                "{left} schedules are due and do not fire: the leader's program does not know their \
+                 time zones; upgrade it"
+            );
+            let since = state.next_fire().unwrap_or(now.wall);
+            let kind = TroubleKind::Late;
+            troubles.push(Trouble { kind, since, count: left, message, tasks: Vec::new() });
+        }
+        troubles
+    }
+
+    fn line(&self, class: &ReadyClass<'_>, since: Timestamp, state: &State) -> Trouble {
+        let (queue, kind) = (class.queue, class.kind);
+        let runs = if class.len == 1 { "a run waits" } else { "runs wait" };
+        let (lack, why) = self.lack(queue, kind, class.needs);
+        let (trouble, message) = if lack == WaitCode::NoWorkerForLabels {
+            (
+                TroubleKind::NoWorker,
+                format!("{runs}: {why}; start one with such --label and --slots"),
+            )
+        } else if lack == WaitCode::NoFreeSlot {
+            let why = format!(
+                "{runs} in queue {queue}: every worker that runs type {kind} is busy; start more \
+                 workers, or give them more --slots"
+            );
+            (TroubleKind::Late, why)
+        } else {
+            let start = match kind {
+                "exec" => "--allow-exec".into(),
+                "http" => "--allow-http URL-PREFIX".into(),
+                other => format!("--handler {other}=COMMAND"),
+            };
+            let why = format!(
+                "{runs}: no connected worker runs type {kind} in queue {queue}; start one with \
+                 {start}"
+            );
+            (TroubleKind::NoWorker, why)
+        };
+        let free = |run: &ReadyRun| !state.is_key_full(run.key);
+        let named = state.ready(class.class).filter(free).take(NAMED_MAX);
+        let mut tasks: Vec<Box<str>> =
+            named.filter_map(|run| state.id_of(run.target)).map(Into::into).collect();
+        tasks.dedup();
+        Trouble { kind: trouble, since, count: class.len as u64, message, tasks }
+    }
+
+    /// What workers lack for a run that stands in line.
+    pub(super) fn lack(&self, queue: &str, kind: &str, needs: &Needs) -> (WaitCode, String) {
+        let mut serving = self.sessions.serving(queue, kind).peekable();
+        let (served, met) = (serving.peek().is_some(), serving.any(|it| it.meets(needs)));
+        if met && needs.broadcast {
+            (WaitCode::NoFreeSlot, "it begins when the workers have found the leader".into())
+        } else if kind == steps::KIND {
+            (WaitCode::NoFreeSlot, "its steps are about to begin".into())
+        } else if met {
+            (WaitCode::NoFreeSlot, "every worker that could run it is busy".into())
+        } else if served {
+            let slots = (needs.more_slots > 0).then(|| format!("{} slots", needs.slots()).into());
+            let all: Vec<Box<str>> = needs.require.iter().cloned().chain(slots).collect();
+            (
+                WaitCode::NoWorkerForLabels,
+                format!(
+                    "no worker that runs type {kind} in queue {queue} has {}",
+                    all.join(" and ")
+                ),
+            )
+        } else {
+            (
+                WaitCode::NoWorkerForType,
+                format!("no connected worker runs type {kind} in queue {queue}"),
+            )
+        }
+    }
+}
+
+/// Schedules that fail, those with the same error together.
+fn failing(state: &State) -> Vec<Trouble> {
+    let mut groups: BTreeMap<String, (Group, String)> = BTreeMap::new();
+    for schedule in state.failing().take(LOOK_MAX) {
+        let failed = schedule.last_run.filter(|run| run.status == TaskStatus::Failed);
+        let reason = failed.map_or("", |run| &*run.reason).lines().next().unwrap_or_default();
+        let times = match schedule.failures {
+            1 => String::from("its latest run failed"),
+            times => format!("failed {times} times in a row"),
+        };
+        let (group, said) = groups
+            .entry(pattern(reason))
+            .or_insert_with(|| (Group::new(), format!("{times}{}", because(reason))));
+        group.add(schedule.since, schedule.id);
+        if group.count == 2 {
+            *said = format!("schedules fail{}", because(reason));
+        }
+    }
+    let told = groups.into_values().filter_map(|(group, said)| {
+        group.told(
+            TroubleKind::Failing,
+            |id| format!("{said}; `dtask task logs {id}` shows what it printed"),
+            |_| format!("{said}; `dtask task list --failing` lists them"),
+        )
+    });
+    told.collect()
+}
+
+fn because(reason: &str) -> String {
+    if reason.is_empty() { String::new() } else { format!(": {reason}") }
+}
+
+/// Schedules that do not keep up with their fire times.
+fn busy(state: &State) -> Vec<Trouble> {
+    let (mut overrunning, mut skipping) = (Group::new(), Group::new());
+    for schedule in state.busy().take(LOOK_MAX) {
+        if schedule.skips && schedule.later >= SKIPPED_MIN {
+            skipping.add(schedule.since, schedule.id);
+        } else if schedule.running {
+            overrunning.add(schedule.since, schedule.id);
+        }
+    }
+    let remedy = "give them more time between fire times, or a --timeout";
+    let overrunning = overrunning.told(
+        TroubleKind::Overrunning,
+        |_| format!("its next fire time came while it runs; {remedy}"),
+        |_| format!("schedules still ran when their next fire time came; {remedy}"),
+    );
+    let skipping = skipping.told(
+        TroubleKind::Skipping,
+        |id| {
+            format!(
+                "one fire time after the other is skipped, since an earlier run has not ended; \
+                 `dtask task runs {id}` shows it, `dtask task cancel {id} --run N` ends it"
+            )
+        },
+        |_| {
+            "schedules skip one fire time after the other, since earlier runs have not ended; \
+             `dtask task runs ID` shows them"
+                .into()
+        },
+    );
+    overrunning.into_iter().chain(skipping).collect()
+}
+
+/// What has been paused for more than a day; and whether there may be more.
+fn paused(now: Now, state: &State) -> (Vec<Trouble>, bool) {
+    let old = |pause: &PauseView| now.wall.since(pause.since) > FORGOTTEN;
+    let note = |pause: &PauseView| because(&pause.note);
+    let queues = state.paused_queues().filter(|(_, pause)| old(pause)).map(|(queue, pause)| {
+        let (what, remedy) = match queue {
+            "" => ("the cluster".into(), "dtask cluster resume".into()),
+            queue => (format!("queue {queue}"), format!("dtask queue resume {queue}")),
+        };
+        let message = format!("{what} is paused{}; `{remedy}` lets it go on", note(pause));
+        let (kind, since) = (TroubleKind::Paused, pause.since);
+        Trouble { kind, since, count: 1, message, tasks: Vec::new() }
+    });
+    let mut troubles: Vec<Trouble> = queues.collect();
+    let (tasks, more) = state.paused_tasks(LOOK_MAX);
+    let (mut group, mut why) = (Group::new(), String::new());
+    for (id, pause) in tasks.into_iter().filter(|(_, pause)| old(pause)) {
+        group.add(pause.since, id);
+        why = note(pause);
+    }
+    troubles.extend(group.told(
+        TroubleKind::Paused,
+        |id| format!("it is paused{why}; `dtask task resume {id}` lets it go on"),
+        |_| "tasks are paused; `dtask task resume ID` lets one go on".into(),
+    ));
+    (troubles, more)
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::boxed::Box;
+
+    use super::*;
+    use crate::id::IndexKey;
+    use crate::leader::tests::{at, by, create, leading, profile};
+    use crate::spec::Rule;
+    use crate::state::command::entry::EntryBuilder;
+    use crate::state::{Applied, Changes, Command, Create, Start};
+
+    /// A run that nobody can take, and a schedule that somebody has paused, at second 1,000.
+    fn waiting() -> State {
+        let mut state = State::new(IndexKey([7; 16]));
+        let mut changes = Changes::default();
+        let mut entry = EntryBuilder::new(1, at(0).wall);
+        entry.intern(&profile());
+        entry.push(&Command::Create(create("stuck", None)));
+        let recurrence = Box::new(by(Rule::Every { period_ms: 60_000, start: None }));
+        let start = Start::Recurring { recurrence, next: Some(at(60).wall) };
+        entry.push(&Command::Create(Create { start, ..create("paused", None) }));
+        state.apply(1, &entry.finish(), &mut changes).expect("the level is ours");
+        let Some(Applied::Created { task: target, .. }) = changes.answers.last().copied() else {
+            panic!("{:?}", changes.answers)
+        };
+        let mut entry = EntryBuilder::new(1, at(0).wall);
+        entry.push(&Command::Pause { target, note: "holidays" });
+        changes.clear();
+        state.apply(2, &entry.finish(), &mut changes).expect("the level is ours");
+        state
+    }
+
+    #[test]
+    fn what_waits_is_told_once_it_is_late_and_a_pause_once_it_may_be_forgotten() {
+        let state = waiting();
+        let leader = leading(&state);
+        let told = |seconds| match leader.troubles(at(seconds), &state) {
+            Reply::Troubles { troubles, capped: false } => troubles,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(told(10), []);
+        let late = told(11);
+        let [stuck] = &late[..] else { panic!("{late:?}") };
+        assert_eq!((stuck.kind, stuck.since, stuck.count), (TroubleKind::NoWorker, at(0).wall, 1));
+        assert_eq!(stuck.tasks, ["stuck".into()]);
+        assert!(stuck.message.contains("--allow-exec"), "{}", stuck.message);
+        let forgotten = told(86_401).pop().expect("both");
+        assert_eq!((forgotten.kind, &*forgotten.tasks[0]), (TroubleKind::Paused, "paused"));
+        assert!(forgotten.message.contains("holidays"), "{}", forgotten.message);
+    }
+}

@@ -1,0 +1,60 @@
+//! Runs with steps begin at the leader's word, as others do, and take no slot (P18.2). For a broadcast it
+//! names the workers (P18.7).
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use super::Pairing;
+use crate::leader::Leader;
+use crate::leader::draft::Origin;
+use crate::limits;
+use crate::spec::steps;
+use crate::state::{Command, ReadyRun, State};
+use crate::time::{Now, Timestamp};
+
+impl Leader {
+    /// Begins those that have stood longest, up to a thousand steps or so in one entry (P1.5).
+    pub(in crate::leader) fn plan_begins(
+        &mut self,
+        now: Now,
+        at: Timestamp,
+        state: &State,
+        opens: &[Pairing],
+    ) {
+        // While alarms are left over, what has begun goes first.
+        if state.is_plain() || state.is_behind_alarms() {
+            return;
+        }
+        // They stand before these opens in the entry, and must not take the key of an older one.
+        let turns: BTreeSet<_> = opens.iter().filter_map(|open| open.turn).collect();
+        let free = |run: &ReadyRun| {
+            let is_first = |key| turns.range((key, 0)..(key, run.sequence)).next().is_none();
+            !state.is_key_full(run.key) && run.key.is_none_or(is_first)
+        };
+        let (mut crews, mut runs) = (Vec::<Vec<Box<str>>>::new(), Vec::new());
+        for line in state.open_lines(at) {
+            let Some((queue, kind, needs)) = state.names_of(line.class) else { continue };
+            let mut names = BTreeSet::new();
+            if needs.broadcast && self.registry.has_gathered(now.mono, &self.sessions) {
+                let able = self.sessions.serving(queue, kind).filter(|it| it.meets(needs));
+                names.extend(able.map(|session| &session.hello.name));
+            }
+            if !names.is_empty() || kind == steps::KIND && !needs.broadcast {
+                let first = state.ready(line.class).filter(free).take(limits::ENTRY_COMMANDS_MAX);
+                runs.extend(first.map(|run| (run, crews.len())));
+                crews.push(names.into_iter().take(limits::STEPS_MAX).cloned().collect());
+            }
+        }
+        runs.sort_unstable_by_key(|(run, _)| run.sequence);
+        let mut begun = 0;
+        for (ReadyRun { target, .. }, crew) in runs {
+            let workers: Vec<&str> = crews[crew].iter().map(|name| &**name).collect();
+            begun += 1 + workers.len() + state.steps_len(target);
+            self.push(at, &Command::Begin { target, workers }, Origin::Begin);
+            if begun >= limits::STEPS_MAX {
+                return;
+            }
+        }
+    }
+}

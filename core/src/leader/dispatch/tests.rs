@@ -1,0 +1,310 @@
+//! Who starts next, and where.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Floor, pair};
+use crate::frame::Hello;
+use crate::id::{IndexKey, InstanceId, SessionId, Slot, Token};
+use crate::leader::tests::profile;
+use crate::leader::workers::sessions::Sessions;
+use crate::machine::Outbox;
+use crate::spec::{AttemptOutcome, Conditions, Needs, Profile};
+use crate::state::command::entry::EntryBuilder;
+use crate::state::{
+    Applied, Becomes, Changes, Close, Command, Create, NewLimits, Open, Start, State,
+};
+use crate::time::{Instant, Timestamp};
+
+const NOW: Instant = Instant::from_micros(0);
+
+/// So many at once.
+fn most(concurrency: u32) -> NewLimits {
+    NewLimits { concurrency: Becomes::Is(concurrency), ..NewLimits::default() }
+}
+
+/// A state, workers, and what the leader keeps between its plans.
+struct Rig {
+    state: State,
+    sessions: Sessions,
+    floor: Floor,
+    index: u64,
+}
+
+/// A run that has started.
+struct Begun {
+    id: Box<str>,
+    worker: InstanceId,
+    slot: Slot,
+    token: Token,
+}
+
+impl Rig {
+    /// Workers by their slots and the queues that they serve; none are all.
+    fn new(workers: &[(u32, &[&str])]) -> Self {
+        let (sessions, floor) = (Sessions::default(), Floor::default());
+        let mut rig = Self { state: State::new(IndexKey([7; 16])), sessions, floor, index: 0 };
+        for (number, (slots, queues)) in (1..).zip(workers) {
+            rig.join(number, *slots, queues);
+        }
+        rig
+    }
+
+    fn join(&mut self, number: u64, slots: u32, queues: &[&str]) {
+        let instance = InstanceId(number);
+        self.apply(&[Command::RegisterInstance { instance, name: "w", lease_ms: 0 }], "");
+        let hello = Hello {
+            name: "w".into(),
+            instance,
+            slots,
+            kinds: alloc::vec!["exec".into(), "other".into()],
+            queues: queues.iter().map(|&queue| queue.into()).collect(),
+            labels: alloc::vec![format!("number={number}").into()],
+            tokens: Vec::new(),
+            draining: false,
+            lease: Duration::from_secs(15),
+        };
+        let session = SessionId(number);
+        assert!(self.sessions.hello(NOW, session, hello, &mut Outbox::new()));
+        self.sessions.session_mut(session).expect("it is there").active = true;
+    }
+
+    fn apply(&mut self, commands: &[Command<'_>], queue: &str) -> Changes {
+        self.apply_with(&Profile { queue: queue.into(), ..profile() }, commands)
+    }
+
+    fn apply_with(&mut self, profile: &Profile, commands: &[Command<'_>]) -> Changes {
+        let mut entry = EntryBuilder::new(1, Timestamp::from_seconds(1_000));
+        entry.intern(profile);
+        for command in commands {
+            entry.push(command);
+        }
+        self.index += 1;
+        let mut changes = Changes::default();
+        self.state.apply(self.index, &entry.finish(), &mut changes).expect("the level is ours");
+        self.state.audit().expect("the state is consistent");
+        changes
+    }
+
+    fn submit(&mut self, queue: &str, priority: u8, ids: impl Iterator<Item = u32>) {
+        for id in ids {
+            let id = format!("{queue}-{priority}-{id}");
+            let (start, open) = (Start::Ready, None);
+            let create = Create { priority, start, ..crate::leader::tests::create(&id, open) };
+            self.apply(&[Command::Create(create)], queue);
+        }
+    }
+
+    fn submit_needy(&mut self, id: &str, priority: u8, needs: Needs) {
+        let conditions = Conditions { needs, ..Conditions::default() }.boxed();
+        let create = Create { priority, ..crate::leader::tests::create(id, None) };
+        self.apply_with(&Profile { conditions, ..profile() }, &[Command::Create(create)]);
+    }
+
+    /// A run of the one key that there is.
+    fn submit_keyed(&mut self, id: &str, kind: &str, priority: u8) {
+        let profile = Profile { kind: kind.into(), key: "k".into(), ..profile() };
+        let create = Create { priority, ..crate::leader::tests::create(id, None) };
+        self.apply_with(&profile, &[Command::Create(create)]);
+    }
+
+    /// One plan, whose runs start.
+    fn begin(&mut self) -> Vec<Begun> {
+        self.floor.renew(NOW, &mut self.sessions);
+        let (pairings, _) =
+            pair(self.state.at(), &self.state, (&mut self.floor, &self.sessions), 1_000);
+        let mut begun = Vec::new();
+        for pairing in pairings {
+            let (target, attempt, worker) = (pairing.target, pairing.attempt, pairing.instance);
+            self.sessions.started(worker);
+            let id = self.state.task_view(target).expect("it is there").id;
+            let open = Open { target, attempt, instance: worker };
+            let opened = self.apply(&[Command::Open(open)], "");
+            let &[Applied::Opened { token, .. }] = &*opened.answers else {
+                panic!("{:?}", opened.answers)
+            };
+            self.sessions.opened(&self.state.open_attempt(token).expect("it is open"));
+            begun.push(Begun { id, worker, slot: target.slot, token });
+        }
+        begun
+    }
+
+    fn end(&mut self, run: &Begun) {
+        self.sessions.closed(run.worker, run.token);
+        let close = Close {
+            slot: run.slot,
+            token: run.token,
+            outcome: AttemptOutcome::Succeeded,
+            started_at: None,
+            finished_at: None,
+            exit_code: None,
+            retryable: true,
+            output: b"",
+            error: "",
+            tail: b"",
+            again_after_ms: None,
+        };
+        self.apply(&[Command::Close(close)], "");
+    }
+
+    /// One plan, whose runs start and end: ids in their order, and who had them.
+    fn plan(&mut self) -> Vec<(Box<str>, u64)> {
+        let begun = self.begin();
+        begun.iter().for_each(|run| self.end(run));
+        begun.into_iter().map(|run| (run.id, run.worker.0)).collect()
+    }
+}
+
+fn place(order: &[(Box<str>, u64)], id: &str) -> Option<usize> {
+    order.iter().position(|(other, _)| **other == *id)
+}
+
+#[test]
+fn every_seventeenth_start_goes_to_whoever_has_stood_longest() {
+    let mut rig = Rig::new(&[(1, &[])]);
+    rig.submit("default", 0, 0..2);
+    rig.submit("default", 9, 0..40);
+    let order: Vec<_> = (0..42).flat_map(|_| rig.plan()).collect();
+    assert_eq!(place(&order, "default-0-0"), Some(16));
+    assert_eq!(place(&order, "default-0-1"), Some(33));
+    assert_eq!(place(&order, "default-9-16"), Some(17), "the others keep their order");
+}
+
+#[test]
+fn the_share_of_the_oldest_is_the_same_when_one_plan_fills_many_slots() {
+    let mut rig = Rig::new(&[(40, &[])]);
+    rig.submit("slow", 0, 0..2);
+    rig.submit("default", 9, 0..50);
+    let order = rig.plan();
+    assert_eq!(order.len(), 40);
+    let old: Vec<_> = (0..).zip(&order).filter(|(_, (id, _))| id.starts_with("slow")).collect();
+    assert_eq!(old.iter().map(|(place, _)| *place).collect::<Vec<i32>>(), [16, 33]);
+}
+
+#[test]
+fn workers_that_serve_other_queues_have_turns_of_their_own() {
+    // Counted over both, the one that serves the old run might never have a seventeenth.
+    let mut rig = Rig::new(&[(1, &["urgent"]), (1, &["urgent", "night"])]);
+    rig.submit("night", 0, 0..1);
+    rig.submit("urgent", 9, 0..60);
+    let order: Vec<_> = (0..20).flat_map(|_| rig.plan()).collect();
+    let second: Vec<_> = order.iter().filter(|(_, worker)| *worker == 2).collect();
+    assert_eq!(&*second[16].0, "night-0-0");
+}
+
+#[test]
+fn workers_that_live_for_a_few_runs_make_turns_together() {
+    let mut rig = Rig::new(&[]);
+    rig.submit("default", 0, 0..1);
+    rig.submit("default", 9, 0..40);
+    let mut order = Vec::new();
+    for worker in 1..=10 {
+        rig.join(worker, 1, &[]);
+        order.extend((0..4).flat_map(|_| rig.plan()));
+        rig.sessions.gone(SessionId(worker));
+    }
+    assert_eq!(place(&order, "default-0-0"), Some(16));
+}
+
+#[test]
+fn whoever_stands_behind_a_full_key_has_the_turn_of_the_oldest() {
+    let mut rig = Rig::new(&[(40, &[])]);
+    rig.submit_keyed("old", "exec", 0);
+    rig.submit("default", 0, 0..1);
+    // It starts first: of its key no other may then, and the old one keeps its place in the plan.
+    rig.submit_keyed("urgent", "other", 9);
+    rig.submit("default", 9, 0..50);
+    let order = rig.plan();
+    assert_eq!((place(&order, "urgent"), place(&order, "old")), (Some(0), None));
+    assert_eq!(place(&order, "default-0-0"), Some(16));
+}
+
+#[test]
+fn a_queue_that_runs_one_at_a_time_has_turns_too() {
+    let mut rig = Rig::new(&[(2, &[])]);
+    rig.apply(&[Command::Limit { queue: "mail", new: most(1) }], "");
+    rig.submit("mail", 0, 0..1);
+    rig.submit("mail", 9, 0..40);
+    rig.submit("default", 9, 0..40);
+    // Its runs and others start in turns: whenever one of the others does, it is full.
+    let (mut running, mut order) = (VecDeque::new(), Vec::new());
+    for _ in 0..40 {
+        let begun = rig.begin();
+        order.extend(begun.iter().map(|run| (run.id.clone(), run.worker.0)));
+        running.extend(begun);
+        if let Some(first) = running.pop_front() {
+            rig.end(&first);
+        }
+    }
+    assert_eq!(place(&order, "mail-0-0"), Some(16));
+}
+
+#[test]
+fn a_full_queue_keeps_no_other_from_starting_and_is_not_passed() {
+    let mut rig = Rig::new(&[(10, &[])]);
+    rig.apply(&[Command::Limit { queue: "mail", new: most(2) }], "");
+    rig.submit("mail", 9, 0..30);
+    rig.submit("default", 1, 0..3);
+    let started: Vec<_> = rig.plan().into_iter().map(|(id, _)| id).collect();
+    assert_eq!(started.iter().filter(|id| id.starts_with("mail")).count(), 2);
+    assert_eq!(started.len(), 5);
+}
+
+#[test]
+fn slots_are_taken_in_turns() {
+    let mut rig = Rig::new(&[(4, &[]), (4, &[])]);
+    rig.submit("default", 5, 0..4);
+    let mut who: Vec<_> = rig.plan().into_iter().map(|(_, worker)| worker).collect();
+    who.sort_unstable();
+    assert_eq!(who, [1, 1, 2, 2]);
+}
+
+#[test]
+fn of_keys_that_take_turns_each_has_the_turn_of_its_oldest() {
+    let mut rig = Rig::new(&[(1, &[])]);
+    for key in ["a", "b"] {
+        let profile = Profile { key: key.into(), ..profile() };
+        let ids = (0..40).map(|number| (format!("{key}-{number}"), 9));
+        for (id, priority) in [(format!("{key}-old"), 0)].into_iter().chain(ids) {
+            let create = Create { priority, ..crate::leader::tests::create(&id, None) };
+            rig.apply_with(&profile, &[Command::Create(create)]);
+        }
+    }
+    let order: Vec<_> = (0..40).flat_map(|_| rig.plan()).collect();
+    assert_eq!((place(&order, "a-old"), place(&order, "b-old")), (Some(16), Some(33)));
+}
+
+#[test]
+fn what_is_required_is_waited_for_and_what_is_preferred_is_not() {
+    let mut rig = Rig::new(&[(1, &[]), (5, &[])]);
+    let first = || alloc::vec!["number=1".into()];
+    rig.submit_needy("likes", 5, Needs { prefer: first(), ..Needs::default() });
+    rig.submit_needy("must", 5, Needs { require: first(), ..Needs::default() });
+    rig.submit_needy("makes-do", 5, Needs { prefer: first(), ..Needs::default() });
+    let told = |runs: &[Begun]| {
+        runs.iter().map(|it| format!("{} {}", it.id, it.worker)).collect::<Vec<_>>()
+    };
+    let begun = rig.begin();
+    assert_eq!(told(&begun), ["likes 1", "makes-do 2"]);
+    rig.end(&begun[0]);
+    assert_eq!(told(&rig.begin()), ["must 1"]);
+}
+
+#[test]
+fn small_urgent_runs_do_not_keep_a_large_one_out_for_ever() {
+    let mut rig = Rig::new(&[(4, &[])]);
+    rig.submit_needy("large", 0, Needs { more_slots: 3, ..Needs::default() });
+    rig.submit("default", 9, 0..60);
+    let mut running = rig.begin();
+    for _ in 0..25 {
+        rig.end(&running.remove(0));
+        running.extend(rig.begin());
+        if running.iter().any(|run| &*run.id == "large") {
+            return assert_eq!(running.len() + rig.begin().len(), 1, "it takes all four slots");
+        }
+    }
+    panic!("it never started");
+}

@@ -1,0 +1,229 @@
+//! A leadership and its history database, without a host: what is lost, and what is dropped while a
+//! batch is out.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use crate::effect::Effect;
+use crate::id::{Slot, Token};
+use crate::leader::tests::{at, by, create, leading, one_attempt, profile};
+use crate::leader::{HistoryCursor, Leader};
+use crate::limits;
+use crate::machine::Outbox;
+use crate::spec::{AttemptOutcome, Rule};
+use crate::state::command::entry::{EntryBuilder, EntryRef};
+use crate::state::outbox::HistoryBatch;
+use crate::state::view::BackfillView;
+use crate::state::{Backfill, Changes, Close, Command, Create, Start, State};
+use crate::time::{Now, Timestamp};
+
+const EPOCH: u64 = 5;
+
+const fn cursor(epoch: u64, through: u64) -> HistoryCursor {
+    HistoryCursor { epoch, through }
+}
+
+fn apply(state: &mut State, command: Command<'_>) {
+    let mut entry = EntryBuilder::new(1, Timestamp::from_seconds(1_000));
+    entry.intern(&profile());
+    entry.push(&command);
+    let next = state.applied_index() + 1;
+    state.apply(next, &entry.finish(), &mut Changes::default()).expect("the level is ours");
+}
+
+/// What a turn asks of the database.
+#[derive(Debug, PartialEq)]
+enum Asked {
+    Nothing,
+    Open,
+    Store(Box<HistoryBatch>),
+}
+
+fn turn(leader: &mut Leader, now: Now, state: &State) -> Asked {
+    let mut out = Outbox::new();
+    leader.end_turn(now, state, &mut out);
+    let asked = out.drain().find_map(|effect| match effect {
+        Effect::OpenHistory { .. } => Some(Asked::Open),
+        Effect::StoreHistory(batch) => Some(Asked::Store(batch)),
+        _ => None,
+    });
+    asked.unwrap_or(Asked::Nothing)
+}
+
+fn stores(leader: &mut Leader, now: Now, state: &State) -> Box<HistoryBatch> {
+    match turn(leader, now, state) {
+        Asked::Store(batch) => batch,
+        other => panic!("{other:?} instead of a batch"),
+    }
+}
+
+fn ended(state: &mut State) {
+    let close = Close {
+        slot: Slot(0),
+        token: Token(1),
+        outcome: AttemptOutcome::Succeeded,
+        started_at: None,
+        finished_at: None,
+        exit_code: None,
+        retryable: false,
+        output: &[b'x'; 50_000],
+        error: "",
+        tail: b"",
+        again_after_ms: None,
+    };
+    apply(state, Command::Close(close));
+}
+
+#[test]
+fn without_a_database_what_has_ended_is_handed_out_once_to_be_counted() {
+    let mut state = one_attempt();
+    let mut leader = leading(&state);
+    leader.history_ready(at(1).mono, cursor(0, 0), &state, &mut Outbox::new());
+    assert_eq!(turn(&mut leader, at(2), &state), Asked::Nothing);
+    ended(&mut state);
+    let batch = stores(&mut leader, at(3), &state);
+    let outcomes: Vec<_> = batch.attempts.iter().map(|row| row.view.outcome).collect();
+    assert_eq!((batch.epoch, outcomes), (0, [Some(AttemptOutcome::Succeeded)].to_vec()));
+    assert!(batch.tasks.is_empty() && batch.attempts[0].view.output.is_empty());
+    assert_eq!(turn(&mut leader, at(4), &state), Asked::Nothing);
+}
+
+#[test]
+fn a_database_that_was_not_asked_or_did_not_answer_is_asked_again() {
+    let mut state = one_attempt();
+    let mut leader = leading(&state);
+    // The order to open, which was given when it woke, is lost.
+    assert_eq!(turn(&mut leader, at(60), &state), Asked::Nothing);
+    assert_eq!(turn(&mut leader, at(121), &state), Asked::Open);
+    let mut out = Outbox::new();
+    leader.history_ready(at(122).mono, cursor(EPOCH, 0), &state, &mut out);
+    apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 0 });
+    turn(&mut leader, at(122), &state);
+    stores(&mut leader, at(123), &state);
+    // And so is the batch, or the word that it is stored.
+    assert_eq!(turn(&mut leader, at(200), &state), Asked::Nothing);
+    assert_eq!(turn(&mut leader, at(250), &state), Asked::Open);
+}
+
+#[test]
+fn no_row_goes_to_a_database_that_the_log_does_not_name() {
+    let mut state = one_attempt();
+    let mut leader = leading(&state);
+    apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 1 });
+    leader.history_ready(at(1).mono, cursor(EPOCH + 1, 0), &state, &mut Outbox::new());
+    assert_eq!(turn(&mut leader, at(2), &state), Asked::Nothing);
+    apply(&mut state, Command::HistoryStored { epoch: EPOCH + 1, through: 0 });
+    let batch = stores(&mut leader, at(3), &state);
+    let gap = batch.gap.expect("what the one before held is missing");
+    assert_eq!((batch.epoch, gap.from, gap.to), (EPOCH + 1, 1, state.stored()));
+}
+
+#[test]
+fn changes_dropped_while_the_gap_is_stored_cost_only_the_tasks_that_they_touched() {
+    let mut state = one_attempt();
+    let mut leader = leading(&state);
+    apply(&mut state, Command::Create(create("lives", None)));
+    apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 0 });
+    let through = state.changes();
+    apply(&mut state, Command::HistoryDropped { through });
+    leader.history_ready(at(1).mono, cursor(EPOCH, 0), &state, &mut Outbox::new());
+    let batch = stores(&mut leader, at(2), &state);
+    assert!(batch.gap.is_some() && batch.tasks.len() == 2, "{batch:?}");
+    // One ends and is dropped before the answer comes; the other is as it was stored.
+    ended(&mut state);
+    let through = state.changes();
+    apply(&mut state, Command::HistoryDropped { through });
+    leader.history_stored(at(2).mono, cursor(EPOCH, batch.through), &state, &mut Outbox::new());
+    let further = stores(&mut leader, at(3), &state);
+    let gap = further.gap.expect("more was dropped");
+    assert_eq!((gap.from, gap.to), (batch.through + 1, state.changes()));
+    assert!(further.tasks.is_empty(), "{further:?}");
+}
+
+fn drop_all(state: &mut State) {
+    while state.stored() < state.changes() {
+        let through = state.changes();
+        apply(state, Command::HistoryDropped { through });
+    }
+}
+
+#[test]
+fn a_task_that_is_made_behind_the_walk_is_written_by_the_next_one() {
+    let mut state = one_attempt();
+    let mut leader = leading(&state);
+    for n in 0..limits::HISTORY_BATCH_CHANGES_MAX {
+        apply(&mut state, Command::Create(create(&alloc::format!("t{n}"), None)));
+    }
+    apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 0 });
+    drop_all(&mut state);
+    leader.history_ready(at(1).mono, cursor(EPOCH, 0), &state, &mut Outbox::new());
+    let mut batch = stores(&mut leader, at(2), &state);
+    assert!(batch.gap.is_none(), "the walk has to go on");
+    // The first slot, which the walk has passed, gets another task, and that change is dropped.
+    ended(&mut state);
+    drop_all(&mut state);
+    apply(&mut state, Command::Create(create("new", None)));
+    drop_all(&mut state);
+    let mut written = Vec::new();
+    for second in 3..9 {
+        leader.history_stored(at(2).mono, cursor(EPOCH, batch.through), &state, &mut Outbox::new());
+        let Asked::Store(next) = turn(&mut leader, at(second), &state) else { break };
+        written.extend(next.tasks.iter().map(|row| row.view.id.clone()));
+        batch = next;
+    }
+    assert!(written.iter().any(|id| &**id == "new"), "{} rows", written.len());
+    assert_eq!(batch.through, state.changes());
+}
+
+#[test]
+fn changes_are_dropped_until_there_is_room_for_a_while() {
+    let mut state = one_attempt();
+    ended(&mut state);
+    let mut leader = leading(&state);
+    let mut drops = |percent: u64| {
+        leader.terms.outbox_bytes_max = state.outbox_bytes() * 100 / percent;
+        leader.stored_through = 0;
+        leader.plan(at(1), &state, &mut Vec::new(), &mut Outbox::new());
+        let mut drops = false;
+        while let Some(data) = leader.next_proposal() {
+            leader.proposed(2, 1);
+            let entry = EntryRef::parse(&data).expect("it was just written");
+            let mut commands = entry.commands().flatten();
+            drops |= commands.any(|command| matches!(command, Command::HistoryDropped { .. }));
+        }
+        drops
+    };
+    assert_eq!([93, 97, 93, 88, 93].map(&mut drops), [false, true, true, false, false]);
+}
+
+#[test]
+fn a_backfill_waits_until_history_has_room() {
+    let mut state = one_attempt();
+    let second = Timestamp::from_seconds;
+    let recurrence = Box::new(by(Rule::Every { period_ms: 60_000, start: None }));
+    let start = Start::Recurring { recurrence, next: Some(second(1_060)) };
+    apply(&mut state, Command::Create(Create { start, ..create("r", None) }));
+    let target = state.find("r").expect("it was just made");
+    let hand = Some(BackfillView { next: second(400), end: second(520), parallel: 100 });
+    apply(&mut state, Command::Backfill(Backfill { target, revision: 1, hand, key: None }));
+    ended(&mut state);
+    let mut leader = leading(&state);
+    // New work is refused, and nothing leaves memory yet.
+    leader.terms.outbox_bytes_max = state.outbox_bytes() / 85 * 100;
+    assert_eq!(
+        (backfilled(&mut leader, &state), leader.next_due(&state)),
+        (0, Some(second(1_060)))
+    );
+    leader.terms.outbox_bytes_max = limits::OUTBOX_BYTES_MAX;
+    assert_eq!(leader.next_due(&state), Some(state.at()));
+    assert_eq!(backfilled(&mut leader, &state), 1);
+}
+
+/// Fire times of the past in a plan.
+fn backfilled(leader: &mut Leader, state: &State) -> usize {
+    leader.plan(at(1), state, &mut Vec::new(), &mut Outbox::new());
+    let Some(data) = leader.next_proposal() else { return 0 };
+    let entry = EntryRef::parse(&data).expect("it was just written");
+    let again = |command: &Command<'_>| matches!(command, Command::Fire(fire) if fire.again);
+    entry.commands().filter(|command| command.as_ref().is_ok_and(again)).count()
+}

@@ -1,0 +1,148 @@
+//! Waiting for the end of other tasks: those that a run comes after (P18.6), and its own steps, which are
+//! told of in the same way.
+
+use alloc::vec::Vec;
+
+use crate::cursor::Cursor;
+use crate::id::Token;
+use crate::limits;
+use crate::spec::upstream::read_recalled;
+use crate::spec::{Fate, Handed, Recalled};
+use crate::state::apply::Changes;
+use crate::state::rows::course::{Part, Why};
+use crate::state::rows::record::{Phase, flag};
+use crate::state::view::TaskStatus;
+use crate::state::{Refusal, State};
+
+/// How much of a step's error its run keeps.
+const REASON_BYTES_MAX: usize = 100;
+
+impl State {
+    /// How the tasks stand that a new one comes after. One that has left memory is known by history alone,
+    /// which has its result: whoever submits asks there, and comes again.
+    pub(in crate::state::apply) fn upstreams(
+        &self,
+        profile: u32,
+        recalled: &Recalled,
+    ) -> Result<Vec<Part>, Refusal> {
+        self.ids_before(profile).map(|id| self.upstream(id, recalled)).collect()
+    }
+
+    /// The same for a further run, which is refused for none of them.
+    pub(in crate::state::apply) fn upstreams_again(
+        &self,
+        profile: u32,
+        recalled: &[u8],
+    ) -> Vec<Part> {
+        let recalled = read_recalled(&mut Cursor::new(recalled)).unwrap_or_default();
+        self.ids_before(profile).filter_map(|id| self.upstream(id, &recalled).ok()).collect()
+    }
+
+    pub(in crate::state::apply) fn ids_before(&self, profile: u32) -> impl Iterator<Item = &str> {
+        let held = self.profiles.at(profile).into_iter();
+        held.flat_map(|held| &held.profile.conditions().after).map(|id| &**id)
+    }
+
+    pub(in crate::state::apply) fn upstream(
+        &self,
+        id: &str,
+        recalled: &Recalled,
+    ) -> Result<Part, Refusal> {
+        let Some(task) = self.find(id) else {
+            let told = recalled.iter().find(|(own, _)| **own == *id && !self.is_deleted(id));
+            let (_, end) = told.ok_or(Refusal::UpstreamUnknown)?;
+            return Ok(Part { end: Some(end.clone()), ..Part::named(id) });
+        };
+        if self.awaiting(task) >= limits::AWAITING_MAX {
+            return Err(Refusal::Awaited);
+        }
+        let end = self.handed(task.slot.0);
+        Ok(Part { task: Some(task), end, ..Part::named(id) })
+    }
+
+    /// Holds a new run until these have ended.
+    pub(in crate::state::apply) fn come_after(&mut self, slot: u32, upstreams: Vec<Part>) {
+        if upstreams.is_empty() {
+            return;
+        }
+        self.amend(slot, |head| (head.upstreams, head.waits) = (upstreams.len() as u16, true));
+        for (place, part) in upstreams.into_iter().enumerate() {
+            let end = part.end.map(|end| end.within(&mut self.courses.room(slot)));
+            self.set_part(slot, place, Part { end, ..part });
+        }
+        self.stir(slot);
+    }
+
+    /// Once all have ended that a run comes after, it goes on or ends. What somebody asked for goes on.
+    pub(super) fn judge_upstreams(&mut self, slot: u32, changes: &mut Changes) {
+        let Some(course) = self.courses.at(slot).filter(|course| course.head.waits) else { return };
+        let Some(fates) = course.upstreams().iter().map(Part::fate).collect::<Option<Vec<_>>>()
+        else {
+            return;
+        };
+        let Some(run) = self.slab.at(slot) else { return };
+        let own = self.profiles.at(run.profile).filter(|_| !run.has(flag::RUN));
+        let held = run.phase == Phase::Held;
+        if let Some(fate) =
+            own.and_then(|own| own.profile.conditions().on_failure.judge(fates.into_iter()))
+        {
+            return self.give_up(slot, fate.into(), Why::of(fate), changes);
+        }
+        self.amend(slot, |head| head.waits = false);
+        if held {
+            self.touch_run(slot);
+            self.admit(slot, None, changes);
+        }
+    }
+
+    /// A touched run or task has just ended: whoever waits for it is told, and its own course is over.
+    pub(in crate::state::apply) fn hand_on(
+        &mut self,
+        slot: u32,
+        status: TaskStatus,
+        changes: &mut Changes,
+    ) {
+        let parent = self.parent_of(slot);
+        let task = parent.unwrap_or_else(|| self.reference(slot));
+        // A fire time that was skipped is not the run that somebody waits for.
+        let counts = parent.is_none() || status != TaskStatus::Skipped;
+        if let Some(runs) = self.courses.awaiting(task.serial).filter(|_| counts).cloned()
+            && let Some(end) = self.handed(slot)
+        {
+            let reason = self.run_view(slot).map(|run| run.reason).unwrap_or_default();
+            let reason = reason.split(char::is_control).next().unwrap_or_default();
+            let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
+            changes.told += runs.len();
+            for (run, place) in runs {
+                self.end_part((run, place), &end, reason);
+                self.stir(run);
+            }
+        }
+        let why = self.courses.at(slot).and_then(|course| course.head.why);
+        self.drop_course(slot);
+        if why.is_some() {
+            self.amend(slot, |head| head.why = why);
+        }
+    }
+
+    /// Upholds S38: the result lies with whoever waits for it, whatever becomes of the one that gave it.
+    pub(super) fn end_part(&mut self, (slot, place): (u32, usize), end: &Handed, reason: &str) {
+        let Some(part) = self.courses.at(slot).and_then(|it| it.parts().get(place)) else { return };
+        let end = Some(end.within(&mut self.courses.room(slot)));
+        self.set_part(slot, place, Part { end, reason: reason.into(), ..part.clone() });
+    }
+
+    /// What a run or a task hands on, if it has ended.
+    fn handed(&self, slot: u32) -> Option<Handed> {
+        let record = self.slab.at(slot)?;
+        let Phase::Done(status) = record.phase else { return None };
+        let why = self.courses.at(slot).and_then(|course| course.head.why);
+        let fate: Fate = status.fate(why.map_or("", Why::word))?;
+        let token = match self.schedules.at(slot) {
+            Some(schedule) => schedule.last_run.as_ref().and_then(|run| run.token),
+            None => Some(Token(record.last_token)).filter(|token| token.0 > 0),
+        };
+        let ending = token.and_then(|token| self.attempts.at(token.0)?.ending.as_deref());
+        Some(Handed::new(fate, token, ending.map(|ending| ending.output())))
+    }
+}

@@ -1,0 +1,178 @@
+//! Alarms: a run whose conditions name a moment, or that waits for something which has just ended, is
+//! looked at when an entry ends (P17.1). A look judges agreed rows as they are then, so one too many does
+//! no harm, and an entry looks at a bounded number: the rest stay due.
+
+use core::time::Duration;
+
+use crate::limits;
+use crate::spec::task::defaults;
+use crate::spec::{Event, Profile, StopWhy};
+use crate::state::State;
+use crate::state::apply::Changes;
+use crate::state::rows::course::Why;
+use crate::state::rows::record::{Hold, Phase, Record, flag};
+use crate::state::view::{RunCause, TaskStatus};
+use crate::time::Timestamp;
+
+/// What a run's conditions name, as far as it still matters.
+struct Moments {
+    /// Since when its `queue_timeout` counts.
+    since: Option<Timestamp>,
+    queue_timeout: Option<Timestamp>,
+    deadline: Option<Timestamp>,
+    late: Option<Timestamp>,
+}
+
+impl State {
+    /// Sets the alarms of the runs that the entry has touched, and looks at those that are due.
+    pub(in crate::state::apply) fn ring(&mut self, changes: &mut Changes) {
+        if self.profiles.are_plain() && self.courses.is_empty() {
+            return;
+        }
+        let (mut watched, mut work) = (0, 0);
+        loop {
+            while let Some(&slot) = self.dirty.get(watched) {
+                self.watch(slot);
+                watched += 1;
+            }
+            let due = self.courses.first_alarm().filter(|(at, _)| *at <= self.meta.at);
+            let Some((_, slot)) = due.filter(|_| work < limits::ROWS_PER_COMMAND_MAX) else {
+                return;
+            };
+            // Sixteen parts are walked in the time in which a record is touched.
+            work += 1 + self.courses.at(slot).map_or(0, |course| course.parts().len() / 16);
+            let told = changes.told;
+            self.amend(slot, |head| head.alarm = None);
+            self.look(slot, changes);
+            self.settle_keys();
+            self.watch(slot);
+            work += self.dirty.len() - watched + changes.told - told;
+        }
+    }
+
+    /// Something has happened that a run may have waited for.
+    pub(in crate::state::apply) fn stir(&mut self, slot: u32) {
+        let at = self.meta.at;
+        self.amend(slot, |head| head.alarm = Some(head.alarm.map_or(at, |set| set.min(at))));
+    }
+
+    /// Sees to it that a run is looked at no later than its conditions ask.
+    pub(in crate::state::apply) fn watch(&mut self, slot: u32) {
+        let Some(Moments { since, queue_timeout, deadline, late }) = self.moments(slot) else {
+            return;
+        };
+        let held = self.courses.at(slot).map_or((None, None), |it| (it.head.alarm, it.head.since));
+        let alarm = [held.0, queue_timeout, deadline, late].into_iter().flatten().min();
+        if held != (alarm, since) {
+            self.amend(slot, |head| (head.alarm, head.since) = (alarm, since));
+        }
+    }
+
+    /// Upholds S41.
+    fn look(&mut self, slot: u32, changes: &mut Changes) {
+        let Some(moments) = self.moments(slot) else { return };
+        let at = self.meta.at;
+        let has_come = |moment: Option<Timestamp>| moment.is_some_and(|moment| moment <= at);
+        if has_come(moments.late) {
+            self.amend(slot, |head| head.told_late = true);
+            self.notify(slot, Event::Late, changes);
+        }
+        let open =
+            self.slab.at(slot).filter(|run| run.phase == Phase::Running).map(|run| run.last_token);
+        match open {
+            Some(token) => {
+                if has_come(moments.deadline) {
+                    self.touch_run(slot);
+                    self.stop_attempt(token, StopWhy::TimedOut, changes);
+                }
+                self.conduct(slot, token, changes);
+            }
+            None if has_come(moments.deadline) => {
+                self.give_up(slot, TaskStatus::Failed, Why::Deadline, changes)
+            }
+            None if has_come(moments.queue_timeout) => {
+                self.give_up(slot, TaskStatus::Failed, Why::QueueTimeout, changes)
+            }
+            None => self.judge_upstreams(slot, changes),
+        }
+    }
+
+    /// Ends a run that has no open attempt.
+    pub(in crate::state::apply) fn give_up(
+        &mut self,
+        slot: u32,
+        status: TaskStatus,
+        why: Why,
+        changes: &mut Changes,
+    ) {
+        self.touch_run(slot);
+        self.unlink(slot);
+        self.amend(slot, |head| head.why = Some(why));
+        self.finish(slot, status, changes);
+    }
+
+    /// `None` for what is no unfinished run.
+    fn moments(&self, slot: u32) -> Option<Moments> {
+        let run = self.slab.at(slot).filter(|run| !run.is_done() && !run.has(flag::RECURRING))?;
+        let profile = &self.profiles.at(run.profile)?.profile;
+        let conditions = profile.conditions();
+        let head = self.courses.at(slot).map(|course| &course.head);
+        // Amid a resume nothing holds it yet: the run before it is about to go on.
+        let queues = || {
+            run.is_up()
+                || run.phase == Phase::Held
+                    && matches!(self.hold_of(slot, run), None | Some(Hold::Previous(_)))
+        };
+        let timeout = conditions.queue_timeout_ms.filter(|_| queues());
+        let since = timeout.map(|_| head.and_then(|head| head.since).unwrap_or(self.meta.at));
+        let stops = || self.attempts.open(run.last_token).is_some_and(|open| open.stop.is_some());
+        let unstarted =
+            || run.attempts == 0 || profile.has_steps() && !self.has_a_step_started(slot);
+        let untold = head.is_none_or(|head| !head.told_late);
+        let late_after =
+            Duration::from_millis(conditions.late_after_ms.unwrap_or(defaults::LATE_AFTER_MS));
+        Some(Moments {
+            since,
+            queue_timeout: since.zip(timeout).map(|(since, timeout)| {
+                self.queue_timeout(&profile.queue, since, Duration::from_millis(timeout.max(1)))
+            }),
+            deadline: deadline(run, profile).filter(|_| !stops()),
+            late: conditions
+                .url(Event::Late)
+                .filter(|_| untold && unstarted())
+                .map(|_| run.scheduled_for + late_after),
+        })
+    }
+
+    /// When a wait is too long that began `since`, or behind the latest pause (P17.2). A resume touches no
+    /// run, so these look by themselves whether the pause is over: all at the same full minutes.
+    fn queue_timeout(&self, queue: &str, since: Timestamp, timeout: Duration) -> Timestamp {
+        const MINUTE: i64 = 60_000_000;
+        if self.pause_of(queue).or(self.pause_of("")).is_some() {
+            let earliest = self.meta.at + timeout;
+            return earliest.plus_micros(MINUTE - earliest.as_micros().rem_euclid(MINUTE));
+        }
+        let resumed = [queue, ""].into_iter().filter_map(|name| self.resumed.get(name).copied());
+        resumed.fold(since, Timestamp::max) + timeout
+    }
+
+    /// A queue, or the cluster, goes on. Of more than can be paused at once, the earliest is forgotten.
+    pub(in crate::state::apply) fn note_resumed(&mut self, queue: &str) {
+        if self.courses.is_empty() {
+            return;
+        }
+        self.set_resumed(queue, Some(self.meta.at));
+        if self.resumed.len() > limits::QUEUES_PAUSED_MAX
+            && let Some((earliest, _)) = self.resumed.iter().min_by_key(|(_, at)| **at)
+        {
+            self.set_resumed(&earliest.clone(), None);
+        }
+    }
+}
+
+/// By when a run must have ended. The fire time of one that is made up for has long passed.
+pub(in crate::state::apply) fn deadline(run: &Record, profile: &Profile) -> Option<Timestamp> {
+    let span = Duration::from_millis(profile.conditions().deadline_ms?);
+    let made_up = run.has(flag::RUN) && run.body.run_head().cause == RunCause::Backfill;
+    Some(if made_up { run.created_at } else { run.scheduled_for } + span)
+}

@@ -1,0 +1,6 @@
+//! What few tasks ask for: steps, other tasks' ends, deadlines, notifications (P17, P18).
+
+mod after;
+pub(super) mod alarms;
+mod notify;
+mod steps;

@@ -1,0 +1,93 @@
+//! Notifications are tasks, made by the entry in which their event happens: so there is exactly one,
+//! whoever leads, and it is retried and kept as any other (P17.7). Upholds S40.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::vec::Vec;
+
+use crate::namespace;
+use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
+use crate::spec::steps::Work;
+use crate::spec::task::defaults;
+use crate::spec::text::Json;
+use crate::spec::{Backoff, Conditions, Event, Profile, Retry};
+use crate::state::State;
+use crate::state::apply::Changes;
+use crate::state::view::{RunCause, RunView, TaskStatus};
+
+/// A receiver that is away for half an hour still hears of it.
+const RETRY: Retry = Retry {
+    max_retries: 10,
+    backoff: Backoff::Exponential,
+    backoff_base_ms: 10_000,
+    backoff_max_ms: defaults::BACKOFF_MAX_MS * 2,
+    no_retry_exit: Vec::new(),
+};
+const RUN_TIMEOUT_MS: u64 = 30_000;
+
+impl State {
+    /// A run has just ended, and is not yet in its task's books.
+    pub(in crate::state::apply) fn notify_of_end(
+        &mut self,
+        slot: u32,
+        status: TaskStatus,
+        changes: &mut Changes,
+    ) {
+        let task = self.parent_of(slot).and_then(|task| self.schedules.at(task.slot.0));
+        let was_failing = task.is_some_and(|task| task.failures > 0);
+        if status == TaskStatus::Failed && !was_failing {
+            self.notify(slot, Event::Failure, changes);
+        } else if status == TaskStatus::Succeeded && was_failing {
+            self.notify(slot, Event::Recovered, changes);
+        }
+    }
+
+    pub(in crate::state::apply) fn notify(
+        &mut self,
+        slot: u32,
+        event: Event,
+        changes: &mut Changes,
+    ) {
+        let named = self.reference(slot);
+        let Some(own) = self.profile_of(named) else { return };
+        let Some(url) = own.conditions().url(event) else { return };
+        let Some((task, run)) =
+            self.run_of(named).filter(|(_, run)| run.cause != RunCause::Backfill)
+        else {
+            return;
+        };
+        let profile = Profile {
+            kind: NOTIFY_KIND.into(),
+            queue: namespace::whole(namespace::of(&task), NOTIFY_QUEUE).into(),
+            retry: RETRY,
+            run_timeout_ms: RUN_TIMEOUT_MS,
+            key: Box::default(),
+            debounce: None,
+            about: own.about.clone(),
+            conditions: Conditions {
+                retain_ms: own.conditions().retain_ms,
+                ..Conditions::default()
+            }
+            .boxed(),
+        };
+        let payload = request(url, event, &task, &run).into();
+        let work = Work { priority: defaults::PRIORITY, profile, payload, taken_over: None };
+        let id = format!("{task}~{}.{}", event.name(), named.serial);
+        // Refused only with twenty million records in memory.
+        let _ = self.make_task((&id, ""), &work, changes);
+    }
+}
+
+/// The payload of the task that tells of it.
+fn request(url: &str, event: Event, task: &str, run: &RunView) -> alloc::string::String {
+    let RunView { run, scheduled_for, reason, .. } = run;
+    let text = match event {
+        Event::Failure => format!("{task}: run {run} failed: {reason}"),
+        Event::Recovered => format!("{task}: run {run} succeeded, after a failure"),
+        Event::Late => format!("{task}: run {run} was due at {scheduled_for} and has not started"),
+    };
+    let [url, event, task, reason, text] = [url, event.name(), task, reason, &text].map(Json);
+    let which =
+        format!(r#""event":{event},"task":{task},"run":{run},"scheduled_for":"{scheduled_for}""#);
+    format!(r#"{{"url":{url},"method":"POST","body":{{{which},"reason":{reason},"text":{text}}}}}"#)
+}

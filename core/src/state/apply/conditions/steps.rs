@@ -1,0 +1,231 @@
+//! A run with steps is an attempt that no worker has: `apply` carries it out, by making a task of each
+//! step whose turn has come, and closes it when all have ended (P18.2). So pauses, overlap, edits and stops
+//! treat it as any attempt, and queues, retries and history treat a step as any task.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use crate::id::{InstanceId, RecordRef, Slot, Token};
+use crate::limits;
+use crate::spec::conditions::WORKER_LABEL;
+use crate::spec::steps::{self, Row, Work};
+use crate::spec::task::defaults;
+use crate::spec::{AttemptOutcome, Conditions, Fate, Handed, Needs, Profile, StopWhy};
+use crate::state::apply::Changes;
+use crate::state::rows::course::{Course, Part, Why};
+use crate::state::{Applied, Close, Refusal, State};
+
+/// What becomes of a step whose turn has come.
+enum Turn {
+    Begins(Box<Work>),
+    Ends(Handed, &'static str),
+}
+
+impl State {
+    pub(in crate::state::apply) fn begin(
+        &mut self,
+        target: RecordRef,
+        workers: &[&str],
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let slot = self.check_start(target)?;
+        let profile = self.profile_of(target).filter(|it| it.has_steps()).ok_or(Refusal::Stale)?;
+        if profile.conditions().needs.broadcast == workers.is_empty() {
+            return Err(Refusal::Stale);
+        }
+        let spread: Vec<Profile> =
+            workers.iter().map(|worker| on_worker(profile, worker)).collect();
+        let payload = Bytes::copy_from_slice(self.payload_of(slot));
+        // What no edge lets through has no steps, and fails.
+        let parts = match workers {
+            [] => steps::rows(&payload)
+                .unwrap_or_default()
+                .iter()
+                .map(|row| Part::named(row.name))
+                .collect(),
+            _ if payload.len() > limits::BROADCAST_PAYLOAD_BYTES_MAX => Vec::new(),
+            _ => parts_of(workers),
+        };
+        self.touch_run(slot);
+        self.unlink(slot);
+        let token = self.start_attempt(slot, InstanceId::SCHEDULER, changes);
+        self.stir(slot);
+        let first = self.courses.at(slot).map_or(0, |course| course.parts().len());
+        for (place, part) in (first..).zip(parts) {
+            self.set_part(slot, place, part);
+        }
+        let priority = self.slab.at(slot).map_or(0, |run| run.priority);
+        for (place, profile) in (first..).zip(spread) {
+            let work = Work { priority, profile, payload: payload.clone(), taken_over: None };
+            self.begin_step((slot, place), token, &work, changes);
+        }
+        Ok(Applied::Opened { token, target })
+    }
+
+    /// Lets the steps of a run go on, if its open attempt is made of any. Upholds S36.
+    pub(super) fn conduct(&mut self, slot: u32, token: u64, changes: &mut Changes) {
+        let own = self.attempts.open(token).filter(|open| open.instance == InstanceId::SCHEDULER);
+        let (Some(stop), Some(course)) = (own.map(|open| open.stop), self.courses.at(slot)) else {
+            return;
+        };
+        let first = course.upstreams().len();
+        for (step, turn) in turns(&self.rows_of(slot), course.steps(), stop.is_some()) {
+            match turn {
+                Turn::Begins(work) => {
+                    self.begin_step((slot, first + step), Token(token), &work, changes)
+                }
+                Turn::Ends(end, reason) => self.end_part((slot, first + step), &end, reason),
+            }
+        }
+        if let Some(why) = stop {
+            self.stop_steps(slot, why, changes);
+        }
+        if self.steps_of(slot).iter().all(|step| step.end.is_some()) {
+            self.conclude(slot, Token(token), stop, changes);
+        }
+    }
+
+    /// Whether any worker has had a part in this run.
+    pub(super) fn has_a_step_started(&self, slot: u32) -> bool {
+        self.steps_of(slot).iter().any(|step| match (step.task, &step.end) {
+            (None, _) => false,
+            (Some(_), Some(end)) => end.execution.is_some(),
+            (Some(task), None) => self.record(task).is_some_and(|task| task.attempts > 0),
+        })
+    }
+
+    fn steps_of(&self, slot: u32) -> &[Part] {
+        self.courses.at(slot).map_or(&[], Course::steps)
+    }
+
+    fn begin_step(
+        &mut self,
+        (slot, place): (u32, usize),
+        token: Token,
+        work: &Work,
+        changes: &mut Changes,
+    ) {
+        let Some(part) = self.courses.at(slot).and_then(|it| it.parts().get(place)).cloned() else {
+            return;
+        };
+        let task = self.id_of(self.reference(slot)).unwrap_or_default();
+        // The name is the same in each run.
+        let (id, name) = (steps::id_of(task, token, &part.name), format!("{task}~{}", part.name));
+        match self.make_task((&id, &name), work, changes) {
+            Ok(made) => self.set_part(slot, place, Part { task: Some(made), ..part }),
+            Err(_) => {
+                self.end_part((slot, place), &Handed::bare(Fate::Failed), "the cluster is full");
+                self.stir(slot);
+            }
+        }
+    }
+
+    fn stop_steps(&mut self, slot: u32, why: StopWhy, changes: &mut Changes) {
+        let why = if why == StopWhy::Terminated { why } else { StopWhy::Cancelled };
+        let untold = |step: &RecordRef| {
+            let open = self.record(*step).and_then(|step| self.attempts.open(step.last_token));
+            open.is_none_or(|open| open.stop != Some(why))
+        };
+        let steps: Vec<_> =
+            self.steps_of(slot).iter().filter_map(Part::awaits).filter(untold).collect();
+        for step in steps {
+            self.stop(step.slot.0, step, why, changes);
+        }
+    }
+
+    /// Closes the attempt. Its result says how each step ended, for as long as history keeps it.
+    fn conclude(&mut self, slot: u32, token: Token, stop: Option<StopWhy>, changes: &mut Changes) {
+        let steps = self.steps_of(slot);
+        let bad = steps.iter().find(|step| !step.fate().is_some_and(Fate::is_good));
+        let (outcome, error) = match (bad, stop) {
+            (None, _) if steps.is_empty() => (AttemptOutcome::Failed, "it has no steps".into()),
+            // As of any attempt, the real outcome counts if it came before the stop.
+            (None, _) => (AttemptOutcome::Succeeded, String::new()),
+            (Some(_), Some(StopWhy::TimedOut)) => (AttemptOutcome::TimedOut, String::new()),
+            (Some(_), Some(StopWhy::Cancelled | StopWhy::Terminated)) => {
+                (AttemptOutcome::Cancelled, String::new())
+            }
+            (Some(step), None) => {
+                let why = if step.reason.is_empty() { "cancelled" } else { &step.reason };
+                (AttemptOutcome::Failed, format!("step {}: {why}", step.name))
+            }
+        };
+        let (output, tail) = self.graph(slot, token);
+        let close = Close {
+            slot: Slot(slot),
+            token,
+            outcome,
+            started_at: self.attempts.open(token.0).map(|open| open.opened_at),
+            finished_at: Some(self.meta.at),
+            exit_code: None,
+            retryable: false,
+            output: output.as_bytes(),
+            error: &error,
+            tail: tail.as_bytes(),
+            again_after_ms: None,
+        };
+        // It is open, so that nothing refuses this.
+        let _ = self.close_open(slot, &close, changes);
+    }
+}
+
+/// One pass over the table: a step that has not begun, and before which all have ended, begins or ends as
+/// its rule says. Nothing is counted down, so nothing can be counted twice (P18.3).
+fn turns(rows: &[Row<'_>], steps: &[Part], stopped: bool) -> Vec<(usize, Turn)> {
+    let mut fates: Vec<Option<Fate>> = steps.iter().map(Part::fate).collect();
+    let mut turns = Vec::new();
+    for (place, (row, step)) in rows.iter().zip(steps).enumerate() {
+        let before = row.after().map(|before| fates[before]);
+        let waits = !stopped && before.clone().any(|fate| fate.is_none());
+        if step.task.is_some() || step.end.is_some() || waits {
+            continue;
+        }
+        let turn = match row.on_failure.judge(before.flatten()) {
+            // Upholds S17: no clean-up either.
+            _ if stopped => Turn::Ends(Handed::bare(Fate::Cancelled), ""),
+            Some(fate) => Turn::Ends(Handed::bare(fate), Why::of(fate).word()),
+            None => match row.work() {
+                Ok(Work { taken_over: Some(end), .. }) => Turn::Ends(end, "taken_over"),
+                Ok(work) => Turn::Begins(Box::new(work)),
+                Err(_) => Turn::Ends(Handed::bare(Fate::Failed), "it cannot be read"),
+            },
+        };
+        if let Turn::Ends(end, _) = &turn {
+            fates[place] = Some(end.fate);
+        }
+        turns.push((place, turn));
+    }
+    turns
+}
+
+/// The profile of a broadcast's step (P18.7).
+fn on_worker(task: &Profile, worker: &str) -> Profile {
+    let own = task.conditions();
+    let mut needs = Needs { broadcast: false, ..own.needs.clone() };
+    needs.require.retain(|label| !label.starts_with(WORKER_LABEL));
+    needs.require.push(format!("{WORKER_LABEL}{worker}").into());
+    let conditions = Conditions {
+        queue_timeout_ms: own.queue_timeout_ms.or(Some(defaults::BROADCAST_QUEUE_TIMEOUT_MS)),
+        at_most_once: own.at_most_once,
+        retain_ms: own.retain_ms,
+        needs,
+        ..Conditions::default()
+    };
+    Profile { key: Box::default(), debounce: None, conditions: conditions.boxed(), ..task.clone() }
+}
+
+/// Steps by the names of workers, as far as these fit into an id; two that then read the same are numbered.
+fn parts_of(workers: &[&str]) -> Vec<Part> {
+    let mut taken = BTreeSet::new();
+    let part = |(place, worker): (usize, &&str)| {
+        let plain = |c: char| if c.is_ascii_alphanumeric() || ".-".contains(c) { c } else { '_' };
+        let name: String = worker.chars().map(plain).take(limits::NAME_CHARS_MAX).collect();
+        Part::named(&if taken.insert(name.clone()) { name } else { format!("{name}:{place}") })
+    };
+    workers.iter().enumerate().map(part).collect()
+}

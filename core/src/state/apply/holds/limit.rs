@@ -1,0 +1,85 @@
+//! How many attempts of a queue may be open at once, and how many may open in a while. Nothing is
+//! reserved and nothing given back: a limit looks at how many there are.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use core::ops::Bound;
+
+use crate::state::command::limits::{Becomes, NewLimits};
+use crate::state::index::ready::ClassId;
+use crate::state::rows::codec::kind;
+use crate::state::rows::limits::{ANY, Limits, put_limits};
+use crate::state::{Applied, Refusal, State};
+use crate::{limits, namespace};
+
+impl State {
+    /// Limits a queue, or lifts its limits. What is open goes on; nothing opens until there is room.
+    pub(in crate::state::apply) fn set_limits(
+        &mut self,
+        queue: &str,
+        new: &NewLimits,
+    ) -> Result<Applied, Refusal> {
+        let NewLimits { concurrency, rate, per_key } = *new;
+        let odd = concurrency == Becomes::Is(0)
+            || per_key == Becomes::Is(0)
+            || matches!(rate, Becomes::Is(rate) if !rate.is_bounded());
+        if queue.is_empty() || queue.len() > 4 * limits::NAME_CHARS_MAX || odd {
+            return Err(Refusal::Malformed);
+        }
+        let before = self.limits.get(queue).copied();
+        let mut wanted = before.unwrap_or_default();
+        wanted.concurrency = concurrency.over(wanted.concurrency);
+        if rate != Becomes::Same {
+            wanted.set_rate(rate.over(None), self.meta.at);
+        }
+        wanted.per_key = match per_key {
+            Becomes::Same => wanted.per_key,
+            Becomes::Lifted => ANY,
+            Becomes::Is(most) => most,
+        };
+        let more = before.is_none() && !wanted.is_empty();
+        if more && !has_room(&self.limits, queue, limits::QUEUES_SET_MAX) {
+            return Err(Refusal::Full);
+        }
+        self.put_limits(queue, wanted);
+        if before.unwrap_or_default().per_key < wanted.per_key
+            && let Some(queue) = self.classes.queues.find(queue)
+        {
+            self.touch_keys(queue);
+        }
+        Ok(Applied::Done)
+    }
+
+    /// A start counts against the rate of its queue, whatever it is the start of.
+    pub(in crate::state::apply) fn count_start(&mut self, class: ClassId) {
+        if self.limits.is_empty() {
+            return;
+        }
+        let rated = self.classes.queue_of(class).filter(|it| it.valve.limits.rate.is_some());
+        if let Some((name, mut limits)) = rated.map(|it| (it.name.clone(), it.valve.limits)) {
+            limits.count_start(self.meta.at);
+            self.put_limits(&name, limits);
+        }
+    }
+
+    fn put_limits(&mut self, queue: &str, limits: Limits) {
+        if let Some(before) = self.limits.remove(queue) {
+            let row = self.digest.row(kind::LIMIT, |out| put_limits(out, queue, &before));
+            self.digest.subtract(row);
+        }
+        if !limits.is_empty() {
+            let row = self.digest.row(kind::LIMIT, |out| put_limits(out, queue, &limits));
+            self.digest.add(row);
+            self.limits.insert(queue.into(), limits);
+        }
+        self.classes.queues.set_valve(queue, self.valve_of(queue));
+    }
+}
+
+/// Whether a further queue fits among `most` that have a setting. No namespace takes them all (P12.10).
+pub(super) fn has_room<T>(set: &BTreeMap<Box<str>, T>, queue: &str, most: usize) -> bool {
+    let stem = namespace::whole(namespace::of(queue), "");
+    let from = set.range::<str, _>((Bound::Included(&*stem), Bound::Unbounded));
+    let own = from.take_while(|(name, _)| !stem.is_empty() && name.starts_with(&stem));
+    set.len() < most && own.count() < limits::QUEUES_OF_NAMESPACE_MAX
+}

@@ -1,0 +1,214 @@
+//! Pauses. A task's pause holds its runs and stops its clock; a queue's, or the cluster's, lets
+//! nothing start and touches no task, so that it costs one row however many wait.
+
+use alloc::vec::Vec;
+
+use super::limit::has_room;
+use crate::id::RecordRef;
+use crate::limits;
+use crate::spec::schedule::SKIPPED_PAUSED;
+use crate::state::apply::Changes;
+use crate::state::apply::attempt::skip_reason;
+use crate::state::apply::schedules::recurring::NewRun;
+use crate::state::rows::codec::{kind, put_queue_pause};
+use crate::state::rows::record::{Phase, Record, flag};
+use crate::state::view::PauseView;
+use crate::state::{Applied, Onward, Passed, Refusal, State};
+use crate::time::Timestamp;
+
+impl State {
+    pub(in crate::state::apply) fn pause(
+        &mut self,
+        target: RecordRef,
+        note: &str,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let (slot, phase, flags) = self.named(target)?;
+        if flags & flag::RUN != 0 || note.len() > limits::NOTE_BYTES_MAX {
+            return Err(Refusal::Malformed);
+        }
+        if matches!(phase, Phase::Done(_)) || flags & flag::CANCEL != 0 {
+            return Err(Refusal::Terminal);
+        }
+        self.touch(slot);
+        let at = self.meta.at;
+        let extras = self.extras_mut(slot);
+        let since = extras.paused.as_ref().map_or(at, |paused| paused.since);
+        extras.paused = Some(PauseView { since, note: note.into() });
+        self.schedules.stand(slot, target.serial.0, true);
+        for run in self.waiting_runs(slot) {
+            self.hold(run);
+        }
+        // What somebody asked for may have waited behind one that is held now.
+        self.step_up(slot, changes);
+        Ok(Applied::Done)
+    }
+
+    /// Takes a run out of its line when something holds it now.
+    pub(in crate::state::apply) fn hold(&mut self, slot: u32) {
+        let Some(record) = self.slab.at(slot) else { return };
+        if record.is_up() && self.hold_of(slot, record).is_some() {
+            self.touch_run(slot);
+            self.unlink(slot);
+            if let Some(record) = self.slab.at_mut(slot) {
+                record.phase = Phase::Held;
+            }
+        }
+        // One that was held already is not touched, and its `queue_timeout` stands or goes on.
+        self.watch(slot);
+    }
+
+    /// `onward` passes over the fire times that have come meanwhile: they become one skipped run.
+    /// Without it the schedule's own policy judges them.
+    pub(in crate::state::apply) fn resume(
+        &mut self,
+        target: RecordRef,
+        onward: Option<Onward>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let (slot, phase, flags) = self.named(target)?;
+        if flags & flag::RUN != 0 {
+            return Err(Refusal::Malformed);
+        }
+        if matches!(phase, Phase::Done(_)) || flags & flag::CANCEL != 0 {
+            return Err(Refusal::Terminal);
+        }
+        if self.extras.get(&slot).is_none_or(|extras| extras.paused.is_none()) {
+            return Ok(Applied::Done);
+        }
+        let onward = onward.filter(|_| self.due_at(slot).is_some());
+        if let Some(Onward { revision, next, passed }) = onward {
+            // P2.2: its own rule says where the clock goes on.
+            if revision != self.revision(slot) {
+                return Err(Refusal::Stale);
+            }
+            self.check_clock(slot, next)?;
+            self.check_passed(slot, passed)?;
+        }
+        self.touch(slot);
+        self.unpause(slot);
+        if let Some(onward) = onward {
+            self.pass_over(target, onward.passed, onward.next, SKIPPED_PAUSED, changes)?;
+        }
+        let runs = self.waiting_runs(slot);
+        // What has begun goes on, and keeps the others waiting again.
+        for &run in &runs {
+            self.hold(run);
+        }
+        for run in runs {
+            let free = |record: &Record| {
+                record.phase == Phase::Held && self.hold_of(run, record).is_none()
+            };
+            if self.slab.at(run).is_some_and(free) {
+                self.touch_run(run);
+                self.admit(run, None, changes);
+            }
+        }
+        Ok(Applied::Done)
+    }
+
+    /// Ends the pause of a touched task, whose runs are still to be asked for.
+    pub(in crate::state::apply) fn unpause(&mut self, slot: u32) {
+        let Some(serial) = self.slab.at(slot).map(|record| record.serial) else { return };
+        self.extras_mut(slot).paused = None;
+        self.shed_extras(slot);
+        self.schedules.stand(slot, serial, false);
+    }
+
+    /// The fire time of a schedule that has come and was not taken.
+    pub(in crate::state::apply) fn due_at(&self, slot: u32) -> Option<Timestamp> {
+        self.schedules.at(slot)?.next_run_at.filter(|next| *next <= self.meta.at)
+    }
+
+    /// P2.2: a clock goes on from the future, and never from before what it has taken.
+    pub(in crate::state::apply) fn check_clock(
+        &self,
+        slot: u32,
+        next: Option<Timestamp>,
+    ) -> Result<(), Refusal> {
+        let Some(schedule) = self.schedules.at(slot) else { return Err(Refusal::Malformed) };
+        let later = |next: Timestamp| next > self.meta.at && Some(next) > schedule.last_fire_time;
+        if next.is_none_or(later) { Ok(()) } else { Err(Refusal::Stale) }
+    }
+
+    /// P2.2: what has passed was counted from the fire time that is due. A `Fire` on its way may have
+    /// taken that one, and the number would be wrong.
+    pub(in crate::state::apply) fn check_passed(
+        &self,
+        slot: u32,
+        passed: Passed,
+    ) -> Result<(), Refusal> {
+        if self.due_at(slot) == Some(passed.due) { self.check_room() } else { Err(Refusal::Stale) }
+    }
+
+    /// Records what was due as one skipped run of a touched task, and sets its clock. Upholds S15: no
+    /// fire time goes without a word.
+    pub(in crate::state::apply) fn pass_over(
+        &mut self,
+        task: RecordRef,
+        passed: Passed,
+        next: Option<Timestamp>,
+        why: &str,
+        changes: &mut Changes,
+    ) -> Result<(), Refusal> {
+        let Passed { due, also_missed } = passed;
+        let reason = skip_reason(why, also_missed);
+        let new = NewRun::scheduled(due, Some(&reason));
+        self.schedules.set_next(task.slot.0, task.serial.0, next);
+        if let Some(schedule) = self.schedules.at_mut(task.slot.0) {
+            schedule.last_fire_time = Some(due);
+        }
+        self.new_run(task, &new, None, changes).map(|_| ())
+    }
+
+    /// The unfinished runs of a task: a one-shot is its own.
+    pub(in crate::state::apply) fn waiting_runs(&self, slot: u32) -> Vec<u32> {
+        match self.schedules.at(slot) {
+            Some(schedule) => schedule.live.values().copied().collect(),
+            None => alloc::vec![slot],
+        }
+    }
+
+    /// Lets the cluster go on from this moment: it touches no task, the leader skips schedule by schedule.
+    /// Sent again after a lost answer it finds no pause, and skips nothing more.
+    pub(in crate::state::apply) fn skip_ahead(&mut self) -> Result<Applied, Refusal> {
+        if self.pause_of("").is_some() {
+            self.set_skips(self.meta.at);
+        }
+        self.set_valve("", None)
+    }
+
+    /// Pauses a queue, or the whole cluster, whose name is empty; or lets it go on.
+    pub(in crate::state::apply) fn set_valve(
+        &mut self,
+        queue: &str,
+        pause: Option<&str>,
+    ) -> Result<Applied, Refusal> {
+        let long = pause.is_some_and(|note| note.len() > limits::NOTE_BYTES_MAX);
+        if long || queue.len() > 4 * limits::NAME_CHARS_MAX {
+            return Err(Refusal::Malformed);
+        }
+        let before = self.pauses.get(queue).cloned();
+        // The cluster can always be paused.
+        let further = pause.is_some() && before.is_none() && !queue.is_empty();
+        if further && !has_room(&self.pauses, queue, limits::QUEUES_PAUSED_MAX) {
+            return Err(Refusal::Full);
+        }
+        if let Some(before) = &before {
+            let row = self.digest.row(kind::PAUSE, |out| put_queue_pause(out, queue, before));
+            self.digest.subtract(row);
+        }
+        if self.pauses.remove(queue).is_some() && pause.is_none() {
+            self.note_resumed(queue);
+        }
+        if let Some(note) = pause {
+            let since = before.map_or(self.meta.at, |before| before.since);
+            let pause = PauseView { since, note: note.into() };
+            let row = self.digest.row(kind::PAUSE, |out| put_queue_pause(out, queue, &pause));
+            self.digest.add(row);
+            self.pauses.insert(queue.into(), pause);
+        }
+        self.classes.queues.set_valve(queue, self.valve_of(queue));
+        Ok(Applied::Done)
+    }
+}

@@ -1,0 +1,304 @@
+//! Commands that somebody asked for, where passes are asked for: judged once more where they take effect,
+//! and put on record (P12.4, P12.8).
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+
+use crate::id::RecordRef;
+use crate::namespace;
+use crate::pass::{Pass, Role};
+use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
+use crate::spec::{Profile, steps};
+use crate::state::apply::{Changes, EntryProfiles};
+use crate::state::outbox::Change;
+use crate::state::rows::acts::{Act, Verb, put_act};
+use crate::state::rows::codec::kind;
+use crate::state::rows::record::flag;
+use crate::state::{Applied, Backfill, By, Command, Deed, Refusal, Rerun, Start, State, Wish};
+
+/// What a command reaches.
+enum Reach<'a> {
+    /// A task that it only stops.
+    Task(RecordRef),
+    /// Tasks that may start by it: one as it is, and profile and payload of what it becomes.
+    Starts(Option<RecordRef>, Option<(u32, &'a [u8])>),
+    /// All tasks of a queue; of the cluster when it has no name.
+    Queue(&'a str),
+    /// Nothing that a pass could be confined to.
+    Nothing,
+}
+
+impl State {
+    /// Upholds S22: a node that is behind lets in whom the others have turned away, and a task may have
+    /// moved to another queue since the door looked. What counts is the pass and the task as they are here.
+    pub(in crate::state::apply) fn apply_for(
+        &mut self,
+        by: &By<'_>,
+        command: &Command<'_>,
+        table: &mut EntryProfiles<'_>,
+        newest: u64,
+        changes: &mut Changes,
+    ) -> Applied {
+        if let Err(refusal) = self.judge(by, command, table) {
+            return Applied::Refused(refusal);
+        }
+        let act = self.act_of(by, command);
+        let answer = self.apply_command(command, table, newest, changes);
+        let done = !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. });
+        if let Some(act) = act.filter(|_| done) {
+            let number = self.outbox.push(Change::Act);
+            let row = self.digest.row(kind::ACT, |out| put_act(out, number, &act));
+            self.digest.add(row);
+            self.pinned.add_attempt(act.bytes());
+            self.acts.insert(number, act);
+        }
+        answer
+    }
+
+    fn judge(
+        &mut self,
+        by: &By<'_>,
+        command: &Command<'_>,
+        table: &mut EntryProfiles<'_>,
+    ) -> Result<(), Refusal> {
+        let Some(hash) = by.hash else { return Ok(()) };
+        let (least, reach) = self.reach(command, table)?;
+        let pass = self.passes.get(by.name).filter(|pass| pass.hash == hash);
+        let pass = pass.filter(|pass| pass.is_valid(self.meta.at)).ok_or(Refusal::Forbidden)?;
+        // Upholds P12.10: an id that somebody else has taken is one that its own team cannot have.
+        if !ids_of(command).into_iter().flatten().all(|id| pass.covers_id(id)) {
+            return Err(Refusal::Forbidden);
+        }
+        let reaches = match reach {
+            Reach::Nothing => true,
+            Reach::Task(task) => self.sees(pass, task),
+            Reach::Starts(task, new) => {
+                let held = task.and_then(|task| self.record(self.task_of(task)?));
+                let held = held.map(|task| (task.profile, task.body.payload()));
+                held.into_iter().chain(new).all(|it| self.starts(pass, it))
+            }
+            Reach::Queue("") => !pass.is_confined(),
+            Reach::Queue(queue) => pass.only_kinds().is_empty() && pass.covers_queue(queue),
+        };
+        if reaches && pass.role.includes(least) { Ok(()) } else { Err(Refusal::Forbidden) }
+    }
+
+    fn sees(&self, pass: &Pass, task: RecordRef) -> bool {
+        let Some(task) = self.task_of(task).filter(|_| pass.is_confined()) else { return true };
+        let sees = |it: &Profile| pass.sees(&it.queue, &it.kind);
+        self.profile_of(task)
+            .is_none_or(|own| steps::each_profile(own, self.payload_of(task.slot.0), sees))
+    }
+
+    /// A pass must reach all that a task starts, and all whose results it is given (P18.8).
+    fn starts(&self, pass: &Pass, (profile, payload): (u32, &[u8])) -> bool {
+        let Some(held) = self.profiles.at(profile) else { return true };
+        let reaches = |it: &Profile| {
+            // Tasks of a key that take each other's place share it whatever their types.
+            let alone = it.debounce.is_none() || pass.only_kinds().is_empty();
+            let tells = it.conditions().notify.is_empty()
+                || pass.starts(NOTIFY_KIND)
+                    && pass.covers_queue(&namespace::whole(
+                        pass.namespace().unwrap_or(""),
+                        NOTIFY_QUEUE,
+                    ));
+            alone && tells && pass.sees(&it.queue, &it.kind) && pass.starts(&it.kind)
+        };
+        let mut before = self.ids_before(profile).filter_map(|id| self.find(id));
+        steps::each_profile(&held.profile, payload, reaches)
+            && self.ids_before(profile).all(|id| pass.covers_id(id))
+            && before.all(|task| self.sees(pass, task))
+    }
+
+    /// The least role that a command takes, and what it touches.
+    fn reach<'a>(
+        &mut self,
+        command: &Command<'a>,
+        table: &mut EntryProfiles<'_>,
+    ) -> Result<(Role, Reach<'a>), Refusal> {
+        // Of a run its task counts: a run that has begun keeps what it began with.
+        let of = |target: &RecordRef| {
+            self.task_of(*target).and_then(|task| self.record(task)).map(|task| task.profile)
+        };
+        Ok(match command {
+            Command::Create(create) => {
+                let profile = table.resolve(self, create.profile)?;
+                (Role::Submit, Reach::Starts(None, Some((profile, create.payload))))
+            }
+            Command::Update(update) => {
+                let profile = table.resolve(self, update.profile)?;
+                (Role::Submit, Reach::Starts(Some(update.target), Some((profile, update.payload))))
+            }
+            Command::Again(again) => {
+                // It may be back since history told of it, and have moved.
+                let back = self.find(again.id);
+                let profile = table.resolve(self, again.past.profile)?;
+                let own = match again.deed {
+                    Deed::Run(rerun) => rerun.payload,
+                    Deed::Delete { .. } => None,
+                };
+                (
+                    Role::Submit,
+                    Reach::Starts(back, Some((profile, own.unwrap_or(again.past.payload)))),
+                )
+            }
+            Command::Cancel { target, .. }
+            | Command::Delete { target, .. }
+            | Command::Pause { target, .. } => (Role::Submit, Reach::Task(*target)),
+            Command::Trigger { target, rerun } => {
+                (Role::Submit, Reach::Starts(Some(*target), of(target).zip(rerun.payload)))
+            }
+            Command::Resume { target, .. } | Command::Backfill(Backfill { target, .. }) => {
+                (Role::Submit, Reach::Starts(Some(*target), None))
+            }
+            Command::Claim { .. } => (Role::Submit, Reach::Nothing),
+            Command::Valve { queue, .. } | Command::Limit { queue, .. } => {
+                (Role::Operate, Reach::Queue(queue))
+            }
+            Command::SkipAhead => (Role::Operate, Reach::Queue("")),
+            // What nobody asks for takes the highest.
+            Command::Pass { .. }
+            | Command::Open(_)
+            | Command::Begin { .. }
+            | Command::Save { .. }
+            | Command::Close(_)
+            | Command::Fire(_)
+            | Command::TimeOut { .. }
+            | Command::RegisterInstance { .. }
+            | Command::RetireInstance { .. }
+            | Command::HistoryStored { .. }
+            | Command::HistoryDropped { .. }
+            | Command::SetAddresses { .. }
+            | Command::By(_)
+            | Command::RaiseLevel(_) => (Role::Admin, Reach::Nothing),
+        })
+    }
+
+    /// What is put on record. Of submits only those of schedules: a cluster takes a hundred thousand of the
+    /// others a second, and each has an owner and tags.
+    fn act_of(&self, by: &By<'_>, command: &Command<'_>) -> Option<Act> {
+        let nothing = String::new;
+        let (verb, target, detail): (_, Box<str>, String) = match command {
+            Command::Create(create) => match create.start {
+                Start::Recurring { .. } => (Verb::Submit, create.id.into(), nothing()),
+                Start::Ready | Start::At(_) => return None,
+            },
+            Command::Update(update) => (Verb::Update, self.task_of_act(update.target)?, nothing()),
+            Command::Pause { target, note } => {
+                (Verb::Pause, self.task_of_act(*target)?, (*note).into())
+            }
+            Command::Resume { target, .. } => (Verb::Resume, self.task_of_act(*target)?, nothing()),
+            Command::Cancel { target, .. } => {
+                let record = self.record(*target)?;
+                let detail = match record.has(flag::RUN) {
+                    true => format!("run {}", record.body.run_head().number),
+                    false => nothing(),
+                };
+                (Verb::Cancel, self.task_of_act(*target)?, detail)
+            }
+            Command::Trigger { target, rerun } => {
+                let (verb, detail) = wish(rerun);
+                (verb, self.task_of_act(*target)?, detail)
+            }
+            Command::Again(again) => {
+                let (verb, detail) = match &again.deed {
+                    Deed::Run(rerun) => wish(rerun),
+                    Deed::Delete { .. } => (Verb::Delete, nothing()),
+                };
+                (verb, again.id.into(), detail)
+            }
+            Command::Backfill(backfill) => {
+                let detail = match &backfill.hand {
+                    Some(hand) => format!("from {} to {}", hand.next, hand.end),
+                    None => "stopped".into(),
+                };
+                (Verb::Backfill, self.task_of_act(backfill.target)?, detail)
+            }
+            Command::Delete { target, .. } => (Verb::Delete, self.task_of_act(*target)?, nothing()),
+            Command::Valve { queue, pause } => {
+                let verb = match (queue.is_empty(), pause) {
+                    (true, Some(_)) => Verb::PauseCluster,
+                    (true, None) => Verb::ResumeCluster,
+                    (false, Some(_)) => Verb::PauseQueue,
+                    (false, None) => Verb::ResumeQueue,
+                };
+                (verb, (*queue).into(), pause.unwrap_or_default().into())
+            }
+            Command::SkipAhead => {
+                (Verb::ResumeCluster, Box::default(), "what it missed is skipped".into())
+            }
+            Command::Limit { queue, .. } => (Verb::LimitQueue, (*queue).into(), nothing()),
+            Command::Pass { name, pass } => match pass {
+                Some(pass) => (Verb::CreateToken, (*name).into(), pass.role.name().into()),
+                None => (Verb::RevokeToken, (*name).into(), nothing()),
+            },
+            Command::Claim { .. }
+            | Command::Open(_)
+            | Command::Begin { .. }
+            | Command::Save { .. }
+            | Command::Close(_)
+            | Command::Fire(_)
+            | Command::TimeOut { .. }
+            | Command::RegisterInstance { .. }
+            | Command::RetireInstance { .. }
+            | Command::HistoryStored { .. }
+            | Command::HistoryDropped { .. }
+            | Command::SetAddresses { .. }
+            | Command::By(_)
+            | Command::RaiseLevel(_) => return None,
+        };
+        let name = if by.hash.is_some() { by.name } else { "" };
+        let (at, by, detail) = (self.meta.at, name.into(), detail.into());
+        Some(Act { at, by, verb, target, detail })
+    }
+
+    /// The id of a task, or of the task of a run.
+    fn task_of_act(&self, target: RecordRef) -> Option<Box<str>> {
+        Some(self.record(self.task_of(target)?)?.body.id().into())
+    }
+}
+
+/// The ids that a command takes for itself: a task's, and a request's.
+fn ids_of<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
+    let (task, key) = match command {
+        Command::Claim { request, .. } => return [None, Some(request)],
+        Command::Create(create) => (Some(create.id), None),
+        Command::Again(again) => match again.deed {
+            Deed::Run(rerun) => (Some(again.id), rerun.key),
+            Deed::Delete { .. } => (Some(again.id), None),
+        },
+        Command::Cancel { key, .. } | Command::Backfill(Backfill { key, .. }) => (None, *key),
+        Command::Trigger { rerun, .. } => (None, rerun.key),
+        Command::Update(_)
+        | Command::Delete { .. }
+        | Command::Pause { .. }
+        | Command::Resume { .. }
+        | Command::Valve { .. }
+        | Command::SkipAhead
+        | Command::Limit { .. }
+        | Command::Pass { .. }
+        | Command::Open(_)
+        | Command::Begin { .. }
+        | Command::Save { .. }
+        | Command::Close(_)
+        | Command::Fire(_)
+        | Command::TimeOut { .. }
+        | Command::RegisterInstance { .. }
+        | Command::RetireInstance { .. }
+        | Command::HistoryStored { .. }
+        | Command::HistoryDropped { .. }
+        | Command::SetAddresses { .. }
+        | Command::By(_)
+        | Command::RaiseLevel(_) => (None, None),
+    };
+    [task, key.map(|key| key.request)]
+}
+
+fn wish(rerun: &Rerun<'_>) -> (Verb, String) {
+    match rerun.wish {
+        Wish::Trigger => (Verb::Trigger, String::new()),
+        Wish::RetryLatest => (Verb::Retry, String::new()),
+        Wish::Retry(run) => (Verb::Retry, format!("run {run}")),
+    }
+}

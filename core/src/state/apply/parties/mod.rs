@@ -1,0 +1,5 @@
+//! Who takes part: callers with their passes, workers, nodes.
+
+mod caller;
+mod door;
+mod registry;

@@ -1,0 +1,109 @@
+//! Backfill: a second hand on a schedule's clock, which goes over fire times of the past. Its runs neither
+//! wait for those of the first hand nor keep them waiting, and are not counted among them.
+
+use crate::id::RecordRef;
+use crate::limits;
+use crate::state::apply::Changes;
+use crate::state::rows::record::{Phase, flag};
+use crate::state::rows::schedules::Schedule;
+use crate::state::view::{BackfillView, RunCause};
+use crate::state::{Applied, Backfill, Fire, Refusal, State};
+
+use super::recurring::NewRun;
+
+impl State {
+    /// Begins a backfill, or ends the one that is under way: its runs go on.
+    pub(in crate::state::apply) fn backfill(
+        &mut self,
+        backfill: &Backfill<'_>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        if let Some(answer) = self.asked_before(backfill.key) {
+            return answer;
+        }
+        let (slot, phase, flags) = self.named(backfill.target)?;
+        let recurs = |schedule: &&Schedule| schedule.recurrence.is_some();
+        let Some(schedule) = self.schedules.at(slot).filter(recurs) else {
+            return Err(Refusal::Malformed);
+        };
+        if matches!(phase, Phase::Done(_)) || flags & flag::CANCEL != 0 {
+            return Err(Refusal::Terminal);
+        }
+        if let Some(hand) = &backfill.hand {
+            if schedule.hand.is_some() {
+                return Err(Refusal::Backfilling);
+            }
+            // Upholds S39: no fire time belongs to both hands, and none lies ahead.
+            let own = schedule.next_run_at.is_none_or(|next| hand.end <= next)
+                && hand.end <= self.meta.at.plus_micros(1)
+                && hand.next < hand.end;
+            if schedule.revision != backfill.revision || !own {
+                return Err(Refusal::Stale);
+            }
+            if hand.parallel == 0 || hand.parallel > limits::BACKFILL_PARALLEL_MAX {
+                return Err(Refusal::Malformed);
+            }
+        }
+        self.touch(slot);
+        self.schedules.set_hand(slot, backfill.hand);
+        self.end_schedule_if_over(slot, changes);
+        self.remember_request(backfill.key);
+        Ok(Applied::Done)
+    }
+
+    /// The second hand takes a fire time, and goes on to the next one.
+    pub(in crate::state::apply) fn fire_again(
+        &mut self,
+        fire: &Fire<'_>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let (slot, phase, _) = self.named(fire.target)?;
+        if matches!(phase, Phase::Done(_)) {
+            return Err(Refusal::Terminal);
+        }
+        if self.pause_of("").is_some() {
+            return Err(Refusal::Paused);
+        }
+        let Some(schedule) = self.schedules.at(slot) else { return Err(Refusal::Malformed) };
+        let Some(hand) = schedule.hand else { return Err(Refusal::Stale) };
+        let later = fire.next.is_none_or(|next| next > fire.fire_time && next < hand.end);
+        if schedule.revision != fire.revision
+            || hand.next != fire.fire_time
+            || !later
+            || !self.may_backfill(schedule)
+        {
+            return Err(Refusal::Stale);
+        }
+        self.check_room()?;
+        self.touch(slot);
+        self.schedules.set_hand(slot, fire.next.map(|next| BackfillView { next, ..hand }));
+        let new = NewRun {
+            cause: RunCause::Backfill,
+            beside: true,
+            ..NewRun::scheduled(fire.fire_time, None)
+        };
+        self.new_run(fire.target, &new, fire.open, changes)
+    }
+
+    /// Whether the second hand may go on: so many of its runs are unfinished at once as somebody said.
+    pub(in crate::state) fn may_backfill(&self, schedule: &Schedule) -> bool {
+        let own = schedule.live.values().filter(|run| self.is_backfilled(**run)).count();
+        let room = schedule.live.len() < limits::UNFINISHED_RUNS_MAX;
+        schedule.hand.is_some_and(|hand| room && own < hand.parallel as usize)
+    }
+
+    /// Whether no run but the second hand's is unfinished.
+    pub(super) fn is_at_rest(&self, schedule: &Schedule) -> bool {
+        schedule.live.values().all(|run| self.is_backfilled(*run))
+    }
+
+    fn is_backfilled(&self, run: u32) -> bool {
+        let cause = self.slab.at(run).map(|run| run.body.run_head().cause);
+        cause == Some(RunCause::Backfill)
+    }
+
+    /// Ends the second hand of a touched schedule.
+    pub(in crate::state::apply) fn drop_hand(&mut self, task: RecordRef) {
+        self.schedules.set_hand(task.slot.0, None);
+    }
+}

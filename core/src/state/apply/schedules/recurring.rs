@@ -1,0 +1,239 @@
+//! Runs of recurring tasks: fire times (P6.3), overlap, and triggers by hand (P8.5).
+
+use crate::id::{InstanceId, RecordRef, RunNumber};
+use crate::limits;
+use crate::state::apply::Changes;
+use crate::state::apply::attempt::skip_reason;
+use crate::state::rows::record::{Body, Phase, Record, flag};
+use crate::state::view::{RunCause, TaskStatus};
+use crate::state::{Applied, Fire, Refusal, Rerun, State, Wish};
+use crate::time::Timestamp;
+
+/// A child run about to be made.
+pub(in crate::state::apply) struct NewRun<'a> {
+    pub(in crate::state::apply) cause: RunCause,
+    pub(in crate::state::apply) retry_of: Option<RunNumber>,
+    pub(in crate::state::apply) scheduled_for: Timestamp,
+    pub(super) skip: Option<&'a str>,
+    /// It neither waits for the task's other runs nor keeps them waiting.
+    pub(in crate::state::apply) beside: bool,
+    /// Instead of the task's.
+    pub(in crate::state::apply) payload: Option<&'a [u8]>,
+    /// What history tells of those that it comes after.
+    pub(in crate::state::apply) recalled: &'a [u8],
+}
+
+impl<'a> NewRun<'a> {
+    /// One that somebody asked for.
+    pub(in crate::state::apply) const fn by_hand(
+        rerun: &Rerun<'a>,
+        retry_of: Option<RunNumber>,
+        at: Timestamp,
+    ) -> Self {
+        let cause = match retry_of {
+            Some(_) => RunCause::Retry,
+            None => RunCause::Trigger,
+        };
+        let Rerun { beside, payload, recalled, .. } = *rerun;
+        Self { cause, retry_of, scheduled_for: at, skip: None, beside, payload, recalled }
+    }
+
+    /// One of a fire time; `skip` says why it does not run.
+    pub(in crate::state::apply) const fn scheduled(
+        scheduled_for: Timestamp,
+        skip: Option<&'a str>,
+    ) -> Self {
+        let cause = RunCause::Schedule;
+        Self {
+            cause,
+            retry_of: None,
+            scheduled_for,
+            skip,
+            beside: false,
+            payload: None,
+            recalled: &[],
+        }
+    }
+}
+
+impl State {
+    pub(in crate::state::apply) fn fire(
+        &mut self,
+        fire: &Fire<'_>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let (slot, phase, _) = self.named(fire.target)?;
+        let Some(schedule) = self.schedules.at(slot) else { return Err(Refusal::Malformed) };
+        let Some(recurrence) = &schedule.recurrence else { return Err(Refusal::Malformed) };
+        if matches!(phase, Phase::Done(_)) {
+            return Err(Refusal::Terminal);
+        }
+        // Upholds S44: a pause came between.
+        if schedule.stands || self.pause_of("").is_some() {
+            return Err(Refusal::Paused);
+        }
+        // Upholds S15: a fire time is taken once, by whoever planned on it being the next (P6.3).
+        if schedule.revision != fire.revision
+            || schedule.next_run_at != Some(fire.fire_time)
+            || fire.fire_time > self.meta.at
+            || fire.next.is_some_and(|next| next <= fire.fire_time)
+            || fire.skip.is_none() && Some(fire.fire_time) <= self.skips_through
+        {
+            return Err(Refusal::Stale);
+        }
+        let unfinished = schedule.live.len();
+        let overlaps = self.overlaps(schedule, recurrence.overlap);
+        let reason = if let Some(why) = fire.skip {
+            Some(skip_reason(why, fire.also_missed))
+        } else if overlaps {
+            Some(skip_reason("overlap", fire.also_missed))
+        } else if unfinished >= limits::UNFINISHED_RUNS_MAX {
+            Some(skip_reason("too many unfinished runs", fire.also_missed))
+        } else {
+            None
+        };
+        self.check_room()?;
+        self.touch(slot);
+        let next = self.follow_up(slot, fire.next, reason.is_none());
+        self.schedules.set_next(slot, fire.target.serial.0, next);
+        if let Some(schedule) = self.schedules.at_mut(slot) {
+            schedule.last_fire_time = Some(fire.fire_time);
+        }
+        let new = NewRun::scheduled(fire.fire_time, reason.as_deref());
+        self.new_run(fire.target, &new, fire.open, changes)
+    }
+
+    /// Runs a task now, whether it waits, recurs or has ended (P8.5).
+    pub(in crate::state::apply) fn trigger(
+        &mut self,
+        target: RecordRef,
+        rerun: &Rerun<'_>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let (slot, phase, flags) = self.named(target)?;
+        let Rerun { wish, open, payload, .. } = *rerun;
+        match phase {
+            // The only run has not ended: there is nothing to repeat.
+            Phase::Waiting { .. } | Phase::Held | Phase::Behind | Phase::Ready { .. }
+                if wish != Wish::Trigger =>
+            {
+                Err(Refusal::Running)
+            }
+            // It has a payload, which an edit changes.
+            Phase::Waiting { .. } | Phase::Held | Phase::Behind | Phase::Ready { .. }
+                if payload.is_some() =>
+            {
+                Err(Refusal::OwnPayload)
+            }
+            Phase::Waiting { .. } | Phase::Held => {
+                self.touch_run(slot);
+                // Whoever wants it now does not want it held.
+                if flags & flag::EXTRAS != 0 {
+                    self.unpause(slot);
+                }
+                self.ask_for(slot);
+                self.unlink(slot);
+                let opened = self.admit(slot, open, changes);
+                Ok(Applied::Fired { run: Some(target), opened })
+            }
+            Phase::Ready { .. } | Phase::Behind => {
+                self.ask_for(slot);
+                Ok(Applied::Fired { run: Some(target), opened: None })
+            }
+            Phase::Running => Err(Refusal::Running),
+            Phase::Done(_) if flags & flag::RUN != 0 => Err(Refusal::Terminal),
+            Phase::Done(_) if flags & flag::DELETED != 0 => Err(Refusal::NotFound),
+            Phase::Done(_) => self.run_again(slot, rerun, changes),
+            Phase::Scheduled if flags & flag::CANCEL != 0 => Err(Refusal::Terminal),
+            Phase::Scheduled => {
+                // A one-shot that runs again has one unfinished run, as it had at first.
+                if let Some(only) = self.only_run(slot) {
+                    return self.trigger(only, rerun, changes);
+                }
+                let retry_of = self.retried_run(slot, wish)?;
+                let unfinished = self.schedules.at(slot).map_or(0, |it| it.live.len());
+                if unfinished >= limits::UNFINISHED_RUNS_MAX {
+                    return Err(Refusal::Full);
+                }
+                self.check_room()?;
+                self.check_own_payload(slot, payload)?;
+                self.touch(slot);
+                let new = NewRun::by_hand(rerun, retry_of, self.meta.at);
+                self.new_run(target, &new, open, changes)
+            }
+        }
+    }
+
+    fn only_run(&self, slot: u32) -> Option<RecordRef> {
+        let schedule = self.schedules.at(slot).filter(|it| it.recurrence.is_none())?;
+        schedule.live.values().next().map(|&run| self.reference(run))
+    }
+
+    pub(in crate::state::apply) fn check_room(&self) -> Result<(), Refusal> {
+        let full = self.slab.len() as u64 >= 2 * limits::LIVE_TASKS_MAX;
+        if full { Err(Refusal::Full) } else { Ok(()) }
+    }
+
+    /// Makes a child run of a touched recurring task.
+    pub(in crate::state::apply) fn new_run(
+        &mut self,
+        task: RecordRef,
+        new: &NewRun<'_>,
+        open: Option<InstanceId>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let parent = task.slot.0;
+        let Some(record) = self.slab.at(parent) else { return Err(Refusal::NotFound) };
+        let (profile, priority) = (record.profile, record.priority);
+        let Some(schedule) = self.schedules.at_mut(parent) else { return Err(Refusal::Malformed) };
+        schedule.runs = schedule.runs.saturating_add(1);
+        let number = RunNumber(schedule.runs);
+        let at = self.meta.at;
+        let body = Body::run(task, number, (new.cause, new.retry_of), new.skip.unwrap_or(""));
+        let slot = self.insert_record(Record {
+            serial: 0,
+            change: 0,
+            created_at: at,
+            updated_at: at,
+            scheduled_for: new.scheduled_for,
+            last_token: 0,
+            body: if new.beside { body.beside() } else { body },
+            phase: Phase::Scheduled,
+            profile,
+            attempts: 0,
+            failures: 0,
+            priority,
+            flags: flag::RUN,
+        })?;
+        if let Some(schedule) = self.schedules.at_mut(parent) {
+            schedule.children += 1;
+            schedule.live.insert(number.0, slot);
+        }
+        self.schedules.judge(parent);
+        if new.skip.is_some() {
+            self.finish(slot, TaskStatus::Skipped, changes);
+            return Ok(Applied::Fired { run: None, opened: None });
+        }
+        if let Some(payload) = new.payload {
+            self.keep_own_payload(parent, number, payload);
+        }
+        if !self.profiles.are_plain() && self.recurrence(task).is_none() {
+            self.come_after(slot, self.upstreams_again(profile, new.recalled));
+        }
+        let due = match new.cause {
+            RunCause::Schedule => self.spread(task, new.scheduled_for),
+            RunCause::Submit | RunCause::Trigger | RunCause::Retry | RunCause::Backfill => at,
+        };
+        let opened = if due > at {
+            self.make_wait(slot, due, false);
+            None
+        } else {
+            self.admit(slot, open, changes)
+        };
+        if !new.beside {
+            // Once it is there: a schedule without unfinished runs might end.
+            self.make_way(parent, slot, changes);
+        }
+        Ok(Applied::Fired { run: Some(self.reference(slot)), opened })
+    }
+}

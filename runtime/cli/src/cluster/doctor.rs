@@ -1,0 +1,140 @@
+//! What is wrong with a cluster, in words, and what mends it.
+
+use std::fmt;
+
+use dtask_core::ask::{Ailment, NodeSigns, Signs};
+use dtask_core::id::NodeId;
+use dtask_proto::v1;
+use dtask_runtime::api::{REMEDY, behind};
+
+/// Something that is wrong.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Finding {
+    /// What is.
+    pub(crate) what: String,
+    /// The command that mends it, or what else does; may be empty.
+    pub(crate) remedy: String,
+    /// It does harm already. Else it would, with the next failure.
+    pub(super) is_grave: bool,
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.what)?;
+        if self.remedy.is_empty() { Ok(()) } else { write!(f, "\n  {}", self.remedy) }
+    }
+}
+
+/// All that is wrong, the gravest first.
+pub(super) fn findings(cluster: &v1::Cluster) -> Vec<Finding> {
+    let node = |node: &v1::Node| NodeSigns {
+        id: NodeId(node.id),
+        alive: node.alive,
+        diverged: node.diverged,
+        clock_offset_ms: node.clock_offset_ms,
+    };
+    let signs = Signs {
+        led: cluster.leader.is_some(),
+        nodes: cluster.nodes.iter().map(node).collect(),
+        unknown_calendars: cluster.unknown_calendars,
+        history_late: behind(cluster).is_some(),
+        paused: cluster.paused.is_some(),
+        troubles: cluster.troubles.clone(),
+        spare: cluster.spare,
+    };
+    let mut found: Vec<Finding> =
+        signs.ailments().into_iter().map(|it| word(it, cluster)).collect();
+    found.sort_by_key(|finding| !finding.is_grave);
+    found
+}
+
+fn word(ailment: Ailment<'_>, cluster: &v1::Cluster) -> Finding {
+    let say = |is_grave: bool, what: String, remedy: &str| Finding {
+        what,
+        remedy: remedy.to_owned(),
+        is_grave,
+    };
+    match ailment {
+        Ailment::NoLeader => say(
+            true,
+            "there is no leader".to_owned(),
+            "start the nodes that are down: more than half of those that vote must live. If they are \
+             lost for good: dtask cluster recover",
+        ),
+        Ailment::Silent(id) => say(
+            true,
+            format!("node {id} is silent"),
+            &format!(
+                "start it; if its machine or its disk is lost: dtask cluster remove {id}, then \
+                 dtask cluster add"
+            ),
+        ),
+        Ailment::Diverged(id) => say(
+            true,
+            format!("node {id} has another state than the majority"),
+            &format!(
+                "keep a copy of its data directory and restart it; if it says so again: \
+                 dtask cluster remove {id}, then dtask cluster add"
+            ),
+        ),
+        Ailment::Clock(id, off) => say(
+            false,
+            format!("the clock of node {id} is {off:+} ms off, so it should not lead"),
+            "let the machine keep its time by NTP (`timedatectl set-ntp true`)",
+        ),
+        Ailment::UnknownCalendars(count) => {
+            let why = "the leader's program does not know their time zones";
+            say(true, format!("{count} schedules are due and do not fire: {why}"), "upgrade it")
+        }
+        Ailment::HistoryLate => say(true, behind(cluster).unwrap_or_default(), REMEDY),
+        Ailment::Paused => {
+            let pause = cluster.paused.as_ref().filter(|pause| !pause.note.is_empty());
+            let note = pause.map(|pause| format!(": {}", pause.note)).unwrap_or_default();
+            let what = format!("the cluster is paused, and nothing starts{note}");
+            // Beside its heir it would run everything a second time.
+            let is_old = note.ends_with("switch this one off");
+            say(is_old, what, if is_old { "" } else { "dtask cluster resume" })
+        }
+        Ailment::Told(trouble) => say(false, trouble.to_owned(), ""),
+        Ailment::NoSpare => {
+            let more = "dtask cluster add says how a further machine joins";
+            say(false, "no voter may fail, or nobody could lead".to_owned(), more)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster(leader: Option<u64>, alive: Option<bool>) -> v1::Cluster {
+        let node = |id, alive| v1::Node { id, alive, ..v1::Node::default() };
+        let nodes = vec![node(1, Some(true)), node(2, alive)];
+        v1::Cluster { leader, nodes, spare: Some(1), ..v1::Cluster::default() }
+    }
+
+    #[track_caller]
+    fn finds(cluster: &v1::Cluster, what: &str, remedy: &str) {
+        let found = findings(cluster);
+        let first = found.first().expect("something is wrong");
+        assert!(first.what.contains(what) && first.remedy.contains(remedy), "{found:?}");
+    }
+
+    #[test]
+    fn healthy_cluster_has_no_findings() {
+        assert_eq!(findings(&cluster(Some(1), Some(true))), []);
+        assert_eq!(findings(&cluster(Some(1), None)), []);
+    }
+
+    #[test]
+    fn each_finding_says_what_mends_it() {
+        finds(&cluster(None, Some(true)), "no leader", "start the nodes");
+        finds(&cluster(Some(1), Some(false)), "node 2 is silent", "dtask cluster remove 2");
+        let late = v1::Cluster { history_age: 60_000, ..cluster(Some(1), Some(true)) };
+        finds(&late, "history", REMEDY);
+        let old = v1::Cluster { unknown_calendars: 2, ..cluster(Some(1), Some(true)) };
+        finds(&old, "time zones", "upgrade it");
+        let short = v1::Cluster { spare: Some(0), ..cluster(Some(1), Some(true)) };
+        finds(&short, "no voter may fail", "dtask cluster add");
+    }
+}

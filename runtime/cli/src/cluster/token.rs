@@ -1,0 +1,231 @@
+//! `dtask token …`: who may come in.
+
+use std::fmt::Write as _;
+use std::io::Write as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use clap::{Subcommand, ValueEnum};
+use dtask_core::client::Repeat;
+use dtask_core::spec::text::parse_duration_ms;
+use dtask_proto::json::names::name;
+use dtask_proto::v1;
+use dtask_runtime::api::when::now;
+use dtask_runtime::door::access::Access;
+use dtask_runtime::door::identity::Identity;
+use tonic::{Code, Response, Status};
+
+use crate::calls::{Calls, Services};
+use crate::fail::{Failure, code};
+use crate::show::out::{self, Out};
+use crate::show::times;
+
+/// `dtask token …`
+#[derive(Debug, Subcommand)]
+pub(crate) enum TokenCommand {
+    /// Make a token and write its access file: where the cluster is, whom to believe there, the token
+    #[command(
+        after_help = "Examples:\n  dtask token create ci --role submit --type exec --out ci.access\n  dtask token create w7 --role worker --type resize --out w7.access\n  dtask token create shop --role operate --namespace shop --out shop.access\n\nWhoever has the file says `--access FILE`, or sets DTASK_ACCESS."
+    )]
+    Create {
+        /// A name for it, by which it is taken back
+        name: String,
+        /// What its holder may do; each but `worker` includes those before it
+        #[arg(long, value_enum)]
+        role: Role,
+        /// A type that it reaches; repeat it for more, leave it out for all but `exec` and `http`:
+        /// commands and requests of the caller's own are run and submitted where they are named
+        #[arg(long = "type", value_name = "TYPE")]
+        types: Vec<String>,
+        /// A queue that it reaches; repeat it for more, leave it out for all
+        #[arg(long, value_name = "QUEUE")]
+        queue: Vec<String>,
+        /// For how long it opens doors; for ever if left out
+        #[arg(long, value_name = "DURATION")]
+        expires: Option<String>,
+        /// Write the access file there instead of printing it; nobody else can read it
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
+    /// Write where the cluster is, and whom to believe there, into an access file anew; its token stays
+    #[command(
+        after_help = "Example, when the cluster's key is changed:\n  dtask token refresh w7.access --cluster-key /etc/dtask/cluster.key"
+    )]
+    Refresh {
+        /// The access file
+        file: PathBuf,
+    },
+    /// List the tokens; what opens doors is not among it
+    #[command(after_help = "Example:\n  dtask token list")]
+    List,
+    /// Take a token back: its holder is turned away at once, and his connections end
+    #[command(after_help = "Example:\n  dtask token revoke ci")]
+    Revoke {
+        /// Its name
+        name: String,
+    },
+}
+
+/// What a holder may do.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum Role {
+    /// Look at everything, payloads and logs too
+    Read,
+    /// Submit, change and stop tasks
+    Submit,
+    /// Act on many tasks at once, pause and limit queues, let workers leave
+    Operate,
+    /// Make tokens
+    Admin,
+    /// Run tasks, and nothing else
+    Worker,
+}
+
+impl TokenCommand {
+    /// Runs it.
+    ///
+    /// # Errors
+    /// What the cluster refused.
+    pub(crate) async fn run(self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        match self {
+            Self::Create { name, role, types, queue, expires, out: file } => {
+                let expires = expires.map(|expires| parse_duration_ms("expires", &expires));
+                let expires = expires.transpose()?;
+                let span = expires.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX / 1_000) * 1_000);
+                let request = v1::CreateTokenRequest {
+                    name,
+                    role: v1::AccessRole::from(role).into(),
+                    types,
+                    queues: queue,
+                    expires_at: span.map(|span| now().plus_micros(span).as_micros()),
+                };
+                // Before anything is made that nobody could read.
+                let file = file.map(|path| Ok::<_, Failure>((secret_file(&path)?, path)));
+                let file = file.transpose()?;
+                let made = calls
+                    .call(Repeat::Once, async |mut to| {
+                        to.access.create_token(request.clone()).await
+                    })
+                    .await;
+                match (made, file) {
+                    (Ok(made), Some((mut file, path))) => {
+                        let text = access_file(made)?;
+                        let written =
+                            file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+                        written.map_err(|error| cannot_write(&path, &error))?;
+                        out::note(&format!("{} opens the cluster: keep it secret", path.display()));
+                        Ok(())
+                    }
+                    (Ok(made), None) => out::raw(access_file(made)?.as_bytes()),
+                    (Err(failure), file) => {
+                        if let Some((_, path)) = file {
+                            // It was made a moment ago, and is empty.
+                            let _ = std::fs::remove_file(path);
+                        }
+                        Err(failure)
+                    }
+                }
+            }
+            Self::Refresh { file } => refresh(&file, calls).await,
+            Self::List => {
+                let listed = calls
+                    .call(Repeat::Read, async |mut to| {
+                        to.access.list_tokens(v1::ListTokensRequest {}).await
+                    })
+                    .await?;
+                out.show(&listed, |listed| table(&listed.tokens))
+            }
+            Self::Revoke { name } => {
+                let request = v1::RevokeTokenRequest { name };
+                let gone = calls
+                    .call(Repeat::SameId, async |mut to| {
+                        let answer = to.access.revoke_token(request.clone()).await;
+                        // The first sending has done it.
+                        let done = to.again && answer.as_ref().is_err_and(is_gone);
+                        let name = request.name.clone();
+                        let gone = v1::AccessToken { name, ..Default::default() };
+                        if done { Ok(Response::new(gone)) } else { answer }
+                    })
+                    .await?;
+                out.show(&gone, |gone| format!("{} opens nothing any more\n", gone.name))
+            }
+        }
+    }
+}
+
+/// Never leaves half a file: whoever reads it meanwhile finds the old one.
+async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
+    let old = Access::read(path).map_err(Failure::usage)?;
+    let authority = Identity::authority().ok_or_else(|| {
+        Failure::usage("whom to believe, the cluster's key says: name --cluster-key FILE")
+    })?;
+    let ask = async |mut to: Services| to.cluster.get_cluster(v1::GetClusterRequest {}).await;
+    let nodes = calls.call(Repeat::Read, ask).await?.nodes.into_iter().map(|node| node.grpc);
+    let servers = nodes.filter(|at| !at.is_empty()).collect();
+    let access = Access { servers, token: old.token, authority: authority.to_owned() };
+    let text = toml::to_string(&access);
+    let text = text.map_err(|error| Failure::new(code::REFUSED, error.to_string()))?;
+    let new = path.with_extension("new");
+    let written = secret_file(&new)?.write_all(text.as_bytes());
+    // Root refreshes the files of workers. Others cannot give a file away, and it stays theirs.
+    if let Ok(old) = std::fs::metadata(path) {
+        let _not_root = std::os::unix::fs::chown(&new, Some(old.uid()), Some(old.gid()));
+    }
+    written.and_then(|()| std::fs::rename(&new, path)).map_err(|error| cannot_write(path, &error))
+}
+
+fn is_gone(status: &Status) -> bool {
+    status.code() == Code::NotFound
+}
+
+impl From<Role> for v1::AccessRole {
+    fn from(role: Role) -> Self {
+        match role {
+            Role::Read => Self::Read,
+            Role::Submit => Self::Submit,
+            Role::Operate => Self::Operate,
+            Role::Admin => Self::Admin,
+            Role::Worker => Self::Worker,
+        }
+    }
+}
+
+fn secret_file(path: &Path) -> Result<std::fs::File, Failure> {
+    let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    file.map_err(|error| cannot_write(path, &error))
+}
+
+fn cannot_write(path: &Path, error: &std::io::Error) -> Failure {
+    Failure::usage(format!("--out {}: {error}", path.display()))
+        .hint("name a file that is not there yet")
+}
+
+fn access_file(made: v1::CreateTokenResponse) -> Result<String, Failure> {
+    let v1::CreateTokenResponse { token, secret, authority, servers } = made;
+    let what = token.unwrap_or_default();
+    let role = name::<v1::AccessRole>(what.role).unwrap_or_default();
+    let mut text =
+        format!("# DTask: token {} ({role}). Whoever has this file may use it.\n", what.name);
+    let access = Access { servers, token: secret, authority };
+    let rest = toml::to_string(&access);
+    let rest = rest.map_err(|error| Failure::new(code::REFUSED, error.to_string()))?;
+    let _ = write!(text, "{rest}");
+    Ok(text)
+}
+
+fn table(tokens: &[v1::AccessToken]) -> String {
+    let rows = tokens.iter().map(|token| {
+        let all =
+            |words: &[String]| if words.is_empty() { "all".to_owned() } else { words.join(",") };
+        [
+            token.name.clone(),
+            name::<v1::AccessRole>(token.role).unwrap_or_default().to_owned(),
+            all(&token.types),
+            all(&token.queues),
+            times::distance(now(), token.created_at),
+            token.expires_at.map_or_else(|| "never".to_owned(), |at| times::distance(now(), at)),
+        ]
+    });
+    out::table(["NAME", "ROLE", "TYPES", "QUEUES", "CREATED", "EXPIRES"], rows)
+}

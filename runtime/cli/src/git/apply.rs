@@ -1,0 +1,375 @@
+//! `dtask apply`: makes the cluster's tasks what files say. All files are read and checked before anything
+//! is asked; then each task is looked at, and made, changed or left alone.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::pin::pin;
+
+use clap::Args;
+use dtask_core::client::Repeat;
+use dtask_proto::v1;
+use futures_util::{StreamExt as _, stream};
+use serde::Serialize;
+
+use super::prune;
+use crate::calls::Calls;
+use crate::fail::{Failure, code};
+use crate::files;
+use crate::files::differ::Change;
+use crate::show::out::{self, Out};
+use crate::show::tables;
+use crate::task::submit;
+
+/// How many tasks are on their way at a time: what arrives together shares a sync of the log.
+const AT_ONCE: usize = 16;
+
+/// `dtask apply`
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  dtask apply -f schedules --dry-run\n  dtask apply -f nightly.yaml mail.yaml\n  dtask apply -f schedules --owner ops --prune\n  dtask export | dtask apply -f -"
+)]
+pub(crate) struct ApplyArgs {
+    /// YAML or JSON files with tasks, folders of them, or - for standard input
+    #[arg(short, long, value_name = "FILE", required = true, num_args = 1..)]
+    file: Vec<PathBuf>,
+    /// Whose they are: no task of another owner is changed
+    #[arg(long, value_name = "NAME", value_parser = crate::task::filter::not_empty)]
+    owner: Option<String>,
+    /// With --owner: remove the owner's schedules that the files no longer name
+    #[arg(long, requires = "owner")]
+    prune: bool,
+    /// With --prune: also when the files name no task at all
+    #[arg(long, requires = "prune")]
+    yes: bool,
+    /// Change nothing; print what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// With --dry-run: end with 1 if anything would change
+    #[arg(long, requires = "dry_run")]
+    exit_code: bool,
+}
+
+/// What becomes of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Act {
+    Created,
+    Removed,
+    Updated,
+    Unchanged,
+    /// It runs once and has begun: another spec comes too late.
+    Left,
+    Failed,
+}
+
+/// One task of the files, and what becomes of it.
+#[derive(Debug, Serialize)]
+pub(super) struct Row {
+    id: String,
+    result: Act,
+    changes: Vec<Change>,
+    /// Why it was left or failed.
+    note: String,
+}
+
+#[derive(Debug, Serialize)]
+struct Applied {
+    dry_run: bool,
+    tasks: Vec<Row>,
+}
+
+impl ApplyArgs {
+    /// Runs it.
+    ///
+    /// # Errors
+    /// What is wrong in the files; exit code 1 when some of the tasks could not be applied, or when
+    /// there are changes and that was asked.
+    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        let none_is_meant = self.yes || self.prune && self.dry_run;
+        let mut wanted = files::read::tasks(&files::sources(&self.file, none_is_meant)?)?;
+        if wanted.is_empty() && !none_is_meant {
+            let none = Failure::usage("no task is in the files");
+            return Err(match self.prune {
+                true => none.hint("--yes removes all schedules of the owner"),
+                false => none.hint("a task has at least an id and a type: dtask export shows some"),
+            });
+        }
+        if let Some(owner) = &self.owner {
+            wanted.iter_mut().try_for_each(|task| prune::claim(task, owner))?;
+        }
+        let named: BTreeSet<String> = wanted.iter().map(|task| task.id.clone()).collect();
+        let all = wanted.len();
+        let mut wanted = wanted.into_iter();
+        let apply = move |task: v1::TaskSpec| async move {
+            let id = task.id.clone();
+            (id, self.apply(calls, task).await)
+        };
+        // The first one goes alone, and finds a node that answers.
+        let first = stream::iter(wanted.next()).then(apply);
+        let others = stream::iter(wanted).map(apply).buffered(AT_ONCE);
+        let mut rows = pin!(first.chain(others));
+        let mut tasks: Vec<Row> = Vec::new();
+        let mut away = None;
+        // A reader that has left (`dtask apply … | head`) keeps no task from being applied.
+        let mut said = Ok(());
+        while let Some((id, row)) = rows.next().await {
+            let row = match row {
+                Ok(row) => row,
+                // Whom nobody answers once, nobody answers the next time.
+                Err(failure) if failure.code == code::UNREACHABLE => {
+                    away = Some(failure);
+                    break;
+                }
+                Err(failure) => Row::failed(id, &failure),
+            };
+            if out.is_table() && said.is_ok() {
+                said = out::text(&row.lines());
+            }
+            tasks.push(row);
+        }
+        if let (Some(owner), None, true) = (&self.owner, &away, self.prune) {
+            let before = tasks.len();
+            away = prune::prune(calls, owner, &named, self.dry_run, &mut tasks).await.err();
+            for row in tasks.iter().skip(before).filter(|_| out.is_table()) {
+                said = said.and_then(|()| out::text(&row.lines()));
+            }
+        }
+        let applied = Applied { dry_run: self.dry_run, tasks };
+        let said = said.and_then(|()| out.show(&applied, Applied::summary));
+        self.outcome(&applied.tasks, all, away)?;
+        said
+    }
+
+    /// Looks at a task and does what is to be done.
+    async fn apply(&self, calls: &Calls, wanted: v1::TaskSpec) -> Result<Row, Failure> {
+        let held = look(calls, &wanted.id).await?;
+        // Files that name no owner take nobody's tasks away.
+        let owner = self.owner.as_ref().or(Some(&wanted.owner).filter(|owner| owner.is_empty()));
+        if let (Some(held), Some(owner)) = (&held, owner)
+            && let Some(note) = prune::conflict(held, owner)
+        {
+            return Ok(Row { note, ..Row::new(wanted.id, Act::Failed) });
+        }
+        let seen = held.as_ref().map(|held| (held.incarnation, held.revision));
+        let row = plan(held, &wanted)?;
+        match (row.result, seen) {
+            _ if self.dry_run => {}
+            (Act::Created, _) => {
+                let accepted = submit::submit(calls, wanted).await.map_err(again)?;
+                if !accepted.created {
+                    let note = "it was accepted before; apply once more to see how it stands";
+                    return Ok(Row { result: Act::Left, note: note.to_owned(), ..row });
+                }
+            }
+            (Act::Updated, seen) => update(calls, wanted, seen).await.map_err(again)?,
+            (Act::Removed | Act::Unchanged | Act::Left | Act::Failed, _) => {}
+        }
+        Ok(row)
+    }
+
+    fn outcome(&self, tasks: &[Row], all: usize, away: Option<Failure>) -> Result<(), Failure> {
+        let of = |act| tasks.iter().filter(move |row| row.result == act);
+        let done = of(Act::Created).chain(of(Act::Updated)).chain(of(Act::Removed)).count();
+        if let Some(away) = away {
+            if tasks.is_empty() || self.dry_run {
+                return Err(away);
+            }
+            let wrong = match all.saturating_sub(tasks.len()) {
+                0 => "what the files no longer name may still be there".to_owned(),
+                left => format!("{left} of {all} tasks may not be applied"),
+            };
+            let wrong = format!("{wrong}: {}", away.cause());
+            return Err(Failure::new(code::TASK_FAILED, wrong).hint("apply once more"));
+        }
+        let failed: Vec<_> = of(Act::Failed).map(|row| &*row.id).collect();
+        if !failed.is_empty() {
+            // Those that the files no longer name count too.
+            let all = all.max(tasks.len());
+            let wrong = format!("{} of {all} tasks failed: {}", failed.len(), failed.join(", "));
+            return Err(Failure::new(code::TASK_FAILED, wrong));
+        }
+        match self.exit_code && done > 0 {
+            true => Err(Failure::quiet(code::TASK_FAILED)),
+            false => Ok(()),
+        }
+    }
+}
+
+/// What is to be done so that a task is what its file says.
+fn plan(held: Option<v1::Task>, wanted: &v1::TaskSpec) -> Result<Row, Failure> {
+    let id = wanted.id.clone();
+    let row = |result, changes, note| Ok(Row { id, result, changes, note });
+    let Some(held) = held else { return row(Act::Created, Vec::new(), String::new()) };
+    let changes = files::differ::changes(&held, wanted.clone())?;
+    let recurring = wanted.every.is_some() || !wanted.cron_expr.is_empty();
+    let was_recurring = held.every.is_some() || held.cron_expr.is_some();
+    let ended = held.finished_at.is_some().then(|| tables::status(held.status()));
+    let begun = held.last_run.as_ref().is_some_and(|run| run.attempts > 0);
+    let anew = format!("after `dtask task delete {}` it is made anew", held.id);
+    match ended {
+        Some(how) if recurring && (!changes.is_empty() || how == "cancelled") => {
+            let note = format!("its schedule has ended ({how}); {anew}");
+            row(Act::Failed, changes, note)
+        }
+        _ if changes.is_empty() => row(Act::Unchanged, changes, String::new()),
+        Some(how) => {
+            row(Act::Left, changes, format!("it has ended ({how}) and stays as it was; {anew}"))
+        }
+        None if recurring != was_recurring => {
+            let note = format!("what runs once cannot become a schedule, nor the reverse; {anew}");
+            row(Act::Failed, changes, note)
+        }
+        None if !recurring && begun => {
+            row(Act::Left, changes, "it has begun, and goes on as it was".to_owned())
+        }
+        None => row(Act::Updated, changes, String::new()),
+    }
+}
+
+/// A task as the cluster has it.
+pub(crate) async fn look(calls: &Calls, id: &str) -> Result<Option<v1::Task>, Failure> {
+    let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
+    let task =
+        calls.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await;
+    match task {
+        Ok(task) => Ok(Some(task)),
+        Err(unknown) if unknown.code == code::NOT_FOUND => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Gives a task a new spec, if it is still the one that was looked at. Sent again it finds its own work.
+async fn update(
+    calls: &Calls,
+    task: v1::TaskSpec,
+    seen: Option<(u64, u32)>,
+) -> Result<(), Failure> {
+    let (incarnation, revision) = seen.unzip();
+    let request = v1::UpdateTaskRequest {
+        task: Some(task),
+        reset: Vec::new(),
+        replace: true,
+        revision,
+        incarnation,
+    };
+    let ask = async |mut to: crate::calls::Services| to.tasks.update_task(request.clone()).await;
+    calls.call(Repeat::SameId, ask).await.map(drop)
+}
+
+/// What is not known can be asked: by another apply.
+fn again(failure: Failure) -> Failure {
+    if failure.code == code::UNKNOWN { failure.hint("apply once more") } else { failure }
+}
+
+impl Row {
+    pub(crate) fn new(id: String, result: Act) -> Self {
+        Self { id, result, changes: Vec::new(), note: String::new() }
+    }
+
+    pub(crate) fn failed(id: String, failure: &Failure) -> Self {
+        let hint = &failure.hint;
+        let note = match hint.is_empty() {
+            true => failure.message.clone(),
+            false => format!("{} ({hint})", failure.message),
+        };
+        Self { note, ..Self::new(id, Act::Failed) }
+    }
+
+    /// For people: `+` is new, `-` is removed, `~` changes, one line for each value, and `!` needs a look.
+    fn lines(&self) -> String {
+        let Self { id, result, changes, note } = self;
+        let changes = changes.iter().map(Change::line);
+        match result {
+            Act::Created => format!("+ {id}"),
+            Act::Removed => format!("- {id}"),
+            Act::Updated => {
+                changes.map(|it| format!("~ {id}: {it}")).collect::<Vec<_>>().join("\n")
+            }
+            Act::Unchanged => String::new(),
+            Act::Left | Act::Failed => {
+                let changes = changes.map(|it| format!("\n    {it}"));
+                format!("! {id}: {note}{}", changes.collect::<String>())
+            }
+        }
+    }
+}
+
+impl Applied {
+    fn summary(&self) -> String {
+        let same = self.tasks.iter().filter(|row| row.result == Act::Unchanged).count();
+        if same == 0 { String::new() } else { format!("= {same} unchanged") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dtask_runtime::api::spec::new_task;
+    use dtask_runtime::api::views;
+
+    fn spec(text: &str) -> v1::TaskSpec {
+        serde_json::from_str(text).expect("a task")
+    }
+
+    fn held(text: &str) -> v1::Task {
+        views::defined(new_task(spec(text), String::new).expect("it is legal"))
+    }
+
+    const NIGHTLY: &str = r#"{"id":"a","type":"x","cron_expr":"0 2 * * *"}"#;
+    const LATER: &str = r#"{"id":"a","type":"x","cron_expr":"0 3 * * *"}"#;
+    const ONCE: &str = r#"{"id":"a","type":"x"}"#;
+    const OTHER: &str = r#"{"id":"a","type":"x","priority":7}"#;
+
+    #[track_caller]
+    fn planned(held: v1::Task, wanted: &str) -> (Act, String) {
+        let row = plan(Some(held), &spec(wanted)).expect("it is legal");
+        (row.result, row.lines())
+    }
+
+    #[test]
+    fn a_task_is_made_changed_or_left_alone() {
+        let new = plan(None, &spec(NIGHTLY)).expect("it is legal");
+        assert_eq!((new.result, &*new.lines()), (Act::Created, "+ a"));
+        assert_eq!(planned(held(NIGHTLY), NIGHTLY), (Act::Unchanged, String::new()));
+        let line = r#"~ a: cron_expr "0 2 * * *" -> "0 3 * * *""#.to_owned();
+        assert_eq!(planned(held(NIGHTLY), LATER), (Act::Updated, line));
+        assert_eq!(planned(held(ONCE), OTHER).0, Act::Updated, "it waits");
+    }
+
+    #[test]
+    fn what_was_removed_before_nobody_answered_is_not_called_nothing() {
+        let (file, owner, prune) = (Vec::new(), None, true);
+        let args = ApplyArgs { file, owner, prune, yes: false, dry_run: false, exit_code: false };
+        let rows = ["a", "b"].map(|id| Row::new(id.to_owned(), Act::Removed));
+        let away = Failure::new(code::UNREACHABLE, "a node did not answer; nothing was done");
+        let told = args.outcome(&rows, 1, Some(away)).expect_err("others may be there");
+        let why = "what the files no longer name may still be there: a node did not answer";
+        assert_eq!((told.code, &*told.message), (code::TASK_FAILED, why));
+    }
+
+    #[test]
+    fn what_runs_once_is_left_alone_from_its_beginning() {
+        let run = v1::Run { attempts: 1, ..v1::Run::default() };
+        let begun = v1::Task { last_run: Some(run), ..held(ONCE) };
+        assert_eq!(planned(begun.clone(), ONCE).0, Act::Unchanged);
+        let (act, lines) = planned(begun.clone(), OTHER);
+        assert_eq!(act, Act::Left);
+        assert_eq!(lines, "! a: it has begun, and goes on as it was\n    priority 5 -> 7");
+        let status = v1::TaskStatus::Succeeded.into();
+        let ended = v1::Task { finished_at: Some(1), status, ..begun };
+        assert_eq!(planned(ended.clone(), ONCE).0, Act::Unchanged);
+        let (act, lines) = planned(ended, OTHER);
+        assert!(act == Act::Left && lines.contains("it has ended (succeeded)"), "{lines}");
+    }
+
+    #[test]
+    fn a_schedule_that_somebody_ended_is_a_failure() {
+        let status = v1::TaskStatus::Cancelled.into();
+        let ended = v1::Task { finished_at: Some(1), status, ..held(NIGHTLY) };
+        for wanted in [NIGHTLY, LATER] {
+            let (act, lines) = planned(ended.clone(), wanted);
+            assert!(act == Act::Failed && lines.contains("dtask task delete a"), "{lines}");
+        }
+        assert_eq!(planned(held(ONCE), NIGHTLY).0, Act::Failed, "of another kind");
+    }
+}

@@ -1,0 +1,119 @@
+//! `dtask export`: writes the cluster's tasks as files that `dtask apply` reads and finds unchanged.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use dtask_core::client::Repeat;
+use dtask_proto::v1;
+use dtask_runtime::api::edit::spec_of;
+
+use super::apply;
+use crate::calls::Calls;
+use crate::fail::{Failure, code};
+use crate::files::write;
+use crate::show::out::{self, Out};
+
+/// `dtask export`
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  dtask export > schedules.yaml\n  dtask export --dir schedules\n  dtask export nightly mail"
+)]
+pub(crate) struct ExportArgs {
+    /// These tasks; all that have a schedule by default
+    #[arg(value_name = "ID")]
+    ids: Vec<String>,
+    /// Also tasks that run once and have not begun
+    #[arg(long, conflicts_with = "ids")]
+    all: bool,
+    /// Write one file for each task into this folder
+    #[arg(long, value_name = "FOLDER")]
+    dir: Option<PathBuf>,
+}
+
+impl ExportArgs {
+    /// Runs it.
+    ///
+    /// # Errors
+    /// An unknown id, a folder that cannot be written, or what the cluster refused.
+    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        let tasks = self.tasks(calls).await?;
+        let specs = tasks.values().map(spec_of).collect::<Result<Vec<_>, _>>()?;
+        if specs.is_empty() {
+            out::note("note: the cluster has no such task");
+        }
+        if let Some(folder) = &self.dir {
+            for spec in &specs {
+                put(folder, &spec.id, &write::document(spec)?)?;
+            }
+            return Ok(());
+        }
+        let tasks = specs.iter().map(write::fields).collect::<Result<Vec<_>, _>>()?;
+        if !out.is_table() {
+            return out.show(&tasks, |_| String::new());
+        }
+        let documents = specs.iter().map(write::document).collect::<Result<Vec<_>, _>>()?;
+        out::raw(documents.join("---\n").as_bytes())
+    }
+
+    /// By id, so that two exports of the same tasks are the same text.
+    async fn tasks(&self, calls: &Calls) -> Result<BTreeMap<String, v1::Task>, Failure> {
+        let mut tasks = BTreeMap::new();
+        for id in &self.ids {
+            let task = apply::look(calls, id).await?.ok_or_else(|| {
+                Failure::new(code::NOT_FOUND, format!("no task has the id {id:?}"))
+                    .hint("`dtask task list` shows the ids")
+            })?;
+            tasks.insert(id.clone(), task);
+        }
+        if self.ids.is_empty() {
+            list(calls, v1::ListTasksRequest { recurring: true, ..full() }, &mut tasks).await?;
+        }
+        if self.all {
+            let status = vec![v1::TaskStatus::Pending.into()];
+            list(calls, v1::ListTasksRequest { status, ..full() }, &mut tasks).await?;
+            // One that waits for a retry is no plan any more.
+            let begun =
+                |task: &v1::Task| task.last_run.as_ref().is_some_and(|run| run.attempts > 0);
+            let recurring = |task: &v1::Task| task.every.is_some() || task.cron_expr.is_some();
+            // Nor are steps and notifications anybody's.
+            tasks.retain(|id, task| recurring(task) || !begun(task) && !id.contains('~'));
+        }
+        Ok(tasks)
+    }
+}
+
+/// Pages that have payloads.
+fn full() -> v1::ListTasksRequest {
+    v1::ListTasksRequest {
+        page_size: Some(1_000),
+        view: v1::View::Full.into(),
+        ..v1::ListTasksRequest::default()
+    }
+}
+
+async fn list(
+    calls: &Calls,
+    mut request: v1::ListTasksRequest,
+    tasks: &mut BTreeMap<String, v1::Task>,
+) -> Result<(), Failure> {
+    loop {
+        let page = calls
+            .call(Repeat::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
+            .await?;
+        tasks.extend(page.tasks.into_iter().map(|task| (task.id.clone(), task)));
+        if page.next_page_token.is_empty() {
+            return Ok(());
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+/// Writes a task's file. Not every system that git serves takes a colon in a name.
+fn put(folder: &Path, id: &str, text: &str) -> Result<(), Failure> {
+    let path = folder.join(format!("{}.yaml", id.replace(':', "%3A").replace('/', "%2F")));
+    let written = std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&path, text));
+    written.map_err(|error| {
+        Failure::new(code::REFUSED, format!("cannot write {}: {error}", path.display()))
+    })
+}

@@ -1,0 +1,5 @@
+//! Schedules in git: files become tasks, and tasks files (docs/git.md).
+
+pub(super) mod apply;
+pub(super) mod export;
+mod prune;

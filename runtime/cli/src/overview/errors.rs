@@ -1,0 +1,80 @@
+//! `dtask errors`: what fails, error by error.
+
+use clap::Args;
+use dtask_core::client::Repeat;
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+use dtask_runtime::api::when;
+
+use crate::calls::Calls;
+use crate::fail::Failure;
+use crate::show::out::{self, Out, table};
+use crate::show::times;
+use crate::task::runs;
+
+/// Tasks that a row names.
+const NAMED_MAX: usize = 3;
+
+/// `dtask errors`
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  dtask errors --from -12h --queue reports")]
+pub(crate) struct ErrorsArgs {
+    /// Only of attempts that began at this moment or later: a time, or -12h for how long ago
+    #[arg(long, value_name = "TIME", default_value = "-24h", allow_hyphen_values = true)]
+    from: String,
+    /// Only of those that began before
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    to: Option<String>,
+    /// Only of tasks with this type
+    #[arg(long, value_name = "TYPE", default_value = "", hide_default_value = true)]
+    r#type: String,
+    /// Only of this queue
+    #[arg(long, default_value = "", hide_default_value = true)]
+    queue: String,
+    /// Ask one node, which may lag behind
+    #[arg(long)]
+    stale: bool,
+}
+
+impl ErrorsArgs {
+    /// Lists them.
+    ///
+    /// # Errors
+    /// Invalid options, or what the cluster refused.
+    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        let request = v1::ListErrorsRequest {
+            from: runs::moment("from", Some(&self.from))?,
+            to: runs::moment("to", self.to.as_ref())?,
+            r#type: self.r#type.clone(),
+            queue: self.queue.clone(),
+            stale: self.stale,
+        };
+        let list = calls
+            .call(Repeat::Read, async |mut to| to.overview.list_errors(request.clone()).await)
+            .await?;
+        out.show(&list, |list| errors(&list.errors, when::now()))?;
+        if out.is_table() && list.more {
+            out::note(&format!("note: only the newest {} failures were looked at", list.looked_at));
+        }
+        runs::rest(out, list.partial, "");
+        Ok(())
+    }
+}
+
+fn errors(errors: &[v1::ErrorGroup], now: Timestamp) -> String {
+    let rows = errors.iter().map(|error| {
+        let mut named = error.task_ids.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>();
+        if error.task_ids.len() > NAMED_MAX {
+            named.push("…".to_owned());
+        }
+        [
+            error.count.to_string(),
+            error.error.clone(),
+            times::distance(now, error.first_at),
+            times::distance(now, error.last_at),
+            error.latest_execution.to_string(),
+            named.join(" "),
+        ]
+    });
+    table(["COUNT", "ERROR", "FIRST", "LAST", "EXECUTION", "TASKS"], rows)
+}

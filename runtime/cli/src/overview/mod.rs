@@ -1,0 +1,8 @@
+//! Questions over all tasks.
+
+pub(super) mod audit;
+pub(super) mod errors;
+pub(super) mod fires;
+pub(super) mod lately;
+pub(super) mod stats;
+pub(super) mod troubles;

@@ -1,0 +1,77 @@
+//! `dtask stats`: how much ended, hour by hour.
+
+use clap::Args;
+use dtask_core::client::Repeat;
+use dtask_core::spec::text::parse_duration_ms;
+use dtask_proto::json::duration;
+use dtask_proto::v1;
+
+use crate::calls::Calls;
+use crate::fail::Failure;
+use crate::show::out::{self, Out, table};
+use crate::show::tables;
+use crate::task::{options, runs};
+
+/// `dtask stats`
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  dtask stats --from -7d --step 24h --by status,queue")]
+pub(crate) struct StatsArgs {
+    /// From the hour of this moment on: a time, or -12h for how long ago
+    #[arg(long, value_name = "TIME", default_value = "-24h", allow_hyphen_values = true)]
+    from: String,
+    /// Only before this moment
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    to: Option<String>,
+    /// How long a row's span is: full hours, from midnight in UTC on
+    #[arg(long, value_name = "DURATION", default_value = "1h")]
+    step: String,
+    /// What rows are apart by: status, queue
+    #[arg(long, value_name = "WHAT", value_delimiter = ',', default_value = "status")]
+    by: Vec<String>,
+    /// Ask one node, which may lag behind
+    #[arg(long)]
+    stale: bool,
+}
+
+impl StatsArgs {
+    /// Shows them.
+    ///
+    /// # Errors
+    /// Invalid options, or what the cluster refused.
+    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        let by = self.by.iter().map(|word| options::word::<v1::StatsBy>("by", Some(word)));
+        let step = i64::try_from(parse_duration_ms("step", &self.step)?).unwrap_or(i64::MAX);
+        let request = v1::GetStatsRequest {
+            from: runs::moment("from", Some(&self.from))?,
+            to: runs::moment("to", self.to.as_ref())?,
+            step: Some(step),
+            by: by.collect::<Result<_, _>>()?,
+            stale: self.stale,
+        };
+        let stats = calls
+            .call(Repeat::Read, async |mut to| to.overview.get_stats(request.clone()).await)
+            .await?;
+        out.show(&stats, |stats| shown(&stats.rows))?;
+        if out.is_table() && stats.more {
+            out::note("note: there are more rows; ask for less time");
+        }
+        runs::rest(out, stats.partial, "");
+        Ok(())
+    }
+}
+
+fn shown(rows: &[v1::Stats]) -> String {
+    let rows = rows.iter().map(|row| {
+        let each = |seconds: f64| duration::format((seconds * 1_000.0 / row.count as f64) as i64);
+        [
+            tables::when(Some(row.at)),
+            row.status.clone().unwrap_or_default(),
+            row.queue.clone().unwrap_or_default(),
+            row.count.to_string(),
+            each(row.wait_s),
+            each(row.run_s),
+            duration::format((row.run_s_max * 1_000.0) as i64),
+        ]
+    });
+    table(["FROM", "STATUS", "QUEUE", "COUNT", "WAITED", "RAN", "LONGEST"], rows)
+}

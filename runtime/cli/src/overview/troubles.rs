@@ -1,0 +1,63 @@
+//! `dtask troubles`: what a person should look at.
+
+use clap::Args;
+use dtask_core::client::Repeat;
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+
+use crate::calls::Calls;
+use crate::fail::{Failure, code};
+use crate::show::out::{self, Out, table};
+use crate::show::{tables, times};
+
+/// Tasks that a row names.
+const NAMED_MAX: usize = 3;
+
+/// `dtask troubles`
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  dtask troubles || mail -s 'DTask needs you' ops@example.com")]
+pub(crate) struct TroublesArgs {}
+
+impl TroublesArgs {
+    /// Lists them.
+    ///
+    /// # Errors
+    /// There are some, which the table has told; or nobody answers.
+    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        let request = v1::ListTroublesRequest {};
+        let told = calls
+            .call(Repeat::Read, async |mut to| to.overview.list_troubles(request).await)
+            .await?;
+        if told.troubles.is_empty() && out.is_table() {
+            out::note("all is well");
+            return Ok(());
+        }
+        let now = Timestamp::from_micros(told.at);
+        out.show(&told, |told| troubles(&told.troubles, now))?;
+        if out.is_table() && told.capped {
+            out::note("note: there are more than were looked at");
+        }
+        match told.troubles.is_empty() {
+            true => Ok(()),
+            false => Err(Failure::new(code::REFUSED, "")),
+        }
+    }
+}
+
+fn troubles(troubles: &[v1::Trouble], now: Timestamp) -> String {
+    let rows = troubles.iter().map(|trouble| {
+        let more = trouble.task_ids.len().saturating_sub(NAMED_MAX);
+        let mut named = trouble.task_ids.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>();
+        if more > 0 {
+            named.push("…".to_owned());
+        }
+        [
+            tables::name::<v1::TroubleKind>(trouble.kind),
+            times::distance(now, trouble.since),
+            trouble.count.to_string(),
+            named.join(" "),
+            trouble.message.clone(),
+        ]
+    });
+    table(["TROUBLE", "SINCE", "COUNT", "TASKS", "WHAT"], rows)
+}

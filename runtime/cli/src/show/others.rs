@@ -1,0 +1,60 @@
+//! What a task says that `task get` has no line of its own for: taken from the schema, so that a new
+//! field is shown before anybody thinks of it.
+
+use dtask_proto::v1;
+use dtask_runtime::api::fields;
+use serde_json::Value;
+
+use super::tables::Named;
+
+/// The fields that `task get` gives a line of its own, or a part of one.
+const DEFINED: [&str; 22] = [
+    "id",
+    "name",
+    "type",
+    "at",
+    "every",
+    "starts_at",
+    "cron_expr",
+    "timezone",
+    "misfire",
+    "catch_up",
+    "overlap",
+    "dst_gap",
+    "dst_fold",
+    "queue",
+    "priority",
+    "max_retries",
+    "backoff",
+    "backoff_base",
+    "backoff_max",
+    "no_retry_exit",
+    "timeout",
+    "payload",
+];
+
+/// All others, as the API has them.
+pub(crate) fn others(task: &v1::Task) -> impl Iterator<Item = Named> {
+    let mut told = serde_json::to_value(task).unwrap_or_default();
+    told["steps"] = match task.steps.len() {
+        ..=8 => task.steps.iter().map(|step| step.name.as_str()).collect(),
+        many => many.into(),
+    };
+    let others = fields::NAMES.iter().filter(|name| !DEFINED.contains(&name.as_str()));
+    others.map(move |name| (name.replace('_', " ").into(), plainly(&told[name])))
+}
+
+/// A value of JSON without its signs: `a=1,b=2`. `None` when it says nothing.
+fn plainly(value: &Value) -> Option<String> {
+    let text = match value {
+        Value::Null | Value::Bool(false) => return None,
+        Value::String(text) => text.clone(),
+        Value::Array(list) => list.iter().filter_map(plainly).collect::<Vec<_>>().join(", "),
+        Value::Object(map) => {
+            let pair = |(name, value)| format!("{name}={}", plainly(value).unwrap_or_default());
+            map.iter().map(pair).collect::<Vec<_>>().join(",")
+        }
+        Value::Bool(true) | Value::Number(_) => value.to_string(),
+    };
+    Some(text).filter(|text| !text.is_empty())
+}

@@ -1,0 +1,473 @@
+//! What people see of tasks, runs, executions, workers and the cluster.
+
+use std::borrow::Cow;
+
+use dtask_core::spec::cron::explain;
+use dtask_core::time::Timestamp;
+use dtask_proto::json::{duration, moment, names};
+use dtask_proto::v1::{self, ExecutionStatus, Role, RunCause, TaskStatus};
+use dtask_runtime::api::why;
+
+use super::out::{facts, table};
+use super::{others, times};
+use crate::task::update::Change;
+
+/// Many tasks, as they stand at `now`.
+pub(crate) fn tasks(tasks: &[v1::Task], now: Timestamp) -> String {
+    let rows = tasks.iter().map(|task| {
+        [
+            task.id.clone(),
+            if task.name == task.id { String::new() } else { task.name.clone() },
+            task.r#type.clone(),
+            name::<TaskStatus>(task.status),
+            schedule(task),
+            lately(task, now),
+            kept(task).unwrap_or_else(|| next(task, now)),
+        ]
+    });
+    table(["ID", "NAME", "TYPE", "STATUS", "SCHEDULE", "LAST RUN", "NEXT RUN"], rows)
+}
+
+/// What keeps a run from starting whose moment has come.
+fn kept(task: &v1::Task) -> Option<String> {
+    let by_time = [v1::WaitCode::NotDue, v1::WaitCode::PausedTask];
+    let wait = task.wait.as_ref().filter(|wait| !by_time.contains(&wait.code()))?;
+    Some(format!("waits: {}", wait.message))
+}
+
+/// Why a task waits, and its place in line if others are before it.
+pub(crate) fn waits(wait: &v1::Wait) -> String {
+    match wait.position {
+        Some(place) if place > 1 => format!("{}; it is number {place} in line", wait.message),
+        Some(_) | None => wait.message.clone(),
+    }
+}
+
+/// How the latest run that has begun went: `failed 6h ago, 3 in a row`.
+fn lately(task: &v1::Task, now: Timestamp) -> String {
+    let Some(run) = task.last_run.as_ref().filter(|run| run.attempts > 0 || ended(run)) else {
+        return String::new();
+    };
+    let status = name::<TaskStatus>(run.status);
+    let so_far = match (ended(run), run.started_at) {
+        (true, _) => {
+            let at = run.finished_at.or(task.finished_at).unwrap_or(run.scheduled_for);
+            format!("{status} {}", times::distance(now, at))
+        }
+        (false, Some(at)) => format!("{status} for {}", times::span(now.as_micros() - at)),
+        (false, None) => status,
+    };
+    match task.consecutive_failures {
+        0 | 1 => so_far,
+        failures => format!("{so_far}, {failures} failed in a row"),
+    }
+}
+
+fn ended(run: &v1::Run) -> bool {
+    match run.status() {
+        TaskStatus::Succeeded
+        | TaskStatus::Failed
+        | TaskStatus::Cancelled
+        | TaskStatus::Skipped => true,
+        TaskStatus::Unspecified
+        | TaskStatus::Waiting
+        | TaskStatus::Ready
+        | TaskStatus::Running
+        | TaskStatus::Pending => false,
+    }
+}
+
+/// `in 17h, 2026-03-17 02:30:00 CET`, or since when there is none.
+fn next(task: &v1::Task, now: Timestamp) -> String {
+    if let Some(pause) = &task.paused {
+        let since = times::distance(now, pause.since);
+        return format!("paused {since}{}", noted(pause));
+    }
+    if task.wait.as_ref().is_some_and(|wait| wait.code() == v1::WaitCode::PausedCluster) {
+        return "the cluster is paused".to_owned();
+    }
+    let at = |at| format!("{}, {}", times::distance(now, at), times::local(at, &task.timezone));
+    task.next_run_at.map(at).unwrap_or_default()
+}
+
+/// One task, with every effective value.
+pub(crate) fn task(task: &v1::Task) -> String {
+    let waits = task.wait.as_ref().map(|wait| {
+        let until = wait.until.map(|at| format!(", until {}", when(Some(at)))).unwrap_or_default();
+        format!("{} ({}{until})", self::waits(wait), name::<v1::WaitCode>(wait.code))
+    });
+    let stands = [
+        ("id", Some(task.id.clone())),
+        ("status", Some(name::<TaskStatus>(task.status))),
+        ("paused", task.paused.as_ref().map(pause)),
+        ("waits", waits),
+        ("backfill", task.backfill.as_ref().map(stretch)),
+    ];
+    let went = [
+        ("runs", Some(task.runs_count.to_string())),
+        ("last run", task.last_run.as_ref().map(last_run)),
+        ("last success", task.last_success_at.map(|at| when(Some(at)))),
+        ("last failure", task.last_failure_at.map(|at| when(Some(at)))),
+        (
+            "failures in a row",
+            Some(task.consecutive_failures).filter(|n| *n > 0).map(|n| n.to_string()),
+        ),
+        ("next run", task.next_run_at.map(|at| when(Some(at)))),
+        ("revision", Some(task.revision.to_string())),
+        ("created", Some(when(Some(task.created_at)))),
+        ("updated", Some(when(Some(task.updated_at)))),
+        ("finished", task.finished_at.map(|at| when(Some(at)))),
+    ];
+    facts(stands.map(named).into_iter().chain(defined(task)).chain(went.map(named)))
+}
+
+/// What differs between a task and its edited self.
+pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<Change> {
+    let told = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
+    let both = defined(before).into_iter().zip(defined(after));
+    both.filter(|(before, after)| before != after)
+        .map(|((what, before), (_, after))| Change {
+            what,
+            before: told(before),
+            after: told(after),
+        })
+        .collect()
+}
+
+/// `schedule  at 02:30 (Europe/Paris) → at 04:00 (Europe/Paris)`.
+pub(crate) fn changed(changes: &[Change]) -> String {
+    if changes.is_empty() {
+        return "nothing changes: it is like that already".to_owned();
+    }
+    let told = |change: &Change| format!("{} → {}", change.before, change.after);
+    facts(changes.iter().map(|change| (&change.what, Some(told(change)))))
+}
+
+/// Whether something stands still, and why.
+pub(crate) fn held(what: &str, paused: Option<&v1::Pause>) -> String {
+    match paused {
+        Some(pause) => format!("{what} is paused{}", noted(pause)),
+        None => format!("{what} goes on"),
+    }
+}
+
+/// What a schedule makes up for.
+pub(crate) fn backfilled(task: &v1::Task) -> String {
+    match &task.backfill {
+        Some(backfill) => {
+            let (fires, parallel) = (past_fires(backfill), backfill.parallel);
+            format!("{} makes up for {fires}, {parallel} at once", task.id)
+        }
+        None => format!("{} makes up for nothing more", task.id),
+    }
+}
+
+/// `12 fire times, from 2026-03-01T02:30:00Z to 2026-03-12T02:30:00Z`.
+pub(crate) fn past_fires(backfill: &v1::Backfill) -> String {
+    let (first, last) = (when(Some(backfill.next_run_at)), when(backfill.last_run_at));
+    match backfill.fires {
+        Some(1) => format!("1 fire time, at {first}"),
+        Some(count) => format!("{count} fire times, from {first} to {last}"),
+        // A repeat is answered by how far the first has come.
+        None => format!("fire times from {first} to {}", when(Some(backfill.to))),
+    }
+}
+
+fn stretch(backfill: &v1::Backfill) -> String {
+    let (next, to) = (when(Some(backfill.next_run_at)), when(Some(backfill.to)));
+    format!("from {next} to {to}, {} at once", backfill.parallel)
+}
+
+/// Whether a task stands still, or its next run.
+pub(crate) fn goes_on(task: &v1::Task, now: Timestamp) -> String {
+    let next = Some(next(task, now)).filter(|next| !next.is_empty() && task.paused.is_none());
+    let next = next.map(|next| format!(": next run {next}")).unwrap_or_default();
+    format!("{}{next}", held(&task.id, task.paused.as_ref()))
+}
+
+/// `since 2026-12-22T17:00:00Z: holidays`.
+pub(crate) fn pause(pause: &v1::Pause) -> String {
+    format!("since {}{}", when(Some(pause.since)), noted(pause))
+}
+
+fn noted(pause: &v1::Pause) -> String {
+    if pause.note.is_empty() { String::new() } else { format!(": {}", pause.note) }
+}
+
+/// What a task's spec says, with every default.
+fn defined(task: &v1::Task) -> Vec<Named> {
+    let recurring = task.every.is_some() || task.cron_expr.is_some();
+    let only = |text: String| Some(text).filter(|text| recurring && !text.is_empty());
+    let retries = format!(
+        "{} ({} {} to {})",
+        task.max_retries,
+        name::<v1::Backoff>(task.backoff),
+        duration::format(task.backoff_base),
+        duration::format(task.backoff_max)
+    );
+    let lines = [
+        ("name", Some(task.name.clone()).filter(|name| *name != task.id)),
+        ("type", Some(task.r#type.clone())),
+        ("schedule", Some(schedule(task))),
+        ("cron", task.cron_expr.clone()),
+        ("misfire", only(name::<v1::Misfire>(task.misfire))),
+        ("catch up", task.catch_up.map(duration::format)),
+        ("overlap", Some(name::<v1::Overlap>(task.overlap)).filter(|text| !text.is_empty())),
+        ("dst gap", only(name::<v1::DstGap>(task.dst_gap))),
+        ("dst fold", only(name::<v1::DstFold>(task.dst_fold))),
+        ("queue", Some(task.queue.clone())),
+        ("priority", Some(task.priority.to_string())),
+        ("retries", Some(retries)),
+        ("no retry exit", list(&task.no_retry_exit)),
+        ("timeout", Some(duration::format(task.timeout))),
+        ("payload", Some(payload(&task.payload)).filter(|text| !text.is_empty())),
+    ];
+    lines.map(named).into_iter().chain(others::others(task)).collect()
+}
+
+/// A value under the name that people see.
+pub(crate) type Named = (Cow<'static, str>, Option<String>);
+
+fn named((name, value): (&'static str, Option<String>)) -> Named {
+    (Cow::Borrowed(name), value)
+}
+
+/// The runs of a task, with their fire times on the clocks of `zone` too.
+pub(crate) fn runs(runs: &[v1::Run], zone: &str) -> String {
+    let rows = runs.iter().map(|run| {
+        [
+            run.run.to_string(),
+            name::<RunCause>(run.cause),
+            when(Some(run.scheduled_for)),
+            times::local(run.scheduled_for, zone),
+            name::<TaskStatus>(run.status),
+            when(run.started_at),
+            took(run.started_at, run.finished_at),
+            run.attempts.to_string(),
+            run.execution_id.map(|id| id.to_string()).unwrap_or_default(),
+            run.reason.clone(),
+        ]
+    });
+    table(
+        [
+            "RUN",
+            "CAUSE",
+            "SCHEDULED FOR",
+            "LOCAL TIME",
+            "STATUS",
+            "STARTED",
+            "TOOK",
+            "ATTEMPTS",
+            "EXECUTION",
+            "REASON",
+        ],
+        rows,
+    )
+}
+
+/// Attempts.
+pub(crate) fn executions(executions: &[v1::Execution]) -> String {
+    let rows = executions.iter().map(|execution| {
+        [
+            execution.id.to_string(),
+            execution.task_id.clone(),
+            format!("{}/{}", execution.run, execution.attempt),
+            execution.worker_id.clone(),
+            name::<ExecutionStatus>(execution.status),
+            execution.exit_code.map(|code| code.to_string()).unwrap_or_default(),
+            when(execution.started_at),
+            took(execution.started_at, execution.finished_at),
+            why(execution),
+        ]
+    });
+    table(["ID", "TASK", "RUN", "WORKER", "STATUS", "EXIT", "STARTED", "TOOK", "ERROR"], rows)
+}
+
+/// One attempt.
+pub(crate) fn execution(execution: &v1::Execution) -> String {
+    facts([
+        ("id", Some(execution.id.to_string())),
+        ("task", Some(execution.task_id.clone())),
+        ("run", Some(execution.run.to_string())),
+        ("attempt", Some(execution.attempt.to_string())),
+        ("worker", Some(execution.worker_id.clone())),
+        ("status", Some(name::<ExecutionStatus>(execution.status))),
+        ("progress", execution.progress.as_ref().map(crate::task::runs::how_far)),
+        ("exit code", execution.exit_code.map(|code| code.to_string())),
+        ("signal", execution.signal.map(|signal| signal.to_string())),
+        ("error", Some(execution.error.clone()).filter(|text| !text.is_empty())),
+        ("output", Some(payload(&execution.output)).filter(|text| !text.is_empty())),
+        ("scheduled for", Some(when(Some(execution.scheduled_for)))),
+        ("opened", Some(when(Some(execution.opened_at)))),
+        ("started", execution.started_at.map(|at| when(Some(at)))),
+        ("finished", execution.finished_at.map(|at| when(Some(at)))),
+    ])
+}
+
+/// The cluster.
+pub(crate) fn cluster(cluster: &v1::Cluster) -> String {
+    let leader = cluster.leader.map_or_else(|| "none".to_owned(), |id| format!("node {id}"));
+    let summary = facts([
+        ("cluster", Some(cluster.cluster_id.clone()).filter(|id| !id.is_empty())),
+        ("paused", cluster.paused.as_ref().map(pause)),
+        ("leader", Some(leader)),
+        ("may fail", cluster.spare.map(|spare| format!("{spare} of those that vote"))),
+        ("term", Some(cluster.term.to_string())),
+        ("committed", Some(cluster.commit_index.to_string())),
+        ("applied", Some(format!("{} (node {})", cluster.applied_index, cluster.node_id))),
+        ("live tasks", Some(cluster.live_tasks.to_string())),
+        ("running", Some(cluster.executions_running.to_string())),
+        ("history lag", Some(history_lag(cluster))),
+        ("level", Some(level(cluster))),
+    ]);
+    let rows = cluster.nodes.iter().map(|node| {
+        let alive = match node.alive {
+            Some(true) => "yes",
+            Some(false) => "no",
+            None => "?",
+        };
+        [
+            node.id.to_string(),
+            if node.diverged {
+                format!("{}, diverged", name::<Role>(node.role))
+            } else {
+                name::<Role>(node.role)
+            },
+            alive.to_owned(),
+            node.match_index.map(|index| index.to_string()).unwrap_or_default(),
+            node.clock_offset_ms.map(|ms| format!("{ms:+} ms")).unwrap_or_default(),
+            node.grpc.clone(),
+            node.http.clone(),
+        ]
+    });
+    let nodes = table(["NODE", "ROLE", "ALIVE", "MATCH", "CLOCK", "GRPC", "HTTP"], rows);
+    let troubles = cluster.troubles.iter().map(|trouble| format!("\ntrouble: {trouble}"));
+    format!("{summary}\n\n{nodes}{}", troubles.collect::<String>())
+}
+
+/// How many changes wait, and for how long if that is worth a word.
+fn history_lag(cluster: &v1::Cluster) -> String {
+    match cluster.history_age / 1_000 {
+        0 => cluster.history_lag.to_string(),
+        age => format!("{} for {}", cluster.history_lag, duration::format(age * 1_000)),
+    }
+}
+
+/// The feature level, and which nodes keep it from rising.
+fn level(cluster: &v1::Cluster) -> String {
+    let next = cluster.level + 1;
+    let (ready, older): (Vec<_>, Vec<_>) =
+        cluster.nodes.iter().partition(|node| node.level_to.is_some_and(|to| to >= next));
+    if ready.is_empty() || older.is_empty() {
+        return cluster.level.to_string();
+    }
+    let older: Vec<_> = older.iter().map(|node| node.id.to_string()).collect();
+    format!("{} (rises once node {} runs a newer program)", cluster.level, older.join(", "))
+}
+
+/// A status in the word of docs/interface.md.
+pub(crate) fn status(status: TaskStatus) -> String {
+    name::<TaskStatus>(status.into())
+}
+
+pub(crate) fn name<E: names::Named>(number: i32) -> String {
+    names::name::<E>(number).unwrap_or_default().to_owned()
+}
+
+fn schedule(task: &v1::Task) -> String {
+    match (&task.cron_expr, task.every, task.at) {
+        (Some(expr), _, _) => {
+            let from = task.starts_at.map(|at| format!(", from {}", when(Some(at))));
+            format!("{} ({}){}", in_words(expr), task.timezone, from.unwrap_or_default())
+        }
+        (None, Some(every), _) => {
+            let from = task.starts_at.map(|at| format!(" from {}", when(Some(at))));
+            format!("every {}{}", duration::format(every), from.unwrap_or_default())
+        }
+        (None, None, Some(at)) => format!("at {}", when(Some(at))),
+        (None, None, None) => "now".to_owned(),
+    }
+}
+
+/// `at 02:30, on Monday through Friday`. An expression that only a newer node knows stays as it is.
+fn in_words(expr: &str) -> String {
+    let Ok(sentence) = explain(expr) else { return expr.to_owned() };
+    let sentence = sentence.trim_end_matches('.');
+    let mut letters = sentence.chars();
+    letters.next().map(|first| first.to_ascii_lowercase()).into_iter().chain(letters).collect()
+}
+
+fn last_run(run: &v1::Run) -> String {
+    let reason = if run.reason.is_empty() { String::new() } else { format!(": {}", run.reason) };
+    format!("{} {}{reason}", run.run, name::<TaskStatus>(run.status))
+}
+
+/// A moment to the second; nothing when there is none.
+pub(crate) fn when(micros: Option<i64>) -> String {
+    let to_the_second = |micros: i64| micros.saturating_sub(micros.rem_euclid(1_000_000));
+    micros.map(|micros| moment::format(to_the_second(micros))).unwrap_or_default()
+}
+
+pub(crate) fn took(started_at: Option<i64>, finished_at: Option<i64>) -> String {
+    match (started_at, finished_at) {
+        (Some(from), Some(to)) => duration::format(to.saturating_sub(from).max(0) / 1_000),
+        _ => String::new(),
+    }
+}
+
+fn list(codes: &[i32]) -> Option<String> {
+    let codes: Vec<_> = codes.iter().map(ToString::to_string).collect();
+    if codes.is_empty() { None } else { Some(codes.join(", ")) }
+}
+
+/// The beginning of a payload, on one line.
+fn payload(bytes: &[u8]) -> String {
+    const SHOWN: usize = 200;
+    let text = String::from_utf8_lossy(bytes);
+    let line: String =
+        text.chars().take(SHOWN).map(|c| if c.is_control() { ' ' } else { c }).collect();
+    if text.chars().count() > SHOWN { format!("{line}… ({} bytes)", bytes.len()) } else { line }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3_600_000_000;
+
+    #[test]
+    fn a_list_tells_the_schedule_the_last_run_and_the_next() {
+        let run = v1::Run {
+            status: TaskStatus::Failed.into(),
+            attempts: 4,
+            finished_at: Some(2 * HOUR),
+            ..v1::Run::default()
+        };
+        let nightly = v1::Task {
+            cron_expr: Some("0 2 * * *".into()),
+            timezone: "UTC".into(),
+            last_run: Some(run),
+            consecutive_failures: 3,
+            next_run_at: Some(26 * HOUR),
+            ..v1::Task::default()
+        };
+        let shown = tasks(&[nightly], Timestamp::from_micros(8 * HOUR));
+        for words in ["at 02:00", "failed 6h ago, 3 failed in a row", "in 18h, 1970-01-02 02:00:00"]
+        {
+            assert!(shown.contains(words), "{words}: {shown}");
+        }
+    }
+
+    #[test]
+    fn a_task_says_why_it_waits_and_behind_how_many() {
+        let wait = v1::Wait {
+            code: v1::WaitCode::NoFreeSlot.into(),
+            message: "all are busy".into(),
+            position: Some(7),
+            ..v1::Wait::default()
+        };
+        let ready = v1::Task { wait: Some(wait), ..v1::Task::default() };
+        assert!(task(&ready).contains("all are busy; it is number 7 in line (no_free_slot)"));
+        assert!(tasks(&[ready], Timestamp::default()).contains("waits: all are busy"));
+    }
+}

@@ -1,0 +1,82 @@
+//! The reader that a command's output waits for: every byte once and in order, stdout to stdout and
+//! stderr to stderr, whatever node it has to turn to (P7.9).
+
+use std::cell::RefCell;
+
+use dtask_core::client::Repeat;
+use dtask_proto::v1;
+use futures_util::stream;
+use tokio::sync::watch;
+
+use super::logs::{FOLLOW_MAX, Place, Stop};
+use crate::calls::Calls;
+use crate::fail::Failure;
+use crate::show::out;
+
+/// Prints one stream from `place` on; `missing` grows by what is lost.
+///
+/// # Errors
+/// What the cluster refused; standard output is closed.
+pub(crate) async fn read(
+    calls: &Calls,
+    id: &str,
+    place: &mut Place,
+    missing: &mut u64,
+) -> Result<Stop, Failure> {
+    let first = v1::AttachLogsRequest {
+        task_id: id.to_owned(),
+        execution_id: place.execution,
+        offset: place.offset,
+    };
+    // How far everything is printed; of each sending of the call its own.
+    let printed = RefCell::new(watch::Sender::new(place.offset));
+    let mut pieces = calls
+        .call_that_waits(FOLLOW_MAX, Repeat::Read, async |mut to| {
+            let (sender, progress) = watch::channel(first.offset);
+            printed.replace(sender);
+            to.tasks.attach_logs(says(first.clone(), progress)).await
+        })
+        .await?;
+    let printed = printed.into_inner();
+    loop {
+        let piece = match pieces.message().await {
+            Ok(Some(piece)) => piece,
+            Ok(None) => return Ok(Stop::Nothing),
+            Err(status) => {
+                calls.broken(&status).await?;
+                return Ok(Stop::Broken);
+            }
+        };
+        if place.execution != Some(piece.execution_id) {
+            *place = Place { execution: Some(piece.execution_id), offset: 0 };
+        }
+        *missing += piece.offset.saturating_sub(place.offset);
+        // What an earlier stream has brought is not printed again.
+        let known = place.offset.saturating_sub(piece.offset);
+        let known = usize::try_from(known).unwrap_or(usize::MAX).min(piece.data.len());
+        place.offset = place.offset.max(piece.offset + piece.data.len() as u64);
+        if known < piece.data.len() {
+            out::raw_apart(piece.stderr, piece.data.slice(known..)).await?;
+        }
+        printed.send_replace(place.offset);
+        if piece.end {
+            return Ok(Stop::End);
+        }
+    }
+}
+
+/// What the reader says: what it wants, then each time how far it has come. Of several words that were
+/// not sent yet only the last counts.
+fn says(
+    first: v1::AttachLogsRequest,
+    progress: watch::Receiver<u64>,
+) -> impl futures_util::Stream<Item = v1::AttachLogsRequest> {
+    stream::unfold((Some(first), progress), |(first, mut progress)| async move {
+        if let Some(first) = first {
+            return Some((first, (None, progress)));
+        }
+        progress.changed().await.ok()?;
+        let offset = *progress.borrow_and_update();
+        Some((v1::AttachLogsRequest { offset, ..Default::default() }, (None, progress)))
+    })
+}

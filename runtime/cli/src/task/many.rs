@@ -1,0 +1,261 @@
+//! `dtask task cancel`, `retry`, `delete`, `pause` and `resume` of many tasks. The node finds them and
+//! acts; here they are shown first, the caller is asked, and told how far it has come.
+
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use clap::Args;
+use dtask_core::client::Repeat;
+use dtask_proto::v1::{self, Act};
+use dtask_runtime::calls::fresh_id;
+
+use super::filter::FilterArgs;
+use crate::calls::Calls;
+use crate::fail::{Failure, code};
+use crate::show::out::{self, Out};
+
+/// Tasks of one call: after each the caller hears how far it has come.
+const PAGE: u32 = 1_000;
+/// How long a call may take: twenty seconds, and the page that it is at.
+const WORK: Duration = Duration::from_secs(40);
+/// Ids, and refusals, that are kept for who wants them as JSON: as many as one answer has.
+const NAMED_MAX: usize = 20;
+/// Those that people see.
+const SHOWN: usize = 5;
+
+/// The tasks that a command acts on: one by its id, or many.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ManyArgs {
+    /// The task's id; several are taken, too, or options that choose tasks
+    #[arg(value_name = "ID")]
+    ids: Vec<String>,
+    /// What they have in common
+    #[command(flatten)]
+    filter: FilterArgs,
+    /// Every task
+    #[arg(long, help_heading = "Which tasks")]
+    all: bool,
+    /// Say how many tasks there are, and do nothing
+    #[arg(long, help_heading = "Many tasks")]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(long, help_heading = "Many tasks")]
+    yes: bool,
+}
+
+impl ManyArgs {
+    /// The one task that is named, if nothing says that there may be more.
+    ///
+    /// # Errors
+    /// Nothing is named; an option that is not for many tasks stands beside them.
+    pub(crate) fn one(&self, alone: Option<&str>) -> Result<Option<&str>, Failure> {
+        let chosen = self.filter.request()? != v1::ListTasksRequest::default() || self.all;
+        match (&self.ids[..], alone) {
+            ([id], _) if !chosen && !self.dry_run => Ok(Some(id)),
+            ([], _) if !chosen => Err(Failure::usage("no task is named")
+                .hint("give its id, or choose tasks, such as by --status, --queue or --all")),
+            (_, Some(option)) => {
+                Err(Failure::usage(format!("{option} belongs to one task, which its id names")))
+            }
+            (_, None) => Ok(None),
+        }
+    }
+
+    /// Acts on all of them.
+    ///
+    /// # Errors
+    /// The caller does not want it after all; some tasks refused it.
+    pub(crate) async fn act(
+        &self,
+        calls: &Calls,
+        out: &Out,
+        with: v1::ActOnTasksRequest,
+    ) -> Result<(), Failure> {
+        let filter = self.filter.request()?;
+        let mut request = v1::ActOnTasksRequest {
+            filter: (filter != v1::ListTasksRequest::default()).then_some(filter),
+            ids: self.ids.clone(),
+            all: self.all,
+            request_id: fresh_id(),
+            ..with
+        };
+        let words = words(request.act());
+        let mut whole = None;
+        if self.dry_run || self.ids.is_empty() {
+            request.dry_run = true;
+            let seen = ask(calls, &request).await?;
+            if self.dry_run || seen.count == 0 && !seen.capped {
+                warn(&seen);
+                return out.show(&seen, |seen| format!("{} would be {}", told(seen), words.1));
+            }
+            out::note(&format!("{} to be {}", told(&seen), words.1));
+            if !self.yes {
+                confirm(words.0)?;
+            }
+            request.dry_run = false;
+            request.as_of = Some(seen.as_of);
+            whole = Some(amount(&seen));
+            request.seen = seen.seen;
+        }
+        request.page_size = Some(PAGE);
+        let done = work(calls, request, whole).await?;
+        warn(&done);
+        out.show(&done, |done| summary(done, words.1))?;
+        refusals(&done)
+    }
+}
+
+/// Acts page by page, and says how far it has come.
+async fn work(
+    calls: &Calls,
+    mut request: v1::ActOnTasksRequest,
+    whole: Option<String>,
+) -> Result<v1::ActOnTasksResponse, Failure> {
+    let mut sum = v1::ActOnTasksResponse::default();
+    loop {
+        let some = ask(calls, &request).await.map_err(|failure| cut_short(sum.done, failure))?;
+        request.page_token.clone_from(&some.next_page_token);
+        add(&mut sum, some);
+        if request.page_token.is_empty() {
+            return Ok(sum);
+        }
+        let of = whole.as_ref().map(|whole| format!(" of {whole}")).unwrap_or_default();
+        out::note(&format!("{}{of}", sum.count));
+    }
+}
+
+/// Why the work ends before its time, once a part is done.
+fn cut_short(done: u32, failure: Failure) -> Failure {
+    if done == 0 {
+        return failure;
+    }
+    let message = format!("{done} are done, and others may be: {}", failure.cause());
+    Failure { code: code::UNKNOWN, message, ..failure }
+}
+
+async fn ask(
+    calls: &Calls,
+    request: &v1::ActOnTasksRequest,
+) -> Result<v1::ActOnTasksResponse, Failure> {
+    calls
+        .call_that_waits(WORK, Repeat::SameId, async |mut to| {
+            let request = v1::ActOnTasksRequest { retry: to.again, ..request.clone() };
+            to.tasks.act_on_tasks(request).await
+        })
+        .await
+}
+
+fn add(sum: &mut v1::ActOnTasksResponse, some: v1::ActOnTasksResponse) {
+    sum.count += some.count;
+    sum.done += some.done;
+    sum.refused += some.refused;
+    sum.left += some.left;
+    sum.partial |= some.partial;
+    sum.as_of = some.as_of;
+    sum.first.extend(some.first);
+    sum.first.truncate(NAMED_MAX);
+    sum.faults.extend(some.faults);
+    sum.faults.truncate(NAMED_MAX);
+}
+
+/// Asks a person. A script says beforehand that it means it.
+fn confirm(verb: &str) -> Result<(), Failure> {
+    let nothing = || Failure::usage("nothing was done");
+    if !io::stdin().is_terminal() {
+        return Err(nothing().hint("--yes does it without asking"));
+    }
+    out::note(&format!("{verb} them? Type yes:"));
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(|_| nothing())?;
+    match answer.trim() {
+        "yes" | "y" => Ok(()),
+        _ => Err(nothing()),
+    }
+}
+
+/// The verb, and what a task is afterwards.
+const fn words(act: Act) -> (&'static str, &'static str) {
+    match act {
+        Act::Unspecified => ("touch", "touched"),
+        Act::Cancel => ("cancel", "cancelled"),
+        Act::Retry => ("retry", "retried"),
+        Act::Delete => ("delete", "deleted"),
+        Act::Pause => ("pause", "paused"),
+        Act::Resume => ("resume", "resumed"),
+    }
+}
+
+fn amount(seen: &v1::ActOnTasksResponse) -> String {
+    format!("{}{}", if seen.capped { "more than " } else { "" }, seen.count)
+}
+
+/// `1204 tasks (a, b, c, d, e, …)`.
+fn told(seen: &v1::ActOnTasksResponse) -> String {
+    let mut first: Vec<_> = seen.first.iter().take(SHOWN).map(String::as_str).collect();
+    if seen.capped || seen.count as usize > SHOWN {
+        first.push("…");
+    }
+    match (seen.count, seen.capped) {
+        (0, false) => "no task".to_owned(),
+        (1, false) => format!("1 task ({})", first.join(", ")),
+        _ => format!("{} tasks ({})", amount(seen), first.join(", ")),
+    }
+}
+
+fn summary(done: &v1::ActOnTasksResponse, word: &str) -> String {
+    let mut parts = vec![format!("{} {word}", done.done)];
+    if done.refused > 0 {
+        parts.push(format!("{} refused", done.refused));
+    }
+    if done.left > 0 {
+        parts.push(format!("{} left alone: changed since the dry run", done.left));
+    }
+    parts.join(", ")
+}
+
+fn warn(answer: &v1::ActOnTasksResponse) {
+    if answer.partial {
+        out::note("the history database is away or behind: tasks that have ended may be missing");
+    }
+}
+
+fn refusals(done: &v1::ActOnTasksResponse) -> Result<(), Failure> {
+    if done.refused == 0 {
+        return Ok(());
+    }
+    let lines = done.faults.iter().take(SHOWN).map(|refused| {
+        let why = refused.error.as_ref().map(|error| error.detail.as_str()).unwrap_or_default();
+        format!("{}: {why}", refused.id)
+    });
+    let lines = lines.collect::<Vec<_>>().join("\n  ");
+    Err(Failure::new(code::REFUSED, format!("{} refused:\n  {lines}", done.refused)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_ids_stand_for_the_others() {
+        let ids = |count: u32| (0..count.min(20)).map(|n| n.to_string()).collect();
+        let seen =
+            |count| v1::ActOnTasksResponse { count, first: ids(count), ..Default::default() };
+        assert_eq!(told(&seen(0)), "no task");
+        assert_eq!(told(&seen(1)), "1 task (0)");
+        assert_eq!(told(&seen(5)), "5 tasks (0, 1, 2, 3, 4)");
+        assert_eq!(told(&seen(1204)), "1204 tasks (0, 1, 2, 3, 4, …)");
+        let capped = v1::ActOnTasksResponse { capped: true, ..seen(10_000) };
+        assert_eq!(told(&capped), "more than 10000 tasks (0, 1, 2, 3, 4, …)");
+        let none_yet = v1::ActOnTasksResponse { capped: true, ..seen(0) };
+        assert_eq!(told(&none_yet), "more than 0 tasks (…)");
+    }
+
+    #[test]
+    fn whoever_was_cut_short_is_not_told_that_nothing_was_done() {
+        let away = || Failure::new(code::UNREACHABLE, "no leader is known; nothing was done");
+        assert_eq!(cut_short(0, away()), away());
+        let after = cut_short(1_000, away());
+        assert_eq!(after.code, code::UNKNOWN);
+        assert_eq!(after.message, "1000 are done, and others may be: no leader is known");
+    }
+}

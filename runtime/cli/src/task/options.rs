@@ -1,0 +1,358 @@
+//! The options that define a task, of `submit`, `run` and `task update`.
+
+use std::io::Read as _;
+
+use bytes::Bytes;
+use clap::Args;
+use dtask_core::limits;
+use dtask_core::spec::FieldError;
+use dtask_core::spec::text::{parse_duration_ms, parse_time};
+use dtask_core::time::Timestamp;
+use dtask_proto::json::{Named, names};
+use dtask_proto::v1;
+use dtask_runtime::api;
+use serde_json::{Map, Value};
+
+use super::conditions::ConditionOptions;
+use crate::cron;
+use crate::fail::Failure;
+
+/// The options that define a task, of `submit` and `run`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct TaskOptions {
+    /// Its id; repeating a submit with the same id is safe
+    #[arg(long)]
+    pub id: Option<String>,
+    /// Everything else
+    #[command(flatten)]
+    pub what: SpecOptions,
+}
+
+/// The options that say what can be changed later, too.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct SpecOptions {
+    /// A name for people
+    #[arg(long)]
+    pub name: Option<String>,
+    /// The team that it belongs to
+    #[arg(long)]
+    pub owner: Option<String>,
+    /// Something to find it by
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub tag: Vec<String>,
+    /// The line that its runs stand in
+    #[arg(long)]
+    pub queue: Option<String>,
+    /// Runs of a queue that share it go one at a time, and take turns with those of other keys
+    #[arg(long)]
+    pub key: Option<String>,
+    /// 0 to 9, 9 first
+    #[arg(long, value_name = "0..9", allow_negative_numbers = true)]
+    pub priority: Option<String>,
+    /// A variable for the command
+    #[arg(long, value_name = "NAME=VALUE", requires = "command")]
+    pub env: Vec<String>,
+    /// The directory that the command runs in, on the worker
+    #[arg(long, value_name = "DIR", requires = "command")]
+    pub cwd: Option<String>,
+    /// When, and what if that cannot be
+    #[command(flatten)]
+    pub schedule: ScheduleOptions,
+    /// What follows a failure
+    #[command(flatten)]
+    pub retry: RetryOptions,
+    /// What few tasks ask
+    #[command(flatten)]
+    pub conditions: ConditionOptions,
+}
+
+/// The options that say when a task runs.
+#[derive(Args, Clone, Debug)]
+#[command(next_help_heading = "When")]
+pub(crate) struct ScheduleOptions {
+    /// Once, not before this moment (RFC 3339; without an offset it needs --timezone)
+    #[arg(long, value_name = "TIME", group = "when")]
+    pub at: Option<String>,
+    /// Once, after this span
+    #[arg(long, value_name = "DURATION", group = "when")]
+    pub r#in: Option<String>,
+    /// Again and again, this far apart
+    #[arg(long, value_name = "DURATION", group = "when")]
+    pub every: Option<String>,
+    /// What --every counts from: start (the fire time before), or finish (the end of the run before)
+    #[arg(long = "from", value_name = "RULE")]
+    pub every_from: Option<String>,
+    /// With --every: the moment to count from; with --cron: nothing fires before
+    #[arg(long, value_name = "TIME")]
+    pub starts_at: Option<String>,
+    /// Nothing fires after this moment
+    #[arg(long, value_name = "TIME")]
+    pub ends_at: Option<String>,
+    /// Again and again, by a cron expression of five, six or seven fields; several are joined by `;`
+    #[arg(long, value_name = "EXPR", group = "when", allow_hyphen_values = true)]
+    pub cron: Option<String>,
+    /// With --cron: a date on which nothing fires, 2026-12-25 or each year's 12-25
+    #[arg(long, value_name = "DATE", value_delimiter = ',')]
+    pub except: Vec<String>,
+    /// Start each run up to this long after its fire time
+    #[arg(long, value_name = "DURATION")]
+    pub jitter: Option<String>,
+    /// End the schedule with so many runs
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub max_runs: Option<String>,
+    /// Pause the task after so many failed runs in a row
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub pause_after_failures: Option<String>,
+    /// The IANA zone of --cron, --at, --starts-at and --ends-at
+    #[arg(long, value_name = "ZONE")]
+    pub timezone: Option<String>,
+    /// Fire times inside the hour that spring skips: auto, skip, next
+    #[arg(long, value_name = "RULE")]
+    pub dst_gap: Option<String>,
+    /// Fire times inside the hour that autumn repeats: auto, first, second, both
+    #[arg(long, value_name = "RULE")]
+    pub dst_fold: Option<String>,
+    /// What follows missed fire times: skip, fire-once (the latest), fire-all
+    #[arg(long, value_name = "RULE")]
+    pub misfire: Option<String>,
+    /// A fire time older than this is skipped
+    #[arg(long, value_name = "DURATION")]
+    pub catch_up: Option<String>,
+    /// What follows a fire time while a run is not over: allow, skip, buffer-one, buffer-latest,
+    /// buffer-all, cancel-running, terminate-running; without a schedule, but with --key, what follows
+    /// while another task of the key waits: buffer-one (it stays), buffer-latest (this one replaces it)
+    #[arg(long, value_name = "RULE")]
+    pub overlap: Option<String>,
+    /// With --key and --overlap buffer-latest: run this long after the first of those replaced, at last
+    #[arg(long, value_name = "DURATION")]
+    pub postpone_max: Option<String>,
+}
+
+impl ScheduleOptions {
+    /// The first option that was given, as it is written.
+    pub(crate) fn first_given(&self) -> Option<&'static str> {
+        [
+            ("--at", &self.at),
+            ("--in", &self.r#in),
+            ("--every", &self.every),
+            ("--from", &self.every_from),
+            ("--starts-at", &self.starts_at),
+            ("--ends-at", &self.ends_at),
+            ("--jitter", &self.jitter),
+            ("--max-runs", &self.max_runs),
+            ("--pause-after-failures", &self.pause_after_failures),
+            ("--cron", &self.cron),
+            ("--timezone", &self.timezone),
+            ("--dst-gap", &self.dst_gap),
+            ("--dst-fold", &self.dst_fold),
+            ("--misfire", &self.misfire),
+            ("--catch-up", &self.catch_up),
+            ("--overlap", &self.overlap),
+            ("--postpone-max", &self.postpone_max),
+        ]
+        .into_iter()
+        .find(|(_, given)| given.is_some())
+        .map(|(name, _)| name)
+        .or((!self.except.is_empty()).then_some("--except"))
+    }
+}
+
+/// The options that say what follows a failure.
+#[derive(Args, Clone, Debug)]
+#[command(next_help_heading = "Failures")]
+pub(crate) struct RetryOptions {
+    /// Further attempts after the first
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub max_retries: Option<String>,
+    /// How the wait between attempts grows: fixed, exponential
+    #[arg(long, value_name = "RULE")]
+    pub backoff: Option<String>,
+    /// The wait before the first retry
+    #[arg(long, value_name = "DURATION")]
+    pub backoff_base: Option<String>,
+    /// The longest wait before a retry
+    #[arg(long, value_name = "DURATION")]
+    pub backoff_max: Option<String>,
+    /// An exit code that fails for good; a signal as its negative
+    #[arg(long, value_name = "CODE", value_delimiter = ',', allow_hyphen_values = true)]
+    pub no_retry_exit: Vec<i32>,
+    /// The longest that one attempt may run
+    #[arg(long, value_name = "DURATION")]
+    pub timeout: Option<String>,
+}
+
+impl TaskOptions {
+    /// The spec, checked, with an id; `now` is the moment that `--in` counts from.
+    ///
+    /// # Errors
+    /// Every wrong option.
+    pub(crate) fn spec(
+        &self,
+        kind: &str,
+        payload: Bytes,
+        now: Timestamp,
+    ) -> Result<v1::TaskSpec, Failure> {
+        let id = self.id.clone().unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
+        let spec = v1::TaskSpec { id, r#type: kind.to_owned(), payload, ..self.what.spec(now)? };
+        // The node checks again; here a mistake is told without one.
+        api::spec::new_task(spec.clone(), String::new)?;
+        Ok(spec)
+    }
+}
+
+impl SpecOptions {
+    /// What was given, without an id, a type and a payload; `now` is the moment that `--in` counts from.
+    ///
+    /// # Errors
+    /// An option that cannot be read.
+    pub(crate) fn spec(&self, now: Timestamp) -> Result<v1::TaskSpec, Failure> {
+        let when = &self.schedule;
+        let retry = &self.retry;
+        let zone = when.timezone.as_deref();
+        let at = match (&when.at, &when.r#in) {
+            (Some(at), _) => Some(parse_time("at", at, zone)?.as_micros()),
+            (None, Some(span)) => {
+                let span = span_ms("in", span)?;
+                Some(now.plus_micros(span.saturating_mul(1_000)).as_micros())
+            }
+            (None, None) => None,
+        };
+        let moment = |field: &str, text: Option<&String>| {
+            text.map(|text| parse_time(field, text, zone).map(Timestamp::as_micros)).transpose()
+        };
+        if let Some(expr) = &when.cron {
+            cron::check(expr)?;
+        }
+        Ok(v1::TaskSpec {
+            name: self.name.clone().unwrap_or_default(),
+            queue: self.queue.clone().unwrap_or_default(),
+            priority: number("priority", self.priority.as_deref(), limits::PRIORITY_MAX.into())?,
+            at,
+            every: span("every", when.every.as_ref())?,
+            every_from: word::<v1::EveryFrom>("every_from", when.every_from.as_ref())?,
+            starts_at: moment("starts_at", when.starts_at.as_ref())?,
+            ends_at: moment("ends_at", when.ends_at.as_ref())?,
+            except: when.except.clone(),
+            jitter: span("jitter", when.jitter.as_ref())?,
+            max_runs: number("max_runs", when.max_runs.as_deref(), u32::MAX)?,
+            pause_after_failures: {
+                let text = when.pause_after_failures.as_deref();
+                number("pause_after_failures", text, u32::MAX)?
+            },
+            cron_expr: when.cron.clone().unwrap_or_default(),
+            timezone: when.timezone.clone().unwrap_or_default(),
+            dst_gap: word::<v1::DstGap>("dst_gap", when.dst_gap.as_ref())?,
+            dst_fold: word::<v1::DstFold>("dst_fold", when.dst_fold.as_ref())?,
+            misfire: word::<v1::Misfire>("misfire", when.misfire.as_ref())?,
+            catch_up: span("catch_up", when.catch_up.as_ref())?,
+            overlap: word::<v1::Overlap>("overlap", when.overlap.as_ref())?,
+            postpone_max: span("postpone_max", when.postpone_max.as_ref())?,
+            max_retries: {
+                let max = limits::RETRIES_MAX.into();
+                number("max_retries", retry.max_retries.as_deref(), max)?
+            },
+            backoff: word::<v1::Backoff>("backoff", retry.backoff.as_ref())?,
+            backoff_base: span("backoff_base", retry.backoff_base.as_ref())?,
+            backoff_max: span("backoff_max", retry.backoff_max.as_ref())?,
+            no_retry_exit: retry.no_retry_exit.clone(),
+            timeout: span("timeout", retry.timeout.as_ref())?,
+            key: self.key.clone().unwrap_or_default(),
+            owner: self.owner.clone().unwrap_or_default(),
+            tags: self
+                .tag
+                .iter()
+                .map(|tag| api::spec::tag("tag", tag))
+                .collect::<Result<_, _>>()?,
+            ..self.conditions.spec()?
+        })
+    }
+
+    /// What was given as nothing, as in `--owner ''`: a field that is not there any more.
+    pub(super) fn emptied(&self) -> impl Iterator<Item = &'static str> {
+        let given = [("name", &self.name), ("owner", &self.owner), ("key", &self.key)];
+        given.into_iter().filter(|(_, text)| text.as_deref() == Some("")).map(|(name, _)| name)
+    }
+
+    /// The first option that only a command gives a meaning, as it is written.
+    pub(crate) fn of_command(&self) -> Option<&'static str> {
+        let given = [("--env", !self.env.is_empty()), ("--cwd", self.cwd.is_some())];
+        given.into_iter().find(|(_, given)| *given).map(|(name, _)| name)
+    }
+
+    /// The payload of an exec task.
+    ///
+    /// # Errors
+    /// A variable without a value.
+    pub(crate) fn exec_payload(&self, argv: &[String]) -> Result<Map<String, Value>, Failure> {
+        let mut payload = Map::new();
+        payload.insert("argv".to_owned(), argv.into());
+        if !self.env.is_empty() {
+            let mut env = Map::new();
+            for variable in &self.env {
+                let (name, value) = variable.split_once('=').ok_or_else(|| {
+                    Failure::usage(format!("--env: `{variable}` has no value"))
+                        .hint("write NAME=VALUE")
+                })?;
+                env.insert(name.to_owned(), value.into());
+            }
+            payload.insert("env".to_owned(), env.into());
+        }
+        if let Some(cwd) = &self.cwd {
+            payload.insert("cwd".to_owned(), cwd.as_str().into());
+        }
+        Ok(payload)
+    }
+}
+
+/// A payload as it is given: text, the name of a file, or `-`.
+///
+/// # Errors
+/// What cannot be read.
+pub(crate) fn payload(text: &str) -> Result<Bytes, Failure> {
+    let bytes = match (text, text.strip_prefix('@')) {
+        ("-", _) => read(std::io::stdin().lock(), "standard input")?,
+        (_, Some(path)) => {
+            let file = std::fs::File::open(path).map_err(|error| {
+                Failure::usage(format!("--payload: cannot open {path}: {error}"))
+            })?;
+            read(file, path)?
+        }
+        (text, None) => text.as_bytes().to_vec(),
+    };
+    Ok(Bytes::from(bytes))
+}
+
+/// Reads one byte more than a payload may have: the check names the bound.
+pub(crate) fn read(from: impl std::io::Read, name: &str) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    from.take(limits::PAYLOAD_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
+    Ok(bytes)
+}
+
+/// An optional duration in milliseconds.
+pub(crate) fn span(field: &str, text: Option<&String>) -> Result<Option<i64>, FieldError> {
+    text.map(|text| span_ms(field, text)).transpose()
+}
+
+fn span_ms(field: &str, text: &str) -> Result<i64, FieldError> {
+    parse_duration_ms(field, text).map(|ms| i64::try_from(ms).unwrap_or(i64::MAX))
+}
+
+/// A choice by its word; 0 when it was not given.
+pub(crate) fn word<E: Named>(field: &str, word: Option<&String>) -> Result<i32, FieldError> {
+    let Some(word) = word else { return Ok(0) };
+    names::number::<E>(&word.replace('-', "_"))
+        .map_err(|detail| FieldError::invalid(field, detail, ""))
+}
+
+pub(crate) fn number(field: &str, text: Option<&str>, max: u32) -> Result<Option<u32>, FieldError> {
+    let parse = |text: &str| {
+        text.parse().map_err(|_| {
+            let hint = format!("use a value from 0 to {max}");
+            FieldError::invalid(field, format!("`{text}` is not a number from 0 on"), hint)
+        })
+    };
+    text.map(parse).transpose()
+}

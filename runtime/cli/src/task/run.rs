@@ -1,0 +1,273 @@
+//! `dtask run`: a command line on a worker as if it ran here.
+
+use clap::Args;
+use dtask_core::client::Repeat;
+use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
+use dtask_runtime::api::exec::EXEC;
+use dtask_runtime::api::why;
+use serde_json::Value;
+
+use super::logs::{Place, Stop};
+use super::options::{TaskOptions, read};
+use super::submit::submit;
+use super::{attach, wait};
+use crate::calls::Calls;
+use crate::fail::{Failure, code};
+use crate::show::out::{self, Out};
+use crate::usage::quoted;
+use crate::{signals, task};
+
+/// `dtask run`
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  dtask run -- sh -c 'echo hello from $DTASK_TASK_ID'\n  dtask run --timeout 10m --queue build -- make all\n  dtask run --detach -- ./report.sh"
+)]
+pub(crate) struct RunArgs {
+    /// Everything about the task
+    #[command(flatten)]
+    options: TaskOptions,
+    /// Print the id and return; the task runs on
+    #[arg(long)]
+    detach: bool,
+    /// Give the command what this one reads from its own stdin, up to 1 MiB; else it reads nothing
+    #[arg(long)]
+    stdin: bool,
+    /// The command line
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+impl RunArgs {
+    /// Runs the command; fails with its exit code.
+    ///
+    /// # Errors
+    /// The command's own exit code, 124 when it ran too long, 128 + n when signal n killed it,
+    /// 125 when it could not be run, 123 when it succeeded and part of its output is lost.
+    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        if let Some(option) = self.options.what.schedule.first_given() {
+            let command: Vec<_> = self.command.iter().map(|word| quoted(word)).collect();
+            return Err(Failure::usage(format!("{option}: `dtask run` runs a command now"))
+                .hint(format!("dtask submit {option} … -- {}", command.join(" "))));
+        }
+        if self.options.what.conditions.broadcast && !self.detach {
+            let hint = "`dtask submit --broadcast --wait -- COMMAND`, then `dtask task steps ID`";
+            return Err(
+                Failure::usage("--broadcast: `dtask run` shows what one worker prints").hint(hint)
+            );
+        }
+        let mut payload = self.options.what.exec_payload(&self.command)?;
+        if !self.detach {
+            // The worker drops nothing of the output, and lets the command wait for us.
+            payload.insert("attached".to_owned(), true.into());
+        }
+        if self.stdin {
+            let text =
+                String::from_utf8(read(std::io::stdin().lock(), "--stdin")?).map_err(|_| {
+                    Failure::usage("--stdin: this is not UTF-8")
+                        .hint("put it into a file that the worker can read")
+                })?;
+            payload.insert("stdin".to_owned(), text.into());
+        }
+        let payload = Value::from(payload).to_string();
+        let mut spec = self.options.spec(EXEC, payload.into(), crate::now())?;
+        spec.max_retries = Some(spec.max_retries.unwrap_or(0));
+        let (id, once) = (spec.id.clone(), spec.max_retries == Some(0));
+        let accepted = tokio::select! {
+            biased;
+            stopped = signals::asked() => {
+                // It may have been accepted already, or be on its way.
+                return cancel(calls, &id, stopped.map_err(deaf)?).await;
+            }
+            accepted = submit(calls, spec) => accepted.map_err(own)?,
+        };
+        if self.detach {
+            return out.show(&accepted, |accepted| accepted.id.clone());
+        }
+        attend(calls, &accepted.id, once).await
+    }
+}
+
+/// Streams the task's output to its end; whoever stops this command stops the task.
+async fn attend(calls: &Calls, id: &str, once: bool) -> Result<(), Failure> {
+    tokio::select! {
+        biased;
+        stopped = signals::asked() => cancel(calls, id, stopped.map_err(deaf)?).await,
+        ended = to_the_end(calls, id) => {
+            if ended.as_ref().is_err_and(|failure| *failure == Failure::quiet(code::DONE)) {
+                // Whoever read our output has left (`dtask run … | head`): a command whose pipe
+                // closes ends, and so does this one.
+                // It may have ended meanwhile.
+                let _ = task::cancel(calls, id, None).await;
+            }
+            let (ended, last, Flaws { missing, twice }) = ended.map_err(|it| own(wait::left_alone(id, it)))?;
+            let mut outcome = outcome(&ended, last.as_ref());
+            // Whoever asks for retries knows that output begins anew.
+            if twice && once {
+                outcome = outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)));
+            }
+            if missing == 0 {
+                return outcome;
+            }
+            out::note(&format!(
+                "{missing} bytes of the output are lost: they came while nobody read; `dtask task \
+                 logs {id}` shows the last of it"
+            ));
+            outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)))
+        }
+        never = wait::say_why(calls, id, String::new()) => match never {},
+    }
+}
+
+async fn to_the_end(
+    calls: &Calls,
+    id: &str,
+) -> Result<(wait::Ended, Option<v1::Execution>, Flaws), Failure> {
+    let flaws = stream(calls, id).await?;
+    let ended = wait::until_done(calls, id, None, None).await?;
+    let last = wait::last_execution(calls, id, None).await?;
+    Ok((ended, last, flaws))
+}
+
+/// What DTask fails at has an exit code of its own, since the others are the command's.
+fn own(failure: Failure) -> Failure {
+    if failure.message.is_empty() { failure } else { Failure { code: code::RUN_FAILED, ..failure } }
+}
+
+/// The system does not tell of Ctrl-C.
+fn deaf(error: std::io::Error) -> Failure {
+    Failure::new(code::RUN_FAILED, format!("cannot wait for signals: {error}"))
+}
+
+/// What is wrong with the output that was printed.
+#[derive(Default)]
+struct Flaws {
+    /// Bytes that came while nobody read, and are lost.
+    missing: u64,
+    /// It has begun more than once.
+    twice: bool,
+}
+
+/// Prints the output of every attempt until the task has ended.
+async fn stream(calls: &Calls, id: &str) -> Result<Flaws, Failure> {
+    let (mut place, mut flaws) = (Place::default(), Flaws::default());
+    loop {
+        match attach::read(calls, id, &mut place, &mut flaws.missing).await? {
+            Stop::Broken => continue,
+            Stop::End | Stop::Nothing => {}
+        }
+        let Some(next) = next_attempt(calls, id, place.execution).await? else { return Ok(flaws) };
+        if place.offset > 0 {
+            flaws.twice = true;
+            out::note("note: the command is run again, and its output begins anew");
+        }
+        place = Place { execution: Some(next), offset: 0 };
+    }
+}
+
+/// The attempt after `past`, once there is one; `None` when the task ends without another.
+async fn next_attempt(calls: &Calls, id: &str, past: Option<u64>) -> Result<Option<u64>, Failure> {
+    loop {
+        let request = v1::WaitTaskRequest { id: id.to_owned(), run: None, timeout: Some(200) };
+        let answer = calls
+            .call(Repeat::Read, async |mut to| to.tasks.wait_task(request.clone()).await)
+            .await?;
+        // Listed after the wait: an attempt that ended with the task is not left out.
+        let all = wait::executions(calls, id, None).await?;
+        let later = all.iter().map(|execution| execution.id).filter(|id| Some(*id) > past).min();
+        if later.is_some() || answer.done {
+            return Ok(later);
+        }
+    }
+}
+
+/// The command was stopped, and so is the task; a second signal does not wait for its end.
+async fn cancel(calls: &Calls, id: &str, signal: u8) -> Result<(), Failure> {
+    let interrupted = code::SIGNAL + signal;
+    out::note(&format!("cancelling {id}; Ctrl-C again leaves without waiting"));
+    let cancelled = async {
+        task::cancel(calls, id, None).await?;
+        wait::until_done(calls, id, None, None).await
+    };
+    tokio::select! {
+        biased;
+        _ = signals::asked() => Err(Failure::quiet(interrupted)),
+        ended = cancelled => match ended {
+            Ok(_) => Err(Failure::new(interrupted, format!("task {id} was cancelled"))),
+            Err(failure) => Err(Failure { code: interrupted, ..failure }),
+        },
+    }
+}
+
+/// The exit codes of `dtask run` (docs/interface.md).
+fn outcome(ended: &wait::Ended, last: Option<&v1::Execution>) -> Result<(), Failure> {
+    let id = &ended.task.id;
+    let Some(last) = last else {
+        let why = match ended.status() {
+            TaskStatus::Cancelled => format!("task {id} was cancelled before it started"),
+            _ => match ended.task.last_run.as_ref().map_or("", |run| &run.reason) {
+                "" => format!("task {id} never started"),
+                reason => format!("task {id} never started: {reason}"),
+            },
+        };
+        return Err(Failure::new(code::RUN_FAILED, why));
+    };
+    let why = why(last);
+    match (last.status(), last.exit_code, last.signal) {
+        (ExecutionStatus::Succeeded, _, _) => Ok(()),
+        (ExecutionStatus::TimedOut, _, _) => {
+            Err(Failure::new(code::RUN_TIMED_OUT, format!("task {id} timed out")))
+        }
+        (ExecutionStatus::Cancelled, _, _) => {
+            Err(Failure::new(code::RUN_FAILED, format!("task {id} was cancelled")))
+        }
+        (ExecutionStatus::Lost, _, _) => Err(Failure::new(
+            code::RUN_FAILED,
+            format!("the worker {} fell silent while it ran task {id}", last.worker_id),
+        )),
+        (ExecutionStatus::Failed, Some(exit), _) if exit != 0 => {
+            let code = u8::try_from(exit).unwrap_or(code::RUN_FAILED);
+            // A command speaks for itself; one that could not be started cannot.
+            let message = if why.contains("cannot start") { why } else { String::new() };
+            Err(Failure::new(code, message))
+        }
+        (ExecutionStatus::Failed, _, Some(signal)) => {
+            let signal = u8::try_from(signal).unwrap_or(0);
+            Err(Failure::new(code::SIGNAL.saturating_add(signal), format!("task {id}: {why}")))
+        }
+        (
+            ExecutionStatus::Failed
+            | ExecutionStatus::Interrupted
+            | ExecutionStatus::Running
+            | ExecutionStatus::Unspecified,
+            _,
+            _,
+        ) => Err(Failure::new(code::RUN_FAILED, format!("task {id} failed: {why}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn exit(execution: v1::Execution) -> u8 {
+        let task = v1::Task { id: "a".into(), ..v1::Task::default() };
+        let ended = wait::Ended::of(task);
+        outcome(&ended, Some(&execution)).map_or_else(|failure| failure.code, |()| 0)
+    }
+
+    fn attempt(status: ExecutionStatus) -> v1::Execution {
+        v1::Execution { status: status.into(), ..v1::Execution::default() }
+    }
+
+    #[test]
+    fn the_exit_code_is_the_command_s_own_or_says_what_dtask_did() {
+        assert_eq!(exit(attempt(ExecutionStatus::Succeeded)), 0);
+        let failed = |exit_code| v1::Execution { exit_code, ..attempt(ExecutionStatus::Failed) };
+        assert_eq!(exit(failed(Some(3))), 3);
+        assert_eq!(exit(failed(None)), code::RUN_FAILED);
+        let killed = v1::Execution { signal: Some(9), ..attempt(ExecutionStatus::Failed) };
+        assert_eq!(exit(killed), 137);
+        assert_eq!(exit(attempt(ExecutionStatus::TimedOut)), code::RUN_TIMED_OUT);
+        assert_eq!(exit(attempt(ExecutionStatus::Lost)), code::RUN_FAILED);
+    }
+}

@@ -1,0 +1,235 @@
+//! What tasks have done: `dtask task runs`, `dtask task executions`, and `dtask executions` over all
+//! tasks. Newest first, a page at a time.
+
+use clap::Args;
+use dtask_core::client::Repeat;
+use dtask_core::time::Timestamp;
+use dtask_proto::v1::{self, ExecutionStatus};
+use dtask_runtime::api::when;
+
+use super::options;
+use crate::calls::Calls;
+use crate::fail::{Failure, code};
+use crate::show::out::{self, Out};
+use crate::show::tables;
+
+/// Which part of a long list.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct PageArgs {
+    /// Oldest first
+    #[arg(long)]
+    pub oldest_first: bool,
+    /// At most this many
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub page_size: u32,
+    /// Go on where an earlier list ended
+    #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
+    pub page_token: String,
+    /// Ask one node, which may lag behind
+    #[arg(long)]
+    pub stale: bool,
+}
+
+/// `dtask executions`
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  dtask executions --status failed,timed_out,lost --from -12h\n  dtask executions --worker w1 --from 2026-01-05T00:00:00Z --to 2026-01-06T00:00:00Z -o json"
+)]
+pub(crate) struct ExecutionsArgs {
+    /// Only these: running, succeeded, failed, timed_out, lost, cancelled, interrupted
+    #[arg(long, value_name = "STATUS", value_delimiter = ',')]
+    status: Vec<String>,
+    /// Only by this worker
+    #[arg(long, value_name = "NAME")]
+    worker: Option<String>,
+    /// Only of this queue
+    #[arg(long)]
+    queue: Option<String>,
+    /// Only those that began at this moment or later: a time, or -12h for how long ago
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    from: Option<String>,
+    /// Only those that began before
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    to: Option<String>,
+    /// Which part of the list
+    #[command(flatten)]
+    page: PageArgs,
+}
+
+impl PageArgs {
+    /// How the API names the order by `column`.
+    pub(crate) fn order(&self, column: &str) -> String {
+        if self.oldest_first { column.to_owned() } else { format!("{column} desc") }
+    }
+
+    /// Whether a page has the oldest row of all.
+    fn reaches_back(&self, next_page_token: &str) -> bool {
+        if self.oldest_first { self.page_token.is_empty() } else { next_page_token.is_empty() }
+    }
+}
+
+/// Says what a table leaves out: what a database that is away would add, and further pages.
+pub(crate) fn rest(out: &Out, partial: bool, next_page_token: &str) {
+    if !out.is_table() {
+        return;
+    }
+    if partial {
+        out::note("note: the history database is away; only what is live is shown");
+    }
+    if !next_page_token.is_empty() {
+        out::note(&format!("more: add --page-token {next_page_token}"));
+    }
+}
+
+/// A moment in an option.
+pub(crate) fn moment(field: &str, text: Option<&String>) -> Result<Option<i64>, Failure> {
+    let read = |text: &String| when::moment(field, text, when::now()).map(Timestamp::as_micros);
+    Ok(text.map(read).transpose()?)
+}
+
+impl ExecutionsArgs {
+    /// Lists them.
+    ///
+    /// # Errors
+    /// Invalid options, or what the cluster refused.
+    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        let status = self
+            .status
+            .iter()
+            .map(|word| options::word::<ExecutionStatus>("status", Some(word)))
+            .collect::<Result<_, _>>()?;
+        let request = v1::ListExecutionsRequest {
+            status,
+            worker: self.worker.clone().unwrap_or_default(),
+            queue: self.queue.clone().unwrap_or_default(),
+            from: moment("from", self.from.as_ref())?,
+            to: moment("to", self.to.as_ref())?,
+            ..v1::ListExecutionsRequest::default()
+        };
+        list(calls, out, request, &self.page).await
+    }
+}
+
+/// `dtask task executions`
+///
+/// # Errors
+/// What the cluster refused.
+pub(crate) async fn executions(
+    calls: &Calls,
+    out: &Out,
+    id: &str,
+    run: Option<u32>,
+    page: &PageArgs,
+) -> Result<(), Failure> {
+    let request = v1::ListExecutionsRequest {
+        task_id: id.to_owned(),
+        run,
+        // A table shows no results.
+        view: if out.is_table() { v1::View::Brief } else { v1::View::Full }.into(),
+        ..v1::ListExecutionsRequest::default()
+    };
+    list(calls, out, request, page).await
+}
+
+async fn list(
+    calls: &Calls,
+    out: &Out,
+    mut request: v1::ListExecutionsRequest,
+    page: &PageArgs,
+) -> Result<(), Failure> {
+    request.order_by = page.order("id");
+    request.page_size = Some(page.page_size);
+    request.page_token.clone_from(&page.page_token);
+    request.stale = page.stale;
+    let list = calls
+        .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
+        .await?;
+    out.show(&list, |list| tables::executions(&list.executions))?;
+    rest(out, list.partial, &list.next_page_token);
+    let of_all_runs = !request.task_id.is_empty() && request.run.is_none();
+    if out.is_table() && of_all_runs && page.reaches_back(&list.next_page_token) {
+        let first = v1::ListRunsRequest {
+            task_id: request.task_id,
+            page_size: Some(1),
+            ..v1::ListRunsRequest::default()
+        };
+        let ask = calls.call(Repeat::Read, async |mut to| to.tasks.list_runs(first.clone()).await);
+        // The list is there already: nothing fails for want of a note.
+        ask.await.iter().for_each(say_what_is_gone);
+    }
+    Ok(())
+}
+
+/// Says which runs history does not have: they are counted from 1 without a gap, and `list` begins with
+/// the first that is known. An earlier database was lost, say, or somebody has cleared away.
+fn say_what_is_gone(list: &v1::ListRunsResponse) {
+    let first = list.runs.iter().map(|run| run.run).min();
+    if let Some(first) = first.filter(|first| *first > 1 && !list.partial) {
+        out::note(&format!("note: history begins with run {first}; earlier ones are gone from it"));
+    }
+}
+
+/// `dtask task runs`
+///
+/// # Errors
+/// What the cluster refused.
+pub(crate) async fn runs(
+    calls: &Calls,
+    out: &Out,
+    id: &str,
+    page: &PageArgs,
+) -> Result<(), Failure> {
+    let request = v1::ListRunsRequest {
+        task_id: id.to_owned(),
+        order_by: page.order("run"),
+        page_size: Some(page.page_size),
+        page_token: page.page_token.clone(),
+        stale: page.stale,
+    };
+    let list =
+        calls.call(Repeat::Read, async |mut to| to.tasks.list_runs(request.clone()).await).await?;
+    let zone = if out.is_table() { zone(calls, id).await? } else { String::new() };
+    out.show(&list, |list| tables::runs(&list.runs, &zone))?;
+    rest(out, list.partial, &list.next_page_token);
+    if out.is_table() && page.reaches_back(&list.next_page_token) {
+        say_what_is_gone(&list);
+    }
+    Ok(())
+}
+
+/// The zone of a task's schedule; none when the task is gone and only its runs are left.
+async fn zone(calls: &Calls, id: &str) -> Result<String, Failure> {
+    let request = v1::GetTaskRequest { id: id.to_owned(), stale: true };
+    match calls.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await {
+        Ok(task) => Ok(task.timezone),
+        Err(gone) if gone.code == code::NOT_FOUND => Ok(String::new()),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// A line for each running attempt of a task that has said how far it is. Without an answer the
+/// task is shown without them.
+pub(crate) async fn progress(calls: &Calls, task: &v1::Task, stale: bool) -> String {
+    if task.status() != v1::TaskStatus::Running {
+        return String::new();
+    }
+    let request = v1::ListExecutionsRequest {
+        task_id: task.id.clone(),
+        status: vec![v1::ExecutionStatus::Running.into()],
+        stale,
+        ..v1::ListExecutionsRequest::default()
+    };
+    let list =
+        calls.call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await);
+    let running = list.await.unwrap_or_default().executions;
+    let lines = running.iter().filter_map(|it| {
+        Some(format!("\nexecution {} is at {}", it.id, how_far(it.progress.as_ref()?)))
+    });
+    lines.collect()
+}
+
+/// `40 % rows (2026-01-05T09:00:00Z)`.
+pub(crate) fn how_far(progress: &v1::Progress) -> String {
+    let said = format!("{} % {}", progress.percent, progress.note.replace(char::is_control, " "));
+    format!("{} ({})", said.trim_end(), tables::when(Some(progress.at)))
+}

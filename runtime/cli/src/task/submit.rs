@@ -1,0 +1,255 @@
+//! `dtask submit`: options become a checked spec; the id is chosen here, so that a submit whose
+//! answer is lost can be repeated and is accepted once (P8.3).
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use dtask_core::client::Repeat;
+use dtask_proto::v1::{self, TaskStatus, WaitCode};
+use dtask_runtime::api::exec::EXEC;
+use dtask_runtime::api::{self, fields};
+use serde_json::Value;
+
+use super::options::{TaskOptions, payload, span};
+use super::wait;
+use crate::calls::Calls;
+use crate::fail::{Failure, code};
+use crate::files;
+use crate::show::out::{self, Out};
+use crate::show::tables;
+use crate::usage::quoted;
+
+/// How long an answer may take that only a note depends on.
+const NOTE_MAX: Duration = Duration::from_secs(1);
+
+/// `dtask submit`
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  dtask submit -- ./report.sh --all\n  dtask submit resize --payload '{\"image\": 7}' --queue media --priority 9\n  dtask submit --cron '30 2 * * 1-5' --timezone Europe/Paris --id report -- ./report.sh\n  dtask submit resize --payload @image.json --wait"
+)]
+pub(crate) struct SubmitArgs {
+    /// The task's type: the handler that runs it
+    #[arg(value_name = "TYPE", required_unless_present_any = ["command", "file"], conflicts_with = "command")]
+    pub kind: Option<String>,
+    /// Everything about the task
+    #[command(flatten)]
+    pub options: TaskOptions,
+    /// What the handler gets: TEXT, @FILE, or - for standard input
+    #[arg(long, value_name = "TEXT|@FILE|-", conflicts_with = "command")]
+    pub payload: Option<String>,
+    /// The task as YAML or JSON, such as one with steps; options take the place of what it says
+    #[arg(long, short, value_name = "FILE", conflicts_with_all = ["kind", "command", "payload"])]
+    pub file: Option<PathBuf>,
+    /// Wait for its end and print its result
+    #[arg(long)]
+    pub wait: bool,
+    /// With --wait: how long to wait (exit code 7 when it passes)
+    #[arg(long, value_name = "DURATION", requires = "wait")]
+    pub wait_timeout: Option<String>,
+    /// A command line to run (type exec)
+    #[arg(last = true, value_name = "COMMAND")]
+    pub command: Vec<String>,
+}
+
+impl SubmitArgs {
+    /// Submits, and waits if asked to.
+    ///
+    /// # Errors
+    /// Invalid options; what the cluster refused; with `--wait`, a task that failed.
+    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        if let (Some(kind), Some(option)) = (&self.kind, self.options.what.of_command()) {
+            let wrong = format!("{option}: it belongs to a command, and `{kind}` is a type");
+            return Err(Failure::usage(wrong)
+                .hint("write the command after --, or put what the handler needs into --payload"));
+        }
+        let now = crate::now();
+        let spec = match (&self.kind, &self.file) {
+            (_, Some(file)) => self.of_file(file)?,
+            (Some(kind), None) => {
+                let given = self.payload.as_deref().map(payload).transpose()?;
+                self.options.spec(kind, given.unwrap_or_default(), now)?
+            }
+            (None, None) => {
+                let payload =
+                    Value::from(self.options.what.exec_payload(&self.command)?).to_string();
+                self.options.spec(EXEC, payload.into(), now)?
+            }
+        };
+        let timeout = span("wait_timeout", self.wait_timeout.as_ref())?;
+        let recurring = spec.every.is_some() || !spec.cron_expr.is_empty();
+        if self.wait && recurring {
+            return Err(Failure::usage("--wait: a recurring task has no end")
+                .hint("submit it without --wait; `dtask task wait ID --run N` waits for one run"));
+        }
+        let why_skipped = match spec.after_task.is_empty() {
+            true => "another one of its key waits",
+            false => "what it comes after has ended otherwise than it wants",
+        };
+        let accepted = submit(calls, spec).await?;
+        if !self.wait {
+            out.show(&accepted, |accepted| accepted.id.clone())?;
+            if accepted.created && accepted.status() == TaskStatus::Skipped {
+                let id = &accepted.id;
+                out::note(&format!("note: task {id} is skipped: {why_skipped}"));
+            }
+            if let Some(how) = ended_before(&accepted) {
+                // Whoever submits it again wants it to fire; one that came to its end has.
+                if recurring && accepted.status() == TaskStatus::Cancelled {
+                    let why =
+                        format!("the schedule {} has ended ({how}): it never fires", accepted.id);
+                    let remedy =
+                        format!("after `dtask task delete {}` submit it again", accepted.id);
+                    return Err(Failure::new(code::REFUSED, why).hint(remedy));
+                }
+                out::note(&ended_note(&accepted.id, &how, is_known(calls, &accepted.id).await));
+            }
+        }
+        let said = match accepted.created && accepted.status() == TaskStatus::Ready {
+            true => self.note_wait(calls, &accepted.id).await,
+            false => None,
+        };
+        if !self.wait {
+            return Ok(());
+        }
+        let id = &accepted.id;
+        let ended = tokio::select! {
+            biased;
+            ended = wait::until_done(calls, id, None, timeout) => {
+                ended.map_err(|it| wait::left_alone(id, it))?
+            }
+            never = wait::say_why(calls, id, said.unwrap_or_default()) => match never {},
+        };
+        ended.show(calls, out).await.map_err(|it| wait::left_alone(id, it))
+    }
+
+    /// The task of a file, with the options laid over it.
+    fn of_file(&self, file: &Path) -> Result<v1::TaskSpec, Failure> {
+        if let Some(option) = self.options.what.of_command() {
+            let hint = "write it into the payload there";
+            return Err(api::Fault::invalid(option, "it does not go with --file", hint).into());
+        }
+        let read = files::read::one(&files::source(file)?)?;
+        let mut said = fields::given(&read)?;
+        said.extend(fields::given(&self.options.what.spec(crate::now())?)?);
+        let id = self.options.id.clone().or(Some(read.id).filter(|id| !id.is_empty()));
+        let id = id.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
+        let spec = v1::TaskSpec { id, payload: read.payload, ..fields::spec(&said)? };
+        api::spec::new_task(spec.clone(), String::new)?;
+        Ok(spec)
+    }
+
+    /// Says so when the task cannot start until somebody acts: nobody runs such a task (it may be a
+    /// command whose `--` was forgotten), or there is a pause. Where the answer takes long, nothing is
+    /// said. Returns what was.
+    async fn note_wait(&self, calls: &Calls, id: &str) -> Option<String> {
+        let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
+        let ask = calls.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await);
+        let task = tokio::time::timeout(NOTE_MAX, ask).await.ok()?.ok()?;
+        let wait = task.wait?;
+        let hint = match (wait.code(), &self.kind) {
+            (WaitCode::NoWorkerForType, Some(kind)) if kind == dtask_runtime::api::http::HTTP => {
+                "`dtask work --allow-http URL-PREFIX` starts one".to_owned()
+            }
+            (WaitCode::NoWorkerForType, Some(kind)) => format!(
+                "`dtask work --handler {kind}=COMMAND` starts one; if {kind} is a command: dtask \
+                 submit -- {kind}"
+            ),
+            (WaitCode::NoWorkerForType, None) => "`dtask work --allow-exec` starts one".to_owned(),
+            (WaitCode::NoWorkerForLabels, _) => {
+                "`dtask worker list` shows what they have".to_owned()
+            }
+            (WaitCode::PausedQueue, _) => {
+                format!("`dtask queue resume {}` lets it go on", quoted(&task.queue))
+            }
+            (WaitCode::PausedCluster, _) => "`dtask cluster resume` lets it go on".to_owned(),
+            _ => return None,
+        };
+        out::note(&format!("note: it waits, since {}\nhint: {hint}", wait.message));
+        Some(wait.message)
+    }
+}
+
+/// Submits a spec that has an id.
+///
+/// # Errors
+/// What the cluster refused, or where it could not be reached.
+pub(crate) async fn submit(
+    calls: &Calls,
+    spec: v1::TaskSpec,
+) -> Result<v1::SubmitTaskResponse, Failure> {
+    let answer = calls
+        .call(Repeat::SameId, async |mut to| {
+            let retry = to.again;
+            to.tasks
+                .submit_task(v1::SubmitTaskRequest {
+                    task: Some(Box::new(spec.clone())),
+                    retry,
+                    ..Default::default()
+                })
+                .await
+        })
+        .await;
+    answer.map_err(|failure| match failure.code {
+        // Nobody else knows an id that was made here.
+        code::UNKNOWN => failure.hint(format!("repeat the command with --id {}", spec.id)),
+        _ => failure,
+    })
+}
+
+/// Whether a task that has ended is still in history, as far as anybody can tell.
+async fn is_known(calls: &Calls, id: &str) -> bool {
+    let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
+    let asked =
+        calls.call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await).await;
+    !asked.is_err_and(|failure| failure.code == code::NOT_FOUND)
+}
+
+/// What is to be said then: the task was accepted before, and will not run by this.
+fn ended_note(id: &str, how: &str, known: bool) -> String {
+    let remedy = if known {
+        format!(
+            "`dtask task retry {id}` runs it again; after `dtask task delete {id}` the id is free for \
+             a new task"
+        )
+    } else {
+        "what it was is lost with an earlier history database; take another id, or this one an hour \
+         after its end"
+            .to_owned()
+    };
+    format!(
+        "note: task {id} was submitted before and has ended ({how}): nothing runs now\nhint: {remedy}"
+    )
+}
+
+/// How the task had ended that a submit met.
+fn ended_before(accepted: &v1::SubmitTaskResponse) -> Option<String> {
+    let ended = match accepted.status() {
+        TaskStatus::Succeeded
+        | TaskStatus::Failed
+        | TaskStatus::Cancelled
+        | TaskStatus::Skipped => !accepted.created,
+        TaskStatus::Unspecified
+        | TaskStatus::Waiting
+        | TaskStatus::Ready
+        | TaskStatus::Running
+        | TaskStatus::Pending => false,
+    };
+    ended.then(|| tables::status(accepted.status()))
+}
+
+/// Prints a result as a handler gave it, with a line end.
+pub(super) fn show_output(output: &Bytes) -> Result<(), Failure> {
+    let bytes = given(output);
+    if bytes.is_empty() {
+        return Ok(());
+    }
+    out::raw(&bytes)?;
+    if bytes.ends_with(b"\n") { Ok(()) } else { out::raw(b"\n") }
+}
+
+/// A result as a handler gave it: text without JSON's quotes.
+pub(crate) fn given(output: &Bytes) -> Bytes {
+    serde_json::from_slice::<String>(output).map_or_else(|_| output.clone(), Bytes::from)
+}

@@ -1,0 +1,187 @@
+//! `dtask task update`: what is given changes, and is shown before and after.
+
+use std::borrow::Cow;
+
+use clap::Args;
+use dtask_core::client::Repeat;
+use dtask_core::spec::{NewTask, Schedule};
+use dtask_proto::v1;
+use dtask_runtime::api::edit::{edited, spec_of};
+use dtask_runtime::api::exec::EXEC;
+use dtask_runtime::api::{spec, views};
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::options::{SpecOptions, payload};
+use crate::calls::Calls;
+use crate::fail::{Failure, code};
+use crate::show::out::{self, Out};
+use crate::show::tables;
+
+/// `dtask task update`
+#[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "Examples:\n  dtask task update report --cron '0 4 * * *'\n  dtask task update report --timeout 2h --max-retries 5 --dry-run\n  dtask task update report -- ./report.sh --all"
+)]
+pub(crate) struct UpdateArgs {
+    /// The task's id
+    id: String,
+    /// Another type: the handler that runs it
+    #[arg(long, value_name = "TYPE", conflicts_with = "command")]
+    r#type: Option<String>,
+    /// What changes; all else stays
+    #[command(flatten)]
+    options: SpecOptions,
+    /// What the handler gets: TEXT, @FILE, or - for standard input
+    #[arg(long, value_name = "TEXT|@FILE|-", conflicts_with = "command")]
+    payload: Option<String>,
+    /// A field that goes back to its default, such as priority
+    #[arg(long, value_name = "FIELD", value_delimiter = ',')]
+    reset: Vec<String>,
+    /// Change it only if it still has this revision
+    #[arg(long, value_name = "N")]
+    revision: Option<u32>,
+    /// Show what would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Another command line (type exec); variables and directory stay unless they are given
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+/// One value of a task, before and after.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Change {
+    /// What people call it.
+    pub what: Cow<'static, str>,
+    /// As it was.
+    pub before: String,
+    /// As it will be.
+    pub after: String,
+}
+
+impl UpdateArgs {
+    /// Changes the task.
+    ///
+    /// # Errors
+    /// Invalid options; what the cluster refused.
+    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        let look = v1::GetTaskRequest { id: self.id.clone(), stale: false };
+        let held =
+            calls.call(Repeat::Read, async |mut to| to.tasks.get_task(look.clone()).await).await?;
+        let edit = self.edit(&held)?;
+        // The node checks again; here a mistake is told without one.
+        let after = spec::new_task(edited(held.clone(), &edit)?, String::new)?;
+        let keeps_clock = keeps_clock(&held, &after)?;
+        let changes = tables::changes(&held, &views::defined(after));
+        if self.dry_run {
+            if is_fixed(&held) {
+                let why = format!("task {} has begun or ended, and stays as it is", self.id);
+                return Err(Failure::new(code::REFUSED, why));
+            }
+            say_what_ends(&held, keeps_clock);
+            return out.show(&changes, |changes| tables::changed(changes));
+        }
+        let task = calls
+            .call(Repeat::SameId, async |mut to| to.tasks.update_task(edit.clone()).await)
+            .await?;
+        say_what_ends(&held, keeps_clock);
+        out.show(&task, |_| tables::changed(&changes))?;
+        if !changes.is_empty() && out.is_table() {
+            out::note(&format!("{} has revision {}", task.id, task.revision));
+        }
+        Ok(())
+    }
+
+    fn edit(&self, held: &v1::Task) -> Result<v1::UpdateTaskRequest, Failure> {
+        let mut task = self.options.spec(crate::now())?;
+        let mut revision = self.revision;
+        let mut reset: Vec<_> = self.reset.iter().map(|field| field.replace('-', "_")).collect();
+        reset.extend(self.options.emptied().map(str::to_owned));
+        task.r#type = self.r#type.clone().unwrap_or_default();
+        if !self.command.is_empty() {
+            // What is not given stays: the variables, the directory.
+            let old: Option<Map<String, Value>> = Some(held)
+                .filter(|held| held.r#type == EXEC)
+                .and_then(|held| serde_json::from_slice(&held.payload).ok());
+            let mut command = old.unwrap_or_default();
+            command.extend(self.options.exec_payload(&self.command)?);
+            // It was written on what was seen.
+            revision.get_or_insert(held.revision);
+            task.r#type = EXEC.to_owned();
+            task.payload = Value::from(command).to_string().into();
+        }
+        if let Some(text) = &self.payload {
+            task.payload = payload(text)?;
+            if task.payload.is_empty() {
+                reset.push("payload".to_owned());
+            }
+        }
+        if task == v1::TaskSpec::default() && reset.is_empty() {
+            return Err(Failure::usage("nothing is to be changed")
+                .hint("name what changes, as in `dtask task update ID --cron '0 4 * * *'`"));
+        }
+        task.id = self.id.clone();
+        Ok(v1::UpdateTaskRequest {
+            task: Some(task),
+            reset,
+            replace: false,
+            revision,
+            incarnation: None,
+        })
+    }
+}
+
+/// Whether its fire times stay as they are.
+///
+/// # Errors
+/// It would become a task of the other kind.
+fn keeps_clock(held: &v1::Task, after: &NewTask) -> Result<bool, Failure> {
+    let before = spec::new_task(spec_of(held)?, String::new)?;
+    match (&before.schedule, &after.schedule) {
+        (Schedule::Recurring(old), Schedule::Recurring(new)) => Ok(new.same_clock(old)),
+        (Schedule::Now | Schedule::At(_), Schedule::Now | Schedule::At(_)) => Ok(true),
+        (Schedule::Recurring(_), Schedule::Now | Schedule::At(_))
+        | (Schedule::Now | Schedule::At(_), Schedule::Recurring(_)) => {
+            let why = "what runs once cannot become a schedule, nor the reverse";
+            let anew = format!("`dtask task delete {}`, and submit it anew", held.id);
+            Err(Failure::usage(why).hint(anew))
+        }
+    }
+}
+
+/// The old rule's fire times are made up for no more: nobody would look for that among the values.
+fn say_what_ends(held: &v1::Task, keeps_clock: bool) {
+    if let Some(backfill) = held.backfill.as_ref().filter(|_| !keeps_clock) {
+        let left = tables::when(Some(backfill.next_run_at));
+        out::note(&format!("note: with the old rule its backfill ends, which has come to {left}"));
+    }
+}
+
+/// Whether nothing of a task can be changed any more.
+fn is_fixed(task: &v1::Task) -> bool {
+    let once = task.every.is_none() && task.cron_expr.is_none();
+    let begun = task.last_run.as_ref().is_some_and(|run| run.attempts > 0);
+    task.finished_at.is_some() || once && begun
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn given(text: &str) -> NewTask {
+        let spec = serde_json::from_str(text).expect("a task");
+        spec::new_task(spec, String::new).expect("it is legal")
+    }
+
+    #[test]
+    fn what_recurs_keeps_its_clock_or_gets_another() {
+        let held = views::defined(given(r#"{"id":"a","type":"x","cron_expr":"0 2 * * *"}"#));
+        let kept = |after| keeps_clock(&held, &given(after)).map_err(|failure| failure.code);
+        let urgent = r#"{"id":"a","type":"x","cron_expr":"0 2 * * *","priority":9}"#;
+        assert_eq!(kept(urgent), Ok(true));
+        assert_eq!(kept(r#"{"id":"a","type":"x","cron_expr":"0 3 * * *"}"#), Ok(false));
+        assert_eq!(kept(r#"{"id":"a","type":"x","every":"1h"}"#), Ok(false));
+        assert_eq!(kept(r#"{"id":"a","type":"x"}"#), Err(code::USAGE), "it would run once");
+    }
+}

@@ -1,0 +1,248 @@
+//! Waiting for a task's end, and saying how it ended.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use dtask_core::client::Repeat;
+use dtask_proto::json::{duration, names};
+use dtask_proto::v1::{self, TaskStatus};
+use dtask_runtime::api::why;
+use tokio::time::sleep;
+
+use super::{logs, submit};
+use crate::calls::Calls;
+use crate::fail::{Failure, code};
+use crate::show::out::{self, Out};
+use crate::show::tables;
+
+/// One call waits this long; a longer wait is several calls, so that a lost node is noticed.
+const CALL: Duration = Duration::from_secs(20);
+/// How long a task may be silent before the caller is told why.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// A task whose run has ended.
+#[derive(Debug)]
+pub(crate) struct Ended {
+    /// As it was then.
+    pub task: v1::Task,
+    run: Option<u32>,
+}
+
+/// Waits until the latest run, or run `run`, has ended.
+///
+/// # Errors
+/// Exit code 7 when `timeout_ms` passes first; what the cluster refused.
+pub(crate) async fn until_done(
+    calls: &Calls,
+    id: &str,
+    run: Option<u32>,
+    timeout_ms: Option<i64>,
+) -> Result<Ended, Failure> {
+    let begun = Instant::now();
+    let whole = timeout_ms.map(|ms| Duration::from_millis(ms.unsigned_abs()));
+    loop {
+        let left = whole.map_or(CALL, |whole| whole.saturating_sub(begun.elapsed()).min(CALL));
+        let request = v1::WaitTaskRequest {
+            id: id.to_owned(),
+            run,
+            timeout: Some(i64::try_from(left.as_millis()).unwrap_or(i64::MAX)),
+        };
+        let answer = calls
+            .call_that_waits(left, Repeat::Read, async |mut to| {
+                to.tasks.wait_task(request.clone()).await
+            })
+            .await?;
+        match answer {
+            v1::WaitTaskResponse { done: true, task: Some(task) } => {
+                return Ok(Ended { task, run });
+            }
+            v1::WaitTaskResponse { task, .. } => {
+                if whole.is_some_and(|whole| begun.elapsed() >= whole) {
+                    return Err(timed_out(id, timeout_ms, task.as_ref()));
+                }
+            }
+        }
+    }
+}
+
+/// Says why the task is not running, each time that it is not what was `said`. Never returns: trouble
+/// with the cluster is the stream's to tell.
+pub(crate) async fn say_why(calls: &Calls, id: &str, mut said: String) -> Infallible {
+    loop {
+        sleep(PATIENCE).await;
+        let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
+        let asked = calls
+            .call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await)
+            .await;
+        let Ok(status) = asked else { continue };
+        match status.wait.as_ref().map(crate::show::tables::waits) {
+            Some(why) if why != said => {
+                out::note(&format!("waiting: {why}"));
+                said = why;
+            }
+            Some(_) => {}
+            None => said.clear(),
+        }
+    }
+}
+
+fn timed_out(id: &str, timeout_ms: Option<i64>, task: Option<&v1::Task>) -> Failure {
+    let span = duration::format(timeout_ms.unwrap_or_default());
+    let failure =
+        Failure::new(code::WAIT_TIMED_OUT, format!("task {id} has not ended within {span}"));
+    match task.and_then(|task| task.wait.as_ref()) {
+        Some(wait) if !wait.message.is_empty() => failure.hint(wait.message.clone()),
+        _ => failure,
+    }
+}
+
+/// Nobody answers any more, once a task is accepted: "nothing was done" would have it submitted again.
+pub(crate) fn left_alone(id: &str, failure: Failure) -> Failure {
+    if failure.code != code::UNREACHABLE {
+        return failure;
+    }
+    Failure::new(code::UNKNOWN, format!("{}; task {id} was accepted", failure.cause()))
+        .hint(format!("dtask task wait {id}"))
+}
+
+impl Ended {
+    /// The task itself, or its latest run.
+    #[cfg(test)]
+    pub(crate) const fn of(task: v1::Task) -> Self {
+        Self { task, run: None }
+    }
+
+    /// How the run ended.
+    pub(crate) fn status(&self) -> TaskStatus {
+        let latest = self.task.last_run.as_ref();
+        let of_run = latest.filter(|last| self.run.is_none_or(|run| last.run == run));
+        of_run.map_or(self.task.status(), v1::Run::status)
+    }
+
+    /// Prints the result; fails with exit code 1 when the task did.
+    ///
+    /// # Errors
+    /// The task did not succeed.
+    pub(crate) async fn show(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        let execution = last_execution(calls, &self.task.id, self.run).await?;
+        match (&execution, out.is_table()) {
+            (Some(execution), true) => submit::show_output(&execution.output)?,
+            (Some(execution), false) => out.show(execution, tables::execution)?,
+            (None, true) => {}
+            (None, false) => out.show(&self.task, tables::task)?,
+        }
+        let outcome = self.outcome(execution.as_ref());
+        if let (Err(_), Some(execution), true) = (&outcome, &execution, out.is_table()) {
+            let log = logs::kept(calls, execution).await;
+            let said = beside(&String::from_utf8_lossy(&log), &submit::given(&execution.output));
+            if !said.is_empty() {
+                out::note(&said);
+            }
+        }
+        outcome
+    }
+
+    /// Success, or exit code 1 with the reason.
+    ///
+    /// # Errors
+    /// The task did not succeed.
+    pub(crate) fn outcome(&self, execution: Option<&v1::Execution>) -> Result<(), Failure> {
+        let status = self.status();
+        if status == TaskStatus::Succeeded {
+            return Ok(());
+        }
+        let word = names::name::<TaskStatus>(status.into()).unwrap_or("in an unknown state");
+        let why = execution.map(why).unwrap_or_default();
+        let why = match &self.task.last_run {
+            Some(run) if why.is_empty() => run.reason.clone(),
+            _ => why,
+        };
+        let id = &self.task.id;
+        let (was, hint) = match status {
+            TaskStatus::Cancelled | TaskStatus::Skipped => {
+                ("was ", format!("`dtask task retry {id}` runs it again"))
+            }
+            _ => ("", format!("dtask task executions {id}")),
+        };
+        let mut message = format!("task {id} {was}{word}");
+        if !why.is_empty() {
+            message = format!("{message}: {why}");
+        }
+        Err(Failure::new(code::TASK_FAILED, message).hint(hint))
+    }
+}
+
+/// What of an attempt's log is not its output: a command's log has both, and the output was printed.
+/// They are compared from their ends, since of each the last is kept.
+fn beside(log: &str, output: &[u8]) -> String {
+    let output = String::from_utf8_lossy(output);
+    let mut printed = output.lines().rev().peekable();
+    let mut rest: Vec<&str> =
+        log.lines().rev().filter(|line| printed.next_if_eq(line).is_none()).collect();
+    rest.reverse();
+    rest.join("\n")
+}
+
+/// The newest attempt of a task, or of one of its runs.
+///
+/// # Errors
+/// What the cluster refused.
+pub(crate) async fn last_execution(
+    calls: &Calls,
+    id: &str,
+    run: Option<u32>,
+) -> Result<Option<v1::Execution>, Failure> {
+    let request = v1::ListExecutionsRequest {
+        task_id: id.to_owned(),
+        run,
+        order_by: "id desc".to_owned(),
+        page_size: Some(1),
+        ..v1::ListExecutionsRequest::default()
+    };
+    let page = calls
+        .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
+        .await?;
+    Ok(page.executions.into_iter().next())
+}
+
+/// The attempts of a task, or of one of its runs, oldest first.
+///
+/// # Errors
+/// What the cluster refused.
+pub(crate) async fn executions(
+    calls: &Calls,
+    id: &str,
+    run: Option<u32>,
+) -> Result<Vec<v1::Execution>, Failure> {
+    let mut all = Vec::new();
+    let mut request = v1::ListExecutionsRequest {
+        task_id: id.to_owned(),
+        run,
+        page_size: Some(1_000),
+        view: v1::View::Brief.into(),
+        ..v1::ListExecutionsRequest::default()
+    };
+    loop {
+        let page = calls
+            .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
+            .await?;
+        all.extend(page.executions);
+        if page.next_page_token.is_empty() {
+            return Ok(all);
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_printed_is_left_out_of_the_log() {
+        assert_eq!(beside("one\nwarning\ntwo\n", b"one\ntwo"), "warning");
+        assert_eq!(beside("warning\nlost\n", b"one\ntwo"), "warning\nlost");
+        assert_eq!(beside("two\n", b"one\ntwo\n"), "", "the log has less of it");
+        assert_eq!(beside("", b"{\"n\":1}"), "");
+    }
+}

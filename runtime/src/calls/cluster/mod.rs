@@ -1,0 +1,8 @@
+//! Calls about what tasks run in: nodes, queues, workers, tokens, backups.
+
+pub(super) mod backup;
+mod members;
+mod queues;
+#[cfg(not(madsim))]
+mod tokens;
+mod workers;

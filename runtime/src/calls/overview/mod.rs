@@ -1,0 +1,10 @@
+//! Questions over all tasks.
+
+mod acts;
+pub(super) mod counts;
+mod errors;
+mod fires;
+mod lately;
+pub(super) mod reading;
+mod stats;
+mod troubles;

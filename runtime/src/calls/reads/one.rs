@@ -1,0 +1,293 @@
+//! Looking at one thing: a task, its status, an execution, the cluster; and waiting.
+
+use std::time::Duration;
+
+use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::id::{RunNumber, Token};
+use dtask_core::state::outbox::AttemptRow;
+use dtask_core::state::view::{AttemptView, TaskView};
+use dtask_proto::v1;
+use tonic::Code;
+
+use crate::api::{Fault, Reason, behind, views};
+use crate::calls::forward::{Kind, Tasks, marked};
+use crate::calls::{Call, Calls, No, names, odd};
+use crate::ports::HistoryRead;
+
+/// How long a read waits for the history database to come level (P8.7).
+pub(in crate::calls) const LEVEL_MAX: Duration = Duration::from_secs(2);
+/// How long a wait lasts whose caller names no end: below what proxies cut off.
+const WAIT_DEFAULT: Duration = Duration::from_secs(30);
+/// How long the leader is waited for when it only adds a reason.
+pub(super) const REASON_MAX: Duration = Duration::from_secs(1);
+/// How far this node may lag and still be ready.
+const READY_MAX: Duration = Duration::from_secs(5);
+
+impl Calls {
+    /// One task.
+    pub async fn task(&self, mut request: v1::GetTaskRequest) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id]);
+        let mut task = views::task(self.view(&request.id, request.stale).await?);
+        if task.status() == v1::TaskStatus::Ready && task.wait.is_none() && !request.stale {
+            task.wait = self.why_ready(request.id).await;
+        }
+        Ok(task)
+    }
+
+    /// How one task stands.
+    pub async fn task_status(
+        &self,
+        mut request: v1::GetTaskRequest,
+    ) -> Result<v1::GetStatusResponse, Fault> {
+        names::lengthen(&mut [&mut request.id]);
+        let mut status = views::task_status(self.view(&request.id, request.stale).await?);
+        if status.status() == v1::TaskStatus::Ready && status.wait.is_none() && !request.stale {
+            status.wait = self.why_ready(request.id).await;
+        }
+        Ok(status)
+    }
+
+    /// State first, then history (P8.7).
+    pub(in crate::calls) async fn view(&self, id: &str, stale: bool) -> Result<TaskView, Fault> {
+        match self.put(Call::default(), Request::Task { id: id.into(), stale }).await {
+            Ok(Reply::Task(view)) => Ok(*view),
+            Ok(Reply::NotLive { .. }) => self.stored(id).await,
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+
+    /// Refuses a run that the task has not had: they are counted from 1 without a gap. Whoever names
+    /// one would else wait for ever, or take the silence for a run that did nothing.
+    pub(in crate::calls) async fn has_run(
+        &self,
+        id: &str,
+        run: Option<u32>,
+        stale: bool,
+    ) -> Result<(), Fault> {
+        let Some(run) = run else { return Ok(()) };
+        let runs = self.view(id, stale).await?.runs_count;
+        if (1..=runs).contains(&run) {
+            return Ok(());
+        }
+        let latest = match runs {
+            0 => "it has not run yet".to_owned(),
+            runs => format!("its latest is run {runs}"),
+        };
+        let detail = format!("task {id} has no run {run}: {latest}");
+        Err(Fault::new(Code::NotFound, Reason::NotFound, detail))
+    }
+
+    /// A task that is not in memory. A body leaves memory only once it is stored, so what the
+    /// database does not have does not exist; a database that is away proves nothing (P8.6).
+    pub(in crate::calls) async fn stored(&self, id: &str) -> Result<TaskView, Fault> {
+        let Some(history) = self.history().await? else {
+            return Err(Fault::not_found("task", id));
+        };
+        match history.task(id).await {
+            Ok(Some(view)) => self.shown(&view).map(|()| view),
+            Ok(None) => Err(Fault::not_found("task", id)),
+            Err(away) => Err(self.away(&away)),
+        }
+    }
+
+    pub(in crate::calls) fn away(&self, away: &crate::ports::HistoryAway) -> Fault {
+        tracing::warn!(node = self.status.id.0, error = %away, "history was not read");
+        Fault::history_unavailable()
+    }
+
+    /// Waits until this node has applied what was committed when the call came, and the database
+    /// has what was applied then. False when the database stays behind.
+    pub(in crate::calls) async fn level(
+        &self,
+        history: &dyn HistoryRead,
+        stale: bool,
+    ) -> Result<bool, Fault> {
+        if stale {
+            return Ok(true);
+        }
+        let changes = self.applied().await?;
+        Ok(history.covers(changes, LEVEL_MAX).await)
+    }
+
+    /// Waits until this node has applied what was committed when the call came; tells the last change
+    /// that exists then.
+    pub(in crate::calls) async fn applied(&self) -> Result<u64, Fault> {
+        match self.put(Call::default(), Request::Barrier).await {
+            Ok(Reply::Applied { changes, .. }) => Ok(changes),
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+
+    /// One execution.
+    pub async fn execution(
+        &self,
+        request: v1::GetExecutionRequest,
+    ) -> Result<v1::Execution, Fault> {
+        let row = self.attempt(Token(request.id), request.stale).await?;
+        self.may_look_into(&row).await?;
+        let mut execution = views::execution(&row.task_id, row.view);
+        self.add_progress(&row.task_id, std::slice::from_mut(&mut execution), request.stale).await;
+        Ok(execution)
+    }
+
+    /// The row of an attempt, with what memory knows better.
+    pub(in crate::calls) async fn attempt(
+        &self,
+        token: Token,
+        stale: bool,
+    ) -> Result<AttemptRow, Fault> {
+        let missing = || Fault::not_found("execution", &token.to_string());
+        let Some(history) = self.history().await? else {
+            return Err(Fault::no_history());
+        };
+        self.level(history, stale).await?;
+        let row = history.execution(token).await.map_err(|away| self.away(&away))?;
+        let mut row = row.ok_or_else(missing)?;
+        if row.view.outcome.is_none() {
+            match self.live_attempt(&row.task_id, token).await {
+                Some(live) => row.view = live,
+                // It left memory after its row was read, so its last row is stored by now.
+                None => {
+                    let last = history.execution(token).await.map_err(|away| self.away(&away))?;
+                    row = last.ok_or_else(missing)?;
+                }
+            }
+        }
+        Ok(row)
+    }
+
+    /// An attempt that is in memory, whole.
+    async fn live_attempt(&self, task_id: &str, token: Token) -> Option<AttemptView> {
+        let question = Request::Attempts { id: task_id.into(), whole: Some(token), stale: true };
+        match self.put(Call::default(), question).await {
+            Ok(Reply::Attempts { attempts, .. }) => {
+                attempts.into_iter().find(|live| live.token == token)
+            }
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    /// An attempt of a list with what it gave and printed. `None` when nobody has it any more.
+    pub(in crate::calls) async fn whole_attempt(
+        &self,
+        task_id: &str,
+        token: Token,
+    ) -> Result<Option<AttemptView>, Fault> {
+        if let Some(live) = self.live_attempt(task_id, token).await {
+            return Ok(Some(live));
+        }
+        let Some(history) = self.history().await? else { return Ok(None) };
+        let row = history.execution(token).await.map_err(|away| self.away(&away))?;
+        Ok(row.map(|row| row.view))
+    }
+
+    /// Waits until a task's latest run, or a certain one, has ended.
+    pub async fn wait_task(
+        &self,
+        call: Call,
+        mut request: v1::WaitTaskRequest,
+    ) -> Result<v1::WaitTaskResponse, Fault> {
+        names::lengthen(&mut [&mut request.id]);
+        let timeout = request.timeout.map_or(WAIT_DEFAULT, |millis| {
+            Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+        });
+        self.may_look_at(&request.id).await?;
+        self.has_run(&request.id, request.run, false).await?;
+        let id: Box<str> = request.id.as_str().into();
+        let question = Request::Wait { id: id.clone(), run: request.run.map(RunNumber) };
+        match tokio::time::timeout(timeout, self.put(call, question)).await {
+            Ok(Ok(Reply::Task(view))) => {
+                Ok(v1::WaitTaskResponse { done: true, task: Some(views::task(*view)) })
+            }
+            Ok(Ok(Reply::NotLive { .. })) => {
+                let view = self.stored(&id).await?;
+                // It has ended, and its row does not say how.
+                if !view.status.is_terminal() {
+                    return Err(Rejection::InGap.into());
+                }
+                Ok(v1::WaitTaskResponse { done: true, task: Some(views::task(view)) })
+            }
+            Ok(Ok(reply)) => Err(odd(&reply)),
+            Ok(Err(No::Refused(fault))) => Err(fault),
+            Ok(Err(No::AskLeader(address))) => {
+                let wait =
+                    |mut client: Tasks| async move { client.wait_task(marked(request)).await };
+                self.leaders.call(&address, Kind::Read, wait).await
+            }
+            Err(_) => {
+                let task = v1::GetTaskRequest { id: id.into(), stale: false };
+                let task = self.task(task).await?;
+                Ok(v1::WaitTaskResponse { done: false, task: Some(task) })
+            }
+        }
+    }
+
+    /// What somebody is told who came to the wrong one of this node's two ports. `wanted` picks the
+    /// address that was meant.
+    pub async fn other_port(&self, wanted: impl Fn(v1::Node) -> String) -> String {
+        let id = self.status().id;
+        let cluster = self.cluster().await.unwrap_or_default();
+        let own = cluster.nodes.into_iter().find(|node| node.id == id.0);
+        // A node that serves no HTTP, or that does not answer.
+        let at = own.map(wanted).filter(|address| !address.is_empty());
+        at.unwrap_or_else(|| "its other port".to_owned())
+    }
+
+    /// The cluster as this node sees it, at once.
+    pub async fn cluster(&self) -> Result<v1::Cluster, Fault> {
+        match self.put(Call::default(), Request::Cluster).await {
+            Ok(Reply::Cluster(view)) => {
+                let mut cluster = views::cluster(*view);
+                cluster.troubles.extend(self.status().troubles().list());
+                #[cfg(not(madsim))]
+                {
+                    cluster.closed = self.status().door().locks().is_some();
+                }
+                // P9.5: without a database what has ended stays for a while, and waits for nothing.
+                if self.history.is_none() {
+                    cluster.history_age = 0;
+                }
+                Ok(cluster)
+            }
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+
+    /// Whether a leader is known and this node is less than five seconds behind it, and what an
+    /// operator should know although it serves. History that is behind stops nothing, so the node
+    /// stays in service until new tasks are refused for it (P9.5).
+    ///
+    /// # Errors
+    /// The reason, for people.
+    pub async fn ready(&self) -> Result<Option<String>, Fault> {
+        let mut cluster = self.cluster().await?;
+        // Strangers may ask, and the trouble names the database.
+        if cluster.closed {
+            cluster.history_trouble = "`dtask cluster doctor` says why".to_owned();
+        }
+        if cluster.leader.is_none() {
+            return Err(Fault::no_leader());
+        }
+        let trouble = behind(&cluster);
+        if cluster.history_full {
+            let detail = trouble.unwrap_or_else(|| "new tasks are refused".to_owned());
+            return Err(Fault::new(Code::Unavailable, Reason::HistoryUnavailable, detail));
+        }
+        let barrier = self.put(Call::default(), Request::Barrier);
+        match tokio::time::timeout(READY_MAX, barrier).await {
+            Ok(Ok(_)) => Ok(trouble),
+            Ok(Err(No::Refused(fault))) => Err(fault),
+            Ok(Err(No::AskLeader(_))) => Err(Fault::no_leader()),
+            Err(_) => {
+                let detail = format!("this node is more than {} s behind", READY_MAX.as_secs());
+                Err(Fault::new(Code::Unavailable, Reason::Lagging, detail))
+            }
+        }
+    }
+}

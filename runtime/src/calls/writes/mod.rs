@@ -1,0 +1,10 @@
+//! Calls that make tasks, or change them.
+
+mod act;
+mod backfill;
+pub(super) mod edit;
+mod ended;
+pub(super) mod many;
+mod seen;
+mod steps;
+pub(super) mod submit;
