@@ -17,7 +17,7 @@ use super::inbound::InboundSnapshot;
 use super::membership::{Membership, Step};
 use super::message::{HardState, RaftMessage, SnapshotMeta};
 use super::outbound::OutboundSnapshots;
-use super::reads::Reads;
+use super::reads::Rounds;
 use super::storage::MemoryLog;
 use super::timeout::election_timeout;
 use super::turn::{PeerProgress, ProposeError, RoleChange};
@@ -72,7 +72,7 @@ pub(super) struct Group {
     /// The last index handed out (or installed).
     pub(super) handed: u64,
     timeout_now: Option<Message>,
-    pub(super) reads: Reads,
+    pub(super) reads: Rounds,
     pub(super) outbound: OutboundSnapshots,
     pub(super) inbound: InboundSnapshot,
     pub(super) compacted: Option<SnapshotMeta>,
@@ -126,7 +126,7 @@ impl Group {
             hard_state: recovered.hard_state,
             handed: applied,
             timeout_now: None,
-            reads: Reads::new(config.id, recovered.life),
+            reads: Rounds::new(config.id, recovered.life),
             outbound: OutboundSnapshots::default(),
             inbound: InboundSnapshot::default(),
             compacted: None,

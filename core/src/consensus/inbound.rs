@@ -18,7 +18,7 @@ pub(super) struct InboundSnapshot {
 
 struct Transfer {
     of: Place,
-    stage: Stage,
+    stage: Arrival,
 }
 
 /// The entry whose state a snapshot is.
@@ -29,7 +29,7 @@ struct Place {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum Arrival {
     /// Pieces up to `next` were handed out.
     Receiving { from: NodeId, next: u64 },
     /// All were handed out: the node decodes and saves.
@@ -59,17 +59,18 @@ impl InboundSnapshot {
         let accepted = match &self.transfer {
             None => begins,
             Some(transfer) => match transfer.stage {
-                Stage::Receiving { from: sender, next } => {
+                Arrival::Receiving { from: sender, next } => {
                     begins || (transfer.of, sender, next) == (of, from, piece.offset)
                 }
                 // The sender repeats what is already here.
-                Stage::Decoding | Stage::Ready => begins && transfer.of != of,
-                Stage::Failed => begins,
+                Arrival::Decoding | Arrival::Ready => begins && transfer.of != of,
+                Arrival::Failed => begins,
             },
         };
         if accepted {
             let next = piece.offset.saturating_add(piece.data.len() as u64);
-            let stage = if piece.last { Stage::Decoding } else { Stage::Receiving { from, next } };
+            let stage =
+                if piece.last { Arrival::Decoding } else { Arrival::Receiving { from, next } };
             self.transfer = Some(Transfer { of, stage });
         }
         accepted
@@ -77,9 +78,9 @@ impl InboundSnapshot {
 
     /// The node decoded and saved snapshot `index`; true when that is the one awaited.
     pub(super) fn decoded(&mut self, index: u64) -> bool {
-        let awaited = |it: &&mut Transfer| it.of.index == index && it.stage == Stage::Decoding;
+        let awaited = |it: &&mut Transfer| it.of.index == index && it.stage == Arrival::Decoding;
         let Some(transfer) = self.transfer.as_mut().filter(awaited) else { return false };
-        transfer.stage = Stage::Ready;
+        transfer.stage = Arrival::Ready;
         true
     }
 
@@ -87,9 +88,9 @@ impl InboundSnapshot {
     pub(super) fn failed(&mut self, index: u64) {
         if let Some(Transfer { of, stage }) = self.transfer
             && of.index == index
-            && stage != Stage::Failed
+            && stage != Arrival::Failed
         {
-            let transfer = Some(Transfer { of, stage: Stage::Failed });
+            let transfer = Some(Transfer { of, stage: Arrival::Failed });
             *self = Self { transfer, held: None, short: None };
         }
     }
@@ -102,8 +103,8 @@ impl InboundSnapshot {
         let stage = self.transfer.as_ref().filter(|it| it.of == of).map(|it| it.stage);
         let had = match stage {
             None => 0,
-            Some(Stage::Receiving { next, .. }) => next,
-            Some(Stage::Decoding | Stage::Ready | Stage::Failed) => {
+            Some(Arrival::Receiving { next, .. }) => next,
+            Some(Arrival::Decoding | Arrival::Ready | Arrival::Failed) => {
                 self.short = None;
                 return false;
             }
@@ -124,7 +125,7 @@ impl InboundSnapshot {
 
     /// The held message, once its state is ready.
     pub(super) fn release(&mut self) -> Option<raft::eraftpb::Message> {
-        let ready = self.transfer.as_ref().filter(|it| it.stage == Stage::Ready)?.of;
+        let ready = self.transfer.as_ref().filter(|it| it.stage == Arrival::Ready)?.of;
         self.held.take_if(|held| place_of(held) == ready)
     }
 

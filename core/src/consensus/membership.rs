@@ -53,7 +53,7 @@ pub enum Standing {
 
 /// One change of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum Amendment {
     /// Whoever has this disk becomes a learner, under the next id.
     Admit(Incarnation),
     /// A learner votes from here on.
@@ -72,7 +72,7 @@ pub struct Step {
     /// The count of changes that it was proposed on: on another one it changes nothing.
     pub on: u64,
     /// What changes.
-    pub change: Change,
+    pub change: Amendment,
 }
 
 /// How many of so many voters decide.
@@ -153,7 +153,7 @@ impl Membership {
         }
         let mut next = self.clone();
         match step.change {
-            Change::Admit(incarnation) => {
+            Amendment::Admit(incarnation) => {
                 let known = self.nodes.iter().any(|place| place.incarnation == incarnation);
                 if known || self.nodes.len() >= NODES_MAX {
                     return None;
@@ -161,23 +161,23 @@ impl Membership {
                 next.highest = NodeId(self.highest.0.checked_add(1)?);
                 next.nodes.push(Place { id: next.highest, incarnation, votes: false });
             }
-            Change::Promote(id) => {
+            Amendment::Promote(id) => {
                 let place = next.nodes.iter_mut().find(|place| place.id == id && !place.votes)?;
                 place.votes = true;
             }
-            Change::Remove(id) => {
+            Amendment::Remove(id) => {
                 next.nodes.retain(|place| place.id != id);
                 if next.nodes.len() == self.nodes.len() || next.voters().next().is_none() {
                     return None;
                 }
             }
-            Change::Seats(count) => {
+            Amendment::Seats(count) => {
                 if count == self.seats || !(1..=SEATS_MAX).contains(&count) {
                     return None;
                 }
                 next.seats = count;
             }
-            Change::Confirm => {
+            Amendment::Confirm => {
                 next.confirmed = self.changes;
                 return (!self.is_confirmed()).then_some(next);
             }
@@ -241,11 +241,11 @@ impl Step {
     /// The bytes of the entry.
     pub(super) fn encode(self) -> Bytes {
         let (kind, about) = match self.change {
-            Change::Admit(incarnation) => (1, incarnation.0),
-            Change::Promote(id) => (2, id.0),
-            Change::Remove(id) => (3, id.0),
-            Change::Seats(count) => (4, count.into()),
-            Change::Confirm => (5, 0),
+            Amendment::Admit(incarnation) => (1, incarnation.0),
+            Amendment::Promote(id) => (2, id.0),
+            Amendment::Remove(id) => (3, id.0),
+            Amendment::Seats(count) => (4, count.into()),
+            Amendment::Confirm => (5, 0),
         };
         let mut out = Vec::with_capacity(19);
         out.raw(&Self::HEAD);
@@ -261,11 +261,11 @@ impl Step {
         let (kind, on, about) = (from.u8().ok()?, from.u64().ok()?, from.u64().ok()?);
         from.end().ok()?;
         let change = match kind {
-            1 => Change::Admit(Incarnation(about)),
-            2 => Change::Promote(NodeId(about)),
-            3 => Change::Remove(NodeId(about)),
-            4 => Change::Seats(u32::try_from(about).ok()?),
-            5 => Change::Confirm,
+            1 => Amendment::Admit(Incarnation(about)),
+            2 => Amendment::Promote(NodeId(about)),
+            3 => Amendment::Remove(NodeId(about)),
+            4 => Amendment::Seats(u32::try_from(about).ok()?),
+            5 => Amendment::Confirm,
             _ => return None,
         };
         Some(Self { on, change })
@@ -282,17 +282,17 @@ mod tests {
         Membership::founded(&[1, 2, 3].map(|id| (NodeId(id), Incarnation(100 + id))))
     }
 
-    fn after(table: &Membership, change: Change) -> Option<Membership> {
+    fn after(table: &Membership, change: Amendment) -> Option<Membership> {
         table.after(Step { on: table.changes, change })
     }
 
     #[test]
     fn an_id_is_never_given_twice() {
-        let table = after(&three(), Change::Admit(Incarnation(7))).expect("it is new");
+        let table = after(&three(), Amendment::Admit(Incarnation(7))).expect("it is new");
         assert_eq!(table.learners().collect::<Vec<_>>(), [NodeId(4)]);
-        assert_eq!(after(&table, Change::Admit(Incarnation(7))), None, "it has its place");
-        let table = after(&table, Change::Remove(NodeId(4))).expect("it is there");
-        let table = after(&table, Change::Admit(Incarnation(7))).expect("it is gone");
+        assert_eq!(after(&table, Amendment::Admit(Incarnation(7))), None, "it has its place");
+        let table = after(&table, Amendment::Remove(NodeId(4))).expect("it is there");
+        let table = after(&table, Amendment::Admit(Incarnation(7))).expect("it is gone");
         assert_eq!(table.learners().collect::<Vec<_>>(), [NodeId(5)]);
         assert_eq!(table.standing((NodeId(4), Incarnation(7))), Standing::Removed);
         assert_eq!(table.standing((NodeId(5), Incarnation(7))), Standing::Member);
@@ -303,28 +303,28 @@ mod tests {
     #[test]
     fn a_step_counts_on_the_table_that_it_was_made_for() {
         let table = three();
-        let late = Step { on: table.changes, change: Change::Remove(NodeId(2)) };
-        let table = after(&table, Change::Remove(NodeId(3))).expect("it is there");
+        let late = Step { on: table.changes, change: Amendment::Remove(NodeId(2)) };
+        let table = after(&table, Amendment::Remove(NodeId(3))).expect("it is there");
         assert_eq!(table.after(late), None);
-        let table = after(&table, Change::Confirm).expect("it is not confirmed");
-        assert!(table.is_confirmed() && after(&table, Change::Confirm).is_none());
-        let table = after(&table, Change::Remove(NodeId(2))).expect("one is left");
-        assert_eq!(after(&table, Change::Remove(NodeId(1))), None, "nobody would vote");
+        let table = after(&table, Amendment::Confirm).expect("it is not confirmed");
+        assert!(table.is_confirmed() && after(&table, Amendment::Confirm).is_none());
+        let table = after(&table, Amendment::Remove(NodeId(2))).expect("one is left");
+        assert_eq!(after(&table, Amendment::Remove(NodeId(1))), None, "nobody would vote");
     }
 
     #[test]
     fn steps_and_tables_are_read_as_they_were_written() {
-        let table = after(&three(), Change::Admit(Incarnation(u64::MAX))).expect("it is new");
+        let table = after(&three(), Amendment::Admit(Incarnation(u64::MAX))).expect("it is new");
         let mut bytes = vec![];
         table.put(&mut bytes);
         assert_eq!(bytes.len(), table.len());
         assert_eq!(Membership::read(&mut Cursor::new(&bytes)), Ok(table));
         for change in [
-            Change::Admit(Incarnation(u64::MAX)),
-            Change::Promote(NodeId(4)),
-            Change::Remove(NodeId(1)),
-            Change::Seats(5),
-            Change::Confirm,
+            Amendment::Admit(Incarnation(u64::MAX)),
+            Amendment::Promote(NodeId(4)),
+            Amendment::Remove(NodeId(1)),
+            Amendment::Seats(5),
+            Amendment::Confirm,
         ] {
             let step = Step { on: 9, change };
             let bytes = step.encode();
@@ -336,7 +336,7 @@ mod tests {
     #[test]
     fn raft_reads_a_step_as_a_message_of_its_own() {
         use protobuf::Message as _;
-        let step = Step { on: 300, change: Change::Remove(NodeId(3)) }.encode();
+        let step = Step { on: 300, change: Amendment::Remove(NodeId(3)) }.encode();
         let mut message = raft::eraftpb::ConfChange::default();
         message.merge_from_bytes(&step).expect("it is one");
         assert_eq!(message.context.len(), 17);

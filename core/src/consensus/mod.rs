@@ -31,7 +31,7 @@ mod tests;
 pub use bootstrap::{cluster_id, other_disk};
 pub use config::ConsensusConfig;
 pub use machine::Consensus;
-pub use membership::{Change, Membership, Place, Standing, Step, quorum};
+pub use membership::{Amendment, Membership, Place, Standing, Step, quorum};
 pub use message::{
     Body, Envelope, HardState, LogEntry, Mark, RaftMessage, Role, SnapshotMeta, SnapshotPiece,
     Vitals,

@@ -15,7 +15,7 @@ use crate::id::NodeId;
 /// Ticks before an unanswered try is followed by another.
 const RETRY_TICKS: u64 = 4;
 
-pub(super) struct Reads {
+pub(super) struct Rounds {
     node: NodeId,
     /// The log's life: contexts of an earlier life never match.
     life: u64,
@@ -28,7 +28,7 @@ pub(super) struct Reads {
     due: bool,
 }
 
-impl Reads {
+impl Rounds {
     pub(super) const fn new(node: NodeId, life: u64) -> Self {
         Self {
             node,

@@ -4,10 +4,10 @@ use alloc::collections::VecDeque;
 
 /// What the host was asked to persist and has not confirmed, oldest first.
 #[derive(Default)]
-pub(super) struct Unsynced(VecDeque<Record>);
+pub(super) struct Unsynced(VecDeque<Pending>);
 
 /// One `Persist`.
-struct Record {
+struct Pending {
     n: u64,
     written: Written,
 }
@@ -36,7 +36,7 @@ pub(super) enum Added {
 
 impl Unsynced {
     pub(super) fn push(&mut self, n: u64, written: Written) {
-        self.0.push_back(Record { n, written });
+        self.0.push_back(Pending { n, written });
     }
 
     /// Every `Persist` up to `n` is durable. Whether a snapshot was installed by one of them.
@@ -64,7 +64,7 @@ impl Unsynced {
 
     /// The oldest of raft's Readies that is not durable.
     pub(super) fn oldest_ready(&self) -> Option<u64> {
-        self.0.iter().find_map(Record::ready)
+        self.0.iter().find_map(Pending::ready)
     }
 
     /// The newest `Persist` that raft has asked for.
@@ -74,12 +74,13 @@ impl Unsynced {
 
     /// The newest `Persist` with a new term or vote.
     pub(super) fn newest_vote(&self) -> Option<u64> {
-        let votes = |record: &&Record| matches!(record.written, Written::Ready { votes: true, .. });
+        let votes =
+            |record: &&Pending| matches!(record.written, Written::Ready { votes: true, .. });
         self.0.iter().rev().find(votes).map(|record| record.n)
     }
 }
 
-impl Record {
+impl Pending {
     const fn ready(&self) -> Option<u64> {
         match self.written {
             Written::Ready { number, .. } => Some(number),

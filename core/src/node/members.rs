@@ -12,7 +12,7 @@ use core::time::Duration;
 
 use super::Node;
 use crate::ask::{Joined, MemberWish, Rejection, Reply};
-use crate::consensus::{Change, Step, other_disk, quorum};
+use crate::consensus::{Amendment, Step, other_disk, quorum};
 use crate::effect::{Effect, Links, Note, Unfit};
 use crate::id::{Incarnation, NodeId, Ticket};
 use crate::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEATS_MAX};
@@ -49,7 +49,7 @@ pub(super) struct Wishes {
 
 /// What is to be done about a wish.
 enum Next {
-    Propose(Change),
+    Propose(Amendment),
     Refuse(Rejection),
     Wait,
 }
@@ -135,7 +135,7 @@ impl Node {
             return false;
         }
         // P13.3: the entry that says so reaches only those who have heard that the others are agreed.
-        let change = if confirmed { self.next_change(now, out) } else { Some(Change::Confirm) };
+        let change = if confirmed { self.next_change(now, out) } else { Some(Amendment::Confirm) };
         let Some(change) = change else { return false };
         let step = self.consensus.propose_step(Step { on: changes, change });
         self.wishes.under_way = step.ok().map(|(_, index)| index);
@@ -144,7 +144,7 @@ impl Node {
 
     /// Answers those whose wish is fulfilled; then the first of the others, or else a free seat, has the
     /// next step.
-    fn next_change(&mut self, now: Now, out: &mut Outbox<Effect>) -> Option<Change> {
+    fn next_change(&mut self, now: Now, out: &mut Outbox<Effect>) -> Option<Amendment> {
         let (mut open, mut change) = (core::mem::take(&mut self.wishes.open), None);
         open.retain(|(ticket, wish)| {
             let answer = self.wrong(wish).map(Reply::Rejected).or_else(|| self.fulfilled(wish));
@@ -225,7 +225,7 @@ impl Node {
                         && self.state.addresses(*id).is_some_and(|(grpc, _)| *grpc == *member.grpc)
                 };
                 match table.learners().find(is_former) {
-                    Some(former) => Next::Propose(Change::Remove(former)),
+                    Some(former) => Next::Propose(Amendment::Remove(former)),
                     None if table.nodes.len() >= NODES_MAX => Next::Refuse(Rejection::Full {
                         what: format!(
                             "the cluster has {NODES_MAX} members, and can have no more; `dtask cluster \
@@ -234,15 +234,15 @@ impl Node {
                         .into(),
                         retry_after_ms: 10_000,
                     }),
-                    None => Next::Propose(Change::Admit(*incarnation)),
+                    None => Next::Propose(Amendment::Admit(*incarnation)),
                 }
             }
-            MemberWish::Seats { count } => Next::Propose(Change::Seats(*count)),
+            MemberWish::Seats { count } => Next::Propose(Amendment::Seats(*count)),
             MemberWish::Remove { node } => match self.at_risk_without(now, *node) {
                 Some(detail) => Next::Refuse(Rejection::QuorumAtRisk { detail }),
                 // P13.2: it would end its own leadership, and be gone before anybody knows.
                 None if *node == self.config.id => self.leave_office(now, out),
-                None => Next::Propose(Change::Remove(*node)),
+                None => Next::Propose(Amendment::Remove(*node)),
             },
         }
     }
@@ -288,7 +288,7 @@ impl Node {
 
     /// P13.5: a learner that keeps up takes a free seat. The number of those who must agree rises only when
     /// another one is ready to follow.
-    fn promotion(&mut self, now: Now) -> Option<Change> {
+    fn promotion(&mut self, now: Now) -> Option<Amendment> {
         let table = self.consensus.members();
         let (voters, seats) = (table.voters().count(), table.seats as usize);
         if voters >= seats || voters == table.nodes.len() {
@@ -320,7 +320,7 @@ impl Node {
             .filter(|(id, (since, goal))| now.mono.since(*since) >= STEADY && has(**id, *goal));
         let first = *steady.next()?.0;
         let rises = quorum(voters + 1) > quorum(voters) && voters + 1 < seats;
-        (!rises || steady.next().is_some()).then_some(Change::Promote(first))
+        (!rises || steady.next().is_some()).then_some(Amendment::Promote(first))
     }
 
     /// Hands leadership on as a caller wishes.

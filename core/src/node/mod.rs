@@ -42,7 +42,7 @@ use crate::consensus::{Consensus, Envelope, RoleChange, Turn};
 use crate::effect::{Effect, Links, Unfit};
 use crate::frame::{LeaderFrame, WorkerFrame};
 use crate::id::{NodeId, SessionId, Ticket};
-use crate::leader::callers::admission::{Asked, Change};
+use crate::leader::callers::admission::{Asked, Errand};
 use crate::leader::{Confirm, HistoryCursor, Leader};
 use crate::machine::{Deadline, Machine, Outbox, When};
 use crate::pass::Asker;
@@ -352,44 +352,44 @@ impl Node {
                 leader.submit(ticket, (tasks, true), by.as_ref(), &self.state, out);
             }
             Request::Cancel { id, run, request, retry } => {
-                let change = Change::Cancel { run, request, retry };
+                let change = Errand::Cancel { run, request, retry };
                 leader.change(asked(id, change, None), &self.state, out);
             }
             Request::Claim { request, content } => {
-                leader.change(asked(request, Change::Claim { content }, None), &self.state, out);
+                leader.change(asked(request, Errand::Claim { content }, None), &self.state, out);
             }
             Request::Trigger { id, wish, beside, payload, recalled, request, retry, past } => {
-                let change = Change::Rerun { wish, beside, payload, recalled, request, retry };
+                let change = Errand::Rerun { wish, beside, payload, recalled, request, retry };
                 leader.change(asked(id, change, past), &self.state, out);
             }
             Request::Delete { id, cancel, past } => {
-                leader.change(asked(id, Change::Delete { cancel }, past), &self.state, out);
+                leader.change(asked(id, Errand::Delete { cancel }, past), &self.state, out);
             }
             Request::Update { task, seen } => {
-                let (id, change) = (task.id.clone(), Change::Update { task, seen });
+                let (id, change) = (task.id.clone(), Errand::Update { task, seen });
                 leader.change(asked(id, change, None), &self.state, out);
             }
             Request::Pause { id, note } => {
-                leader.change(asked(id, Change::Pause { note }, None), &self.state, out);
+                leader.change(asked(id, Errand::Pause { note }, None), &self.state, out);
             }
             Request::Resume { id, missed } => {
-                leader.change(asked(id, Change::Resume { missed }, None), &self.state, out);
+                leader.change(asked(id, Errand::Resume { missed }, None), &self.state, out);
             }
             Request::Backfill { id, range, request, retry } => {
-                let change = Change::Backfill { range, request, retry };
+                let change = Errand::Backfill { range, request, retry };
                 leader.change(asked(id, change, None), &self.state, out);
             }
             Request::SkipAhead => {
-                leader.change(asked("".into(), Change::SkipAhead, None), &self.state, out);
+                leader.change(asked("".into(), Errand::SkipAhead, None), &self.state, out);
             }
             Request::Valve { queue, pause } => {
-                leader.change(asked(queue, Change::Valve { pause }, None), &self.state, out);
+                leader.change(asked(queue, Errand::Valve { pause }, None), &self.state, out);
             }
             Request::Limit { queue, new } => {
-                leader.change(asked(queue, Change::Limit { new }, None), &self.state, out);
+                leader.change(asked(queue, Errand::Limit { new }, None), &self.state, out);
             }
             Request::Pass { name, pass } => {
-                leader.change(asked(name, Change::Pass { pass }, None), &self.state, out);
+                leader.change(asked(name, Errand::Pass { pass }, None), &self.state, out);
             }
             Request::Dismiss { worker } => {
                 let reply = leader.dismiss(now, &worker);

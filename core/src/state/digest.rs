@@ -22,7 +22,7 @@ use crate::state::rows::course::{Course, Head, Part};
 use crate::state::rows::ended::Ended;
 use crate::state::rows::extras::{AllExtras, Extras};
 use crate::state::rows::record::{Body, Record, flag};
-use crate::state::rows::schedules::{Schedule, Schedules};
+use crate::state::rows::schedules::{Schedules, Series};
 use crate::time::Timestamp;
 
 /// The sum, its key, and a buffer for one row.
@@ -51,7 +51,7 @@ impl Digest {
         slot: u32,
         record: &Record,
         profile: u128,
-        beside: (Option<&Schedule>, Option<&Extras>),
+        beside: (Option<&Series>, Option<&Extras>),
     ) -> u128 {
         self.row(kind::RECORD, |out| {
             out.put_u128(profile);

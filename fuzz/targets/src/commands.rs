@@ -13,8 +13,8 @@ use dtask_core::spec::{
 };
 use dtask_core::state::command::entry::EntryBuilder;
 use dtask_core::state::{
-    Becomes, Close, Command, Create, Fire, Key, NewLimits, Onward, Open, Passed, Rerun, Start,
-    State, Update, Wish,
+    Becomes, Close, Command, Create, Fire, NewLimits, Onward, Open, Passed, RequestId, Rerun,
+    Start, State, Update, Wish,
 };
 use dtask_core::time::Timestamp;
 
@@ -358,12 +358,12 @@ fn rerun(u: &mut Unstructured<'_>) -> Result<Rerun<'static>> {
     Ok(Rerun { wish, key, open, beside: u.ratio(1, 8)?, payload, recalled: &[] })
 }
 
-fn key(u: &mut Unstructured<'_>) -> Result<Option<Key<'static>>> {
+fn key(u: &mut Unstructured<'_>) -> Result<Option<RequestId<'static>>> {
     if !bool::arbitrary(u)? {
         return Ok(None);
     }
     let content = u.int_in_range(0..=3)?;
-    Ok(Some(Key { request: word(u)?, content, retry: bool::arbitrary(u)? }))
+    Ok(Some(RequestId { request: word(u)?, content, retry: bool::arbitrary(u)? }))
 }
 
 fn maybe_instance(u: &mut Unstructured<'_>) -> Result<Option<InstanceId>> {

@@ -20,9 +20,9 @@ pub(crate) const REQUEST_ID_OF_BATCH_MAX: usize = ID_MAX - PLACE_CHARS_MAX;
 
 /// A request's id. It stands in for the ids that its tasks do not name: a repeat names the same
 /// tasks.
-pub(super) struct Key(pub(super) Option<String>);
+pub(super) struct Idempotency(pub(super) Option<String>);
 
-impl Key {
+impl Idempotency {
     /// Written like a task's id, and at most `max` characters; an empty one is none.
     pub(super) fn check(request_id: &str, max: usize) -> Result<Self, Fault> {
         if request_id.is_empty() {
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn a_key_names_the_tasks_that_have_no_name_and_no_others() {
-        let key = Key::check("night-7", ID_MAX).expect("it can be an id");
+        let key = Idempotency::check("night-7", ID_MAX).expect("it can be an id");
         let mut tasks = [v1::TaskSpec::default(), v1::TaskSpec::default()];
         tasks[1].id = "own".to_owned();
         for (place, task) in tasks.iter_mut().enumerate() {
@@ -83,8 +83,9 @@ mod tests {
     #[test]
     fn a_key_that_leaves_no_room_for_the_place_is_refused() {
         let key = "k".repeat(REQUEST_ID_OF_BATCH_MAX + 1);
-        assert!(Key::check(&key, ID_MAX).is_ok());
-        let fault = Key::check(&key, REQUEST_ID_OF_BATCH_MAX).err().expect("it is too long");
+        assert!(Idempotency::check(&key, ID_MAX).is_ok());
+        let fault =
+            Idempotency::check(&key, REQUEST_ID_OF_BATCH_MAX).err().expect("it is too long");
         assert_eq!(fault.0.errors[0].field, "request_id");
     }
 }

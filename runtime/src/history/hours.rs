@@ -17,7 +17,7 @@ const HOUR: i64 = 3_600_000_000;
 /// What ended alike within an hour. It counts for the hour in which it began, as lists of executions
 /// show it; a skipped run for that of its fire time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Key<'b> {
+pub(super) struct Alike<'b> {
     pub(super) at: Timestamp,
     pub(super) status: &'static str,
     pub(super) queue: &'b str,
@@ -38,14 +38,14 @@ pub(super) struct Sums {
 const COUNTED_MS_MAX: u128 = 30 * 86_400_000;
 
 /// What the batch adds.
-pub(super) fn of(batch: &HistoryBatch) -> BTreeMap<Key<'_>, Sums> {
-    let mut hours: BTreeMap<Key<'_>, Sums> = BTreeMap::new();
+pub(super) fn of(batch: &HistoryBatch) -> BTreeMap<Alike<'_>, Sums> {
+    let mut hours: BTreeMap<Alike<'_>, Sums> = BTreeMap::new();
     let millis =
         |from: Timestamp, to: Timestamp| to.since(from).as_millis().min(COUNTED_MS_MAX) as i64;
     for row in batch.attempts.iter().filter(|row| row.view.outcome.is_some()) {
         let view = &row.view;
         let status = word(&OUTCOMES, &view.outcome);
-        let key = Key { at: hour(view.opened_at), status, queue: &row.queue };
+        let key = Alike { at: hour(view.opened_at), status, queue: &row.queue };
         let sums = hours.entry(key).or_default();
         sums.count += 1;
         if view.attempt == 1 {
@@ -59,7 +59,7 @@ pub(super) fn of(batch: &HistoryBatch) -> BTreeMap<Key<'_>, Sums> {
     }
     for row in batch.runs.iter().filter(|row| row.view.status == TaskStatus::Skipped) {
         let status = word(&STATUSES, &row.view.status);
-        let key = Key { at: hour(row.view.scheduled_for), status, queue: &row.queue };
+        let key = Alike { at: hour(row.view.scheduled_for), status, queue: &row.queue };
         hours.entry(key).or_default().count += 1;
     }
     hours

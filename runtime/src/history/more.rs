@@ -27,7 +27,7 @@ pub(super) struct More {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     tags: BTreeMap<Box<str>, Box<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    schedule: Option<Schedule>,
+    schedule: Option<OfSchedule>,
     #[serde(skip_serializing_if = "Option::is_none")]
     conditions: Option<Stored>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,7 +53,7 @@ struct Meeting {
 /// What few schedules say. Moments are microseconds, spans milliseconds.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
-struct Schedule {
+struct OfSchedule {
     #[serde(skip_serializing_if = "Option::is_none")]
     starts_at: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,7 +70,7 @@ struct Schedule {
     from_finish: Option<bool>,
 }
 
-impl From<&Details> for Schedule {
+impl From<&Details> for OfSchedule {
     fn from(details: &Details) -> Self {
         Self {
             starts_at: details.starts_at.map(Timestamp::as_micros),
@@ -93,7 +93,7 @@ impl More {
                 postpone_max: debounce.postpone_max_ms(),
             }),
             tags: task.profile.about.tags.iter().cloned().collect(),
-            schedule: details(task).map(Schedule::from),
+            schedule: details(task).map(OfSchedule::from),
             conditions: task.profile.conditions.as_deref().map(Stored::from),
             paused: task.paused.as_ref().map(|pause| Paused {
                 since: pause.since.as_micros(),

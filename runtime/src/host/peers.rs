@@ -169,7 +169,7 @@ fn open(id: NodeId, node: &NodeHandle, status: &Arc<NodeStatus>) -> Link {
     let (append, append_queue) = mpsc::channel(APPEND_ENVELOPES_MAX);
     let (vote, vote_queue) = mpsc::channel(VOTE_ENVELOPES_MAX);
     for (lane, queue) in [(Lane::Append, append_queue), (Lane::Vote, vote_queue)] {
-        let queue = Queue(Arc::new(Mutex::new(queue)));
+        let queue = Outgoing(Arc::new(Mutex::new(queue)));
         let (node, status) = (node.clone(), status.clone());
         tokio::spawn(run_lane(lane, id, addresses.clone(), queue, node, status));
     }
@@ -199,7 +199,7 @@ async fn run_lane(
     lane: Lane,
     to: NodeId,
     addresses: Arc<Addresses>,
-    queue: Queue,
+    queue: Outgoing,
     node: NodeHandle,
     status: Arc<NodeStatus>,
 ) {
@@ -339,7 +339,7 @@ fn home(id: NodeId, own: &ClusterView) -> &str {
 }
 
 /// Sends what the queue holds until the stream breaks (an error) or the link ends.
-async fn forward(lane: Lane, channel: Channel, queue: Queue) -> Result<(), Status> {
+async fn forward(lane: Lane, channel: Channel, queue: Outgoing) -> Result<(), Status> {
     let mut client = PeerServiceClient::new(channel)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
@@ -352,9 +352,9 @@ async fn forward(lane: Lane, channel: Channel, queue: Queue) -> Result<(), Statu
 
 /// A lane's queue as a stream of messages. It outlives each connection: the next one goes on.
 #[derive(Clone)]
-struct Queue(Arc<Mutex<mpsc::Receiver<Envelope>>>);
+struct Outgoing(Arc<Mutex<mpsc::Receiver<Envelope>>>);
 
-impl Queue {
+impl Outgoing {
     fn is_closed(&self) -> bool {
         let queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         queue.is_closed() && queue.is_empty()
@@ -366,7 +366,7 @@ impl Queue {
     }
 }
 
-impl Stream for Queue {
+impl Stream for Outgoing {
     type Item = PeerEnvelope;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<PeerEnvelope>> {

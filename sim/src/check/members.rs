@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::consensus::{Change, Membership, Step};
+use dtask_core::consensus::{Amendment, Membership, Step};
 use dtask_core::id::{Incarnation, NodeId};
 
 use super::durable::Image;
@@ -64,10 +64,10 @@ impl Table {
                 .eq(other.nodes.iter().map(|node| (node.id, node.incarnation, node.votes)))
     }
 
-    fn take(&mut self, change: Change) {
+    fn take(&mut self, change: Amendment) {
         let part = |nodes: &BTreeMap<_, (_, Part)>, id| nodes.get(&id).map(|(_, part)| *part);
         match change {
-            Change::Admit(life) => {
+            Amendment::Admit(life) => {
                 let known =
                     self.nodes.values().any(|(is, part)| *is == life && *part != Part::Gone);
                 if known {
@@ -76,19 +76,19 @@ impl Table {
                 let id = NodeId(self.given() as u64 + 1);
                 self.nodes.insert(id, (life, Part::Learns));
             }
-            Change::Promote(id) if part(&self.nodes, id) == Some(Part::Learns) => {
+            Amendment::Promote(id) if part(&self.nodes, id) == Some(Part::Learns) => {
                 self.nodes.entry(id).and_modify(|(_, part)| *part = Part::Votes);
             }
-            Change::Remove(id)
+            Amendment::Remove(id)
                 if part(&self.nodes, id).is_some_and(|part| part != Part::Gone)
                     && self.all(Part::Votes).any(|voter| voter != place(id)) =>
             {
                 self.nodes.entry(id).and_modify(|(_, part)| *part = Part::Gone);
             }
-            Change::Seats(count) if count != self.seats && (1..=7).contains(&count) => {
+            Amendment::Seats(count) if count != self.seats && (1..=7).contains(&count) => {
                 self.seats = count;
             }
-            Change::Confirm => {
+            Amendment::Confirm => {
                 self.confirmed = self.changes;
                 return;
             }
@@ -153,7 +153,7 @@ impl Members {
 
     /// S23: a leader proposes that a learner votes only when its disk holds at least its own admission.
     pub fn s23_who_votes_has_caught_up(&self, images: &[&Image], step: &[u8]) -> Verdict {
-        let Some(Step { change: Change::Promote(id), .. }) = Step::decode(step) else {
+        let Some(Step { change: Amendment::Promote(id), .. }) = Step::decode(step) else {
             return Ok(());
         };
         let admitted =

@@ -14,7 +14,7 @@ use crate::consensus::Persist;
 use crate::consensus::Role;
 use crate::consensus::guard;
 use crate::consensus::{
-    Body, Change, Consensus, ConsensusConfig, Envelope, LogEntry, SnapshotMeta, SnapshotPiece,
+    Amendment, Body, Consensus, ConsensusConfig, Envelope, LogEntry, SnapshotMeta, SnapshotPiece,
     Step, Turn,
 };
 use crate::id::{ClusterId, GroupId, Incarnation, NodeId};
@@ -185,7 +185,7 @@ impl Cluster {
     }
 
     /// Has `leader` agree on a change, and runs until it is applied there.
-    pub(super) fn change(&mut self, leader: NodeId, change: Change) {
+    pub(super) fn change(&mut self, leader: NodeId, change: Amendment) {
         let on = self.machine(leader).members().changes;
         let (_, index) =
             self.machine(leader).propose_step(Step { on, change }).expect("the node leads");
@@ -202,7 +202,7 @@ impl Cluster {
     /// A node with an empty disk is admitted and starts.
     pub(super) fn join(&mut self, leader: NodeId) -> NodeId {
         let incarnation = Incarnation(5_000 + self.members.len() as u64);
-        self.change(leader, Change::Admit(incarnation));
+        self.change(leader, Amendment::Admit(incarnation));
         let id = self.machine(leader).members().highest;
         let founders = self.machine(leader).formed_by().expect("it is formed").to_vec();
         let cluster = self.machine(leader).cluster_id().expect("it is formed");

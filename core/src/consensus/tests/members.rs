@@ -1,7 +1,7 @@
 //! Who belongs to the cluster, changed while nodes die and hear nothing (P13).
 
 use super::cluster::Cluster;
-use crate::consensus::{Change, Role};
+use crate::consensus::{Amendment, Role};
 use crate::id::NodeId;
 
 const ONE: NodeId = NodeId(1);
@@ -30,7 +30,7 @@ fn a_newcomer_learns_everything_and_then_votes() {
     cluster.run(500);
     assert_eq!(cluster.texts(four), ["before"]);
     assert_eq!(cluster.machine(four).role(), Role::Learner);
-    cluster.change(ONE, Change::Promote(four));
+    cluster.change(ONE, Amendment::Promote(four));
     cluster.run(500);
     assert_eq!(cluster.machine(four).role(), Role::Follower);
     // Two of the old ones die: the other one and the newcomer are no majority of four.
@@ -78,12 +78,12 @@ fn a_stranger_with_the_newest_log_is_elected() {
     let four = cluster.join(ONE);
     cluster.isolate(THREE);
     cluster.run(500);
-    cluster.change(ONE, Change::Promote(four));
+    cluster.change(ONE, Amendment::Promote(four));
     cluster.machine(ONE).transfer_leader(Some(TWO));
     cluster.flush(ONE);
     cluster.run(1_000);
     assert_eq!(cluster.leader(), Some(TWO));
-    cluster.change(TWO, Change::Remove(ONE));
+    cluster.change(TWO, Amendment::Remove(ONE));
     cluster.propose(TWO, "news");
     cluster.run(500);
     cluster.crash(ONE);
@@ -101,16 +101,16 @@ fn a_removed_node_votes_until_nobody_needs_it() {
     let mut cluster = led_by_one(43);
     let four = cluster.join(ONE);
     cluster.run(500);
-    cluster.change(ONE, Change::Promote(four));
+    cluster.change(ONE, Amendment::Promote(four));
     cluster.run(500);
-    cluster.change(ONE, Change::Remove(four));
+    cluster.change(ONE, Amendment::Remove(four));
     assert!(!cluster.machine(ONE).members().is_confirmed());
     cluster.crash(ONE);
     cluster.run_until_led(20_000);
     let leader = cluster.leader().expect("it was just seen");
     cluster.run(1_000);
     assert_eq!(cluster.member(four).halted, None);
-    cluster.change(leader, Change::Confirm);
+    cluster.change(leader, Amendment::Confirm);
     // As nodes do twice a second.
     let knock = cluster.machine(four).empty_envelope(leader);
     cluster.send(knock);
@@ -126,7 +126,7 @@ fn a_leader_that_is_removed_leads_no_more() {
     for seed in 0..20 {
         let mut cluster = led_by_one(seed);
         let on = cluster.machine(ONE).members().changes;
-        let step = crate::consensus::Step { on, change: Change::Remove(TWO) };
+        let step = crate::consensus::Step { on, change: Amendment::Remove(TWO) };
         cluster.machine(ONE).propose_step(step).expect("it leads");
         cluster.flush(ONE);
         cluster.crash(ONE);

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use raft::eraftpb::MessageType;
 
 use crate::consensus::{
-    Body, Change, Consensus, ConsensusConfig, Membership, Recovered, SnapshotMeta, Step, Turn,
+    Amendment, Body, Consensus, ConsensusConfig, Membership, Recovered, SnapshotMeta, Step, Turn,
     bootstrap,
 };
 use crate::id::{GroupId, Incarnation, NodeId};
@@ -17,7 +17,7 @@ const LEARNER: NodeId = NodeId(2);
 
 fn sole_voter() -> Consensus {
     let voters = vec![(US, Incarnation(11))];
-    let admitted = Step { on: 0, change: Change::Admit(Incarnation(12)) };
+    let admitted = Step { on: 0, change: Amendment::Admit(Incarnation(12)) };
     let members = Membership::founded(&voters).after(admitted).expect("it is new");
     let recovered = Recovered {
         incarnation: Incarnation(11),

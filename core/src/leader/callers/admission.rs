@@ -37,7 +37,7 @@ pub struct Staged {
 
 /// What a caller wants done to a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum Errand {
     /// Stop it, or one run of it.
     Cancel {
         /// A certain run.
@@ -125,7 +125,7 @@ pub struct Asked {
     /// The task's id.
     pub id: Box<str>,
     /// What about it.
-    pub change: Change,
+    pub change: Errand,
     /// The task as history tells it, when it is not in memory (P8.5).
     pub past: Option<Box<StoredTask>>,
     /// A ReadIndex round has confirmed this leader since the question arrived: that the id is
@@ -203,18 +203,18 @@ impl Admission {
         let bytes = weight_of(&asked);
         match asked.change {
             // P8.4: admitted under every overload.
-            Change::Cancel { .. }
-            | Change::Pause { .. }
-            | Change::Valve { .. }
-            | Change::SkipAhead
-            | Change::Limit { .. }
-            | Change::Pass { .. } => {}
-            Change::Rerun { .. }
-            | Change::Delete { .. }
-            | Change::Claim { .. }
-            | Change::Backfill { .. }
-            | Change::Update { .. }
-            | Change::Resume { .. } => {
+            Errand::Cancel { .. }
+            | Errand::Pause { .. }
+            | Errand::Valve { .. }
+            | Errand::SkipAhead
+            | Errand::Limit { .. }
+            | Errand::Pass { .. } => {}
+            Errand::Rerun { .. }
+            | Errand::Delete { .. }
+            | Errand::Claim { .. }
+            | Errand::Backfill { .. }
+            | Errand::Update { .. }
+            | Errand::Resume { .. } => {
                 if let Some(full) = self.refuse(bytes, share) {
                     return Some(Reply::Rejected(full));
                 }
@@ -311,20 +311,20 @@ fn weight_of(asked: &Asked) -> usize {
     const REST: usize = 64;
     let past = asked.past.as_ref().map_or(0, |past| past.view.payload.len());
     let said = match &asked.change {
-        Change::Update { task, .. } => weight(task),
-        Change::Pause { note } | Change::Valve { pause: Some(note) } => note.len(),
-        Change::Rerun { payload, recalled, .. } => {
+        Errand::Update { task, .. } => weight(task),
+        Errand::Pause { note } | Errand::Valve { pause: Some(note) } => note.len(),
+        Errand::Rerun { payload, recalled, .. } => {
             recalled_bytes(recalled) + payload.as_ref().map_or(0, Bytes::len)
         }
-        Change::Valve { pause: None }
-        | Change::SkipAhead
-        | Change::Limit { .. }
-        | Change::Pass { .. }
-        | Change::Cancel { .. }
-        | Change::Claim { .. }
-        | Change::Backfill { .. }
-        | Change::Resume { .. }
-        | Change::Delete { .. } => 0,
+        Errand::Valve { pause: None }
+        | Errand::SkipAhead
+        | Errand::Limit { .. }
+        | Errand::Pass { .. }
+        | Errand::Cancel { .. }
+        | Errand::Claim { .. }
+        | Errand::Backfill { .. }
+        | Errand::Resume { .. }
+        | Errand::Delete { .. } => 0,
     };
     REST + asked.id.len() + past + said
 }
@@ -333,7 +333,7 @@ fn weight_of(asked: &Asked) -> usize {
 mod tests {
     use super::*;
 
-    fn ask(change: Change) -> Asked {
+    fn ask(change: Errand) -> Asked {
         Asked {
             ticket: Ticket(1),
             id: "some-task".into(),
@@ -344,7 +344,7 @@ mod tests {
         }
     }
 
-    const TRIGGER: Change = Change::Rerun {
+    const TRIGGER: Errand = Errand::Rerun {
         wish: Wish::Trigger,
         beside: false,
         payload: None,
@@ -353,7 +353,7 @@ mod tests {
         recalled: Vec::new(),
     };
 
-    const CANCEL: Change = Change::Cancel { run: None, request: None, retry: false };
+    const CANCEL: Errand = Errand::Cancel { run: None, request: None, retry: false };
 
     fn share(taken: usize) -> Share {
         Share { taken, max: 4_000 }
@@ -362,7 +362,7 @@ mod tests {
     #[test]
     fn a_quarter_is_kept_from_new_work() {
         let mut admission = Admission::default();
-        let (trigger, delete) = (TRIGGER, Change::Delete { cancel: true });
+        let (trigger, delete) = (TRIGGER, Errand::Delete { cancel: true });
         assert_eq!(admission.change(ask(trigger.clone()), share(2_900)), None);
         for change in [trigger, delete] {
             let Some(Reply::Rejected(Rejection::Full { retry_after_ms, .. })) =

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::admission::{Asked, Change};
+use super::admission::{Asked, Errand};
 use super::replies::refused;
 use crate::ask::{Rejection, Reply, StoredTask};
 use crate::cursor::Put;
@@ -21,7 +21,9 @@ use crate::spec::steps;
 use crate::spec::upstream::put_recalled;
 use crate::state::command::codec::put_wish;
 use crate::state::view::TaskView;
-use crate::state::{Again, Applied, Backfill, Command, Deed, Key, Past, Refusal, Rerun, State};
+use crate::state::{
+    Again, Applied, Backfill, Command, Deed, Past, Refusal, RequestId, Rerun, State,
+};
 use crate::time::Timestamp;
 
 impl Leader {
@@ -35,31 +37,31 @@ impl Leader {
     ) {
         for mut asked in self.admission.take_changes() {
             self.drafts.speak_for(asked.by.clone());
-            if !may_edit && matches!(asked.change, Change::Update { .. }) {
+            if !may_edit && matches!(asked.change, Errand::Update { .. }) {
                 self.admission.put_back(asked);
                 continue;
             }
-            if let Change::Claim { content } = asked.change {
+            if let Errand::Claim { content } = asked.change {
                 let command = Command::Claim { request: &asked.id, content };
                 self.push(at, &command, Origin::Claim { ticket: asked.ticket });
                 continue;
             }
-            if let Change::Valve { pause } = &asked.change {
+            if let Errand::Valve { pause } = &asked.change {
                 self.plan_valve(at, (asked.ticket, asked.id), pause.as_deref(), state);
                 continue;
             }
-            if asked.change == Change::SkipAhead {
+            if asked.change == Errand::SkipAhead {
                 let origin = Origin::Valve { ticket: asked.ticket, queue: asked.id };
                 self.push(at, &Command::SkipAhead, origin);
                 continue;
             }
-            if let Change::Limit { new } = asked.change {
+            if let Errand::Limit { new } = asked.change {
                 let command = Command::Limit { queue: &asked.id, new };
                 let origin = Origin::Valve { ticket: asked.ticket, queue: asked.id.clone() };
                 self.push(at, &command, origin);
                 continue;
             }
-            if let Change::Pass { pass } = asked.change {
+            if let Errand::Pass { pass } = asked.change {
                 let pass = pass.map(|pass| Box::new(Pass { made_at: at, ..*pass }));
                 let command = Command::Pass { name: &asked.id, pass };
                 let origin = Origin::Pass { ticket: asked.ticket, name: asked.id.clone() };
@@ -67,19 +69,19 @@ impl Leader {
                 continue;
             }
             let target = state.find(&asked.id).and_then(|task| match asked.change {
-                Change::Cancel { run: Some(run), .. } => state.live_run(task, run),
-                Change::Cancel { run: None, .. }
-                | Change::Rerun { .. }
-                | Change::Delete { .. }
-                | Change::Update { .. }
-                | Change::Pause { .. }
-                | Change::Backfill { .. }
-                | Change::Resume { .. } => Some(task),
-                Change::Claim { .. }
-                | Change::Valve { .. }
-                | Change::SkipAhead
-                | Change::Limit { .. }
-                | Change::Pass { .. } => None,
+                Errand::Cancel { run: Some(run), .. } => state.live_run(task, run),
+                Errand::Cancel { run: None, .. }
+                | Errand::Rerun { .. }
+                | Errand::Delete { .. }
+                | Errand::Update { .. }
+                | Errand::Pause { .. }
+                | Errand::Backfill { .. }
+                | Errand::Resume { .. } => Some(task),
+                Errand::Claim { .. }
+                | Errand::Valve { .. }
+                | Errand::SkipAhead
+                | Errand::Limit { .. }
+                | Errand::Pass { .. } => None,
             });
             match (target, asked.past.take()) {
                 (Some(target), _) => self.plan_change(at, asked, target, state, floor, out),
@@ -112,12 +114,12 @@ impl Leader {
     ) {
         let Asked { ticket, id, change, confirmed: _, past: _, by: _ } = asked;
         self.drafts.reaches(state.unfinished_runs(target));
-        if let Change::Update { task, seen } = change {
+        if let Errand::Update { task, seen } = change {
             return self.plan_update(at, (ticket, task, seen), target, state, out);
         }
         let key = key(&id, &change);
         match &change {
-            Change::Pause { note } => {
+            Errand::Pause { note } => {
                 // Whoever pauses it once more without a word leaves the words of the first.
                 let held = state.task_brief(target).and_then(|view| view.paused);
                 let note = match (&**note, &held) {
@@ -127,16 +129,16 @@ impl Leader {
                 let origin = Origin::Change { ticket, id, was: None, open: None, loose: false };
                 self.push(at, &Command::Pause { target, note }, origin);
             }
-            Change::Resume { missed } => {
+            Errand::Resume { missed } => {
                 let onward = self.resumed(*missed, target, at, state);
                 let origin = Origin::Change { ticket, id, was: None, open: None, loose: true };
                 self.push(at, &Command::Resume { target, onward }, origin);
             }
-            Change::Cancel { .. } => {
+            Errand::Cancel { .. } => {
                 let origin = Origin::Change { ticket, id, was: None, open: None, loose: false };
                 self.push(at, &Command::Cancel { target, key }, origin);
             }
-            Change::Backfill { range, .. } => {
+            Errand::Backfill { range, .. } => {
                 // What was answered before is answered again, whatever the schedule names by now.
                 let known = state.asked_before(key).is_some();
                 let hand = match range.filter(|_| !known) {
@@ -158,7 +160,7 @@ impl Leader {
                 let backfill = Backfill { target, revision, hand, key };
                 self.push(at, &Command::Backfill(backfill), origin);
             }
-            Change::Rerun { wish, beside, payload, recalled, .. } => {
+            Errand::Rerun { wish, beside, payload, recalled, .. } => {
                 let mut told = Vec::new();
                 put_recalled(&mut told, recalled);
                 let starts = *beside || state.would_start(target);
@@ -171,7 +173,7 @@ impl Leader {
                     Rerun { wish: *wish, key, open, beside: *beside, payload, recalled: &told };
                 self.push(at, &Command::Trigger { target, rerun }, origin);
             }
-            Change::Delete { cancel } => {
+            Errand::Delete { cancel } => {
                 let Some(was) = state.task_view(target) else {
                     let reply = Reply::not_live(state);
                     return out.push(Effect::Answer { ticket, reply });
@@ -180,12 +182,12 @@ impl Leader {
                 self.push(at, &Command::Delete { target, cancel: *cancel }, origin);
             }
             // Planned above.
-            Change::Claim { .. }
-            | Change::Valve { .. }
-            | Change::SkipAhead
-            | Change::Limit { .. }
-            | Change::Pass { .. }
-            | Change::Update { .. } => {}
+            Errand::Claim { .. }
+            | Errand::Valve { .. }
+            | Errand::SkipAhead
+            | Errand::Limit { .. }
+            | Errand::Pass { .. }
+            | Errand::Update { .. } => {}
         }
     }
 
@@ -215,7 +217,7 @@ impl Leader {
         }
         let (mut open, mut told) = (None, Vec::new());
         let deed = match &change {
-            Change::Rerun { wish, beside, payload, recalled, .. } => {
+            Errand::Rerun { wish, beside, payload, recalled, .. } => {
                 put_recalled(&mut told, recalled);
                 open = self.slot_for_new(&view.profile, state, floor);
                 let (key, payload) = (key(&id, &change), payload.as_deref());
@@ -228,18 +230,18 @@ impl Leader {
                     recalled: &told,
                 })
             }
-            Change::Delete { cancel } => Deed::Delete { cancel: *cancel },
+            Errand::Delete { cancel } => Deed::Delete { cancel: *cancel },
             // What has ended cannot be changed, whatever history tells; a claim has no task.
-            Change::Cancel { .. }
-            | Change::Claim { .. }
-            | Change::Update { .. }
-            | Change::Pause { .. }
-            | Change::Backfill { .. }
-            | Change::Resume { .. }
-            | Change::Valve { .. }
-            | Change::SkipAhead
-            | Change::Limit { .. }
-            | Change::Pass { .. } => {
+            Errand::Cancel { .. }
+            | Errand::Claim { .. }
+            | Errand::Update { .. }
+            | Errand::Pause { .. }
+            | Errand::Backfill { .. }
+            | Errand::Resume { .. }
+            | Errand::Valve { .. }
+            | Errand::SkipAhead
+            | Errand::Limit { .. }
+            | Errand::Pass { .. } => {
                 let reply = Reply::missing(&id, state);
                 return out.push(Effect::Answer { ticket, reply });
             }
@@ -252,18 +254,18 @@ impl Leader {
             deed,
         };
         let origin = match change {
-            Change::Delete { .. } => Origin::Delete { ticket, was },
-            Change::Rerun { .. }
-            | Change::Cancel { .. }
-            | Change::Claim { .. }
-            | Change::Update { .. }
-            | Change::Pause { .. }
-            | Change::Backfill { .. }
-            | Change::Resume { .. }
-            | Change::Valve { .. }
-            | Change::SkipAhead
-            | Change::Limit { .. }
-            | Change::Pass { .. } => {
+            Errand::Delete { .. } => Origin::Delete { ticket, was },
+            Errand::Rerun { .. }
+            | Errand::Cancel { .. }
+            | Errand::Claim { .. }
+            | Errand::Update { .. }
+            | Errand::Pause { .. }
+            | Errand::Backfill { .. }
+            | Errand::Resume { .. }
+            | Errand::Valve { .. }
+            | Errand::SkipAhead
+            | Errand::Limit { .. }
+            | Errand::Pass { .. } => {
                 let (id, loose) = (id.clone(), open.is_none());
                 Origin::Change { ticket, id, was: Some(was), open, loose }
             }
@@ -324,15 +326,15 @@ impl Leader {
 /// The request id of a change, with a hash of what is asked for (P8.3): the task by the id that the
 /// caller knows it by, so that neither its end nor another creation of the id makes a repeat look
 /// like another request.
-fn key<'a>(id: &str, change: &'a Change) -> Option<Key<'a>> {
+fn key<'a>(id: &str, change: &'a Errand) -> Option<RequestId<'a>> {
     let mut said = Vec::with_capacity(id.len() + 8);
     let (request, retry) = match change {
-        Change::Cancel { run, request, retry } => {
+        Errand::Cancel { run, request, retry } => {
             said.put_u8(1);
             said.put_option(*run, |said, run| said.put_u32(run.0));
             (request, *retry)
         }
-        Change::Rerun { wish, beside, payload, request, retry, recalled: _ } => {
+        Errand::Rerun { wish, beside, payload, request, retry, recalled: _ } => {
             said.put_u8(2);
             put_wish(&mut said, *wish);
             // Which steps a retry takes over is not its caller's word, and differs when he asks again.
@@ -343,7 +345,7 @@ fn key<'a>(id: &str, change: &'a Change) -> Option<Key<'a>> {
             }
             (request, *retry)
         }
-        Change::Backfill { range, request, retry } => {
+        Errand::Backfill { range, request, retry } => {
             said.put_u8(3);
             said.put_option(*range, |said, range| {
                 said.put_time(range.from);
@@ -353,19 +355,19 @@ fn key<'a>(id: &str, change: &'a Change) -> Option<Key<'a>> {
             (request, *retry)
         }
         // To say it again does no harm.
-        Change::Delete { .. }
-        | Change::Claim { .. }
-        | Change::Update { .. }
-        | Change::Pause { .. }
-        | Change::Resume { .. }
-        | Change::Valve { .. }
-        | Change::SkipAhead
-        | Change::Limit { .. }
-        | Change::Pass { .. } => return None,
+        Errand::Delete { .. }
+        | Errand::Claim { .. }
+        | Errand::Update { .. }
+        | Errand::Pause { .. }
+        | Errand::Resume { .. }
+        | Errand::Valve { .. }
+        | Errand::SkipAhead
+        | Errand::Limit { .. }
+        | Errand::Pass { .. } => return None,
     };
     let request = request.as_deref()?;
     said.put_text(id);
-    Some(Key { request, content: xxh3_64(&said), retry })
+    Some(RequestId { request, content: xxh3_64(&said), retry })
 }
 
 /// The task is there, but not as the command was planned on it.

@@ -3,7 +3,7 @@
 
 use alloc::boxed::Box;
 
-use super::admission::{Asked, Change};
+use super::admission::{Asked, Errand};
 use crate::ask::{Rejection, Reply, Seen, Stretch};
 use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
@@ -63,7 +63,7 @@ impl Leader {
             Due::Nothing => None,
             Due::Passed(passed) => Some(passed),
             Due::Fires => {
-                let (id, change) = (task.id.clone(), Change::Update { task, seen });
+                let (id, change) = (task.id.clone(), Errand::Update { task, seen });
                 let by = self.drafts.speaks_for().cloned();
                 let again = Asked { ticket, id, change, past: None, confirmed: true, by };
                 return self.admission.put_back(again);

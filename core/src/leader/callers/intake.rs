@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
-use super::admission::{Asked, Change, Share};
+use super::admission::{Asked, Errand, Share};
 use super::follow;
 use crate::ask::{Rejection, Reply};
 use crate::effect::Effect;
@@ -48,7 +48,7 @@ impl Leader {
         let ticket = asked.ticket;
         let makes = matches!(
             asked.change,
-            Change::Rerun { .. } | Change::Claim { .. } | Change::Backfill { range: Some(_), .. }
+            Errand::Rerun { .. } | Errand::Claim { .. } | Errand::Backfill { range: Some(_), .. }
         );
         if makes && let Some(full) = self.outbox_bound(state) {
             let reply = Reply::Rejected(full);

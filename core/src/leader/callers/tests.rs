@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::admission::{Asked, Change};
+use super::admission::{Asked, Errand};
 use crate::ask::{Rejection, Reply, Seen};
 use crate::effect::Effect;
 use crate::frame::{Hello, LeaderFrame, WorkerFrame};
@@ -60,7 +60,7 @@ impl Rig {
         self.leader.submit(Ticket(1), ([task].into(), false), None, &self.state, &mut self.out);
     }
 
-    fn ask(&mut self, id: &str, change: Change) {
+    fn ask(&mut self, id: &str, change: Errand) {
         let asked = Asked {
             ticket: Ticket(2),
             id: id.into(),
@@ -154,12 +154,12 @@ fn yearly(zone: &str) -> NewTask {
     recurring(Rule::Cron { expr: "0 0 1 1 *".into(), zone: zone.into(), gap, fold })
 }
 
-fn update(task: NewTask) -> Change {
-    Change::Update { task: Box::new(task), seen: Seen::default() }
+fn update(task: NewTask) -> Errand {
+    Errand::Update { task: Box::new(task), seen: Seen::default() }
 }
 
-fn pause(pause: Option<&str>) -> Change {
-    Change::Valve { pause: pause.map(Into::into) }
+fn pause(pause: Option<&str>) -> Errand {
+    Errand::Valve { pause: pause.map(Into::into) }
 }
 
 /// One slot is free, the moment of an urgent run has come, and a submit arrives before any entry has
@@ -267,11 +267,11 @@ fn a_resumed_schedule_passes_over_what_it_missed_or_hands_it_to_its_policy() {
         let mut rig = Rig::new();
         rig.submit(every(60));
         rig.turn(at(0));
-        rig.ask("r", Change::Pause { note: "".into() });
+        rig.ask("r", Errand::Pause { note: "".into() });
         rig.turn(at(1));
         rig.turn(at(200));
         assert_eq!(rig.view("r").runs_count, 0);
-        rig.ask("r", Change::Resume { missed });
+        rig.ask("r", Errand::Resume { missed });
         rig.turn(at(200));
         let view = rig.view("r");
         let next = Some(second(240));

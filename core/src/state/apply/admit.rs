@@ -10,7 +10,7 @@ use crate::state::apply::Changes;
 use crate::state::index::keys::Member;
 use crate::state::rows::meta::FIRST_SEQUENCE;
 use crate::state::rows::record::{Hold, NONE, Phase, Record, RunHead, flag};
-use crate::state::rows::schedules::Schedule;
+use crate::state::rows::schedules::Series;
 use crate::state::view::RunCause;
 
 impl State {
@@ -49,7 +49,7 @@ impl State {
 
     /// The run of a task that stands in line, waits for its key or has begun, but for the one in slot
     /// `beside`.
-    fn first_up(&self, schedule: &Schedule, beside: Option<u32>) -> Option<u32> {
+    fn first_up(&self, schedule: &Series, beside: Option<u32>) -> Option<u32> {
         let mut others = self.group(schedule).filter(|(slot, _)| Some(*slot) != beside);
         others.find(|(_, run)| run.is_up() || self.goes_on(run)).map(|(slot, _)| slot)
     }
@@ -62,7 +62,7 @@ impl State {
     /// The unfinished runs of a task that wait for each other, oldest first.
     pub(super) fn group<'a>(
         &'a self,
-        schedule: &'a Schedule,
+        schedule: &'a Series,
     ) -> impl DoubleEndedIterator<Item = (u32, &'a Record)> {
         let runs = schedule.live.values().filter_map(|&slot| Some((slot, self.slab.at(slot)?)));
         runs.filter(|(_, run)| !run.body.run_head().beside)
@@ -142,12 +142,12 @@ impl State {
     }
 
     /// Whether a new run of a task could start at once.
-    pub(in crate::state) fn starts_at_once(&self, schedule: &Schedule) -> bool {
+    pub(in crate::state) fn starts_at_once(&self, schedule: &Series) -> bool {
         schedule.allows_overlap() || self.group(schedule).next().is_none()
     }
 }
 
-impl Schedule {
+impl Series {
     /// Whether its runs never wait for each other.
     pub(in crate::state) fn allows_overlap(&self) -> bool {
         self.recurrence.as_ref().is_none_or(|it| it.overlap == Overlap::Allow)

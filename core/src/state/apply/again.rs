@@ -12,7 +12,7 @@ use crate::spec::steps;
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
 use crate::state::rows::record::{Body, Phase, Record, flag};
-use crate::state::rows::schedules::Schedule;
+use crate::state::rows::schedules::Series;
 use crate::state::view::{RunCause, RunView, TaskStatus};
 use crate::state::{Again, Applied, Deed, Refusal, Rerun, State, Wish};
 
@@ -137,7 +137,7 @@ impl State {
         let hash = id_hash(self.key, again.id.as_bytes());
         self.ids.enter(hash, slot);
         self.pinned.add_record(bytes);
-        let mut schedule = Schedule::new(past.recurrence.as_deref().cloned(), None);
+        let mut schedule = Series::new(past.recurrence.as_deref().cloned(), None);
         schedule.revision = past.revision;
         schedule.runs = past.runs;
         schedule.last_success_at = past.last_success_at;
@@ -212,7 +212,7 @@ impl State {
         let Some(run) = self.run_view(slot) else { return Err(Refusal::NotFound) };
         self.drop_course(slot);
         let ended = |status| (run.status == status).then_some(ended_at);
-        let mut schedule = Schedule::new(None, None);
+        let mut schedule = Series::new(None, None);
         schedule.revision = self.revision(slot);
         schedule.runs = 1;
         schedule.last_success_at = ended(TaskStatus::Succeeded);

@@ -14,7 +14,7 @@ use crate::spec::steps::Work;
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
 use crate::state::rows::record::{Body, NONE, Phase, Record, flag};
-use crate::state::rows::schedules::Schedule;
+use crate::state::rows::schedules::Series;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Create, Refusal, Start, State, digest};
 use crate::time::Timestamp;
@@ -189,7 +189,7 @@ impl State {
         match &create.start {
             Start::Ready | Start::At(_) => opened = self.start_once(slot, create.open, changes),
             Start::Recurring { recurrence, next } => {
-                let schedule = Schedule::new(Some(Recurrence::clone(recurrence)), *next);
+                let schedule = Series::new(Some(Recurrence::clone(recurrence)), *next);
                 self.schedules.insert(slot, task.serial.0, schedule);
                 if next.is_none() {
                     // The rule names no instant: it ends as it was accepted, and says so.
@@ -256,7 +256,7 @@ impl State {
     /// The hash of everything that the task's owner wrote.
     pub(in crate::state) fn spec_hash(&self, slot: u32, record: &Record) -> u64 {
         let when = match self.schedules.at(slot) {
-            Some(Schedule { recurrence: Some(recurrence), .. }) => When::Recurring(recurrence),
+            Some(Series { recurrence: Some(recurrence), .. }) => When::Recurring(recurrence),
             Some(_) | None if record.has(flag::HAS_AT) => When::At(record.scheduled_for),
             Some(_) | None => When::Now,
         };

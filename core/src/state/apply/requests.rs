@@ -9,13 +9,13 @@ use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
 use crate::state::rows::ended::Ended;
 use crate::state::view::TaskStatus;
-use crate::state::{Applied, Key, Refusal, State};
+use crate::state::{Applied, Refusal, RequestId, State};
 
 impl State {
     /// The answer to a request whose id came before: as the first was answered, or a refusal when
     /// it asked for something else (P8.3). It is the same whatever became of the task since.
-    pub fn asked_before(&self, key: Option<Key<'_>>) -> Option<Result<Applied, Refusal>> {
-        let Key { request, content, retry } = key?;
+    pub fn asked_before(&self, key: Option<RequestId<'_>>) -> Option<Result<Applied, Refusal>> {
+        let RequestId { request, content, retry } = key?;
         if request.is_empty() || request.len() > limits::REQUEST_ID_BYTES_MAX {
             return Some(Err(Refusal::Malformed));
         }
@@ -33,7 +33,7 @@ impl State {
     pub(super) fn cancel_once(
         &mut self,
         target: RecordRef,
-        key: Option<Key<'_>>,
+        key: Option<RequestId<'_>>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
         if let Some(answer) = self.asked_before(key) {
@@ -47,7 +47,7 @@ impl State {
     /// Puts a request id on record. What is created in its name is told from a repeat by its own
     /// id, so a claim whose tasks never came does no harm: the repeat brings them.
     pub(super) fn claim(&mut self, request: &str, content: u64) -> Result<Applied, Refusal> {
-        let key = Some(Key { request, content, retry: false });
+        let key = Some(RequestId { request, content, retry: false });
         if let Some(answer) = self.asked_before(key) {
             return answer;
         }
@@ -55,7 +55,7 @@ impl State {
         Ok(Applied::Done)
     }
 
-    pub(super) fn remember_request(&mut self, key: Option<Key<'_>>) {
+    pub(super) fn remember_request(&mut self, key: Option<RequestId<'_>>) {
         let Some(key) = key else { return };
         let at = self.meta.at;
         let entry = Ended {

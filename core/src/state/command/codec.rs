@@ -11,7 +11,7 @@ use crate::spec::upstream::put_recalled;
 use crate::state::rows::codec::{put_hand, put_lease, put_run};
 use crate::state::rows::passes::put_pass;
 use crate::state::{
-    Again, Close, Command, Create, Deed, Fire, Key, Passed, Past, Rerun, Start, Update, Wish,
+    Again, Close, Command, Create, Deed, Fire, Passed, Past, RequestId, Rerun, Start, Update, Wish,
 };
 
 /// Appends a command.
@@ -229,7 +229,7 @@ fn put_past(out: &mut Vec<u8>, past: &Past<'_>) {
     out.put_u64(past.as_of);
 }
 
-fn put_key(out: &mut Vec<u8>, key: Key<'_>) {
+fn put_key(out: &mut Vec<u8>, key: RequestId<'_>) {
     out.put_text(key.request);
     out.put_u64(key.content);
     out.put_flag(key.retry);

@@ -13,8 +13,8 @@ use crate::spec::upstream::read_recalled;
 use crate::state::rows::codec::{read_hand, read_lease, read_run, read_status};
 use crate::state::rows::passes::read_pass;
 use crate::state::{
-    Again, Backfill, By, Close, Command, Create, Deed, Fire, Key, Onward, Open, Passed, Past,
-    RaiseLevel, Rerun, Start, Update, Wish,
+    Again, Backfill, By, Close, Command, Create, Deed, Fire, Onward, Open, Passed, Past,
+    RaiseLevel, RequestId, Rerun, Start, Update, Wish,
 };
 
 /// Reads a command that fills `bytes`.
@@ -242,6 +242,6 @@ fn read_instance(from: &mut Cursor<'_>) -> Result<Option<InstanceId>, DecodeErro
     from.option(|from| from.u64().map(InstanceId))
 }
 
-fn read_key<'a>(from: &mut Cursor<'a>) -> Result<Key<'a>, DecodeError> {
-    Ok(Key { request: from.text()?, content: from.u64()?, retry: from.flag()? })
+fn read_key<'a>(from: &mut Cursor<'a>) -> Result<RequestId<'a>, DecodeError> {
+    Ok(RequestId { request: from.text()?, content: from.u64()?, retry: from.flag()? })
 }

@@ -25,7 +25,7 @@ pub use limits::{Becomes, NewLimits};
 
 /// The id of a request: a second command that carries it changes nothing (P8.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Key<'a> {
+pub struct RequestId<'a> {
     /// The id.
     pub request: &'a str,
     /// Hash of all that the request says: tells another one under its id from a repeat.
@@ -53,7 +53,7 @@ pub enum Command<'a> {
         /// The task or one run (child record) of it.
         target: RecordRef,
         /// The caller's request id (P8.3).
-        key: Option<Key<'a>>,
+        key: Option<RequestId<'a>>,
     },
     /// Put a request id on record with what it stands for, before tasks are created in its name
     /// (P8.3).
@@ -297,7 +297,7 @@ pub struct Rerun<'a> {
     /// Of what.
     pub wish: Wish,
     /// The caller's request id: a second command that carries it makes no second run (P8.3).
-    pub key: Option<Key<'a>>,
+    pub key: Option<RequestId<'a>>,
     /// Open at once on this worker if the run becomes ready.
     pub open: Option<InstanceId>,
     /// It runs beside the task's other runs, whatever the policy says.
@@ -489,5 +489,5 @@ pub struct Backfill<'a> {
     /// Where the second hand begins; `None` stops it.
     pub hand: Option<BackfillView>,
     /// The caller's request id (P8.3).
-    pub key: Option<Key<'a>>,
+    pub key: Option<RequestId<'a>>,
 }

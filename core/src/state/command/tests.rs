@@ -20,8 +20,8 @@ use crate::spec::{
 };
 use crate::state::view::{BackfillView, RunCause, RunView, TaskStatus};
 use crate::state::{
-    Again, Backfill, Becomes, By, Close, Command, Create, Deed, Fire, Key, NewLimits, Onward, Open,
-    Passed, Past, RaiseLevel, Rerun, Start, Update, Wish,
+    Again, Backfill, Becomes, By, Close, Command, Create, Deed, Fire, NewLimits, Onward, Open,
+    Passed, Past, RaiseLevel, RequestId, Rerun, Start, Update, Wish,
 };
 use crate::time::Timestamp;
 
@@ -275,8 +275,8 @@ fn command(m: &Material, profile: u16) -> Command<'_> {
     }
 }
 
-fn key(m: &Material) -> Option<Key<'_>> {
-    m.flag.then_some(Key {
+fn key(m: &Material) -> Option<RequestId<'_>> {
+    m.flag.then_some(RequestId {
         request: &m.other,
         content: m.numbers[2],
         retry: m.which.is_multiple_of(2),

@@ -8,7 +8,7 @@ const CHUNK: usize = 2_048;
 
 /// The queue. Elements are numbered by `first`, `first + 1`, …
 #[derive(Debug)]
-pub(crate) struct Queue<T> {
+pub(crate) struct Fifo<T> {
     chunks: VecDeque<Vec<T>>,
     /// The number of the oldest element.
     first: u64,
@@ -17,7 +17,7 @@ pub(crate) struct Queue<T> {
     len: usize,
 }
 
-impl<T: Copy> Queue<T> {
+impl<T: Copy> Fifo<T> {
     /// An empty queue whose next element gets the number `first`.
     pub(crate) const fn starting_at(first: u64) -> Self {
         Self { chunks: VecDeque::new(), first, taken: 0, len: 0 }

@@ -4,7 +4,7 @@
 
 use alloc::vec::Vec;
 
-use super::fifo::Queue;
+use super::fifo::Fifo;
 use super::table::Index;
 use crate::limits;
 use crate::state::rows::ended::Ended;
@@ -22,7 +22,7 @@ const _: () = assert!((limits::DEDUP_IDS_MAX as u64) < ENDED as u64);
 #[derive(Debug)]
 pub(crate) struct Ids {
     /// First in, first out.
-    ended: Queue<Ended>,
+    ended: Fifo<Ended>,
     /// From id hash. Derived.
     index: Index,
     /// How many of the index's entries are tasks in memory. Derived.
@@ -37,7 +37,7 @@ impl Ids {
     /// Empty tables; the next ended id gets the number `first`.
     pub(crate) fn starting_at(first: u64) -> Self {
         Self {
-            ended: Queue::starting_at(first),
+            ended: Fifo::starting_at(first),
             index: Index::default(),
             live: 0,
             nameless: 0,

@@ -9,7 +9,7 @@ mod rows;
 pub(super) use pinned::Pinned;
 pub use rows::{ActRow, AttemptRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
 
-use crate::state::index::fifo::Queue;
+use crate::state::index::fifo::Fifo;
 
 /// What a change number stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,13 +27,13 @@ pub(super) enum Change {
 /// The outbox.
 #[derive(Debug)]
 pub(super) struct HistoryOutbox {
-    changes: Queue<Change>,
+    changes: Fifo<Change>,
 }
 
 impl HistoryOutbox {
     /// Everything up to and including `stored` is in history.
     pub(super) const fn after(stored: u64) -> Self {
-        Self { changes: Queue::starting_at(stored + 1) }
+        Self { changes: Fifo::starting_at(stored + 1) }
     }
 
     /// The newest change number.

@@ -14,7 +14,7 @@ use crate::spec::{AttemptOutcome, steps};
 use crate::state::State;
 use crate::state::rows::attempts::{Attempt, Ending};
 use crate::state::rows::record::{Hold, Phase, Record, flag};
-use crate::state::rows::schedules::Schedule;
+use crate::state::rows::schedules::Series;
 use crate::state::view::{
     AttemptView, PauseView, RunCause, RunView, TaskGlance, TaskStatus, TaskView, WaitCode, WaitView,
 };
@@ -99,7 +99,7 @@ impl State {
         })
     }
 
-    fn recurring_status(&self, record: &Record, schedule: &Schedule) -> TaskStatus {
+    fn recurring_status(&self, record: &Record, schedule: &Series) -> TaskStatus {
         if let Phase::Done(status) = record.phase {
             return status;
         }
@@ -123,7 +123,7 @@ impl State {
         self.extras.get(&slot)?.paused.as_ref()
     }
 
-    fn recurring_view(&self, slot: u32, record: &Record, schedule: &Schedule) -> Option<TaskView> {
+    fn recurring_view(&self, slot: u32, record: &Record, schedule: &Series) -> Option<TaskView> {
         let pause = self.task_pause(slot);
         let status = self.recurring_status(record, schedule);
         let latest_live = schedule.live.last_key_value();

@@ -9,7 +9,7 @@ use super::ended::Ended;
 use super::extras::{Extras, Kept};
 use super::instances::Instance;
 use super::record::{Body, NONE, Phase, Record, flag};
-use super::schedules::Schedule;
+use super::schedules::Series;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{InstanceId, NodeId, RunNumber, Token};
 use crate::member::{Levels, Member};
@@ -44,7 +44,7 @@ pub(crate) fn put_record(
     out: &mut Vec<u8>,
     slot: u32,
     record: &Record,
-    (schedule, extras): (Option<&Schedule>, Option<&Extras>),
+    (schedule, extras): (Option<&Series>, Option<&Extras>),
 ) {
     out.put_fixed::<58>(|out| {
         out.put_u32(slot);
@@ -87,7 +87,7 @@ pub(crate) fn put_record(
 }
 
 /// A record, and what lies beside it.
-pub(crate) type RecordRow = (u32, Record, Option<Schedule>, Option<Extras>);
+pub(crate) type RecordRow = (u32, Record, Option<Series>, Option<Extras>);
 
 /// Reads what [`put_record`] wrote; payloads that the record keeps are still empty.
 pub(crate) fn read_record(from: &mut Cursor<'_>) -> Result<RecordRow, DecodeError> {
@@ -194,7 +194,7 @@ pub(crate) fn read_queue_pause(
     Ok((from.text()?.into(), read_pause(from)?))
 }
 
-fn put_schedule(out: &mut Vec<u8>, schedule: &Schedule) {
+fn put_schedule(out: &mut Vec<u8>, schedule: &Series) {
     out.put_u8(match (&schedule.recurrence, schedule.hand) {
         (None, _) => 0,
         (Some(_), None) => 1,
@@ -234,7 +234,7 @@ pub(crate) fn read_hand(from: &mut Cursor<'_>) -> Result<BackfillView, DecodeErr
 }
 
 /// Nearly no schedule has details, and what follows from them.
-fn is_detailed(schedule: &Schedule) -> bool {
+fn is_detailed(schedule: &Series) -> bool {
     schedule.recurrence.as_ref().is_some_and(|it| it.details != Details::default())
 }
 
@@ -268,14 +268,14 @@ pub(crate) fn read_run(from: &mut Cursor<'_>) -> Result<RunView, DecodeError> {
     })
 }
 
-fn read_schedule(from: &mut Cursor<'_>) -> Result<Schedule, DecodeError> {
+fn read_schedule(from: &mut Cursor<'_>) -> Result<Series, DecodeError> {
     let kind = from.u8()?;
     if kind > 2 {
         return Err(DecodeError::Tag("a schedule", kind));
     }
     let recurrence = if kind > 0 { Some(read_recurrence(from)?) } else { None };
     let revision = from.u32()?;
-    let mut schedule = Schedule::new(recurrence, from.option(Cursor::time)?);
+    let mut schedule = Series::new(recurrence, from.option(Cursor::time)?);
     schedule.revision = revision;
     schedule.last_fire_time = from.option(Cursor::time)?;
     schedule.runs = from.u32()?;

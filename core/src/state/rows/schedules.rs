@@ -10,7 +10,7 @@ use crate::time::Timestamp;
 
 /// What a recurring task has beyond its record. Stored as part of the record's row.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Schedule {
+pub(crate) struct Series {
     /// The rule and its policies; `None` for a one-shot that was run again (P8.5).
     pub(crate) recurrence: Option<Recurrence>,
     /// Version of the spec.
@@ -41,7 +41,7 @@ pub(crate) struct Schedule {
     pub(crate) children: u32,
 }
 
-impl Schedule {
+impl Series {
     /// It failed since it last succeeded.
     const fn is_failing(&self) -> bool {
         self.recurrence.is_some() && self.failures > 0
@@ -77,7 +77,7 @@ impl Schedule {
 /// All of them, by slot and by next fire time.
 #[derive(Debug, Default)]
 pub(crate) struct Schedules {
-    by_slot: BTreeMap<u32, Box<Schedule>>,
+    by_slot: BTreeMap<u32, Box<Series>>,
     /// (next fire time, serial, slot). Derived.
     due: BTreeSet<(Timestamp, u64, u32)>,
     /// Slots of those with a second hand. Derived.
@@ -89,7 +89,7 @@ pub(crate) struct Schedules {
 }
 
 impl Schedules {
-    pub(crate) fn insert(&mut self, slot: u32, serial: u64, schedule: Schedule) {
+    pub(crate) fn insert(&mut self, slot: u32, serial: u64, schedule: Series) {
         if let Some(next) = schedule.next_run_at
             && !schedule.stands
         {
@@ -125,14 +125,14 @@ impl Schedules {
 
     /// What the two sets should hold, for the audit.
     pub(crate) fn judged(&self) -> (BTreeSet<u32>, BTreeSet<u32>) {
-        let those = |is: fn(&Schedule) -> bool| {
+        let those = |is: fn(&Series) -> bool| {
             self.by_slot
                 .iter()
                 .filter(|(_, schedule)| is(schedule))
                 .map(|(slot, _)| *slot)
                 .collect()
         };
-        (those(Schedule::is_failing), those(Schedule::is_busy))
+        (those(Series::is_failing), those(Series::is_busy))
     }
 
     /// Sets the second hand, or ends it.
@@ -147,7 +147,7 @@ impl Schedules {
     }
 
     /// Schedules with a second hand.
-    pub(crate) fn hands(&self) -> impl Iterator<Item = (u32, &Schedule)> {
+    pub(crate) fn hands(&self) -> impl Iterator<Item = (u32, &Series)> {
         self.hands.iter().filter_map(|&slot| Some((slot, self.at(slot)?)))
     }
 
@@ -161,7 +161,7 @@ impl Schedules {
         self.judge(slot);
     }
 
-    pub(crate) fn at(&self, slot: u32) -> Option<&Schedule> {
+    pub(crate) fn at(&self, slot: u32) -> Option<&Series> {
         self.by_slot.get(&slot).map(Box::as_ref)
     }
 
@@ -173,7 +173,7 @@ impl Schedules {
     }
 
     /// For everything but `next_run_at` and `hand`; [`Schedules::judge`] is told of failures and runs.
-    pub(crate) fn at_mut(&mut self, slot: u32) -> Option<&mut Schedule> {
+    pub(crate) fn at_mut(&mut self, slot: u32) -> Option<&mut Series> {
         self.by_slot.get_mut(&slot).map(Box::as_mut)
     }
 

@@ -9,7 +9,7 @@ use crate::spec::{AttemptOutcome, Overlap};
 use crate::state::outbox::{RunRow, TaskRow};
 use crate::state::view::{RunCause, TaskStatus};
 use crate::state::{
-    Again, Applied, Close, Command, Create, Deed, Key, Past, Refusal, Rerun, Start, Wish,
+    Again, Applied, Close, Command, Create, Deed, Past, Refusal, RequestId, Rerun, Start, Wish,
 };
 use crate::time::Timestamp;
 
@@ -19,7 +19,7 @@ fn rerun(wish: Wish, request: Option<&str>) -> Rerun<'_> {
         Wish::RetryLatest => 2,
         Wish::Retry(run) => 3 + u64::from(run.0),
     };
-    let key = request.map(|request| Key { request, content, retry: false });
+    let key = request.map(|request| RequestId { request, content, retry: false });
     Rerun { wish, key, open: Some(WORKER), ..Rerun::default() }
 }
 
@@ -224,7 +224,7 @@ fn a_request_that_comes_twice_makes_one_run() {
 fn a_cancel_that_comes_twice_stops_nothing_that_runs_since() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
-    let key = |request, content| Some(Key { request, content, retry: false });
+    let key = |request, content| Some(RequestId { request, content, retry: false });
     let cancel = Command::Cancel { target: task, key: key("c1", 1) };
     assert_eq!(rig.one(cancel.clone()), Applied::Done);
     let retry = Command::Trigger { target: task, rerun: rerun(Wish::RetryLatest, None) };
@@ -243,7 +243,7 @@ fn a_cancel_that_comes_twice_stops_nothing_that_runs_since() {
 fn a_cancel_that_comes_twice_is_known_when_its_task_is_gone() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
-    let key = |content| Some(Key { request: "c1", content, retry: false });
+    let key = |content| Some(RequestId { request: "c1", content, retry: false });
     let cancel = |content| Command::Cancel { target: task, key: key(content) };
     assert_eq!(rig.one(cancel(1)), Applied::Done);
     let retry = Command::Trigger { target: task, rerun: rerun(Wish::RetryLatest, None) };

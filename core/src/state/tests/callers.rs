@@ -7,7 +7,7 @@ use super::{Rig, create, created, edit, profile, recurring};
 use crate::pass::{Pass, Role};
 use crate::spec::{Overlap, Profile};
 use crate::state::snapshot::Loader;
-use crate::state::{Applied, By, Command, Create, Key, Refusal, Verb};
+use crate::state::{Applied, By, Command, Create, Refusal, RequestId, Verb};
 use crate::time::Timestamp;
 
 const FORBIDDEN: Applied = Applied::Refused(Refusal::Forbidden);
@@ -68,7 +68,7 @@ fn a_pass_takes_no_name_outside_its_namespace() {
     let mut ask = |queue, command| rig.run_with(&of(queue), &[by("shop"), command])[1];
     let target = created(ask("shop/mail", Command::Create(create("shop/a"))));
     for name in ["b", "shop2/b", "shop/b"] {
-        let key = Some(Key { request: name, content: 1, retry: false });
+        let key = Some(RequestId { request: name, content: 1, retry: false });
         for (queue, command) in [
             (name, Command::Create(create("shop/c"))),
             ("shop/mail", Command::Create(create(name))),

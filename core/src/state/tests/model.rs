@@ -18,7 +18,7 @@ use crate::id::{InstanceId, RecordRef, Serial, Slot, Token};
 use crate::limits;
 use crate::spec::{Overlap, Rule, StopWhy};
 use crate::state::view::{BackfillView, TaskStatus};
-use crate::state::{Applied, Command, Create, Fire, Key, Refusal, Rerun, Start};
+use crate::state::{Applied, Command, Create, Fire, Refusal, RequestId, Rerun, Start};
 use crate::time::Timestamp;
 
 /// Ten seconds: the fixed backoff of every profile in these tests.
@@ -147,7 +147,7 @@ impl Model {
             Command::Backfill(backfill) => self.once(backfill.key, |it| it.backfill(backfill)),
             Command::Cancel { target, key } => self.once(*key, |model| model.cancel(*target)),
             Command::Claim { request, content } => {
-                let key = Some(Key { request, content: *content, retry: false });
+                let key = Some(RequestId { request, content: *content, retry: false });
                 self.once(key, |_| Ok(Applied::Done))
             }
             Command::TimeOut { token, target } => self.time_out(*token, *target),

@@ -14,7 +14,7 @@ const SHOWN: usize = 72;
 
 /// One value that differs.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct Change {
+pub(crate) struct Difference {
     /// The field, or a part of the payload: `payload.argv`.
     pub field: String,
     /// As the cluster has it.
@@ -27,7 +27,7 @@ pub(crate) struct Change {
 ///
 /// # Errors
 /// Every wrong field of `wanted`.
-pub(crate) fn changes(held: &v1::Task, wanted: v1::TaskSpec) -> Result<Vec<Change>, Fault> {
+pub(crate) fn changes(held: &v1::Task, wanted: v1::TaskSpec) -> Result<Vec<Difference>, Fault> {
     let mut wanted = views::defined(new_task(wanted, String::new)?);
     // Inside a namespace a file may say whole names, and hears short ones.
     let home = wanted.id.strip_suffix(&held.id).unwrap_or_default().to_owned();
@@ -59,7 +59,7 @@ pub(super) fn values(task: &v1::Task) -> Result<Value, Fault> {
     Ok(values)
 }
 
-fn compare(field: String, from: &Value, to: &Value, changes: &mut Vec<Change>) {
+fn compare(field: String, from: &Value, to: &Value, changes: &mut Vec<Difference>) {
     if from == to {
         return;
     }
@@ -80,10 +80,10 @@ fn compare(field: String, from: &Value, to: &Value, changes: &mut Vec<Change>) {
         }
         return;
     }
-    changes.push(Change { field, from: from.clone(), to: to.clone() });
+    changes.push(Difference { field, from: from.clone(), to: to.clone() });
 }
 
-impl Change {
+impl Difference {
     /// `cron_expr "0 2 * * *" -> "0 3 * * *"`; of long values the part that differs.
     pub(crate) fn line(&self) -> String {
         let text = |value: &Value| match value {
@@ -126,7 +126,7 @@ mod tests {
     fn lines(held: v1::TaskSpec, wanted: v1::TaskSpec) -> Vec<String> {
         let held = views::defined(new_task(held, String::new).expect("it is legal"));
         let changes = changes(&held, wanted).expect("it is legal");
-        changes.iter().map(Change::line).collect()
+        changes.iter().map(Difference::line).collect()
     }
 
     #[test]

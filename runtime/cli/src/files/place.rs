@@ -64,7 +64,7 @@ impl<'de> Visitor<'de> for Seek<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         if let Some(field) = self.field {
-            while map.next_key_seed(Key(field))?.is_some() {
+            while map.next_key_seed(Member(field))?.is_some() {
                 map.next_value::<IgnoredAny>()?;
             }
         }
@@ -73,9 +73,9 @@ impl<'de> Visitor<'de> for Seek<'_> {
 }
 
 /// Fails at this key, while it is read: then the error has its place.
-struct Key<'a>(&'a str);
+struct Member<'a>(&'a str);
 
-impl<'de> DeserializeSeed<'de> for Key<'_> {
+impl<'de> DeserializeSeed<'de> for Member<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
@@ -83,7 +83,7 @@ impl<'de> DeserializeSeed<'de> for Key<'_> {
     }
 }
 
-impl Visitor<'_> for Key<'_> {
+impl Visitor<'_> for Member<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -15,7 +15,7 @@ use super::prune;
 use crate::calls::Calls;
 use crate::fail::{Failure, code};
 use crate::files;
-use crate::files::differ::Change;
+use crate::files::differ::Difference;
 use crate::show::out::{self, Out};
 use crate::show::tables;
 use crate::task::submit;
@@ -67,7 +67,7 @@ pub(crate) enum Act {
 pub(super) struct Row {
     id: String,
     result: Act,
-    changes: Vec<Change>,
+    changes: Vec<Difference>,
     /// Why it was left or failed.
     note: String,
 }
@@ -278,7 +278,7 @@ impl Row {
     /// For people: `+` is new, `-` is removed, `~` changes, one line for each value, and `!` needs a look.
     fn lines(&self) -> String {
         let Self { id, result, changes, note } = self;
-        let changes = changes.iter().map(Change::line);
+        let changes = changes.iter().map(Difference::line);
         match result {
             Act::Created => format!("+ {id}"),
             Act::Removed => format!("- {id}"),

@@ -10,7 +10,7 @@ use dtask_runtime::api::why;
 
 use super::out::{facts, table};
 use super::{others, times};
-use crate::task::update::Change;
+use crate::task::update::Edited;
 
 /// Many tasks, as they stand at `now`.
 pub(crate) fn tasks(tasks: &[v1::Task], now: Timestamp) -> String {
@@ -122,11 +122,11 @@ pub(crate) fn task(task: &v1::Task) -> String {
 }
 
 /// What differs between a task and its edited self.
-pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<Change> {
+pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<Edited> {
     let told = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
     let both = defined(before).into_iter().zip(defined(after));
     both.filter(|(before, after)| before != after)
-        .map(|((what, before), (_, after))| Change {
+        .map(|((what, before), (_, after))| Edited {
             what,
             before: told(before),
             after: told(after),
@@ -135,11 +135,11 @@ pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<Change> {
 }
 
 /// `schedule  at 02:30 (Europe/Paris) → at 04:00 (Europe/Paris)`.
-pub(crate) fn changed(changes: &[Change]) -> String {
+pub(crate) fn changed(changes: &[Edited]) -> String {
     if changes.is_empty() {
         return "nothing changes: it is like that already".to_owned();
     }
-    let told = |change: &Change| format!("{} → {}", change.before, change.after);
+    let told = |change: &Edited| format!("{} → {}", change.before, change.after);
     facts(changes.iter().map(|change| (&change.what, Some(told(change)))))
 }
 

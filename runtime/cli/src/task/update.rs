@@ -51,7 +51,7 @@ pub(crate) struct UpdateArgs {
 
 /// One value of a task, before and after.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Change {
+pub(crate) struct Edited {
     /// What people call it.
     pub what: Cow<'static, str>,
     /// As it was.

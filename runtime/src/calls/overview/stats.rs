@@ -16,7 +16,7 @@ const HOUR: i64 = 3_600_000_000;
 const ROWS_MAX: usize = 50_000;
 
 /// Where a row stands: its span's beginning, and what it is apart by.
-type Key = (i64, Option<Box<str>>, Option<Box<str>>);
+type Bucket = (i64, Option<Box<str>>, Option<Box<str>>);
 
 impl Calls {
     /// Sums of what ended.
@@ -54,7 +54,7 @@ impl Calls {
 
 /// Hours put together into spans of `step` microseconds.
 fn rows(hours: Vec<HourRow>, step: i64) -> Vec<v1::Stats> {
-    let mut spans: BTreeMap<Key, HourRow> = BTreeMap::new();
+    let mut spans: BTreeMap<Bucket, HourRow> = BTreeMap::new();
     for hour in hours {
         let at = hour.at.as_micros();
         let key = (at.saturating_sub(at.rem_euclid(step)), hour.status, hour.queue);

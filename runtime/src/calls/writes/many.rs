@@ -16,7 +16,7 @@ use tonic::Code;
 
 use super::seen::Seen;
 use crate::api::{Fault, Reason, views};
-use crate::calls::key::{ID_MAX, Key};
+use crate::calls::key::{ID_MAX, Idempotency};
 use crate::calls::reads::one::LEVEL_MAX;
 use crate::calls::{Call, Calls, fresh_id, names};
 
@@ -62,7 +62,7 @@ impl Calls {
     ) -> Result<v1::ActOnTasksResponse, Fault> {
         names::lengthen(&mut [&mut request.request_id]);
         names::lengthen(&mut Vec::from_iter(&mut request.ids));
-        let Key(key) = Key::check(&request.request_id, REQUEST_ID_OF_MANY_MAX)?;
+        let Idempotency(key) = Idempotency::check(&request.request_id, REQUEST_ID_OF_MANY_MAX)?;
         request.request_id = key.unwrap_or_else(fresh_id);
         let mut which = which(&mut request)?;
         let mut place = std::mem::take(&mut request.page_token);

@@ -10,7 +10,7 @@ use tonic::Code;
 
 use crate::api::{Fault, Reason, spec, views};
 use crate::calls::forward::{Kind, marked};
-use crate::calls::key::{ID_MAX, Key, REQUEST_ID_OF_BATCH_MAX};
+use crate::calls::key::{ID_MAX, Idempotency, REQUEST_ID_OF_BATCH_MAX};
 use crate::calls::{Call, Calls, No, names, odd};
 
 impl Calls {
@@ -22,7 +22,8 @@ impl Calls {
     ) -> Result<v1::SubmitTaskResponse, Fault> {
         let draft: &mut v1::TaskSpec = request.task.get_or_insert_default();
         names::lengthen_tasks(&mut request.request_id, std::slice::from_mut(draft));
-        let key = Key::check(&request.request_id, ID_MAX).map_err(|fault| self.refused(fault))?;
+        let key =
+            Idempotency::check(&request.request_id, ID_MAX).map_err(|fault| self.refused(fault))?;
         key.name(None, draft);
         // Only a node that does not lead needs the message once more.
         let again = (!self.status.leads()).then(|| request.clone());
@@ -68,7 +69,7 @@ impl Calls {
     ) -> Result<v1::SubmitTasksResponse, Fault> {
         check_size(&request).map_err(|fault| self.refused(fault))?;
         names::lengthen_tasks(&mut request.request_id, &mut request.tasks);
-        let key = Key::check(&request.request_id, REQUEST_ID_OF_BATCH_MAX)
+        let key = Idempotency::check(&request.request_id, REQUEST_ID_OF_BATCH_MAX)
             .map_err(|fault| self.refused(fault))?;
         for (place, task) in request.tasks.iter_mut().enumerate() {
             key.name(Some(place), task);
@@ -143,7 +144,7 @@ impl Calls {
     /// Puts the request's id on record, if it has one, before its tasks are created (P8.3). When
     /// this node stops between the two a repeat creates them. Tells whether the id came before: then
     /// this is a re-send.
-    async fn claim(&self, call: Call, key: &Key, content: u64) -> Result<bool, No> {
+    async fn claim(&self, call: Call, key: &Idempotency, content: u64) -> Result<bool, No> {
         let Some(request) = key.0.as_deref() else { return Ok(false) };
         match self.put(call, Request::Claim { request: request.into(), content }).await? {
             Reply::Claimed { before } => Ok(before),

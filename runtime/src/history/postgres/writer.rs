@@ -34,7 +34,7 @@ pub struct PostgresWriter {
 }
 
 /// The cursor row as it stands.
-struct Claim {
+struct CursorRow {
     cluster: String,
     cursor: Cursor,
 }
@@ -102,7 +102,7 @@ impl PostgresWriter {
         .await
     }
 
-    async fn claim(&mut self, cluster: ClusterId) -> Result<(PgConnection, Option<Claim>)> {
+    async fn claim(&mut self, cluster: ClusterId) -> Result<(PgConnection, Option<CursorRow>)> {
         let mut connection = self.connect().await?;
         if !self.is_current(&mut connection).await? {
             self.migrate().await?;
@@ -169,7 +169,7 @@ impl PostgresWriter {
             None => self.connect().await.map_err(|error| self.away(&error))?,
         };
         let claim = in_time(self.statement_max, read_claim(&mut connection)).await;
-        let Some(Claim { cluster, cursor }) = claim.map_err(|error| self.away(&error))? else {
+        let Some(CursorRow { cluster, cursor }) = claim.map_err(|error| self.away(&error))? else {
             return Err(self.away_because("its cursor row is gone"));
         };
         check_cluster(&cluster, cursor.epoch, batch.cluster)?;
@@ -291,12 +291,12 @@ fn dial(url: &PostgresUrl) -> futures_util::future::BoxFuture<'_, Result<PgConne
     Box::pin(url.options.connect())
 }
 
-async fn read_claim(connection: &mut PgConnection) -> Result<Option<Claim>> {
+async fn read_claim(connection: &mut PgConnection) -> Result<Option<CursorRow>> {
     let row: Option<(String, i64, i64)> =
         sqlx::query_as("SELECT cluster_id, epoch, through FROM dtask_cursor WHERE one = 1")
             .fetch_optional(connection)
             .await?;
-    Ok(row.map(|(cluster, epoch, through)| Claim {
+    Ok(row.map(|(cluster, epoch, through)| CursorRow {
         cluster,
         cursor: Cursor { epoch: epoch.unsigned_abs(), through: through.unsigned_abs() },
     }))

@@ -39,7 +39,7 @@ struct Open {
 }
 
 /// The cursor row as it stands.
-struct Claim {
+struct CursorRow {
     cluster: String,
     cursor: Cursor,
 }
@@ -98,7 +98,7 @@ impl SqliteWriter {
             None => self.connect()?,
         };
         let claim = read_claim(&open.connection).map_err(away)?;
-        let Some(Claim { cluster, cursor }) = claim else {
+        let Some(CursorRow { cluster, cursor }) = claim else {
             return Err(WriteError::Away("its cursor row is gone".into()));
         };
         check_cluster(&cluster, cursor.epoch, batch.cluster)?;
@@ -263,12 +263,12 @@ async fn migrate(path: &Path) -> Result<(), WriteError> {
     connection.close().await.map_err(away)
 }
 
-fn read_claim(connection: &Connection) -> rusqlite::Result<Option<Claim>> {
+fn read_claim(connection: &Connection) -> rusqlite::Result<Option<CursorRow>> {
     connection
         .query_row("SELECT cluster_id, epoch, through FROM dtask_cursor WHERE one = 1", [], |row| {
             let (epoch, through): (i64, i64) = (row.get(1)?, row.get(2)?);
             let cursor = Cursor { epoch: epoch.unsigned_abs(), through: through.unsigned_abs() };
-            Ok(Claim { cluster: row.get(0)?, cursor })
+            Ok(CursorRow { cluster: row.get(0)?, cursor })
         })
         .optional()
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::RecordRef;
-use dtask_core::state::{Applied, Key};
+use dtask_core::state::{Applied, RequestId};
 use dtask_core::time::Timestamp;
 
 use super::steps::Outcome;
@@ -64,7 +64,7 @@ impl Ledger {
         &mut self,
         entry: Entry<'_>,
         target: RecordRef,
-        key: Option<Key<'_>>,
+        key: Option<RequestId<'_>>,
         answer: Applied,
     ) -> Result<Meaning, Violation> {
         if let Some(key) = key {

@@ -12,7 +12,7 @@ use crate::consensus::group::Group;
 use crate::consensus::machine::Stage;
 use crate::consensus::tests::member::absorb;
 use crate::consensus::{
-    Change, Consensus, ConsensusConfig, Envelope, LogEntry, Membership, Recovered, Role, Step,
+    Amendment, Consensus, ConsensusConfig, Envelope, LogEntry, Membership, Recovered, Role, Step,
     Turn, cluster_id,
 };
 use crate::id::{GroupId, Incarnation, NodeId};
@@ -25,7 +25,7 @@ const NOW: Now = Now { mono: Instant::from_micros(0), wall: Timestamp::from_micr
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Happens {
     Hears(u32),
-    Proposes(Change),
+    Proposes(Amendment),
     Campaigns,
     /// And starts again.
     Crashes,
@@ -160,7 +160,7 @@ impl Life {
             match turn.persists.last() {
                 Some(persist) => machine.persisted(NOW, persist.n),
                 None if idle && !self.halted && !machine.members().is_confirmed() => {
-                    propose(machine, Change::Confirm);
+                    propose(machine, Amendment::Confirm);
                 }
                 None => return sent,
             }
@@ -168,7 +168,7 @@ impl Life {
     }
 }
 
-fn propose(machine: &mut Consensus, change: Change) {
+fn propose(machine: &mut Consensus, change: Amendment) {
     let on = machine.members().changes;
     machine.propose_step(Step { on, change }).expect("it leads, and is a member");
 }

@@ -18,7 +18,7 @@ use self::lives::{Happens, Life, Lives};
 use super::cluster::Cluster;
 use super::member::Member;
 use crate::consensus::membership::quorum;
-use crate::consensus::{Change, Membership};
+use crate::consensus::{Amendment, Membership};
 use crate::id::{Incarnation, NodeId};
 
 /// The cluster at one moment, as numbers that [`Lives`] gives.
@@ -161,14 +161,14 @@ fn elects(crew: &[&Life]) -> bool {
 }
 
 /// Node 1 leads `founders` nodes, and proposes the change.
-fn explore(founders: u64, change: Change, scope: Scope) {
+fn explore(founders: u64, change: Amendment, scope: Scope) {
     let mut lives = Lives::new(founders);
-    let count = founders + u64::from(!matches!(change, Change::Remove(_)));
+    let count = founders + u64::from(!matches!(change, Amendment::Remove(_)));
     let nodes = (1..=count).map(|id| lives.born(NodeId(id))).collect();
     let mut search = Search { lives, scope, tried: BTreeSet::new(), done: (0, 0) };
     let mut calm = search.calmly(&Moment { nodes, ..Moment::default() }, Happens::Campaigns);
-    if let Change::Promote(id) = change {
-        calm = search.calmly(&calm, Happens::Proposes(Change::Admit(Incarnation(id.0))));
+    if let Amendment::Promote(id) = change {
+        calm = search.calmly(&calm, Happens::Proposes(Amendment::Admit(Incarnation(id.0))));
     }
     calm.elects = scope == Scope::Rivalry;
     let changes = search.lives.at(calm.nodes[0]).members.changes + 1;
@@ -199,9 +199,9 @@ fn explore(founders: u64, change: Change, scope: Scope) {
 /// Each change in which so many nodes take part. A leader hands on before it is removed (P13.2), but
 /// whoever is to be removed may be elected meanwhile.
 fn explore_all(nodes: u64, scope: Scope) {
-    explore(nodes - 1, Change::Admit(Incarnation(nodes)), scope);
-    explore(nodes - 1, Change::Promote(NodeId(nodes)), scope);
-    explore(nodes, Change::Remove(NodeId(nodes)), scope);
+    explore(nodes - 1, Amendment::Admit(Incarnation(nodes)), scope);
+    explore(nodes - 1, Amendment::Promote(NodeId(nodes)), scope);
+    explore(nodes, Amendment::Remove(NodeId(nodes)), scope);
 }
 
 #[test]

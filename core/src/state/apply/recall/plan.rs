@@ -10,7 +10,7 @@ use crate::spec::schedule::{Clock, Clockwork};
 use crate::spec::{AttemptOutcome, Recurrence};
 use crate::state::State;
 use crate::state::outbox::{AttemptRow, RunRow, TaskRow};
-use crate::state::rows::schedules::Schedule;
+use crate::state::rows::schedules::Series;
 use crate::state::view::{AttemptView, PauseView, RunCause, RunView, TaskStatus, TaskView};
 use crate::time::Timestamp;
 
@@ -19,7 +19,7 @@ use crate::time::Timestamp;
 pub(super) struct Plan {
     pub(super) row: TaskRow,
     /// `None`: it is its own and only run.
-    pub(super) schedule: Option<Box<Schedule>>,
+    pub(super) schedule: Option<Box<Series>>,
     /// The unfinished ones, in the order in which they come first.
     pub(super) runs: Vec<Run>,
 }
@@ -162,14 +162,14 @@ impl Run {
 /// The books of a task with runs, and its clock.
 fn schedule(
     view: &TaskView,
-    before: Option<&Schedule>,
+    before: Option<&Series>,
     runs: &BTreeMap<u32, RunView>,
-) -> Result<Schedule, &'static str> {
+) -> Result<Series, &'static str> {
     let fired = || runs.values().filter(|run| run.cause == RunCause::Schedule);
     let ended = runs.values().filter(|run| run.status.is_terminal());
     let ended = before.and_then(|it| it.last_run.as_ref()).into_iter().chain(ended);
     let last_fire_time = fired().map(|run| run.scheduled_for).max();
-    let mut schedule = Schedule {
+    let mut schedule = Series {
         revision: view.revision,
         runs: view.runs_count,
         last_fire_time: last_fire_time.max(before.and_then(|it| it.last_fire_time)),
@@ -177,7 +177,7 @@ fn schedule(
         last_failure_at: view.last_failure_at,
         failures: view.consecutive_failures,
         last_run: ended.max_by_key(|run| run.run).cloned(),
-        ..Schedule::new(view.recurrence.clone(), None)
+        ..Series::new(view.recurrence.clone(), None)
     };
     let Some(recurrence) = &view.recurrence else { return Ok(schedule) };
     if let Some(most) = recurrence.details.max_runs {

@@ -5,7 +5,7 @@ use crate::id::RecordRef;
 use crate::limits;
 use crate::state::apply::Changes;
 use crate::state::rows::record::{Phase, flag};
-use crate::state::rows::schedules::Schedule;
+use crate::state::rows::schedules::Series;
 use crate::state::view::{BackfillView, RunCause};
 use crate::state::{Applied, Backfill, Fire, Refusal, State};
 
@@ -22,7 +22,7 @@ impl State {
             return answer;
         }
         let (slot, phase, flags) = self.named(backfill.target)?;
-        let recurs = |schedule: &&Schedule| schedule.recurrence.is_some();
+        let recurs = |schedule: &&Series| schedule.recurrence.is_some();
         let Some(schedule) = self.schedules.at(slot).filter(recurs) else {
             return Err(Refusal::Malformed);
         };
@@ -86,14 +86,14 @@ impl State {
     }
 
     /// Whether the second hand may go on: so many of its runs are unfinished at once as somebody said.
-    pub(in crate::state) fn may_backfill(&self, schedule: &Schedule) -> bool {
+    pub(in crate::state) fn may_backfill(&self, schedule: &Series) -> bool {
         let own = schedule.live.values().filter(|run| self.is_backfilled(**run)).count();
         let room = schedule.live.len() < limits::UNFINISHED_RUNS_MAX;
         schedule.hand.is_some_and(|hand| room && own < hand.parallel as usize)
     }
 
     /// Whether no run but the second hand's is unfinished.
-    pub(super) fn is_at_rest(&self, schedule: &Schedule) -> bool {
+    pub(super) fn is_at_rest(&self, schedule: &Series) -> bool {
         schedule.live.values().all(|run| self.is_backfilled(*run))
     }
 

@@ -9,11 +9,11 @@ use crate::rng::mix;
 use crate::spec::{Details, Recurrence, Rule};
 use crate::state::apply::Changes;
 use crate::state::rows::record::flag;
-use crate::state::rows::schedules::Schedule;
+use crate::state::rows::schedules::Series;
 use crate::state::{State, digest};
 use crate::time::Timestamp;
 
-impl Schedule {
+impl Series {
     pub(in crate::state) fn details(&self) -> Option<&Details> {
         self.recurrence.as_ref().map(|recurrence| &recurrence.details)
     }
@@ -120,7 +120,7 @@ impl State {
         task: RecordRef,
         fire_time: Timestamp,
     ) -> Timestamp {
-        let details = self.schedules.at(task.slot.0).and_then(Schedule::details);
+        let details = self.schedules.at(task.slot.0).and_then(Series::details);
         let jitter = details.map_or(0, |details| details.jitter_ms).saturating_mul(1_000);
         if jitter == 0 {
             return fire_time;

@@ -9,12 +9,12 @@ use crate::state::State;
 use crate::state::apply::Changes;
 use crate::state::apply::admit::is_by_hand;
 use crate::state::rows::record::Body;
-use crate::state::rows::schedules::Schedule;
+use crate::state::rows::schedules::Series;
 use crate::state::view::TaskStatus;
 
 impl State {
     /// Whether a schedule's policy lets a fire time go without its run.
-    pub(super) fn overlaps(&self, schedule: &Schedule, overlap: Overlap) -> bool {
+    pub(super) fn overlaps(&self, schedule: &Series, overlap: Overlap) -> bool {
         let mut others = self.group(schedule);
         match overlap {
             Overlap::Skip => others.next().is_some(),

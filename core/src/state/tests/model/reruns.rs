@@ -2,7 +2,7 @@
 
 use super::{Entity, Model, Stand};
 use crate::id::{RecordRef, RunNumber};
-use crate::state::{Again, Applied, Deed, Key, Refusal, Rerun, Wish};
+use crate::state::{Again, Applied, Deed, Refusal, RequestId, Rerun, Wish};
 
 impl Entity {
     /// A one-shot that has ended stands for itself and its one run; from here on for runs.
@@ -31,7 +31,7 @@ impl Model {
     /// Acts, unless the request came before.
     pub(super) fn once(
         &mut self,
-        key: Option<Key<'_>>,
+        key: Option<RequestId<'_>>,
         act: impl FnOnce(&mut Self) -> Result<Applied, Refusal>,
     ) -> Result<Applied, Refusal> {
         if let Some(answer) = self.asked_before(key) {
@@ -42,7 +42,7 @@ impl Model {
         Ok(answer)
     }
 
-    fn asked_before(&self, key: Option<Key<'_>>) -> Option<Result<Applied, Refusal>> {
+    fn asked_before(&self, key: Option<RequestId<'_>>) -> Option<Result<Applied, Refusal>> {
         let key = key?;
         let same = *self.requests.get(key.request)? == key.content;
         Some(if same { Ok(Applied::Repeated { live: None }) } else { Err(Refusal::RequestReused) })

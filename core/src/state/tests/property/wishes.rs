@@ -17,8 +17,8 @@ use crate::state::tests::model::{Entity, Model, Stand};
 use crate::state::tests::{close, recurring};
 use crate::state::view::{BackfillView, TaskView};
 use crate::state::{
-    Again, Backfill, Becomes, Close, Command, Create, Deed, Fire, Key, NewLimits, Onward, Open,
-    Passed, Past, Rerun, Start, State, Update,
+    Again, Backfill, Becomes, Close, Command, Create, Deed, Fire, NewLimits, Onward, Open, Passed,
+    Past, RequestId, Rerun, Start, State, Update,
 };
 use crate::time::Timestamp;
 
@@ -338,9 +338,9 @@ fn other_start(start: u8, recurs: bool, at: Timestamp) -> Option<Start> {
     })
 }
 
-fn key(request: u8, content: u8, ids: &[String]) -> Option<Key<'_>> {
+fn key(request: u8, content: u8, ids: &[String]) -> Option<RequestId<'_>> {
     let content = u64::from(content);
-    (request < 3).then(|| Key { request: &ids[usize::from(request)], content, retry: false })
+    (request < 3).then(|| RequestId { request: &ids[usize::from(request)], content, retry: false })
 }
 
 fn rerun((number, request): (u8, u8), open: Option<InstanceId>, ids: &[String]) -> Rerun<'_> {
