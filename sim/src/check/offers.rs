@@ -26,6 +26,8 @@ pub struct Offer {
     pub drains_since: Option<u64>,
     /// Its first word behind the introduction, which it says once it is welcomed.
     pub welcomed_at: Option<u64>,
+    /// Somebody has asked that it ends; it may not have heard.
+    pub dismissed: bool,
     /// Its last word.
     pub heard_at: u64,
 }
@@ -60,8 +62,13 @@ impl Offers {
     pub fn hears(&mut self, at: u64, session: SessionId, frame: &WorkerFrame) {
         if let WorkerFrame::Hello(hello) = frame {
             let drains_since = hello.draining.then_some(at);
-            let offer =
-                Offer { hello: hello.clone(), drains_since, welcomed_at: None, heard_at: at };
+            let offer = Offer {
+                hello: hello.clone(),
+                drains_since,
+                welcomed_at: None,
+                dismissed: false,
+                heard_at: at,
+            };
             self.by_instance.insert(hello.instance, offer);
             self.sessions.insert(session, hello.instance);
         }
@@ -82,6 +89,13 @@ impl Offers {
         for offer in self.by_instance.values_mut() {
             offer.drains_since = offer.drains_since.map(|_| at);
             offer.welcomed_at = None;
+        }
+    }
+
+    /// The node was asked to let the workers of a name go.
+    pub fn dismisses(&mut self, name: &str) {
+        for offer in self.by_instance.values_mut() {
+            offer.dismissed |= *offer.hello.name == *name;
         }
     }
 

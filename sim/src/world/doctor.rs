@@ -102,6 +102,8 @@ impl World {
             return (certain, arguable);
         };
         match odd.kind {
+            // Nobody can ask a node that is dead.
+            Kind::Clock | Kind::Disk if !is_up(&who) => {}
             Kind::Clock => certain.push(Ill::Clock(who)),
             Kind::Disk => certain.push(Ill::Disk),
             Kind::State | Kind::Split => {

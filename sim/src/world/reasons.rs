@@ -25,7 +25,9 @@ impl World {
         // Of these the leader must know; of the others it may.
         let sure = host.offers.connected().map(|(_, offer)| offer).filter(|offer| {
             let since = offer.welcomed_at.filter(|at| Some(*at) > host.leads_since);
-            offer.drains_since.is_none() && since.is_some_and(|at| at + HEARD_MICROS < self.at)
+            offer.drains_since.is_none()
+                && !offer.dismissed
+                && since.is_some_and(|at| at + HEARD_MICROS < self.at)
         });
         let sure: Vec<&Offer> = sure.collect();
         let right = match wait.code {

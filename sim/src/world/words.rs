@@ -49,6 +49,9 @@ impl World {
         request: &Request,
         reply: &Reply,
     ) -> Verdict {
+        if let Request::Dismiss { worker } = request {
+            self.nodes[who].offers.dismisses(worker);
+        }
         let (host, ledger) = (&self.nodes[who], self.chain.ledger());
         if let Reply::Workers(views) = reply {
             // The answer is as old as the question: the turn may have gone on since.
