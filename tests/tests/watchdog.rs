@@ -48,7 +48,7 @@ impl Stage {
             .args(["dev", "--workers", "0", "--grpc", server, "--http", http, "--dir"])
             .arg(folder.path().join("data"))
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
+            .stderr(fs::File::create(folder.path().join("node.log")).expect("it is our folder"))
             .spawn()
             .expect("the binary starts")
     }
@@ -209,6 +209,9 @@ fn handlers_of_a_frozen_worker_die_within_the_fence_and_the_next_attempt_has_a_h
     let second = stage.started(2, Duration::from_secs(30));
     assert!(!is_alive(&first.grandchild), "two at once");
     assert!(second.token > first.token, "{first:?} {second:?}");
+    let log = fs::read_to_string(stage.folder.path().join("node.log")).expect("it was made");
+    let line = log.lines().find(|line| line.contains("a lease ended")).unwrap_or_default();
+    assert!(line.contains("long") && line.contains("w1"), "it names task and worker: {log}");
     // What the first one reports when it wakes changes nothing.
     kill_process(frozen, Signal::CONT).expect("it is stopped");
     let begin = Instant::now();

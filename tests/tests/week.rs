@@ -5,12 +5,16 @@
 //! The commands write down themselves what they are and when they run. That is judged, and what DTask
 //! says is held against it.
 
+#[path = "week/friday.rs"]
+mod friday;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dtask_proto::v1;
+use dtask_proto::v1::task_service_client::TaskServiceClient;
 use dtask_tests::cluster::{Cluster, dtask};
 use dtask_tests::http::{Answer, get, patch};
 use dtask_tests::load::clients;
@@ -20,7 +24,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tonic::Code;
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// In microseconds.
@@ -213,13 +218,21 @@ fn update_by_grpc(cluster: &Cluster, id: &str, payload: &Value) -> Result<()> {
         ..v1::TaskSpec::default()
     };
     let edit = v1::UpdateTaskRequest { task: Some(task), ..v1::UpdateTaskRequest::default() };
+    by_grpc(cluster, async |client| client.update_task(edit.clone()).await).map(drop)
+}
+
+/// The answer of whichever node has one.
+fn by_grpc<T>(
+    cluster: &Cluster,
+    ask: impl AsyncFn(&mut TaskServiceClient<Channel>) -> Result<Response<T>, Status>,
+) -> Result<T> {
     let servers: Vec<_> = cluster.ids().map(|id| cluster.grpc(id)).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    cluster.until("a node takes the edit", PATIENCE, |_| {
+    cluster.until("a node answers", PATIENCE, |_| {
         runtime.block_on(async {
             for mut client in clients(&servers)? {
-                match client.update_task(edit.clone()).await {
-                    Ok(_) => return Ok(Some(())),
+                match ask(&mut client).await {
+                    Ok(answer) => return Ok(Some(answer.into_inner())),
                     // It has just been started again, or knows no leader yet.
                     Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown) => {}
                     Err(status) => return Err(status.into()),
@@ -228,6 +241,14 @@ fn update_by_grpc(cluster: &Cluster, id: &str, payload: &Value) -> Result<()> {
             Ok(None)
         })
     })
+}
+
+fn submit_by_grpc(cluster: &Cluster, tasks: &[Value]) -> Result<()> {
+    let tasks = serde_json::from_str(&json!(tasks).to_string())?;
+    let batch = v1::SubmitTasksRequest { tasks, ..v1::SubmitTasksRequest::default() };
+    let answer = by_grpc(cluster, async |client| client.submit_tasks(batch.clone()).await)?;
+    ensure!(answer.results.iter().all(|it| it.accepted.is_some()), "{answer:?}");
+    Ok(())
 }
 
 fn fire_time(run: &Value) -> Result<i64> {
@@ -248,7 +269,7 @@ fn a_customer_who_floods_a_queue_keeps_nobody_waiting() -> Result<()> {
         task
     };
     let flood: Vec<_> = (1..=FLOOD).map(file).collect();
-    post(&cluster, "/v1/tasks/batch", &json!({ "tasks": flood }))?;
+    submit_by_grpc(&cluster, &flood)?;
     until(&cluster, "the flood runs", |book| !book.is_empty())?;
     the_leader_dies(&mut cluster)?;
     for number in 1..=OTHERS {
@@ -310,7 +331,9 @@ fn nothing_runs_on_a_holiday() -> Result<()> {
     ensure!(next["fires"][0]["local"] == opens, "it opens at {opens}: {next}");
 
     // The shop opens after all.
-    tell(&cluster, "task update till --reset except", &[])?;
+    let task = Some(v1::TaskSpec { id: "till".into(), ..v1::TaskSpec::default() });
+    let open = v1::UpdateTaskRequest { task, reset: vec!["except".into()], ..Default::default() };
+    by_grpc(&cluster, async |client| client.update_task(open.clone()).await)?;
     until(&cluster, "the till is open", |book| of(book, "till") > 0)?;
     Ok(())
 }
@@ -327,7 +350,8 @@ fn a_database_never_has_more_than_its_five_connections() -> Result<()> {
         task
     };
     let queries: Vec<_> = (1..=QUERIES).map(query).collect();
-    post(&cluster, "/v1/tasks/batch", &json!({ "tasks": queries }))?;
+    post(&cluster, "/v1/tasks/batch", &json!({ "tasks": queries[..QUERIES / 2] }))?;
+    submit_by_grpc(&cluster, &queries[QUERIES / 2..])?;
     until(&cluster, "all connections are taken", |book| most_at_once(book) >= 5)?;
     the_leader_dies(&mut cluster)?;
     let book = until(&cluster, "all queries have ended", |book| {
@@ -353,6 +377,15 @@ fn a_month_is_run_again_beside_the_live_schedule() -> Result<()> {
     let from = to - DAYS * SECOND;
     let moment = |at| Ok::<_, jiff::Error>(Timestamp::from_microsecond(at)?.to_string());
     let range = ["--from", &moment(from)?, "--to", &moment(to)?];
+    let count = v1::BackfillTaskRequest {
+        id: "figures".into(),
+        from: Some(from),
+        to: Some(to),
+        dry_run: true,
+        ..Default::default()
+    };
+    let counted = by_grpc(&cluster, async |client| client.backfill_task(count.clone()).await)?;
+    ensure!(counted.backfill.as_ref().and_then(|it| it.fires) == Some(DAYS as u32), "{counted:?}");
     tell(&cluster, "task backfill figures --parallel 3", &range)?;
     let is_past = |note: &&Note| note.fire < to;
     until(&cluster, "a week is done", |book| book.iter().filter(is_past).count() > 7)?;
@@ -376,106 +409,5 @@ fn a_month_is_run_again_beside_the_live_schedule() -> Result<()> {
     let listed = rows(&cluster, "/v1/tasks/figures/runs?page_size=1000", "runs")?;
     let again = listed.iter().filter(|run| run["cause"] == "backfill").count();
     ensure!(again == days, "{again} runs are said to be backfilled");
-    Ok(())
-}
-
-#[test]
-fn a_team_deploys_on_friday() -> Result<()> {
-    let mut cluster = cluster()?;
-    let files = cluster.folder().join("schedules");
-    fs::create_dir(&files)?;
-    for (id, every) in [("orders", "1s"), ("stock", "1h"), ("fax", "1h")] {
-        let mut task = exec(id, &command(id, "true"));
-        task["every"] = every.into();
-        fs::write(files.join(format!("{id}.json")), task.to_string())?;
-    }
-    tell(&cluster, "apply -f schedules --owner shop", &[])?;
-    tell(&cluster, "submit --id theirs --owner press --every 1h -- true", &[])?;
-    all_schedulers_are_restarted(&mut cluster)?;
-    a_worker_is_replaced(&mut cluster)?;
-    letters_that_came_back_are_sent_again(&cluster)?;
-
-    fs::remove_file(files.join("fax.json"))?;
-    let prune = "apply -f schedules --owner shop --prune";
-    for words in [&format!("{prune} --dry-run"), prune] {
-        let out = tell(&cluster, words, &[])?;
-        ensure!(out == "- fax\n= 2 unchanged\n", "{out}");
-    }
-    let fax = anyone(&cluster, |id| get(&cluster, id, "/v1/tasks/fax"))?;
-    ensure!(fax.status == 404, "{fax:?}");
-    look(&cluster, "/v1/tasks/theirs").map(drop)
-}
-
-/// One after the other, under a pause, and the leader last and hard.
-fn all_schedulers_are_restarted(cluster: &mut Cluster) -> Result<()> {
-    tell(cluster, "cluster pause --note", &["we deploy"])?;
-    tell(cluster, "submit --id late -- true", &[])?;
-    cluster.until("nothing runs", PATIENCE, |cluster| {
-        let rests = |view: &Value| !view["paused"].is_null() && view["executions_running"] == 0;
-        Ok(cluster.views()?.iter().all(rests).then_some(()))
-    })?;
-    let before = notes::read(&cluster.effects())?.len();
-    let leader = cluster.leader()?;
-    for id in cluster.ids().filter(|id| *id != leader) {
-        cluster.signal(id, Signal::TERM)?;
-        let status = cluster.ended(id, PATIENCE)?;
-        ensure!(status.success(), "node {id} ended with {status}");
-        cluster.start(id)?;
-        cluster.converged()?;
-    }
-    the_leader_dies(cluster)?;
-    let view = cluster.converged()?;
-    ensure!(view["paused"]["note"] == "we deploy", "{view}");
-    let late = look(cluster, "/v1/tasks/late")?;
-    ensure!(late["wait"]["code"] == "paused_cluster", "{late}");
-    let book = notes::read(&cluster.effects())?;
-    ensure!(book.len() == before, "something began under the pause: {book:?}");
-    tell(cluster, "cluster resume", &[])?;
-    tell(cluster, "task wait late", &[])?;
-    until(cluster, "orders come again", |book| book.len() > before).map(drop)
-}
-
-/// What the old one runs, it finishes.
-fn a_worker_is_replaced(cluster: &mut Cluster) -> Result<()> {
-    let line = command("stocktaking", "sleep 1");
-    tell(cluster, "submit --id stocktaking --", &["sh", "-c", &line])?;
-    let of = |book: &[Note]| book.iter().find(|note| note.task == "stocktaking").cloned();
-    until(cluster, "the long one runs", |book| of(book).is_some())?;
-    cluster.start_worker("w2", 8)?;
-    let drained = tell(cluster, "worker drain w1 --wait", &[])?;
-    ensure!(drained == "w1 has ended\n", "{drained}");
-    let long = of(&notes::read(&cluster.effects())?).context("it was there")?;
-    ensure!(long.end.is_some() && long.attempt == 1, "{long:?}");
-    Ok(())
-}
-
-fn letters_that_came_back_are_sent_again(cluster: &Cluster) -> Result<()> {
-    const LETTERS: usize = 5;
-    let relay = cluster.folder().join("relay");
-    let letter = |number| {
-        let line = format!("{}; [ -e {} ]", command("letter", "true"), relay.display());
-        let mut task = exec(&format!("letter-{number}"), &line);
-        task["queue"] = "mail".into();
-        task
-    };
-    let letters: Vec<_> = (1..=LETTERS).map(letter).collect();
-    post(cluster, "/v1/tasks/batch", &json!({ "tasks": letters }))?;
-    let all = |status: &str| {
-        cluster.until(status, PATIENCE, |cluster| {
-            let path = format!("/v1/tasks?queue=mail&status={status}");
-            Ok((rows(cluster, &path, "tasks")?.len() == LETTERS).then_some(()))
-        })
-    };
-    all("failed")?;
-    let retry = "task retry --status failed --queue mail";
-    let shown = tell(cluster, &format!("{retry} --dry-run"), &[])?;
-    ensure!(shown.starts_with("5 tasks (") && shown.contains("would be retried"), "{shown}");
-    fs::write(&relay, "up")?;
-    let done = tell(cluster, &format!("{retry} --yes"), &[])?;
-    ensure!(done == "5 retried\n", "{done}");
-    all("succeeded")?;
-    let book = notes::read(&cluster.effects())?;
-    let sent = book.iter().filter(|note| note.word == "letter").count();
-    ensure!(sent == 2 * LETTERS, "{sent} tries for {LETTERS} letters");
     Ok(())
 }

@@ -13,6 +13,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 
 use crate::id::Serial;
+use crate::limits;
 use crate::spec::schedule::{self, Clock, Clockwork};
 use crate::spec::{DstFold, DstGap, Recurrence, Rule, cron};
 use crate::state::{DueHand, DueSchedule, Fire, Onward, Passed};
@@ -22,10 +23,6 @@ use crate::time::Timestamp;
 /// is the price.
 const CALENDARS_MAX: usize = 10_000;
 
-/// Expressions that one plan reads, or searches from where it has not before. Each takes tens of
-/// microseconds, and up to half a millisecond when clocks skip all that it names.
-const FRESH_MAX: u32 = 128;
-
 type Wording = (Box<str>, Box<str>, DstGap, DstFold);
 
 /// The parsed rules of one leadership.
@@ -34,7 +31,7 @@ pub struct Firing {
     calendars: BTreeMap<Wording, Clockwork>,
     /// Schedules that were due and whose calendars this program does not know.
     unknown: BTreeSet<Serial>,
-    /// Of [`FRESH_MAX`], since the last [`Firing::rest`].
+    /// Expressions that were read since the last [`Firing::rest`].
     fresh: u32,
 }
 
@@ -46,15 +43,12 @@ impl Firing {
 
     /// Whether calendars have taken as long as a turn can spare: what is left is for the next one.
     pub const fn is_spent(&self) -> bool {
-        self.fresh >= FRESH_MAX
+        self.fresh >= limits::EXPRESSIONS_OF_TURN_MAX
     }
 
     /// The first fire time of a task accepted at `at`.
     pub fn first(&mut self, recurrence: &Recurrence, at: Timestamp) -> Option<Timestamp> {
         let first = |work: &Clockwork| Clock::new(work, &recurrence.details).first(at);
-        if let Rule::Cron { expr, .. } = &recurrence.rule {
-            self.fresh += cron::count(expr);
-        }
         self.with(&recurrence.rule, first).flatten()
     }
 

@@ -250,6 +250,7 @@ impl Leader {
             projection.offer(now.mono, state, out);
         }
         self.sessions.flush(out);
+        self.admission.end_turn();
     }
 
     /// The bytes that are to be proposed next, if any.

@@ -334,12 +334,8 @@ impl Leader {
         floor.take_unwanted(&profile.queue, &profile.kind)
     }
 
-    /// Those that are left stay first in line: what becomes of this entry begins another turn.
     fn plan_creates(&mut self, at: Timestamp, state: &State, floor: &mut Floor) {
-        self.firing.rest();
-        while !self.firing.is_spent()
-            && let Some(staged) = self.admission.pop()
-        {
+        while let Some(staged) = self.admission.pop() {
             let Staged { call, place, task, retry, by } = staged;
             self.drafts.speak_for(by);
             let (start, status, due) = self.start(&task, at);

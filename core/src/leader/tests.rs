@@ -240,32 +240,3 @@ fn behind_a_long_outage_a_plan_stays_short_and_takes_first_what_is_on_time() {
     assert_eq!(fired.first().copied(), state.find("new"));
     assert!((2..5).contains(&fired.len()), "{}", fired.len());
 }
-
-#[test]
-fn a_batch_of_calendars_is_planned_over_several_turns_and_in_its_order() {
-    let state = one_attempt();
-    let mut leader = leading(&state);
-    let task = |number: usize| {
-        let id = alloc::format!("{number:04}");
-        let cron = Some("* 2 * 3 0L; 0 0 * * *");
-        let draft = crate::spec::Draft { id: &id, kind: "a", cron, ..Default::default() };
-        draft.check().expect("it is legal")
-    };
-    let tasks = ((0..300).map(task).collect(), false);
-    leader.submit(crate::id::Ticket(1), tasks, None, &state, &mut Outbox::new());
-    let mut ids = Vec::new();
-    for index in 2..12 {
-        let before = ids.len();
-        leader.plan(at(0), &state, &mut Vec::new(), &mut Outbox::new());
-        while let Some(data) = leader.next_proposal() {
-            leader.proposed(2, index);
-            for command in EntryRef::parse(&data).expect("it was just written").commands() {
-                if let Ok(Command::Create(create)) = command {
-                    ids.push(alloc::string::String::from(create.id));
-                }
-            }
-        }
-        assert!(ids.len() - before <= 64, "{} in one turn", ids.len() - before);
-    }
-    assert!(ids.len() == 300 && ids.is_sorted(), "{ids:?}");
-}

@@ -183,3 +183,33 @@ fn a_leader_that_has_not_woken_takes_nothing_where_passes_are_asked_for() {
     let refused = Effect::Answer { ticket: Ticket(1), reply: Reply::Rejected(Rejection::NoLeader) };
     assert_eq!(follower.tell(ask()), [refused]);
 }
+
+#[test]
+fn a_batch_of_calendars_takes_several_turns_and_keeps_no_plain_task_waiting() {
+    let config = NodeConfig::new(NodeId(1), alloc::vec![NodeId(1)], Incarnation(11), 1);
+    let disk = Recovered { life: 1, incarnation: Incarnation(11), ..Recovered::default() };
+    let mut sole = Follower { node: Node::new(config, disk), ..Follower::new() };
+    // One turn, whose writes are durable for the next.
+    let turn = |sole: &mut Follower| {
+        sole.now.mono = sole.now.mono + crate::limits::TICK;
+        for effect in sole.tell(Input::Flush) {
+            if let Effect::Persist(persist) = effect {
+                sole.tell(Input::Persisted { n: persist.n });
+            }
+        }
+        sole.node.state().live_tasks()
+    };
+    (0..50).for_each(|_| _ = turn(&mut sole));
+    let task = |id: &str, cron| {
+        let draft = crate::spec::Draft { id, kind: "a", cron, ..Default::default() };
+        draft.check().expect("it is legal")
+    };
+    let batch = (0..300).map(|n| task(&alloc::format!("{n}"), Some("* 2 * 3 0L; 0 0 * * *")));
+    for (ticket, tasks) in [(1, batch.collect()), (2, alloc::vec![task("plain", None)])] {
+        sole.tell(Input::Ask { ticket: Ticket(ticket), request: Request::Submit(tasks), by: None });
+    }
+    let live: Vec<u64> = (0..7).map(|_| turn(&mut sole)).collect();
+    assert_eq!(live, [0, 65, 129, 193, 257, 301, 301]);
+    let serial = |id: &str| sole.node.state().find(id).map(|task| task.serial);
+    assert!((0..300).map(|n| serial(&alloc::format!("{n}"))).is_sorted());
+}

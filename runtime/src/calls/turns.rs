@@ -8,6 +8,14 @@ use tonic::Code;
 
 use crate::api::{Fault, Reason};
 
+/// So many tasks and steps of a request take no place: large ones keep no small one out.
+const FREE_PARTS: usize = 8;
+
+/// Whether a task has a calendar or a time zone.
+pub(super) fn takes_a_turn(task: &v1::TaskSpec) -> bool {
+    !task.cron_expr.is_empty() || !task.timezone.is_empty()
+}
+
 /// Whose turn it is, on one runtime.
 #[derive(Debug)]
 pub(super) struct Turns {
@@ -23,7 +31,7 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Places for a request's tasks to wait in, if one of them has a calendar.
+    /// Places for a request's tasks to wait in, if one of them [takes a turn](takes_a_turn).
     ///
     /// # Errors
     /// Too many wait.
@@ -31,10 +39,11 @@ impl Turns {
         &self,
         tasks: &[v1::TaskSpec],
     ) -> Result<Option<SemaphorePermit<'_>>, Fault> {
-        if tasks.iter().all(|task| task.cron_expr.is_empty()) {
+        if !tasks.iter().any(takes_a_turn) {
             return Ok(None);
         }
         let parts: usize = tasks.iter().map(|task| 1 + task.steps.len()).sum();
+        let parts = parts.saturating_sub(FREE_PARTS);
         self.places.try_acquire_many(parts.min(PARTS_MAX) as u32).map(Some).map_err(|_| {
             let detail = "too many schedules wait to be checked; nothing was done: try again";
             Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail).retry_after_ms(1_000)
@@ -45,5 +54,22 @@ impl Turns {
     pub(super) async fn wait(&self) {
         let _turn = self.turn.lock().await;
         tokio::task::yield_now().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_requests_wait_in_bounded_numbers_and_keep_no_small_one_out() {
+        let turns = Turns::default();
+        let zoned = v1::TaskSpec { timezone: "Mars".into(), ..v1::TaskSpec::default() };
+        let steps = vec![v1::Step::default(); PARTS_MAX + FREE_PARTS];
+        let large = [v1::TaskSpec { steps, ..zoned.clone() }];
+        let held = [turns.line_up(&large), turns.line_up(&large)];
+        assert!(held.iter().all(Result::is_ok) && turns.line_up(&large).is_err());
+        assert!(turns.line_up(&[zoned]).is_ok_and(|place| place.is_some()));
+        assert!(turns.line_up(&[v1::TaskSpec::default()]).is_ok_and(|place| place.is_none()));
     }
 }

@@ -25,7 +25,7 @@ pub(super) trait Swept {
 }
 
 /// Deletes a slice; tells whether more may be due. `done` is the longest `retain` that this sweep is through
-/// with.
+/// with; a slice that fails or is cut off leaves none, so that one `retain` stands in the way of no shorter.
 pub(super) async fn slice<D: Swept>(
     database: &mut D,
     now: Timestamp,
@@ -33,18 +33,20 @@ pub(super) async fn slice<D: Swept>(
 ) -> Result<bool, String> {
     let retain = D::RETAIN;
     let with = format!("FROM tasks WHERE more IS NOT NULL AND {retain} IS NOT NULL AND {retain}");
-    let mut deleted = 0;
-    while let Some(span) = database.number(format!("SELECT min({retain}) {with} > {done}")).await? {
+    let (mut through, mut deleted) = (std::mem::take(done), 0);
+    while let Some(span) =
+        database.number(format!("SELECT min({retain}) {with} > {through}")).await?
+    {
         let before = D::moment(now.plus_micros(span.saturating_mul(-1_000)));
         for sql in statements(&format!("{with} = {span}"), &before) {
             deleted += database.delete(sql).await?.max(STATEMENT);
             if deleted >= SLICE {
+                *done = through;
                 return Ok(true);
             }
         }
-        *done = span;
+        through = span;
     }
-    *done = 0;
     Ok(false)
 }
 

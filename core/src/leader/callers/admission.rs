@@ -11,10 +11,10 @@ use bytes::Bytes;
 use crate::ask::{Accepted, Reply};
 use crate::ask::{Rejection, Seen, StoredTask, Stretch};
 use crate::id::{RunNumber, Ticket};
+use crate::limits;
 use crate::pass::{Asker, Pass};
-use crate::spec::NewTask;
-use crate::spec::Recalled;
 use crate::spec::upstream::recalled_bytes;
+use crate::spec::{NewTask, Recalled, Rule, Schedule, cron};
 use crate::state::{Missed, NewLimits, Wish};
 
 /// When a refused caller should try again: a commit takes less, a full share some of them.
@@ -141,6 +141,10 @@ pub struct Admission {
     calls: BTreeMap<u64, Call>,
     next_call: u64,
     tasks: VecDeque<Staged>,
+    /// What is left of submits whose calendars were too many for their turn.
+    later: VecDeque<Staged>,
+    /// Cron expressions of the tasks that were taken in this turn.
+    expressions: u32,
     /// What the staged tasks and changes weigh.
     bytes: usize,
     /// Changes in order of arrival.
@@ -256,17 +260,34 @@ impl Admission {
 
     /// Whether something is staged that may take a slot at once.
     pub fn wants_slots(&self) -> bool {
-        !self.tasks.is_empty() || !self.changes.is_empty()
+        !self.tasks.is_empty() || !self.later.is_empty() || !self.changes.is_empty()
     }
 
-    /// Takes the next task to be proposed.
+    /// Takes the next task to be proposed. When a turn has had its calendars, submits that bring more wait
+    /// for the next one, which what becomes of this entry begins; others pass them.
     pub fn pop(&mut self) -> Option<Staged> {
-        let staged = self.tasks.pop_front()?;
+        let staged = if self.expressions < limits::EXPRESSIONS_OF_TURN_MAX {
+            self.later.pop_front().or_else(|| self.tasks.pop_front())?
+        } else {
+            while let Some(next) = self.tasks.pop_front_if(|next| {
+                expressions(&next.task) > 0
+                    || self.later.back().is_some_and(|last| last.call == next.call)
+            }) {
+                self.later.push_back(next);
+            }
+            self.tasks.pop_front()?
+        };
+        self.expressions += expressions(&staged.task);
         self.bytes = self.bytes.saturating_sub(weight(&staged.task));
         if let Some(call) = self.calls.get_mut(&staged.call) {
             call.proposed = true;
         }
         Some(staged)
+    }
+
+    /// The next turn has time for calendars again.
+    pub const fn end_turn(&mut self) {
+        self.expressions = 0;
     }
 
     /// Notes the answer to one task of a submit; the reply when it was the last.
@@ -297,6 +318,14 @@ impl Admission {
         });
         let changes = self.changes.into_iter().map(|asked| (asked.ticket, not_done.clone()));
         calls.chain(changes).collect()
+    }
+}
+
+fn expressions(task: &NewTask) -> u32 {
+    let Schedule::Recurring(recurrence) = &task.schedule else { return 0 };
+    match &recurrence.rule {
+        Rule::Cron { expr, .. } => cron::count(expr),
+        Rule::Every { .. } => 0,
     }
 }
 

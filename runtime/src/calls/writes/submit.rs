@@ -11,6 +11,7 @@ use tonic::Code;
 use crate::api::{Fault, Reason, spec, views};
 use crate::calls::forward::{Kind, marked};
 use crate::calls::key::{ID_MAX, Idempotency, REQUEST_ID_OF_BATCH_MAX};
+use crate::calls::turns::takes_a_turn;
 use crate::calls::{Call, Calls, No, names, odd};
 
 impl Calls {
@@ -126,7 +127,7 @@ impl Calls {
                 results.push(Err(Fault::new(Code::InvalidArgument, Reason::BatchTooLarge, detail)));
                 continue;
             }
-            if !draft.cron_expr.is_empty() {
+            if takes_a_turn(draft) {
                 self.turns.wait().await;
             }
             match spec::take_task(draft) {

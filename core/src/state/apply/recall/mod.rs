@@ -231,8 +231,16 @@ impl Recall {
             | Verb::Retry
             | Verb::Backfill
             | Verb::Delete
-            | Verb::PauseCluster
-            | Verb::ResumeCluster => true,
+            | Verb::PauseCluster => true,
+            // Whoever resumes this one has to say again that nothing is made up for.
+            Verb::ResumeCluster => {
+                if !detail.is_empty() {
+                    let doubt = "the cluster was resumed with --missed skip after the backup: what it \
+                                 had not skipped yet runs, unless you say so again";
+                    self.doubt(doubt.into());
+                }
+                true
+            }
         };
         if !done {
             self.doubt(format!("{} {target} came after the backup: do it again", verb.name()));

@@ -8,12 +8,6 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
-class Missed(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
-    __slots__ = ()
-    MISSED_UNSPECIFIED: _ClassVar[Missed]
-    MISSED_SKIP: _ClassVar[Missed]
-    MISSED_RUN: _ClassVar[Missed]
-
 class Act(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     ACT_UNSPECIFIED: _ClassVar[Act]
@@ -22,9 +16,6 @@ class Act(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ACT_DELETE: _ClassVar[Act]
     ACT_PAUSE: _ClassVar[Act]
     ACT_RESUME: _ClassVar[Act]
-MISSED_UNSPECIFIED: Missed
-MISSED_SKIP: Missed
-MISSED_RUN: Missed
 ACT_UNSPECIFIED: Act
 ACT_CANCEL: Act
 ACT_RETRY: Act
@@ -181,8 +172,8 @@ class ResumeTaskRequest(_message.Message):
     ID_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
     id: str
-    missed: Missed
-    def __init__(self, id: _Optional[str] = ..., missed: _Optional[_Union[Missed, str]] = ...) -> None: ...
+    missed: _types_pb2.Missed
+    def __init__(self, id: _Optional[str] = ..., missed: _Optional[_Union[_types_pb2.Missed, str]] = ...) -> None: ...
 
 class BackfillTaskRequest(_message.Message):
     __slots__ = ("id", "to", "parallel", "stop", "request_id", "dry_run", "retry")
@@ -288,10 +279,10 @@ class ActOnTasksRequest(_message.Message):
     request_id: str
     cancel: bool
     note: str
-    missed: Missed
+    missed: _types_pb2.Missed
     seen: str
     retry: bool
-    def __init__(self, act: _Optional[_Union[Act, str]] = ..., filter: _Optional[_Union[ListTasksRequest, _Mapping]] = ..., ids: _Optional[_Iterable[str]] = ..., all: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., as_of: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., request_id: _Optional[str] = ..., cancel: _Optional[bool] = ..., note: _Optional[str] = ..., missed: _Optional[_Union[Missed, str]] = ..., seen: _Optional[str] = ..., retry: _Optional[bool] = ...) -> None: ...
+    def __init__(self, act: _Optional[_Union[Act, str]] = ..., filter: _Optional[_Union[ListTasksRequest, _Mapping]] = ..., ids: _Optional[_Iterable[str]] = ..., all: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., as_of: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., request_id: _Optional[str] = ..., cancel: _Optional[bool] = ..., note: _Optional[str] = ..., missed: _Optional[_Union[_types_pb2.Missed, str]] = ..., seen: _Optional[str] = ..., retry: _Optional[bool] = ...) -> None: ...
 
 class ActOnTasksResponse(_message.Message):
     __slots__ = ("count", "capped", "first", "as_of", "done", "refused", "left", "faults", "next_page_token", "partial", "seen")

@@ -122,6 +122,12 @@ class OnUpstreamFailure(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ON_UPSTREAM_FAILURE_RUN: _ClassVar[OnUpstreamFailure]
     ON_UPSTREAM_FAILURE_FAIL: _ClassVar[OnUpstreamFailure]
     ON_UPSTREAM_FAILURE_ONLY: _ClassVar[OnUpstreamFailure]
+
+class Missed(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    MISSED_UNSPECIFIED: _ClassVar[Missed]
+    MISSED_SKIP: _ClassVar[Missed]
+    MISSED_RUN: _ClassVar[Missed]
 VIEW_UNSPECIFIED: View
 VIEW_BRIEF: View
 VIEW_FULL: View
@@ -199,6 +205,9 @@ ON_UPSTREAM_FAILURE_SKIP: OnUpstreamFailure
 ON_UPSTREAM_FAILURE_RUN: OnUpstreamFailure
 ON_UPSTREAM_FAILURE_FAIL: OnUpstreamFailure
 ON_UPSTREAM_FAILURE_ONLY: OnUpstreamFailure
+MISSED_UNSPECIFIED: Missed
+MISSED_SKIP: Missed
+MISSED_RUN: Missed
 
 class TaskSpec(_message.Message):
     __slots__ = ("id", "name", "type", "payload", "queue", "priority", "at", "every", "starts_at", "cron_expr", "timezone", "dst_gap", "dst_fold", "misfire", "catch_up", "overlap", "max_retries", "backoff", "backoff_base", "backoff_max", "no_retry_exit", "timeout", "owner", "tags", "ends_at", "max_runs", "pause_after_failures", "jitter", "every_from", "key", "postpone_max", "queue_timeout", "deadline", "delivery", "require", "prefer", "slots", "broadcast", "after_task", "on_upstream_failure", "notify", "late_after", "retain", "steps")
