@@ -72,26 +72,30 @@ fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
         TypeId::of::<v1::SubmitTasksRequest>(),
         TypeId::of::<v1::UpdateTaskRequest>(),
     ];
-    let path = match bytes.len() > 2 * PARTS_MAX {
+    let path: &[u32] = match bytes.len() > 2 * PARTS_MAX {
         // `tasks`, and their `steps`.
-        true if with_specs.contains(&kind) => [1, 92],
+        true if with_specs.contains(&kind) => &[1, 92],
         // `reports`, and each of them.
-        true if kind == TypeId::of::<v1::WorkerToLeader>() => [5, 1],
-        _ => return Ok(()),
+        true if kind == TypeId::of::<v1::WorkerToLeader>() => &[5, 1],
+        // `filter`.
+        true if kind == TypeId::of::<v1::ActOnTasksRequest>() => &[2],
+        true => &[],
+        false => return Ok(()),
     };
-    if parts(bytes, &path) > PARTS_MAX {
+    if parts(bytes, path) > PARTS_MAX {
         return Err(Status::invalid_argument(format!(
-            "more than {PARTS_MAX} tasks, steps or reports: send them in parts"
+            "more than {PARTS_MAX} tasks, steps, reports and items of their lists: send them in parts"
         )));
     }
     Ok(())
 }
 
-/// How many fields lie along a path of their numbers. What is malformed is told when it is read.
+/// How many fields lie along a path of their numbers, and how many beside it repeat a number, as the items
+/// of lists and maps do. What is malformed is told when it is read.
 fn parts(mut rest: &[u8], path: &[u32]) -> usize {
-    let Some((wanted, inner)) = path.split_first() else { return 0 };
-    let mut sum = 0;
+    let (mut sum, mut seen) = (0, 0_u128);
     while !rest.is_empty()
+        && sum <= PARTS_MAX
         && let Ok((number, kind)) = decode_key(&mut rest)
     {
         let from = rest;
@@ -100,9 +104,13 @@ fn parts(mut rest: &[u8], path: &[u32]) -> usize {
             rest = &[];
         }
         let mut field = &from[..from.len() - rest.len()];
-        if number == *wanted && decode_varint(&mut field).is_ok() {
-            sum += 1 + parts(field, inner);
+        let bit = 1 << (number % u128::BITS);
+        if path.first() == Some(&number) && decode_varint(&mut field).is_ok() {
+            sum += 1 + parts(field, &path[1..]);
+        } else {
+            sum += usize::from(seen & bit != 0);
         }
+        seen |= bit;
     }
     sum
 }
@@ -135,5 +143,19 @@ mod tests {
         let reports = v1::WorkerReports { reports: vec![Default::default(); 999] };
         let frame = Some(v1::worker_to_leader::Frame::Reports(reports));
         assert!(!passes(&v1::WorkerToLeader { session: 0, frame }, 201));
+    }
+
+    #[test]
+    fn so_are_the_items_of_lists_and_maps() {
+        let filter = v1::ListTasksRequest { tag: vec!["ab".into(); 1_000], ..Default::default() };
+        assert!(passes(&filter, 200) && !passes(&filter, 201));
+        assert!(!passes(
+            &v1::ActOnTasksRequest { filter: Some(filter), ..Default::default() },
+            201
+        ));
+        let tags = (0..1_000).map(|n| (n.to_string(), String::new())).collect();
+        let tasks = vec![v1::TaskSpec { tags, ..Default::default() }];
+        let batch = v1::SubmitTasksRequest { tasks, ..Default::default() };
+        assert!(passes(&batch, 200) && !passes(&batch, 201));
     }
 }

@@ -26,5 +26,6 @@ pub mod schema;
 /// The encoded `FileDescriptorSet` of the schema, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// Tasks, steps or reports in one message. An empty one has two or three bytes, and hundreds once it is read.
+/// Tasks, steps, reports and items of lists in one message. An empty one has two or three bytes, and up to
+/// hundreds once it is read.
 pub const PARTS_MAX: usize = 200_000;

@@ -1,5 +1,5 @@
-//! Calendars are read one at a time, between a node's other work. To read one, or to find the time zone that
-//! was meant, takes up to milliseconds; a batch has ten thousand, and gRPC is served by the thread that sends
+//! Calendars and steps are read one at a time, between a node's other work. To read one, or to find the time
+//! zone that was meant, takes up to milliseconds; a batch has ten thousand, and gRPC is served by the thread that sends
 //! raft's heartbeats.
 
 use dtask_proto::{PARTS_MAX, v1};
@@ -11,9 +11,12 @@ use crate::api::{Fault, Reason};
 /// So many tasks and steps of a request take no place: large ones keep no small one out.
 const FREE_PARTS: usize = 8;
 
-/// Whether a task has a calendar or a time zone.
+/// Calls that hold the calendars of many schedules at a time, of 4 KiB each.
+const SURVEYS_MAX: usize = 2;
+
+/// Whether a task has a calendar, a time zone or steps.
 pub(super) fn takes_a_turn(task: &v1::TaskSpec) -> bool {
-    !task.cron_expr.is_empty() || !task.timezone.is_empty()
+    !task.cron_expr.is_empty() || !task.timezone.is_empty() || !task.steps.is_empty()
 }
 
 /// Whose turn it is, on one runtime.
@@ -22,11 +25,13 @@ pub(super) struct Turns {
     turn: Mutex<()>,
     /// Tasks and steps that may wait meanwhile: each weighs far more than it did on the wire.
     places: Semaphore,
+    surveys: Semaphore,
 }
 
 impl Default for Turns {
     fn default() -> Self {
-        Self { turn: Mutex::new(()), places: Semaphore::new(2 * PARTS_MAX) }
+        let (places, surveys) = (Semaphore::new(2 * PARTS_MAX), Semaphore::new(SURVEYS_MAX));
+        Self { turn: Mutex::new(()), places, surveys }
     }
 }
 
@@ -45,9 +50,15 @@ impl Turns {
         let parts: usize = tasks.iter().map(|task| 1 + task.steps.len()).sum();
         let parts = parts.saturating_sub(FREE_PARTS);
         self.places.try_acquire_many(parts.min(PARTS_MAX) as u32).map(Some).map_err(|_| {
-            let detail = "too many schedules wait to be checked; nothing was done: try again";
+            let detail =
+                "too many schedules and steps wait to be checked; nothing was done: try again";
             Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail).retry_after_ms(1_000)
         })
+    }
+
+    /// Waits until few others look over all schedules.
+    pub(super) async fn survey(&self) -> Option<SemaphorePermit<'_>> {
+        self.surveys.acquire().await.ok()
     }
 
     /// Waits until all else that can go on has. The turn lasts up to the next wait.

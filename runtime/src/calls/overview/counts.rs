@@ -73,6 +73,7 @@ impl Calls {
         if let Some(answer) = kept(&self.counts) {
             return Ok(answer);
         }
+        let _survey = self.turns.survey().await;
         let mut counts = Counts::new(stretches);
         let mut ahead = Ahead { calls: self, stale: request.stale, place: None, looked: 0 };
         loop {
@@ -217,7 +218,7 @@ impl Counts {
                 }
                 left -= 1;
                 self.count(at.as_micros(), times);
-                if left.is_multiple_of(TURN) {
+                if left.is_multiple_of(TURN) || !except.is_empty() {
                     yield_now().await;
                 }
                 after = at;

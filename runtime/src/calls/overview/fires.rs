@@ -25,6 +25,7 @@ use dtask_proto::v1;
 use crate::api::spec::{clocks, wrong_fields};
 use crate::api::{Fault, when};
 use crate::calls::page::Place;
+use crate::calls::turns::Turns;
 use crate::calls::{Call, Calls, No, odd, page};
 
 /// Tasks that one call may name.
@@ -55,12 +56,13 @@ impl Calls {
         };
         let from = from.map(Timestamp::from_micros).max(after.map(|(at, _)| at));
         let to = to.map(Timestamp::from_micros);
+        let _survey = self.turns.survey().await;
         let mut coming = Coming { from, ..Coming::default() };
         let mut ahead = Ahead { calls: self, stale: request.stale, place: None, looked: 0 };
         let mut more = request.task_id.is_empty();
         if !more {
             let named = self.live_tasks(&request.task_id, request.stale).await?;
-            named.into_iter().for_each(|task| coming.add(task));
+            coming.add_all(named, &self.turns).await;
         }
         let mut answer = v1::ListFiresResponse::default();
         let mut last = None;
@@ -73,8 +75,11 @@ impl Calls {
                 }
                 let (tasks, capped) = ahead.fetch(limit).await?;
                 answer.partial |= capped;
-                tasks.into_iter().for_each(|task| coming.add(task));
+                coming.add_all(tasks, &self.turns).await;
                 more = ahead.place.is_some_and(|(at, _)| to.is_none_or(|to| at < to));
+            }
+            if let Some((_, (_, Clock::Calendar(..)))) = coming.tasks.first_key_value() {
+                self.turns.wait().await;
             }
             let Some((moment, fire)) = coming.next() else { break };
             if to.is_some_and(|to| moment.0 >= to) {
@@ -208,14 +213,17 @@ struct Dates {
 impl Dates {
     fn after(moment: Timestamp, calendars: Vec<Arc<Calendar>>, details: &Details) -> Self {
         let (ends_at, except) = (details.ends_at, details.except.clone());
-        let mut dates = Self { each: Vec::new(), calendars, ends_at, except };
-        dates.go_on_after(moment);
-        dates
+        let each = calendars.iter().map(|it| Marked::by(it.clone(), moment).peekable()).collect();
+        Self { each, calendars, ends_at, except }
     }
 
+    /// What has found its next fire time years ahead is not searched for again.
     fn go_on_after(&mut self, moment: Timestamp) {
-        let marked = |calendar: &Arc<Calendar>| Marked::by(calendar.clone(), moment).peekable();
-        self.each = self.calendars.iter().map(marked).collect();
+        for (marked, calendar) in self.each.iter_mut().zip(&self.calendars) {
+            if marked.peek().is_some_and(|fire| fire.at <= moment) {
+                *marked = Marked::by(calendar.clone(), moment).peekable();
+            }
+        }
     }
 }
 
@@ -248,6 +256,15 @@ impl Coming {
     fn begins_behind(&self, place: Option<Moment>) -> bool {
         let first = self.tasks.first_key_value().map(|(first, _)| *first);
         first.is_none_or(|first| place.is_none_or(|place| first > place))
+    }
+
+    async fn add_all(&mut self, tasks: Vec<TaskView>, turns: &Turns) {
+        for task in tasks {
+            if task.recurrence.as_ref().is_some_and(|it| matches!(it.rule, Rule::Cron { .. })) {
+                turns.wait().await;
+            }
+            self.add(task);
+        }
     }
 
     /// Adds a task, unless nothing of it runs by the clock.

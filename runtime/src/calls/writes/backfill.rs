@@ -15,6 +15,7 @@ use super::act::checked;
 use crate::api::spec::wrong_fields;
 use crate::api::{Fault, views};
 use crate::calls::forward::{Tasks, marked};
+use crate::calls::turns::Turns;
 use crate::calls::{Call, Calls, No, names};
 
 /// Fire times between which others get their turn: this may be the thread of the node.
@@ -57,7 +58,7 @@ impl Calls {
         self.may_look_at(&asked.id).await?;
         let look = question(Some(Stretch { dry_run: true, ..range }));
         let mut task = self.live_view(call, &asked.id, look).await?;
-        let mut counted = fires(&task).await;
+        let mut counted = fires(&task, &self.turns).await;
         if let Some(Fires { count, last }) = counted
             && count > limits::BACKFILL_FIRES_MAX
         {
@@ -66,7 +67,7 @@ impl Calls {
         if !asked.dry_run {
             task = self.live_view(call, &asked.id, question(Some(range))).await?;
             // A fire time that has passed meanwhile is one of them.
-            counted = fires(&task).await;
+            counted = fires(&task, &self.turns).await;
         }
         let mut task = views::task(task);
         if let (Some(backfill), Some(Fires { count, last })) = (&mut task.backfill, counted) {
@@ -111,8 +112,9 @@ fn range(asked: &v1::BackfillTaskRequest) -> Result<Option<Stretch>, Fault> {
 }
 
 /// The fire times that a task's backfill has before it, counted as far as one may go.
-async fn fires(task: &TaskView) -> Option<Fires> {
+async fn fires(task: &TaskView, turns: &Turns) -> Option<Fires> {
     let (backfill, recurrence) = (task.backfill?, task.recurrence.as_ref()?);
+    turns.wait().await;
     let clockwork = Clockwork::new(&recurrence.rule).ok()?;
     let clock = Clock::new(&clockwork, &recurrence.details);
     let mut fires = Fires { count: 1, last: backfill.next };
@@ -121,8 +123,8 @@ async fn fires(task: &TaskView) -> Option<Fires> {
         && next < backfill.end
     {
         fires = Fires { count: fires.count + 1, last: next };
-        if fires.count.is_multiple_of(TURN) {
-            tokio::task::yield_now().await;
+        if fires.count.is_multiple_of(TURN) || !recurrence.details.except.is_empty() {
+            turns.wait().await;
         }
     }
     Some(fires)
@@ -179,12 +181,12 @@ mod tests {
                 (most * 60, most, (most - 1) * 60),
                 (i64::from(u32::MAX), most + 1, most * 60),
             ] {
-                let counted = fires(&backfilled(rule.clone(), 0, end)).await;
+                let counted = fires(&backfilled(rule.clone(), 0, end), &Turns::default()).await;
                 let counted = counted.map(|it| (i64::from(it.count), it.last));
                 assert_eq!(counted, Some((count, Timestamp::from_seconds(last))), "{rule:?}");
             }
         }
-        assert_eq!(fires(&task(TaskStatus::Waiting)).await, None);
+        assert_eq!(fires(&task(TaskStatus::Waiting), &Turns::default()).await, None);
     }
 
     #[test]
