@@ -81,6 +81,7 @@ fn a_running_cluster_refuses_clearly() -> Result<()> {
     ensure!(call(&["submit", "--id", "a", "--payload", "1", "x"]).output()?.status.success());
     ensure!(call(&["submit", "--id", "a", "--payload", "1", "x"]).output()?.status.success());
     refused(call(&["submit", "--id", "a", "--payload", "2", "x"]), 4, &["a"])?;
+    refused(call(&["submit", "--cron", "0 0 0 1 1 * 2020", "x"]), 4, &["never fires"])?;
     refused(call(&["task", "get", "nobody"]), 3, &["nobody"])?;
     refused(call(&["task", "cancel", "nobody"]), 3, &["nobody"])?;
     refused(call(&["task", "wait", "a", "--timeout", "1s"]), 7, &["a"])?;

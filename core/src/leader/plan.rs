@@ -381,7 +381,8 @@ impl Leader {
             Schedule::Recurring(recurrence) => {
                 let next = self.firing.first(recurrence, at);
                 let recurrence = recurrence.clone();
-                (Start::Recurring { recurrence, next }, TaskStatus::Waiting, next)
+                let status = next.map_or(TaskStatus::Skipped, |_| TaskStatus::Waiting);
+                (Start::Recurring { recurrence, next }, status, next)
             }
         }
     }

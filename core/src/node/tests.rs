@@ -184,31 +184,61 @@ fn a_leader_that_has_not_woken_takes_nothing_where_passes_are_asked_for() {
     assert_eq!(follower.tell(ask()), [refused]);
 }
 
-#[test]
-fn a_batch_of_calendars_takes_several_turns_and_keeps_no_plain_task_waiting() {
+/// A cluster of one, which leads.
+fn sole() -> Follower {
     let config = NodeConfig::new(NodeId(1), alloc::vec![NodeId(1)], Incarnation(11), 1);
     let disk = Recovered { life: 1, incarnation: Incarnation(11), ..Recovered::default() };
     let mut sole = Follower { node: Node::new(config, disk), ..Follower::new() };
-    // One turn, whose writes are durable for the next.
-    let turn = |sole: &mut Follower| {
-        sole.now.mono = sole.now.mono + crate::limits::TICK;
-        for effect in sole.tell(Input::Flush) {
-            if let Effect::Persist(persist) = effect {
-                sole.tell(Input::Persisted { n: persist.n });
-            }
-        }
-        sole.node.state().live_tasks()
-    };
     (0..50).for_each(|_| _ = turn(&mut sole));
-    let task = |id: &str, cron| {
-        let draft = crate::spec::Draft { id, kind: "a", cron, ..Default::default() };
-        draft.check().expect("it is legal")
-    };
+    sole
+}
+
+/// One turn, whose writes are durable for the next: how many callers it answers, and whether it writes.
+fn turn(sole: &mut Follower) -> (usize, bool) {
+    sole.now.mono = sole.now.mono + crate::limits::TICK;
+    let (mut answers, mut writes) = (0, false);
+    for effect in sole.tell(Input::Flush) {
+        answers += usize::from(matches!(effect, Effect::Answer { .. }));
+        if let Effect::Persist(persist) = effect {
+            sole.tell(Input::Persisted { n: persist.n });
+            writes = true;
+        }
+    }
+    (answers, writes)
+}
+
+fn task(id: &str, cron: Option<&str>) -> crate::spec::NewTask {
+    let draft = crate::spec::Draft { id, kind: "a", cron, ..Default::default() };
+    draft.check().expect("it is legal")
+}
+
+#[test]
+fn changes_that_ask_a_calendar_take_several_turns_of_which_each_brings_the_next() {
+    let mut sole = sole();
+    let request = Request::Submit(alloc::vec![task("night", Some("0 0 * * *"))]);
+    sole.tell(Input::Ask { ticket: Ticket(0), request, by: None });
+    (0..3).for_each(|_| _ = turn(&mut sole));
+    for ticket in (1..=80).map(Ticket) {
+        let (from, to) = (Timestamp::default(), Timestamp::MAX);
+        let range = Some(crate::ask::Stretch { from, to, parallel: 1, dry_run: true });
+        let request = Request::Backfill { id: "night".into(), range, request: None, retry: false };
+        sole.tell(Input::Ask { ticket, request, by: None });
+    }
+    let turns = [(); 3].map(|()| turn(&mut sole));
+    assert_eq!((turns[0], turns[1], turns[2].0), ((32, true), (32, true), 16));
+}
+
+#[test]
+fn a_batch_of_calendars_takes_several_turns_and_keeps_no_plain_task_waiting() {
+    let mut sole = sole();
     let batch = (0..300).map(|n| task(&alloc::format!("{n}"), Some("* 2 * 3 0L; 0 0 * * *")));
     for (ticket, tasks) in [(1, batch.collect()), (2, alloc::vec![task("plain", None)])] {
         sole.tell(Input::Ask { ticket: Ticket(ticket), request: Request::Submit(tasks), by: None });
     }
-    let live: Vec<u64> = (0..7).map(|_| turn(&mut sole)).collect();
+    let live = [(); 7].map(|()| {
+        turn(&mut sole);
+        sole.node.state().live_tasks()
+    });
     assert_eq!(live, [0, 65, 129, 193, 257, 301, 301]);
     let serial = |id: &str| sole.node.state().find(id).map(|task| task.serial);
     assert!((0..300).map(|n| serial(&alloc::format!("{n}"))).is_sorted());

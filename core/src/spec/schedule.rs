@@ -216,6 +216,13 @@ pub fn searches(recurrence: &Recurrence, late: Duration, also_missed: u32) -> u3
     asked.saturating_mul(far * super::cron::count(expr))
 }
 
+/// What it may take to read a schedule's calendar and find one fire time, in expressions without excluded
+/// days: these are passed one by one.
+pub fn cost(recurrence: &Recurrence) -> u32 {
+    let Rule::Cron { expr, .. } = &recurrence.rule else { return 0 };
+    super::cron::count(expr) * (1 + recurrence.details.except.len() as u32 / 16)
+}
+
 /// Says which missed fire times do not run.
 struct Judge<'a> {
     recurrence: &'a Recurrence,

@@ -14,7 +14,7 @@ use crate::id::{RunNumber, Ticket};
 use crate::limits;
 use crate::pass::{Asker, Pass};
 use crate::spec::upstream::recalled_bytes;
-use crate::spec::{NewTask, Recalled, Rule, Schedule, cron};
+use crate::spec::{NewTask, Recalled, Recurrence, Schedule, schedule};
 use crate::state::{Missed, NewLimits, Wish};
 
 /// When a refused caller should try again: a commit takes less, a full share some of them.
@@ -143,8 +143,10 @@ pub struct Admission {
     tasks: VecDeque<Staged>,
     /// What is left of submits whose calendars were too many for their turn.
     later: VecDeque<Staged>,
-    /// Cron expressions of the tasks that were taken in this turn.
+    /// What the calendars of the tasks cost that were taken in this turn.
     expressions: u32,
+    /// The same of its changes.
+    changed: u32,
     /// What the staged tasks and changes weigh.
     bytes: usize,
     /// Changes in order of arrival.
@@ -258,6 +260,15 @@ impl Admission {
         self.changes.push(asked);
     }
 
+    /// Whether this turn has time for a change that asks these calendars; if so, it is spent.
+    pub fn has_time_for<'a>(&mut self, asked: impl Iterator<Item = &'a Recurrence>) -> bool {
+        // Its first fire time, and those that have passed.
+        let cost = 4 * asked.map(schedule::cost).sum::<u32>();
+        let has = cost == 0 || self.changed < limits::EXPRESSIONS_OF_TURN_MAX;
+        self.changed += if has { cost } else { 0 };
+        has
+    }
+
     /// Whether something is staged that may take a slot at once.
     pub fn wants_slots(&self) -> bool {
         !self.tasks.is_empty() || !self.later.is_empty() || !self.changes.is_empty()
@@ -287,7 +298,7 @@ impl Admission {
 
     /// The next turn has time for calendars again.
     pub const fn end_turn(&mut self) {
-        self.expressions = 0;
+        (self.expressions, self.changed) = (0, 0);
     }
 
     /// Notes the answer to one task of a submit; the reply when it was the last.
@@ -322,10 +333,14 @@ impl Admission {
 }
 
 fn expressions(task: &NewTask) -> u32 {
-    let Schedule::Recurring(recurrence) = &task.schedule else { return 0 };
-    match &recurrence.rule {
-        Rule::Cron { expr, .. } => cron::count(expr),
-        Rule::Every { .. } => 0,
+    recurrence_of(task).map_or(0, schedule::cost)
+}
+
+/// How a task recurs.
+pub fn recurrence_of(task: &NewTask) -> Option<&Recurrence> {
+    match &task.schedule {
+        Schedule::Recurring(recurrence) => Some(recurrence),
+        Schedule::Now | Schedule::At(_) => None,
     }
 }
 

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::admission::{Asked, Errand};
+use super::admission::{Asked, Errand, recurrence_of};
 use super::replies::refused;
 use crate::ask::{Rejection, Reply, StoredTask};
 use crate::cursor::Put;
@@ -17,12 +17,12 @@ use crate::leader::dispatch::Floor;
 use crate::leader::draft::Origin;
 use crate::machine::Outbox;
 use crate::pass::Pass;
-use crate::spec::steps;
 use crate::spec::upstream::put_recalled;
+use crate::spec::{Recurrence, steps};
 use crate::state::command::codec::put_wish;
 use crate::state::view::TaskView;
 use crate::state::{
-    Again, Applied, Backfill, Command, Deed, Past, Refusal, RequestId, Rerun, State,
+    Again, Applied, Backfill, Command, Deed, Missed, Past, Refusal, RequestId, Rerun, State,
 };
 use crate::time::Timestamp;
 
@@ -83,6 +83,14 @@ impl Leader {
                 | Errand::Limit { .. }
                 | Errand::Pass { .. } => None,
             });
+            if !self.admission.has_time_for(calendars(&asked.change, target, state)) {
+                self.admission.put_back(asked);
+                // A dry run makes no entry, and the next turn comes when one is agreed.
+                if self.in_flight.is_empty() {
+                    self.drafts.touch(at);
+                }
+                continue;
+            }
             match (target, asked.past.take()) {
                 (Some(target), _) => self.plan_change(at, asked, target, state, floor, out),
                 (None, Some(stored)) => self.plan_again(at, asked, *stored, state, floor, out),
@@ -321,6 +329,22 @@ impl Leader {
             | Applied::Done => Reply::Task(was),
         }
     }
+}
+
+/// The schedules whose fire times a change asks for.
+fn calendars<'a>(
+    change: &'a Errand,
+    target: Option<RecordRef>,
+    state: &'a State,
+) -> impl Iterator<Item = &'a Recurrence> {
+    let new = if let Errand::Update { task, .. } = change { recurrence_of(task) } else { None };
+    let asks = matches!(
+        change,
+        Errand::Update { .. }
+            | Errand::Backfill { range: Some(_), .. }
+            | Errand::Resume { missed: Missed::Skip }
+    );
+    target.filter(|_| asks).and_then(|task| state.recurrence(task)).into_iter().chain(new)
 }
 
 /// The request id of a change, with a hash of what is asked for (P8.3): the task by the id that the

@@ -115,8 +115,8 @@ impl Leader {
             )
         } else if lack == WaitCode::NoFreeSlot {
             let why = format!(
-                "{runs} in queue {queue}: every worker that runs type {kind} is busy; start more \
-                 workers, or give them more --slots"
+                "{runs} in queue {queue}: every worker that runs type {kind} is busy, or does not \
+                 answer; start more workers, or give them more --slots"
             );
             (TroubleKind::Late, why)
         } else {
@@ -148,7 +148,10 @@ impl Leader {
         } else if kind == steps::KIND {
             (WaitCode::NoFreeSlot, "its steps are about to begin".into())
         } else if met {
-            (WaitCode::NoFreeSlot, "every worker that could run it is busy".into())
+            (
+                WaitCode::NoFreeSlot,
+                "every worker that could run it is busy, or does not answer".into(),
+            )
         } else if served {
             let slots = (needs.more_slots > 0).then(|| format!("{} slots", needs.slots()).into());
             let all: Vec<Box<str>> = needs.require.iter().cloned().chain(slots).collect();

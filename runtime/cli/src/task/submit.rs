@@ -84,6 +84,7 @@ impl SubmitArgs {
                 .hint("submit it without --wait; `dtask task wait ID --run N` waits for one run"));
         }
         let why_skipped = match spec.after_task.is_empty() {
+            _ if recurring => "its schedule names no moment that is still to come",
             true => "another one of its key waits",
             false => "what it comes after has ended otherwise than it wants",
         };
@@ -92,6 +93,12 @@ impl SubmitArgs {
             out.show(&accepted, |accepted| accepted.id.clone())?;
             if accepted.created && accepted.status() == TaskStatus::Skipped {
                 let id = &accepted.id;
+                if recurring {
+                    let why = format!("task {id} never fires: {why_skipped}");
+                    let remedy =
+                        format!("`dtask task delete {id}`, then submit it with other times");
+                    return Err(Failure::new(code::REFUSED, why).hint(remedy));
+                }
                 out::note(&format!("note: task {id} is skipped: {why_skipped}"));
             }
             if let Some(how) = ended_before(&accepted) {
