@@ -196,6 +196,12 @@ fn why_not(office: &Office) -> Result<()> {
     office.browser.click(".stands a", "train")?;
     office.shows("gpu=a100")?;
     office.shows("Look at the workers")?;
+    // Only the leader knows why, and lists tell it at each node.
+    for node in office.cluster.ids() {
+        let port = office.cluster.http_port(node);
+        office.browser.open(&format!("http://127.0.0.1:{port}/tasks?status=ready"))?;
+        office.shows("gpu=a100")?;
+    }
     office.quiet("a wait")
 }
 

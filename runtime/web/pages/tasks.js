@@ -64,12 +64,16 @@ function schedule(task, at) {
   </tr>`;
 }
 
+/** Only the leader knows the workers. @param {any} task */
+const untold = (task) => task.status === 'ready' && !task.wait;
+
 /** @param {any} task @param {At} at */
 function single(task, at) {
   const run = task.last_run;
   const due = task.wait?.code === 'not_due';
   // When it is due says the next column.
-  const why = task.status === 'failed' ? run?.reason : due ? '' : task.wait?.message;
+  const told = untold(task) && at.got.why?.tasks.find((/** @type {any} */ it) => it.id === task.id);
+  const why = task.status === 'failed' ? run?.reason : due ? '' : (told || task).wait?.message;
   const moment = due ? task.next_run_at : (task.finished_at ?? run?.started_at ?? task.created_at);
   return html`<tr>
     <td class="box">${box(at, task.id)}</td>
@@ -111,6 +115,10 @@ export default {
     const ids = ofSchedules(at) ? tasks.slice(0, 100).map((/** @type {any} */ task) => task.id) : [];
     return {
       main: `/v1/tasks${at.search}`,
+      why:
+        !ofSchedules(at) &&
+        tasks.some(untold) &&
+        `/v1/tasks${at.search}${at.search ? '&' : '?'}consistency=linearizable`,
       strips: ids.length && `/v1/runs${query({ task_id: ids.join(','), latest: 20 })}`,
       ...explained(tasks),
     };
