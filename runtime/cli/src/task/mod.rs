@@ -160,7 +160,8 @@ pub(crate) enum TaskCommand {
         /// This run
         #[arg(long, value_name = "N")]
         run: Option<u32>,
-        /// What the new run gets instead of the task's payload: TEXT, @FILE, or - for standard input
+        /// What the new run gets instead of the task's payload: TEXT, @FILE, or - for standard input. One that
+        /// the failed run had of its own was not kept: give it again
         #[arg(long, value_name = "TEXT|@FILE|-")]
         payload: Option<String>,
         /// Run those steps again too that had succeeded
