@@ -10,12 +10,16 @@ use dtask_tests::{files, root, text};
 type Names = BTreeSet<String>;
 
 /// What the page says of each bound, in its order.
-const LIMITS: [(&str, u64); 25] = [
+const LIMITS: [(&str, u64); 26] = [
     ("a payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("a result", limits::RESULT_BYTES_MAX as u64),
     ("the kept log of an attempt", limits::OUTPUT_TAIL_BYTES_MAX as u64),
     ("an attempt's error text", limits::ERROR_BYTES_MAX as u64),
     ("tasks in a batch", limits::BATCH_TASKS_MAX as u64),
+    (
+        "tasks, steps, tags and other items of lists in one gRPC message",
+        dtask_proto::PARTS_MAX as u64,
+    ),
     ("a batch: payloads over gRPC, the body over HTTP", limits::BATCH_BYTES_MAX as u64),
     ("a gRPC message, an HTTP body with one task", limits::MESSAGE_BYTES_MAX as u64),
     ("an id, name, type, queue, owner, tag or label", limits::NAME_CHARS_MAX as u64),
