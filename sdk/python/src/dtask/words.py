@@ -237,7 +237,7 @@ class Words:
 
     async def resume(self, id: str, missed: Literal["skip", "run"] = "skip") -> Task:
         """Lets a paused task go on, without the fire times that have passed, or with them."""
-        number = getattr(w, f"MISSED_{missed.upper()}")
+        number = getattr(t, f"MISSED_{missed.upper()}")
         return await self._task("ResumeTask", w.ResumeTaskRequest(id=id, missed=number))
 
     async def delete(self, id: str, *, cancel: bool = False) -> Task:
