@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use dtask_core::limits::HEADERS_MAX;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::time::Sleep;
 use tokio_rustls::server::TlsStream;
@@ -94,24 +94,28 @@ pub(crate) enum Line {
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// How every TLS connection begins.
 const TLS: u8 = 0x16;
-/// How gRPC begins without it.
-const HTTP2: u8 = b'P';
-/// Empty settings, and a farewell for the reason INADEQUATE_SECURITY.
-const GO_AWAY: &[u8] = b"\0\0\0\x04\0\0\0\0\0\0\0\x08\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0c";
+/// How gRPC begins without it; no request of HTTP/1 does.
+const HTTP2: [u8; 3] = *b"PRI";
+/// Empty settings, before which some callers say nothing.
+const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
+/// The kind of frame that begins a call.
+const HEADERS: u8 = 1;
+/// A farewell for the reason INADEQUATE_SECURITY.
+const GO_AWAY: &[u8] = b"\0\0\x08\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0c";
+/// What is read of a caller who does not encrypt.
+const UNENCRYPTED_BYTES_MAX: u64 = 128 << 10;
 const GO_BY_HTTPS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
     this node speaks https alone\n";
 
 /// Greets whoever has connected as the node's door does; `None` when they do not come to terms.
-pub(crate) async fn greet(mut connection: Guarded) -> Option<Line> {
+pub(crate) async fn greet(connection: Guarded) -> Option<Line> {
     let guest = connection.guest.clone();
     let Some(locks) = guest.room.door.locks() else { return Some(Line::Plain(connection)) };
     let greeting = async {
         let first = poll_fn(|context| connection.poll_first(context)).await?;
         if first != TLS {
-            let word = if first == HTTP2 { GO_AWAY } else { GO_BY_HTTPS };
-            connection.write_all(word).await?;
-            connection.shutdown().await?;
+            send_away(connection).await?;
             return Err(io::Error::new(ErrorKind::InvalidData, "it does not encrypt"));
         }
         locks.open(connection).await
@@ -129,6 +133,29 @@ pub(crate) async fn greet(mut connection: Guarded) -> Option<Line> {
         }
         Err(_) => None,
     }
+}
+
+/// Tells a caller that he must encrypt. He hears the reason only when a call of his is under way, and a
+/// connection that is closed with bytes unread is reset: so he speaks first, and last.
+async fn send_away(connection: Guarded) -> io::Result<()> {
+    let mut line = connection.take(UNENCRYPTED_BYTES_MAX);
+    let mut begin = [0; HTTP2.len()];
+    line.read_exact(&mut begin).await?;
+    let word = if begin == HTTP2 {
+        line.get_mut().write_all(SETTINGS).await?;
+        let (mut rest, mut head) = ((PREFACE_BYTES - HTTP2.len()) as u64, [0; 9]);
+        while head[3] != HEADERS {
+            tokio::io::copy(&mut (&mut line).take(rest), &mut tokio::io::sink()).await?;
+            line.read_exact(&mut head).await?;
+            rest = u32::from_be_bytes([0, head[0], head[1], head[2]]).into();
+        }
+        GO_AWAY
+    } else {
+        GO_BY_HTTPS
+    };
+    line.get_mut().write_all(word).await?;
+    line.get_mut().shutdown().await?;
+    tokio::io::copy(&mut line, &mut tokio::io::sink()).await.map(drop)
 }
 
 impl Line {
