@@ -230,7 +230,8 @@ fn an_id_that_a_formed_cluster_has_already_is_refused() -> Result<()> {
     let mut stage = Stage::new()?;
     stage.node("one", 1, one, &[(1, one), (2, two)])?;
     stage.node("two", 2, two, &[(1, one), (2, two)])?;
-    stage.says("two", &["cluster formed"])?;
+    // Node 1 is the one that is asked: it must have heard that the cluster is there.
+    stage.says("one", &["term=", "this node"])?;
     stage.node("other", 2, other, &[(1, one), (2, other)])?;
     stage.says("other", &["knows node 2 by another data directory", "start this one with the --id"])
 }
