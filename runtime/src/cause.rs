@@ -1,7 +1,7 @@
 //! What went wrong, in the words of whoever noticed first.
 
 /// The innermost cause: "connection refused" rather than "transport error".
-pub(crate) fn cause(error: &dyn std::error::Error) -> String {
+pub fn cause(error: &dyn std::error::Error) -> String {
     let mut inner = error;
     while let Some(source) = inner.source() {
         inner = source;

@@ -1,9 +1,9 @@
 //! Thin shells around the machines of `dtask-core`: they wait, perform effects, and answer.
 //!
 //! `host` drives a scheduler node: its turns, its inbox, its peers. `calls` is what callers may do, and
-//! `grpc` and `http` are the two doors to it, for which `api` crosses between wire and domain; `room`
-//! bounds who comes in. `log_store` and `history` are the disks behind a node. `serve` makes a process of
-//! all that, `dev` several, and `work` drives a worker. `client` and `bench` call a cluster. What
+//! `grpc` is a door to it, for which `api` crosses between wire and domain; `room`
+//! bounds who comes in. `log_store` and `history` are the disks behind a node. `dtask-server` makes a process
+//! of all that, and `work` drives a worker. `client` and `bench` call a cluster. What
 //! must also run under madsim names no process, no SQL and no socket of its own.
 
 pub mod address;
@@ -11,25 +11,21 @@ pub mod api;
 #[cfg(not(madsim))]
 pub mod bench;
 pub mod calls;
-mod cause;
+pub mod cause;
 pub mod client;
 pub mod clock;
-#[cfg(not(madsim))]
-pub mod dev;
 pub mod door;
 #[cfg(not(madsim))]
 pub mod files;
 pub mod grpc;
 pub mod history;
 pub mod host;
-pub mod http;
 pub mod log_store;
 pub mod net;
-mod percent;
+pub mod percent;
 pub mod ports;
 #[cfg(not(madsim))]
-pub(crate) mod room;
-pub mod serve;
+pub mod room;
 #[cfg(not(madsim))]
 pub mod this_thread;
 pub mod work;

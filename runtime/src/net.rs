@@ -15,11 +15,12 @@ use crate::door::Door;
 #[cfg(not(madsim))]
 #[derive(Debug)]
 pub struct Socket {
-    pub(crate) listener: std::net::TcpListener,
+    /// The port.
+    pub listener: std::net::TcpListener,
     /// The admin socket, beside the gRPC port of a closed node.
-    pub(crate) admin: Option<std::os::unix::net::UnixListener>,
+    pub admin: Option<std::os::unix::net::UnixListener>,
     /// All of a node's connections share one room, whatever port they come to.
-    pub(crate) room: Arc<crate::room::Room>,
+    pub room: Arc<crate::room::Room>,
 }
 
 /// Where a node listens: simulated sockets are bound by whoever accepts.
@@ -27,7 +28,7 @@ pub struct Socket {
 pub type Socket = std::net::SocketAddr;
 
 /// The door of whoever listens there.
-pub(super) fn door(socket: &Socket) -> Arc<Door> {
+pub fn door(socket: &Socket) -> Arc<Door> {
     #[cfg(not(madsim))]
     return socket.room.door().clone();
     #[cfg(madsim)]
@@ -85,7 +86,7 @@ pub(crate) async fn reach(endpoint: &Endpoint) -> Result<Channel, tonic::transpo
 }
 
 /// Places for the connections that a node makes for its callers' streams.
-pub(super) fn outgoing(socket: &Socket) -> Arc<Semaphore> {
+pub fn outgoing(socket: &Socket) -> Arc<Semaphore> {
     #[cfg(not(madsim))]
     return socket.room.outgoing();
     #[cfg(madsim)]
@@ -142,7 +143,7 @@ async fn dial(address: &str) -> Result<Channel, Status> {
 
 /// What a node said, or what its silence means: a closed door sends those away who do not encrypt, for a
 /// reason that only HTTP/2 has a word for.
-pub(crate) fn said(status: &Status) -> &str {
+pub fn said(status: &Status) -> &str {
     if is_closed(status) {
         "it lets in whoever shows a token or the cluster's key"
     } else {

@@ -2,7 +2,7 @@
 
 /// The bytes that a text stands for, and whether each `%` began an escape. One that does not stands
 /// for itself.
-pub(crate) fn decode(text: &str) -> (Vec<u8>, bool) {
+pub fn decode(text: &str) -> (Vec<u8>, bool) {
     let (mut bytes, mut sound) = (Vec::with_capacity(text.len()), true);
     let mut rest = text.as_bytes();
     while let [first, tail @ ..] = rest {

@@ -7,16 +7,16 @@ use dtask_tests::{files, root, text};
 /// The floors of a house, from the ground up: a room, and the rooms that it names. Each stands above
 /// all that it names. Everyone may name the ground.
 struct House {
-    folder: &'static str,
+    folders: &'static [&'static str],
     /// How its code names its rooms.
-    prefix: &'static str,
+    prefixes: &'static [&'static str],
     ground: &'static [&'static str],
     rooms: &'static [(&'static str, &'static [&'static str])],
 }
 
 const CORE: House = House {
-    folder: "core/src",
-    prefix: "crate::",
+    folders: &["core/src"],
+    prefixes: &["crate::"],
     ground: &["id", "time", "limits", "rng", "machine", "member", "namespace", "pass"],
     rooms: &[
         ("cursor", &[]),
@@ -37,8 +37,8 @@ const CORE: House = House {
 };
 
 const STATE: House = House {
-    folder: "core/src/state",
-    prefix: "crate::state::",
+    folders: &["core/src/state"],
+    prefixes: &["crate::state::"],
     ground: &["view"],
     rooms: &[
         ("rows", &[]),
@@ -56,8 +56,8 @@ const STATE: House = House {
 };
 
 const RUNTIME: House = House {
-    folder: "runtime/src",
-    prefix: "crate::",
+    folders: &["runtime/src", "runtime/server/src"],
+    prefixes: &["crate::", "dtask_runtime::"],
     ground: &["address", "api", "cause", "clock", "door", "files", "percent", "this_thread"],
     rooms: &[
         ("ports", &[]),
@@ -93,14 +93,15 @@ fn arrows_against(house: &House) -> Vec<String> {
     let mut unused = Vec::new();
     for (room, named) in house.rooms {
         for upward in named.iter().filter(|other| !below.contains(other)) {
-            wrong.push(format!("{}: {room} stands below {upward}", house.folder));
+            wrong.push(format!("{}: {room} stands below {upward}", house.folders[0]));
         }
         below.push(room);
         unused.extend(named.iter().map(|other| (*room, *other)));
     }
-    for path in files(house.folder, "rs") {
+    let inside = |folder| files(folder, "rs").into_iter().map(move |path| (folder, path));
+    for (folder, path) in house.folders.iter().copied().flat_map(inside) {
         let (name, source) = text(&path);
-        let place = name.trim_start_matches(house.folder).trim_start_matches('/');
+        let place = name.trim_start_matches(folder).trim_start_matches('/');
         let room = place.split('/').next().unwrap_or_default().trim_end_matches(".rs");
         if place.contains("tests") || ["lib", "mod"].contains(&room) {
             continue;
@@ -113,7 +114,7 @@ fn arrows_against(house: &House) -> Vec<String> {
                 continue;
             }
         };
-        for (line, path) in paths(&source, house.prefix) {
+        for (line, path) in house.prefixes.iter().flat_map(|prefix| paths(&source, prefix)) {
             let other = path.split("::").next().unwrap_or_default();
             unused.retain(|arrow| *arrow != (room, other));
             let is_room = house.rooms.iter().any(|(one, _)| *one == other);

@@ -8,7 +8,7 @@ use dtask_core::spec::NewTask;
 use dtask_core::spec::draft::check_id;
 use dtask_proto::v1;
 use dtask_runtime::api::json;
-use dtask_runtime::http::input;
+use dtask_server::http::input;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -31,8 +31,8 @@ use dtask_runtime::client::{calls, fail};
 use dtask_runtime::door::access::Access;
 use dtask_runtime::door::identity::{self, Identity};
 use dtask_runtime::door::proof::Proof;
-use dtask_runtime::serve::config::GRPC;
 use dtask_runtime::this_thread;
+use dtask_server::serve::config::GRPC;
 
 use args::{Command, ConfigCommand, Line, Shared};
 use calls::Calls;
@@ -276,8 +276,9 @@ mod tests {
     fn no_text_promises_a_command_that_does_not_exist() {
         let line = Line::command();
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let mut folders =
-            ["runtime/src", "runtime/cli", "docs", "proto"].map(|it| root.join(it)).to_vec();
+        let mut folders = ["runtime/src", "runtime/server", "runtime/cli", "docs", "proto"]
+            .map(|it| root.join(it))
+            .to_vec();
         let mut texts = vec![root.join("README.md"), root.join("ARCHITECTURE.md")];
         while let Some(folder) = folders.pop() {
             for path in std::fs::read_dir(folder).expect("it is there").flatten() {

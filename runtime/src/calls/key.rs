@@ -12,11 +12,11 @@ use crate::api::Fault;
 use crate::api::spec::wrong_fields;
 
 /// The longest id, in characters.
-pub(crate) const ID_MAX: usize = limits::NAME_CHARS_MAX;
+pub const ID_MAX: usize = limits::NAME_CHARS_MAX;
 /// What the place in a batch adds to an id: a colon and the digits of the largest place.
 const PLACE_CHARS_MAX: usize = 6;
 /// The longest id of a batch, in characters: the ids of its tasks are made of it.
-pub(crate) const REQUEST_ID_OF_BATCH_MAX: usize = ID_MAX - PLACE_CHARS_MAX;
+pub const REQUEST_ID_OF_BATCH_MAX: usize = ID_MAX - PLACE_CHARS_MAX;
 
 /// A request's id. It stands in for the ids that its tasks do not name: a repeat names the same
 /// tasks.

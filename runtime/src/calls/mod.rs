@@ -1,4 +1,4 @@
-//! What callers may do, on any surface: gRPC (`crate::grpc`) and HTTP (`crate::http`) both render
+//! What callers may do, on any surface: gRPC (`crate::grpc`) and HTTP (`dtask_server::http`) both render
 //! these functions over the schema's messages.
 //!
 //! A call is put to this node; what only the leader may do is forwarded to it, once, with the
@@ -37,11 +37,11 @@ use crate::net::Channel;
 use crate::ports::HistoryRead;
 
 pub use cluster::backup::BackupReader;
-pub(crate) use key::{ID_MAX, REQUEST_ID_OF_BATCH_MAX};
-pub(crate) use names::shortened;
+pub use key::{ID_MAX, REQUEST_ID_OF_BATCH_MAX};
+pub use names::shortened;
 pub use reads::events::EventReader;
 pub use reads::logs::LogReader;
-pub(crate) use writes::many::REQUEST_ID_OF_MANY_MAX;
+pub use writes::many::REQUEST_ID_OF_MANY_MAX;
 pub use writes::submit::fresh_id;
 
 pub use crate::door::FORWARDED;

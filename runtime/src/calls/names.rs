@@ -50,7 +50,7 @@ fn lengthen_text(home: &str, text: &mut String) {
 }
 
 /// An answer as its caller is to hear it.
-pub(crate) fn shortened<T: Any>(mut answer: T) -> T {
+pub fn shortened<T: Any>(mut answer: T) -> T {
     if let Some(home) = door::namespace() {
         Home(&home).answer(&mut answer);
     }

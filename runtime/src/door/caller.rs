@@ -11,7 +11,7 @@ use super::Visit;
 
 /// Who asks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Caller {
+pub enum Caller {
     /// The door stands open: nobody is asked.
     #[default]
     Anybody,
@@ -23,7 +23,7 @@ pub(crate) enum Caller {
 
 /// Somebody who has a token, as the node that he asks knows him.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Holder {
+pub struct Holder {
     /// The name and the hash of his token.
     pub(crate) asker: Arc<Asker>,
     /// What he may do.
@@ -57,12 +57,12 @@ pub(super) fn now() -> Caller {
 }
 
 /// In which namespace he asks.
-pub(crate) fn namespace() -> Option<Arc<str>> {
+pub fn namespace() -> Option<Arc<str>> {
     NOW.try_with(|visit| visit.namespace.clone()).unwrap_or_default()
 }
 
 /// Who asks now, as the log names him.
-pub(crate) fn asker() -> Option<Arc<Asker>> {
+pub fn asker() -> Option<Arc<Asker>> {
     match now() {
         Caller::Anybody => None,
         Caller::Key => Some(KEY_HOLDER.clone()),
@@ -71,7 +71,7 @@ pub(crate) fn asker() -> Option<Arc<Asker>> {
 }
 
 /// Whoever asks now, if he may not look at everything.
-pub(crate) fn confined() -> Option<Arc<Holder>> {
+pub fn confined() -> Option<Arc<Holder>> {
     match now() {
         Caller::Holder(holder) if holder.pass.is_confined() => Some(holder),
         Caller::Anybody | Caller::Key | Caller::Holder(_) => None,
@@ -80,7 +80,7 @@ pub(crate) fn confined() -> Option<Arc<Holder>> {
 
 impl Visit {
     /// What is done by `work` is done in his name.
-    pub(crate) fn asks<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+    pub fn asks<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         NOW.scope(self, work)
     }
 
@@ -139,7 +139,7 @@ fn hex(hash: &[u8; 32]) -> String {
 }
 
 /// Says in whose name a request goes to another node. One that says nothing is refused there.
-pub(crate) fn sign(metadata: &mut MetadataMap) {
+pub fn sign(metadata: &mut MetadataMap) {
     if let Some(word) = now().word().and_then(|word| word.parse().ok()) {
         metadata.insert(IN_THE_NAME_OF, word);
     }

@@ -11,7 +11,7 @@ use crate::api::{Fault, Reason, when};
 
 /// Where a browser keeps the token of whoever has logged in. Its prefix binds it to this host and to
 /// encrypted connections.
-pub(crate) const COOKIE: &str = "__Host-dtask";
+pub const COOKIE: &str = "__Host-dtask";
 
 impl Door {
     /// Lets a call in, or says why not. `shows_key` is what its connection has proven; `passed_on` that
@@ -92,7 +92,7 @@ fn text(value: &HeaderValue) -> Option<&str> {
 }
 
 /// Never says which part was wrong.
-pub(crate) fn unauthenticated() -> Fault {
+pub fn unauthenticated() -> Fault {
     Fault::new(
         Code::Unauthenticated,
         Reason::Unauthenticated,
@@ -109,7 +109,7 @@ fn beyond(Holder { asker, pass }: &Holder, least: Role) -> Fault {
 }
 
 /// Says to what a token is confined, and why that is too little.
-pub(crate) fn outside(Holder { asker, pass }: &Holder, why: &str) -> Fault {
+pub fn outside(Holder { asker, pass }: &Holder, why: &str) -> Fault {
     let list = |what: &str, words: &[Box<str>]| {
         (!words.is_empty()).then(|| format!("{what} {}", words.join(", ")))
     };

@@ -51,7 +51,7 @@ impl Identity {
         Self::of(&proof.read()?)
     }
 
-    pub(crate) fn of(papers: &Papers) -> Result<Self, String> {
+    pub fn of(papers: &Papers) -> Result<Self, String> {
         let encrypts = config(&papers.authorities, Some(papers.inner.clone()))?;
         Ok(Self { encrypts, bearer: None, authority: papers.authorities.clone() })
     }

@@ -24,7 +24,7 @@ pub(super) const VERSIONS: &[&SupportedProtocolVersion] = &[&TLS13];
 
 /// Both faces of a node.
 #[derive(Debug)]
-pub(crate) struct Locks {
+pub struct Locks {
     inner: Arc<ServerConfig>,
     outer: Arc<ServerConfig>,
     /// For the access files of callers.
@@ -36,17 +36,17 @@ pub(crate) struct Locks {
 
 /// What others are shown.
 #[derive(Debug, Default)]
-pub(crate) struct Outer {
+pub struct Outer {
     /// Names and addresses by which they reach the node.
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
     /// The organisation's own certificate and its key.
-    pub(crate) own: Option<(PathBuf, PathBuf)>,
+    pub own: Option<(PathBuf, PathBuf)>,
 }
 
 impl Locks {
     /// # Errors
     /// In words: a key or certificate that cannot be used.
-    pub(crate) fn new(papers: Papers, Outer { names, own }: Outer) -> Result<Self, String> {
+    pub fn new(papers: Papers, Outer { names, own }: Outer) -> Result<Self, String> {
         let wrong = |error: &dyn std::fmt::Display| format!("certificates: {error}");
         let Papers { authorities, inner, keys } = papers;
         let mut watched = Vec::from_iter(keys.is_none().then(|| ("--node-cert", inner.clone())));
@@ -79,7 +79,7 @@ impl Locks {
     }
 
     /// Certificates that somebody has to renew, a line each.
-    pub(crate) fn troubles(&self) -> impl Iterator<Item = String> {
+    pub fn troubles(&self) -> impl Iterator<Item = String> {
         self.watched.iter().filter_map(|(option, shown)| {
             Some(format!("the certificate of {option} {}", shown.trouble(&*self.judge)?))
         })

@@ -48,13 +48,13 @@ use tokio::sync::watch;
 #[cfg(not(madsim))]
 use caller::Holder;
 #[cfg(not(madsim))]
-pub(crate) use caller::{Caller, asker, confined, namespace, sign};
+pub use caller::{Caller, asker, confined, namespace, sign};
 #[cfg(not(madsim))]
-pub(crate) use gate::{COOKIE, outside, unauthenticated};
+pub use gate::{COOKIE, outside, unauthenticated};
 #[cfg(not(madsim))]
-pub(crate) use locks::{Locks, Outer};
+pub use locks::{Locks, Outer};
 #[cfg(not(madsim))]
-pub(crate) use roles::{Needs, needs};
+pub use roles::{Needs, needs};
 #[cfg(not(madsim))]
 pub(crate) use token::{fresh_token, sha256};
 #[cfg(not(madsim))]
@@ -62,7 +62,7 @@ pub(crate) use visit::Visit;
 
 /// Simulated callers say whole names.
 #[cfg(madsim)]
-pub(crate) const fn namespace() -> Option<Arc<str>> {
+pub const fn namespace() -> Option<Arc<str>> {
     None
 }
 
@@ -107,13 +107,13 @@ impl Door {
 
     /// One that asks everybody.
     #[cfg(not(madsim))]
-    pub(crate) fn closed(locks: Locks) -> Arc<Self> {
+    pub fn closed(locks: Locks) -> Arc<Self> {
         let (known, changed) = (RwLock::default(), watch::Sender::new(()));
         Arc::new(Self { locks: Some(locks), known, changed })
     }
 
     #[cfg(not(madsim))]
-    pub(crate) const fn locks(&self) -> Option<&Locks> {
+    pub const fn locks(&self) -> Option<&Locks> {
         self.locks.as_ref()
     }
 

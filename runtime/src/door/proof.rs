@@ -32,7 +32,7 @@ pub enum Proof {
 }
 
 /// What these files hold.
-pub(crate) struct Papers {
+pub struct Papers {
     /// Who is believed, as PEM.
     pub(super) authorities: String,
     /// What is shown to the cluster's own programs.
@@ -65,7 +65,7 @@ impl Proof {
         }
     }
 
-    pub(crate) fn read(&self) -> Result<Papers, String> {
+    pub fn read(&self) -> Result<Papers, String> {
         let (chain, key, path) = match self.clone() {
             Self::Key(path) => return Papers::of(Keys::read(&path)?),
             Self::Certificate { chain, key, authorities } => (chain, key, authorities),

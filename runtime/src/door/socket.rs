@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 pub const NAME: &str = "admin.sock";
 
 /// Listens in a directory whose lock this process holds: so a socket that is there is a dead node's.
-pub(crate) fn bind(data: &Path) -> io::Result<UnixListener> {
+pub fn bind(data: &Path) -> io::Result<UnixListener> {
     let path = data.join(NAME);
     match fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),

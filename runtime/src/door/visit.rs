@@ -15,7 +15,7 @@ pub(super) const NAMESPACE: &str = "dtask-namespace";
 
 /// Who asks, and where.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Visit {
+pub struct Visit {
     pub(crate) caller: Caller,
     /// `None`: he says and hears whole names, as a node does that passes a call on.
     pub(crate) namespace: Option<Arc<str>>,

@@ -5,7 +5,7 @@ mod access;
 mod cluster;
 mod overview;
 mod peer;
-pub(crate) mod port;
+pub mod port;
 mod session;
 mod task;
 

@@ -13,6 +13,7 @@ use dtask_proto::v1::queue_service_server::QueueServiceServer;
 use dtask_proto::v1::task_service_server::TaskServiceServer;
 use dtask_proto::v1::worker_admin_service_server::WorkerAdminServiceServer;
 use dtask_proto::v1::worker_service_server::WorkerServiceServer;
+use futures_util::future::BoxFuture;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 
@@ -42,10 +43,13 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 const STREAMS_MAX: u32 = 10_000;
 
 /// Serves until dropped.
-pub(crate) async fn serve(socket: Socket, node: NodeHandle, calls: Arc<Calls>) {
-    if let Err(error) = accept(services(node, calls), socket).await {
-        tracing::error!(error = ?error, "gRPC ended");
-    }
+pub fn serve(socket: Socket, node: NodeHandle, calls: Arc<Calls>) -> BoxFuture<'static, ()> {
+    // Boxed: so it is compiled here, beside the crate that awaits it and not in it.
+    Box::pin(async move {
+        if let Err(error) = accept(services(node, calls), socket).await {
+            tracing::error!(error = ?error, "gRPC ended");
+        }
+    })
 }
 
 /// The port, whose calls are watched. Simulated connections are no open files.

@@ -31,7 +31,7 @@ impl NodeStatus {
     }
 
     /// A node of which nothing is known yet.
-    pub(crate) fn behind(door: Arc<Door>, id: NodeId) -> Self {
+    pub fn behind(door: Arc<Door>, id: NodeId) -> Self {
         Self {
             id,
             leads: AtomicBool::new(false),
@@ -63,7 +63,7 @@ impl NodeStatus {
     }
 
     /// Who comes in to it.
-    pub(crate) const fn door(&self) -> &Arc<Door> {
+    pub const fn door(&self) -> &Arc<Door> {
         &self.door
     }
 

@@ -32,7 +32,7 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// One call. It is over when everything that holds it is gone.
 #[derive(Debug)]
-pub(crate) struct Call {
+pub struct Call {
     guest: Arc<Guest>,
     /// In whose name it is.
     visit: Visit,
@@ -45,7 +45,7 @@ pub(crate) struct Call {
 
 impl Call {
     /// A call that `guest` has begun.
-    pub(crate) fn new(guest: Arc<Guest>, is_caller: bool, visit: Visit) -> Arc<Self> {
+    pub fn new(guest: Arc<Guest>, is_caller: bool, visit: Visit) -> Arc<Self> {
         let (works, bytes) = (AtomicBool::new(false), AtomicUsize::new(0));
         Arc::new(Self { guest, visit, is_caller, works, bytes, refused: OnceLock::new() })
     }
@@ -64,7 +64,7 @@ impl Call {
     }
 
     /// It is whole, or answered: its connection stays until it is over.
-    pub(crate) fn work(&self) -> Result<(), Crowded> {
+    pub fn work(&self) -> Result<(), Crowded> {
         if self.works.swap(true, Ordering::Relaxed) {
             return Ok(());
         }
@@ -75,7 +75,7 @@ impl Call {
     }
 
     /// Why it was refused while its request was read.
-    pub(crate) fn refused(&self) -> Option<Crowded> {
+    pub fn refused(&self) -> Option<Crowded> {
         self.refused.get().copied()
     }
 
@@ -115,7 +115,7 @@ impl Drop for Call {
 }
 
 /// A request's body on its way in.
-pub(crate) struct Received<B> {
+pub struct Received<B> {
     body: B,
     call: Arc<Call>,
     /// Until when the rest has to come; runs from the first wait for it.
@@ -123,7 +123,7 @@ pub(crate) struct Received<B> {
 }
 
 impl<B> Received<B> {
-    pub(crate) const fn new(body: B, call: Arc<Call>) -> Self {
+    pub const fn new(body: B, call: Arc<Call>) -> Self {
         Self { body, call, patience: None }
     }
 }
@@ -177,13 +177,13 @@ fn full(crowded: Crowded) -> tonic::Status {
 }
 
 /// An answer's body on its way out.
-pub(crate) struct Answered<B> {
+pub struct Answered<B> {
     body: B,
     call: Arc<Call>,
 }
 
 impl<B> Answered<B> {
-    pub(crate) const fn new(body: B, call: Arc<Call>) -> Self {
+    pub const fn new(body: B, call: Arc<Call>) -> Self {
         Self { body, call }
     }
 }
@@ -212,11 +212,11 @@ impl<B: Body + Unpin> Body for Answered<B> {
 
 /// Watches the calls of the gRPC port.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Watch;
+pub struct Watch;
 
 /// What [`Watch`] makes of the services.
 #[derive(Clone, Debug)]
-pub(crate) struct Watched<S>(S);
+pub struct Watched<S>(S);
 
 impl<S> Layer<S> for Watch {
     type Service = Watched<S>;

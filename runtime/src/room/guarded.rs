@@ -26,7 +26,7 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// A connection with its place in the room.
 #[derive(Debug)]
-pub(crate) struct Guarded {
+pub struct Guarded {
     stream: TcpStream,
     number: u64,
     guest: Arc<Guest>,
@@ -37,7 +37,7 @@ pub(crate) struct Guarded {
 }
 
 /// Waits for the next connection, and for room for it.
-pub(crate) async fn accept(listener: &TcpListener, room: &Arc<Room>) -> Guarded {
+pub async fn accept(listener: &TcpListener, room: &Arc<Room>) -> Guarded {
     loop {
         // P11.5: a crowd waits outside. Taken in, each would be answered when he has given up.
         drop(Locks::turn().await);
@@ -61,7 +61,7 @@ pub(crate) async fn accept(listener: &TcpListener, room: &Arc<Room>) -> Guarded 
 }
 
 /// Waits for the next administrator at the socket. He takes no place in the room, so no crowd keeps him out.
-pub(crate) async fn accept_admin(listener: &UnixListener, room: &Arc<Room>) -> Line {
+pub async fn accept_admin(listener: &UnixListener, room: &Arc<Room>) -> Line {
     loop {
         match listener.accept().await {
             Ok((stream, _)) if socket::is_own(&stream) => {
@@ -81,7 +81,7 @@ pub(crate) async fn accept_admin(listener: &UnixListener, room: &Arc<Room>) -> L
 
 /// A connection on which both sides have agreed how to speak.
 #[derive(Debug)]
-pub(crate) enum Line {
+pub enum Line {
     /// Through an open door.
     Plain(Guarded),
     /// Through a closed one.
@@ -109,7 +109,7 @@ const GO_BY_HTTPS: &[u8] =
     this node speaks https alone\n";
 
 /// Greets whoever has connected as the node's door does; `None` when they do not come to terms.
-pub(crate) async fn greet(connection: Guarded) -> Option<Line> {
+pub async fn greet(connection: Guarded) -> Option<Line> {
     let guest = connection.guest.clone();
     let Some(locks) = guest.room.door.locks() else { return Some(Line::Plain(connection)) };
     let greeting = async {
@@ -160,7 +160,7 @@ async fn send_away(connection: Guarded) -> io::Result<()> {
 
 impl Line {
     /// Whose calls these are.
-    pub(crate) fn guest(&self) -> &Arc<Guest> {
+    pub fn guest(&self) -> &Arc<Guest> {
         match self {
             Self::Plain(connection) => &connection.guest,
             Self::Encrypted(stream) => &stream.get_ref().0.guest,

@@ -27,8 +27,8 @@ use tonic::Code;
 use crate::api::{Fault, Reason};
 use crate::door::{Caller, Door, FORWARDED, Needs, Visit};
 
-pub(crate) use calls::{Answered, Call, Received, Watch};
-pub(crate) use guarded::{accept, accept_admin, greet};
+pub use calls::{Answered, Call, Received, Watch};
+pub use guarded::{accept, accept_admin, greet};
 
 /// The fewest connections with which a node is of use: its peers, a worker, a caller.
 const CONNECTIONS_MIN: usize = 32;
@@ -47,7 +47,7 @@ const EXPIRY_LOOK: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// The connections of one node.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub struct Room {
     door: Arc<Door>,
     began: Instant,
     connections_max: usize,
@@ -77,7 +77,7 @@ struct Guests {
 
 /// One connection.
 #[derive(Debug)]
-pub(crate) struct Guest {
+pub struct Guest {
     room: Arc<Room>,
     /// Calls at work: of everybody, and of callers alone.
     calls: AtomicUsize,
@@ -95,7 +95,7 @@ pub(crate) struct Guest {
 
 /// Why a call is refused that somebody else's calls leave no room for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Crowded {
+pub enum Crowded {
     /// So many connections of callers have calls at work.
     Connections(usize),
     /// The requests under way weigh too much.
@@ -106,7 +106,7 @@ pub(crate) enum Crowded {
 
 /// How many connections each of `nodes` in this process may hold; `None` when there are too few
 /// files for any.
-pub(crate) fn connections(files: usize, nodes: usize) -> Option<usize> {
+pub fn connections(files: usize, nodes: usize) -> Option<usize> {
     let files = (files / nodes.max(1)).saturating_sub(FILES_RESERVED);
     // Two of five files are for output that is passed on from the leader.
     let each = (files * 3 / 5).min(CONNECTIONS_MAX);
@@ -114,12 +114,12 @@ pub(crate) fn connections(files: usize, nodes: usize) -> Option<usize> {
 }
 
 /// The fewest open files with which `nodes` start.
-pub(crate) const fn files_min(nodes: usize) -> usize {
+pub const fn files_min(nodes: usize) -> usize {
     nodes * (FILES_RESERVED + CONNECTIONS_MIN * 5 / 3 + 1)
 }
 
 impl Room {
-    pub(crate) fn new(connections_max: usize, door: Arc<Door>) -> Arc<Self> {
+    pub fn new(connections_max: usize, door: Arc<Door>) -> Arc<Self> {
         Arc::new(Self {
             door,
             began: Instant::now(),
@@ -321,11 +321,7 @@ impl Guest {
     }
 
     /// Who has come in over this connection.
-    pub(crate) fn admit<B>(
-        &self,
-        needs: Needs,
-        request: &hyper::Request<B>,
-    ) -> Result<Visit, Fault> {
+    pub fn admit<B>(&self, needs: Needs, request: &hyper::Request<B>) -> Result<Visit, Fault> {
         let (headers, method, path) = (request.headers(), request.method(), request.uri().path());
         let path = &path[..path.floor_char_boundary(200)];
         let shows_key = self.shows_key.load(Ordering::Relaxed);

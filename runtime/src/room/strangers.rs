@@ -17,7 +17,7 @@ pub(super) type Strangers = Mutex<VecDeque<Weak<Guest>>>;
 
 impl Guest {
     /// It asks, perhaps without a token. Whoever did so long ago, and has shown none since, leaves.
-    pub(crate) fn knocks(self: &Arc<Self>) {
+    pub fn knocks(self: &Arc<Self>) {
         if !self.is_stranger() {
             return;
         }

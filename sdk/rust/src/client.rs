@@ -7,7 +7,7 @@ use dtask_core::client::Repeat;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, TaskStatus};
 use dtask_runtime::api::when;
-use dtask_runtime::serve::skipping::Calendar;
+use dtask_server::serve::skipping::Calendar;
 use serde::de::DeserializeOwned;
 
 use crate::line::Line;

@@ -8,10 +8,10 @@ use dtask_core::id::NodeId;
 use dtask_core::limits;
 use dtask_core::spec::text::parse_time;
 use dtask_proto::v1;
-use dtask_runtime::serve::node::{self, Running};
-use dtask_runtime::serve::skipping::Calendar;
-use dtask_runtime::serve::{HistoryChoice, Listen, ServeConfig};
 use dtask_runtime::work::{self, Drained, WorkError};
+use dtask_server::serve::node::{self, Running};
+use dtask_server::serve::skipping::Calendar;
+use dtask_server::serve::{HistoryChoice, Listen, ServeConfig};
 use tokio::task::JoinSet;
 
 use crate::context::system_time;

@@ -9,8 +9,8 @@ use dtask_core::rng::Rng;
 use dtask_runtime::history::HistoryHandle;
 use dtask_runtime::host::inbox::inbox;
 use dtask_runtime::host::turns::Ended;
-use dtask_runtime::http::origin::Names;
-use dtask_runtime::serve::life::{Life, live};
+use dtask_server::http::origin::Names;
+use dtask_server::serve::life::{Life, live};
 
 use super::clock::Skewed;
 use super::cluster::Cluster;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use dtask_core::client::Repeat;
 use dtask_proto::v1;
 use dtask_runtime::api::when::now;
-use dtask_runtime::serve::HistoryChoice;
-use dtask_runtime::serve::backup::{self, Backup, Growing};
-use dtask_runtime::serve::restore::{self, Restored};
+use dtask_server::serve::HistoryChoice;
+use dtask_server::serve::backup::{self, Backup, Growing};
+use dtask_server::serve::restore::{self, Restored};
 
 use crate::calls::Calls;
 use crate::fail::{Failure, code};

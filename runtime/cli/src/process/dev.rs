@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use dtask_runtime::api::when;
-use dtask_runtime::dev;
-use dtask_runtime::dev::{DevAddress, DevConfig};
+use dtask_server::dev;
+use dtask_server::dev::{DevAddress, DevConfig};
 
 use super::log;
 use super::log::LogFormat;

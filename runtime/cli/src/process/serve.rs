@@ -10,8 +10,8 @@ use dtask_core::limits;
 use dtask_runtime::address;
 use dtask_runtime::door::proof::Proof;
 use dtask_runtime::history::PostgresUrl;
-use dtask_runtime::serve::config::{GRPC, HTTP};
-use dtask_runtime::serve::{self, HistoryChoice, Listen, ServeConfig, ServeError};
+use dtask_server::serve::config::{GRPC, HTTP};
+use dtask_server::serve::{self, HistoryChoice, Listen, ServeConfig, ServeError};
 use rustix::fs::Mode;
 
 use super::log::{self, LogOptions};

@@ -36,7 +36,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// What a task's creation adds to the request's id: a point and its number in hexadecimal.
 const MARK_CHARS_MAX: usize = 17;
 /// The longest request id, in characters.
-pub(crate) const REQUEST_ID_OF_MANY_MAX: usize = ID_MAX - MARK_CHARS_MAX;
+pub const REQUEST_ID_OF_MANY_MAX: usize = ID_MAX - MARK_CHARS_MAX;
 
 /// Which tasks.
 enum Which {

@@ -1,0 +1,162 @@
+//! What every answer has: the node's headers, a request id, and refusals as
+//! `application/problem+json` (RFC 9457).
+
+use axum::extract::{Request, State};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, IF_MATCH, RETRY_AFTER};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use dtask_runtime::api::{Fault, Reason, json};
+use dtask_runtime::calls::shortened;
+use dtask_runtime::door;
+use serde::Serialize;
+use tonic::Code;
+
+use super::Surface;
+
+/// The longest request id that is taken over from a caller.
+const REQUEST_ID_MAX: usize = 128;
+
+/// A refused request. It becomes a body in [`dress`], which knows the request's id.
+#[derive(Clone, Debug)]
+pub(super) struct Problem(pub(super) Fault);
+
+impl From<Fault> for Problem {
+    fn from(fault: Fault) -> Self {
+        Self(fault)
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let status = self.0.http_status();
+        let mut response = StatusCode::from_u16(status)
+            .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+            .into_response();
+        response.extensions_mut().insert(self);
+        response
+    }
+}
+
+/// What a route answers.
+pub(super) type Answer = Result<Response, Problem>;
+
+/// A message as JSON.
+pub(super) fn answer(message: &(impl Serialize + Clone + 'static)) -> Answer {
+    answer_with(StatusCode::OK, message)
+}
+
+/// A message as JSON under another status.
+pub(super) fn answer_with(
+    status: StatusCode,
+    message: &(impl Serialize + Clone + 'static),
+) -> Answer {
+    let short = door::namespace().map(|_| shortened(message.clone()));
+    let body = serde_json::to_vec(short.as_ref().unwrap_or(message))
+        .map_err(|error| Fault::internal(format!("the answer cannot be written: {error}")))?;
+    Ok((status, [(CONTENT_TYPE, "application/json")], body).into_response())
+}
+
+pub(super) async fn no_such_path(uri: Uri) -> Problem {
+    let detail = format!("there is nothing at {}", uri.path());
+    Problem(Fault::new(Code::NotFound, Reason::NotFound, detail))
+}
+
+pub(super) async fn no_such_method(method: Method, uri: Uri) -> Response {
+    let detail = format!("{} does not take {method}", uri.path());
+    let problem = Problem(Fault::new(Code::Unimplemented, Reason::MethodNotAllowed, detail));
+    let mut response = problem.into_response();
+    *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
+    response
+}
+
+/// Whoever sets a condition relies on it: one that would be passed over is refused.
+fn check_condition(request: &Request) -> Result<(), Fault> {
+    let heeded = [Method::GET, Method::HEAD, Method::PUT, Method::PATCH];
+    if request.headers().contains_key(IF_MATCH) && !heeded.contains(request.method()) {
+        let hint = "leave it out; PATCH and PUT heed it";
+        return Err(Fault::invalid("If-Match", "this call knows no conditions", hint));
+    }
+    Ok(())
+}
+
+/// Puts the node's headers on every answer and renders refusals.
+pub(super) async fn dress(
+    State(surface): State<Surface>,
+    request: Request,
+    next: Next,
+) -> Response {
+    #[cfg(not(madsim))]
+    if is_grpc(request.headers()) {
+        return misdirected(&surface).await;
+    }
+    let request_id = request_id(request.headers());
+    let mut response = match check_condition(&request) {
+        Ok(()) => next.run(request).await,
+        Err(fault) => Problem(fault).into_response(),
+    };
+    if let Some(Problem(fault)) = response.extensions_mut().remove::<Problem>() {
+        render(&mut response, &fault, &request_id);
+    }
+    let status = surface.calls.status();
+    let leader = status.leader().map_or_else(String::new, |id| id.to_string());
+    let headers = response.headers_mut();
+    for (name, value) in [
+        ("dtask-node", status.id.to_string()),
+        ("dtask-leader", leader),
+        ("dtask-applied-index", status.applied().to_string()),
+        ("x-request-id", request_id),
+        // A page elsewhere can neither run a log as its script nor show an answer as its picture.
+        ("x-content-type-options", "nosniff".to_owned()),
+        ("cross-origin-resource-policy", "same-origin".to_owned()),
+    ] {
+        if let Ok(value) = HeaderValue::from_str(&value) {
+            headers.insert(HeaderName::from_static(name), value);
+        }
+    }
+    // Else a browser writes what it has preloaded to its disk, and shows that on the way back.
+    headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    response
+}
+
+#[cfg(not(madsim))]
+fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// A gRPC client (a command, a worker, another node) that was given this port is told where it
+/// should go, in its own way.
+#[cfg(not(madsim))]
+async fn misdirected(surface: &Surface) -> Response {
+    let at = surface.calls.other_port(|node| node.grpc).await;
+    Fault::new(
+        Code::FailedPrecondition,
+        Reason::WrongPort,
+        format!("this is an HTTP port; gRPC is at {at}"),
+    )
+    .into_status()
+    .into_http()
+}
+
+fn render(response: &mut Response, fault: &Fault, request_id: &str) {
+    let mut problem = json::problem(fault, request_id);
+    problem["status"] = response.status().as_u16().into();
+    *response.body_mut() = problem.to_string().into();
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+    headers.remove(axum::http::header::CONTENT_LENGTH);
+    if let Some(millis) = fault.0.retry_after {
+        // Whole seconds, and never "at once".
+        let seconds = u64::try_from(millis).unwrap_or(0).div_ceil(1_000).max(1);
+        headers.insert(RETRY_AFTER, HeaderValue::from(seconds));
+    }
+}
+
+/// The caller's own id, or a fresh one.
+fn request_id(headers: &HeaderMap) -> String {
+    let given = headers.get("x-request-id").and_then(|value| value.to_str().ok());
+    match given {
+        Some(id) if !id.is_empty() && id.len() <= REQUEST_ID_MAX => id.to_owned(),
+        _ => dtask_runtime::calls::fresh_id(),
+    }
+}

@@ -1,0 +1,125 @@
+//! The files of the web page: those in `runtime/web`, and those that a browser gets of them.
+//!
+//! A release carries the former; a debug build reads them from their folder each time, so that whoever
+//! changes one only reloads the page.
+
+use std::borrow::Cow;
+
+use super::script;
+
+/// The page.
+pub(super) const INDEX: &str = "index.html";
+/// All that a browser can get.
+pub(super) const SERVED: [&str; 7] = [
+    INDEX,
+    "app.css",
+    "first.js",
+    "icon-failing.svg",
+    "icon.svg",
+    "rest.js",
+    "vendor/lit-html/LICENSE",
+];
+
+/// Chromium compiles all of such a script at once, and so finds all of it compiled in its cache.
+const EAGER: &str = "//# allFunctionsCalledOnLoad";
+
+/// One of [`SERVED`], which no way through the folders is.
+pub(super) fn served(name: &str) -> Option<String> {
+    let bare = |name| script::bare(&read(name));
+    Some(match name {
+        "first.js" => {
+            let (link, modules) = (bare("link.js"), joined(FIRST));
+            format!("{EAGER}\n'use strict';\n{link}{modules}need('app.js');\n")
+        }
+        "rest.js" => joined(REST),
+        "app.css" => bare(name),
+        _ if SERVED.contains(&name) => read(name).into_owned(),
+        _ => return None,
+    })
+}
+
+fn joined(modules: &[&str]) -> String {
+    modules.iter().map(|name| script::module(name, &read(name))).collect()
+}
+
+#[cfg(debug_assertions)]
+fn read(name: &str) -> Cow<'static, str> {
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../web");
+    std::fs::read_to_string(folder.join(name)).unwrap_or_default().into()
+}
+
+/// Names below `runtime/web`: the modules of the first page and of a task's, the other modules, and
+/// what is no module.
+macro_rules! files {
+    (first [$($first:literal)*] rest [$($rest:literal)*] others [$($other:literal)*]) => {
+        const FIRST: &[&str] = &[$($first),*];
+        const REST: &[&str] = &[$($rest),*];
+        files! { $($first)* $($rest)* $($other)* }
+    };
+    ($($name:literal)*) => {
+        #[cfg(not(debug_assertions))]
+        fn read(name: &str) -> Cow<'static, str> {
+            Cow::Borrowed(match name {
+                $($name => include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../web/", $name)),)*
+                _ => "",
+            })
+        }
+    };
+}
+
+files! {
+    first [
+        "acts.js"
+        "ansi.js"
+        "api.js"
+        "app.js"
+        "attempt.js"
+        "bars.js"
+        "command.js"
+        "copy.js"
+        "ends.js"
+        "fires.js"
+        "frame.js"
+        "keys.js"
+        "log.js"
+        "login.js"
+        "pages/now.js"
+        "pages/task.js"
+        "parts.js"
+        "poll.js"
+        "rule.js"
+        "say.js"
+        "shape.js"
+        "strip.js"
+        "text.js"
+        "time.js"
+        "troubles.js"
+        "vendor/lit-html/lit-html.js"
+    ]
+    rest [
+        "bulk.js"
+        "dialog.js"
+        "graph.js"
+        "heat.js"
+        "pages/cluster.js"
+        "pages/edit.js"
+        "pages/errors.js"
+        "pages/execution.js"
+        "pages/executions.js"
+        "pages/fires.js"
+        "pages/missing.js"
+        "pages/queues.js"
+        "pages/tasks.js"
+        "pages/workers.js"
+        "spec.js"
+        "steady.js"
+    ]
+    others [
+        "app.css"
+        "icon-failing.svg"
+        "icon.svg"
+        "index.html"
+        "link.js"
+        "vendor/lit-html/LICENSE"
+    ]
+}

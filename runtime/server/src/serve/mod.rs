@@ -1,0 +1,30 @@
+//! `dtask serve`: one scheduler node as a process, and several of them as `dtask dev`.
+//!
+//! A thin shell: it waits, performs and answers. What a task may do is decided in `dtask_core`.
+
+#[cfg(not(madsim))]
+pub mod backup;
+#[cfg(not(madsim))]
+pub mod config;
+#[cfg(not(madsim))]
+mod door;
+#[cfg(not(madsim))]
+mod history;
+#[cfg(not(madsim))]
+mod join;
+pub mod life;
+#[cfg(not(madsim))]
+pub mod node;
+#[cfg(not(madsim))]
+pub mod restore;
+#[cfg(not(madsim))]
+pub mod skipping;
+#[cfg(all(test, not(madsim)))]
+mod tests;
+
+#[cfg(not(madsim))]
+pub use config::{HistoryChoice, Listen, ServeConfig, ServeError};
+#[cfg(not(madsim))]
+pub use dtask_runtime::log_store::is_taken as is_known;
+#[cfg(not(madsim))]
+pub use node::run;

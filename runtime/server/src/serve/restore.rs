@@ -1,0 +1,162 @@
+//! A cluster begins again: with a backup, or with what the last node of a lost majority holds, and with
+//! all that the history database knows beyond that (P14).
+
+use std::path::Path;
+
+use dtask_core::consensus::SnapshotMeta;
+use dtask_core::id::{ClusterId, NodeId};
+use dtask_core::state::{Recalled, State, Tail};
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+use dtask_runtime::history::survivor::Survivor;
+use dtask_runtime::log_store;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::backup::{self, Backup};
+use super::{HistoryChoice, door, join};
+
+/// What a directory held before it was recovered: a backup in it.
+const BEFORE: &str = "before-recovery.dtask";
+
+/// A directory that is ready.
+#[derive(Debug)]
+pub struct Restored {
+    /// Whose it is.
+    pub node: NodeId,
+    /// What history has added, if it was asked.
+    pub recalled: Option<Recalled>,
+}
+
+/// Makes `data` the directory of a node that begins a cluster with the state of a backup.
+///
+/// # Errors
+/// In words, with the remedy.
+pub async fn restore(
+    backup: Backup,
+    data: &Path,
+    history: &HistoryChoice,
+    now: Timestamp,
+) -> Result<Restored, String> {
+    if !log_store::is_empty(data) {
+        return Err(format!("--data: {} is in use: name an empty directory", data.display()));
+    }
+    begin(backup, data, history, now, None).await
+}
+
+/// P14.6: the same in the directory of a stopped node, with all that it holds. `lost` are the other
+/// members.
+///
+/// # Errors
+/// In words, with the remedy.
+pub async fn recover(
+    data: &Path,
+    lost: &[u64],
+    history: &HistoryChoice,
+    now: Timestamp,
+) -> Result<Restored, String> {
+    let file = data.join(BEFORE);
+    if let Ok(earlier) = backup::read(&file)
+        && earlier.head.cluster != backup::agreed(data)?.1.head.cluster
+    {
+        let remedy = "restore it to do that one anew, or move it away";
+        return Err(format!("{} is of an earlier recovery: {remedy}", file.display()));
+    }
+    let (own, backup, tail) = backup::take(data, &file)?;
+    if let Some((address, found)) = living(&backup.state, backup.head.cluster).await?.pop() {
+        let remedy = match found.leader {
+            Some(_) => "it knows a leader, so nothing is to be recovered: start this node again",
+            None => "start this node again if that makes a majority; else stop that one too",
+        };
+        return Err(format!("node {} answers at {address}; {remedy}", found.node_id));
+    }
+    let others: Vec<NodeId> = backup.head.meta.members.ids().filter(|id| *id != own).collect();
+    if others.is_empty() {
+        return Err(format!("node {own} is the only member, and has lost nobody: start it again"));
+    }
+    if others.iter().any(|id| !lost.contains(&id.0)) {
+        let others: Vec<String> = others.iter().map(ToString::to_string).collect();
+        let SnapshotMeta { index, term, .. } = backup.head.meta;
+        return Err(format!(
+            "--lost: the log of node {own} ends with entry {index} of term {term}. What only the others \
+             had is lost, and if they come back tasks run twice: switch them off for good, then say \
+             --lost {}",
+            others.join(",")
+        ));
+    }
+    let begun = begin(backup, data, history, now, Some(tail)).await;
+    begun.map_err(|why| {
+        format!("{why} (all that the node held is in the backup {})", file.display())
+    })
+}
+
+/// The database is handed over last, and no node starts with the directory before that: whatever fails
+/// leaves the database as it was. With a tail, the backup is of that very directory.
+async fn begin(
+    Backup { head, mut state }: Backup,
+    data: &Path,
+    history: &HistoryChoice,
+    now: Timestamp,
+    tail: Option<Tail>,
+) -> Result<Restored, String> {
+    let wrong = |error: Box<dyn std::error::Error>| format!("--history: {error}");
+    let was_closed = !state.passes().is_empty();
+    let note = format!("restored from a backup of {}", state.at());
+    let survivor = match history {
+        HistoryChoice::None => None,
+        HistoryChoice::Sqlite(path) => Some(Survivor::sqlite(path)),
+        HistoryChoice::Postgres(url) => Some(Survivor::postgres(url)),
+    };
+    let (mut recalled, mut read) = (None, None);
+    match survivor.transpose().map_err(|error| wrong(error.into()))? {
+        Some(mut survivor) => {
+            let seen = survivor.open(head.cluster, state.history_epoch()).await.map_err(wrong)?;
+            if let Some((address, _)) = living(&state, seen.cluster).await?.pop() {
+                return Err(format!(
+                    "--history: its cluster still answers at {address}: stop that, or rehearse with \
+                     --history none"
+                ));
+            }
+            if let Some(tail) = &tail
+                && survivor.belies(tail).await.map_err(wrong)?
+            {
+                state = backup::agreed(data)?.1.state;
+            }
+            let recall = survivor.recall(seen, state, now).await.map_err(wrong)?;
+            let (whole, told) = recall.finish(&note).map_err(|error| wrong(error.into()))?;
+            (state, recalled, read) = (whole, Some(told), Some((survivor, seen)));
+        }
+        None => state.begin_again(now, &note).map_err(|error| error.to_string())?,
+    }
+    let node = head.meta.heir();
+    let before = SnapshotMeta { index: state.applied_index(), ..head.meta };
+    let half = log_store::restore(data, tail.is_some(), node, &before, backup::walk(&mut state));
+    let half = half.map_err(|error| error.to_string())?;
+    if was_closed {
+        let mark = data.join(door::MARK);
+        std::fs::write(&mark, "").map_err(|error| format!("{}: {error}", mark.display()))?;
+    }
+    if let Some((mut survivor, seen)) = read {
+        survivor.hand_over(seen, half.cluster).await.map_err(wrong)?;
+    }
+    half.finish().map_err(|error| error.to_string())?;
+    Ok(Restored { node, recalled })
+}
+
+/// Nodes of `cluster` that answer where the members of a state were. One that is frozen, or does not let
+/// this program in, is not dead.
+async fn living(state: &State, cluster: ClusterId) -> Result<Vec<(String, v1::Cluster)>, String> {
+    let addresses = state.members().filter_map(|node| Some(state.addresses(node)?.0.to_owned()));
+    let addresses: Vec<String> = addresses.collect();
+    let mut found = join::look(&addresses).await;
+    for address in addresses.iter().filter(|it| found.iter().all(|(told, _)| told != *it)) {
+        if let Ok(Ok(_)) = timeout(join::LOOK_MAX, TcpStream::connect(address)).await {
+            return Err(format!(
+                "something listens at {address}, where a member was, and does not say who it is: stop it, \
+                 or show --cluster-key"
+            ));
+        }
+    }
+    found.retain(|(_, it)| it.cluster_id == format!("{:016x}", cluster.0));
+    Ok(found)
+}
