@@ -4,8 +4,8 @@
 //! [`writer`] is the trait that each kind of database implements; [`thread`] performs a node's
 //! effects on one, with retries, away from the node's loop. [`sqlite`] is the embedded database,
 //! [`postgres`] the one that several machines share. Reads are the host's
-//! [`HistoryRead`](crate::ports::HistoryRead): `queries` and `rows` say once for both what
-//! is asked and what a row means.
+//! [`HistoryRead`](crate::ports::HistoryRead): `tables`, `queries` and `rows` say once for both
+//! what is written, what is asked and what a row means.
 
 #[cfg(not(madsim))]
 mod changes;
@@ -40,6 +40,8 @@ pub mod sqlite;
 pub mod survivor;
 #[cfg(not(madsim))]
 mod sweep;
+#[cfg(not(madsim))]
+mod tables;
 pub mod thread;
 #[cfg(not(madsim))]
 mod words;

@@ -1,7 +1,8 @@
 //! Questions over all tasks, as SQL that both databases understand.
 
-use super::queries::{RUNS, signed, union};
+use super::queries::{signed, union};
 use super::sql::{Sql, Value};
+use super::tables::RUNS;
 use super::words::{STATUSES, word};
 use crate::ports::{ActQuery, BadRunQuery, HourQuery, Occasion};
 

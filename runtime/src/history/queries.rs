@@ -11,35 +11,11 @@ use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
 use super::spans::{List, Spans, Words};
+use super::tables::{ATTEMPTS, RUNS, TASKS, Table};
 use super::words::{OUTCOMES, STATUSES, word};
 use super::{more, spans};
 use crate::history::sql::{Sql, Value};
 use crate::ports::{ExecutionQuery, Found, RunQuery, TaskQuery};
-
-/// The columns of `tasks`, in the order in which the writers bind them.
-pub(super) const TASKS: &str = "id, incarnation, change, deleted, name, type, queue, status, \
-     priority, payload, at, every, starts_at, cron_expr, timezone, dst_gap, dst_fold, misfire, \
-     catch_up, overlap, max_retries, backoff, backoff_base, backoff_max, no_retry_exit, timeout, \
-     wait, wait_message, wait_since, wait_until, last_run, last_run_cause, \
-     last_run_scheduled_for, last_run_status, last_run_reason, last_run_attempts, \
-     last_run_retry_of, last_success_at, last_failure_at, consecutive_failures, runs_count, revision, created_at, \
-     updated_at, next_run_at, finished_at, owner, more";
-/// The columns of `runs`.
-pub(super) const RUNS: &str = "task_id, incarnation, run, change, cause, scheduled_for, status, reason, attempts, \
-     retry_of, execution_id, started_at, finished_at";
-/// The columns of `execution_logs`.
-pub(super) const EXECUTIONS: &str = "id, change, task_id, incarnation, run, attempt, queue, \
-     worker_id, status, stop_requested, output, log_tail, error, exit_code, scheduled_for, \
-     opened_at, started_at, finished_at";
-
-/// Columns of up to a megabyte each. Lists leave them out, so that the databases do not even read
-/// them.
-const LARGE: [&str; 3] = ["payload", "output", "log_tail"];
-
-pub(super) fn brief(columns: &str) -> String {
-    let brief: Vec<_> = columns.split(", ").filter(|column| !LARGE.contains(column)).collect();
-    brief.join(", ")
-}
 
 /// Where the writer stands.
 pub(super) const THROUGH: &str = "SELECT through FROM dtask_cursor WHERE one = 1";
@@ -68,7 +44,7 @@ pub(super) fn gap_behind(id: &str) -> Sql {
 
 /// One execution.
 pub(super) fn execution(token: Token) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {EXECUTIONS} FROM execution_logs WHERE id = "));
+    let mut sql = Sql::new(format!("SELECT {ATTEMPTS} FROM execution_logs WHERE id = "));
     sql.bind(Value::Number(signed(token.0)));
     sql
 }
@@ -90,7 +66,7 @@ fn of_task(sql: &mut Sql, id: &str) {
 
 /// The latest execution of a task, or of one of its runs.
 pub(super) fn latest_execution(task_id: &str, run: Option<RunNumber>) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {EXECUTIONS} FROM execution_logs WHERE "));
+    let mut sql = Sql::new(format!("SELECT {ATTEMPTS} FROM execution_logs WHERE "));
     of_task(&mut sql, task_id);
     if let Some(run) = run {
         sql.push(" AND run = ").bind(Value::Number(run.0.into()));
@@ -131,7 +107,7 @@ pub(super) fn found(prefix: &str, after: Option<&Found>, limit: u32) -> Sql {
     // The index of names has the second; a task without one is found by its id.
     let arms = [("id", ""), ("name", " AND name <> id")];
     union("found, created_at, id", limit, &arms, |sql, (word, named)| {
-        sql.push(format_args!("SELECT {}, {word} AS found FROM tasks", brief(TASKS)));
+        sql.push(format_args!("SELECT {}, {word} AS found FROM tasks", TASKS.brief()));
         sql.push(format_args!(" WHERE NOT deleted{named} AND {word} >= ")).text(prefix);
         sql.push(format_args!(" AND {word} < ")).text(format!("{prefix}{}", char::MAX));
         if let Some(Found { word: last, created_at, id }) = after {
@@ -198,7 +174,7 @@ fn tasks_of(
         (later(filter.created_after, after), filter.created_before)
     };
     let micros = |at: Option<Timestamp>| at.map(Timestamp::as_micros);
-    rows.select(sql, TASKS, micros(from), micros(to));
+    rows.select(sql, &TASKS, micros(from), micros(to));
     sql.push(" AND NOT deleted");
     if let Some(status) = status {
         of_status(sql, status);
@@ -287,7 +263,7 @@ fn executions_of(sql: &mut Sql, query: &ExecutionQuery, words: Words, status: Op
     let id = rows.column();
     let after = query.after.map_or(-1, |after| signed(after.0));
     let before = query.before.map(|before| signed(before.0));
-    rows.select(sql, EXECUTIONS, Some(after), before);
+    rows.select(sql, &ATTEMPTS, Some(after), before);
     sql.push(format_args!(" AND {id} > ")).bind(Value::Number(after));
     if let Some(before) = before {
         sql.push(format_args!(" AND {id} < ")).bind(Value::Number(before));
@@ -339,8 +315,8 @@ impl<'q> Rows<'q> {
 
     /// Begins the question, up to its first condition. The bounds of the column are for the spans
     /// alone: rows between them are still to be compared.
-    fn select(&self, sql: &mut Sql, columns: &str, from: Option<i64>, to: Option<i64>) {
-        sql.push(format_args!("SELECT {} FROM ", brief(columns)));
+    fn select(&self, sql: &mut Sql, columns: &Table, from: Option<i64>, to: Option<i64>) {
+        sql.push(format_args!("SELECT {} FROM ", columns.brief()));
         match &self.spans {
             Some(spans) => spans.of_rows(sql, self.table, self.column, from, to),
             None => {

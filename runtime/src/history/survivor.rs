@@ -10,9 +10,10 @@ use dtask_core::state::{self, Recall, State, Tail, Verb};
 use dtask_core::time::Timestamp;
 
 use super::claim::cluster_text;
-use super::queries::{self, EXECUTIONS, RUNS, TASKS, brief, signed};
+use super::queries::{self, signed};
 use super::rows::{self, Columns};
 use super::sql::{Sql, Value};
+use super::tables::{ATTEMPTS, RUNS, TASKS};
 use super::writer::{Cursor, Writer as _};
 use super::{PostgresReader, PostgresUrl, PostgresWriter, SqliteReader, SqliteWriter};
 use crate::ports::{ActQuery, HistoryRead};
@@ -201,7 +202,7 @@ impl Survivor {
         let (mut runs, mut from) = (Vec::new(), Some(u64::from(first.0)));
         while let Some(run) = from {
             let rest = format!(" AND run >= {run} ORDER BY run LIMIT {WINDOW}");
-            let page = self.ask(own(RUNS, "runs", rest), rows::run).await?;
+            let page = self.ask(own(&RUNS.to_string(), "runs", rest), rows::run).await?;
             from = page.get(WINDOW - 1).map(|last| u64::from(last.view.run.0) + 1);
             runs.extend(page);
         }
@@ -213,7 +214,7 @@ impl Survivor {
         for (run, count) in begun {
             // From the newest: a schedule may have years of older ones.
             let rest = format!(" AND run = {run} ORDER BY id DESC LIMIT {count}");
-            let sql = own(&brief(EXECUTIONS), "execution_logs", rest);
+            let sql = own(&ATTEMPTS.brief(), "execution_logs", rest);
             attempts.extend(self.ask(sql, rows::attempt_brief).await?);
         }
         Ok((runs, attempts))

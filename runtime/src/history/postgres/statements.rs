@@ -4,9 +4,6 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use bytes::Bytes;
-use dtask_core::spec::draft::words;
-use dtask_core::spec::{Recurrence, Rule};
 use dtask_core::state::outbox::{ActRow, AttemptRow, HistoryGap, RunRow, TaskRow};
 use dtask_core::time::Timestamp;
 use sqlx::postgres::{PgArguments, PgConnection};
@@ -14,9 +11,8 @@ use sqlx::{Arguments as _, Error, Result};
 
 use super::columns::{Moment, storable};
 use crate::history::changes::KEPT;
-use crate::history::more;
 use crate::history::queries::signed;
-use crate::history::words::{CAUSES, OUTCOMES, STATUSES, WAITS, actor, word};
+use crate::history::tables::{self, ACTS, ATTEMPTS, Kind, RUNS, TASKS, Table, Values};
 use crate::ports::Changes;
 
 /// Rows of one statement.
@@ -25,178 +21,24 @@ const ROWS_MAX: usize = 1_000;
 /// one is a multiple of this.
 const BYTES_MAX: usize = 16 << 20;
 
-/// What a column holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    Text,
-    Number,
-    Flag,
-    Bytes,
-    Time,
-}
+static UPSERT_TASKS: LazyLock<String> = LazyLock::new(|| statement(&TASKS));
+static UPSERT_RUNS: LazyLock<String> = LazyLock::new(|| statement(&RUNS));
+static UPSERT_ATTEMPTS: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS));
+static INSERT_ACTS: LazyLock<String> = LazyLock::new(|| statement(&ACTS));
 
-use Kind::{Flag, Number, Text, Time};
-
-/// A table as its upsert sees it: the columns in the order in which rows bind them.
-struct Table {
-    name: &'static str,
-    key: &'static str,
-    columns: &'static [(&'static str, Kind)],
-    /// When an existing row gives way.
-    newer: &'static str,
-}
-
-static TASKS: Table = Table {
-    name: "tasks",
-    key: "id",
-    columns: &[
-        ("id", Text),
-        ("incarnation", Number),
-        ("change", Number),
-        ("deleted", Flag),
-        ("name", Text),
-        ("type", Text),
-        ("queue", Text),
-        ("status", Text),
-        ("priority", Number),
-        ("payload", Kind::Bytes),
-        ("at", Time),
-        ("every", Number),
-        ("starts_at", Time),
-        ("cron_expr", Text),
-        ("timezone", Text),
-        ("dst_gap", Text),
-        ("dst_fold", Text),
-        ("misfire", Text),
-        ("catch_up", Number),
-        ("overlap", Text),
-        ("max_retries", Number),
-        ("backoff", Text),
-        ("backoff_base", Number),
-        ("backoff_max", Number),
-        ("no_retry_exit", Text),
-        ("timeout", Number),
-        ("wait", Text),
-        ("wait_message", Text),
-        ("wait_since", Time),
-        ("wait_until", Time),
-        ("last_run", Number),
-        ("last_run_cause", Text),
-        ("last_run_scheduled_for", Time),
-        ("last_run_status", Text),
-        ("last_run_reason", Text),
-        ("last_run_attempts", Number),
-        ("last_run_retry_of", Number),
-        ("last_success_at", Time),
-        ("last_failure_at", Time),
-        ("consecutive_failures", Number),
-        ("runs_count", Number),
-        ("revision", Number),
-        ("created_at", Time),
-        ("updated_at", Time),
-        ("next_run_at", Time),
-        ("finished_at", Time),
-        ("owner", Text),
-        ("more", Text),
-    ],
-    newer: "excluded.incarnation > tasks.incarnation \
-            OR excluded.incarnation = tasks.incarnation AND excluded.change >= tasks.change",
-};
-
-static RUNS: Table = Table {
-    name: "runs",
-    key: "task_id, incarnation, run",
-    columns: &[
-        ("task_id", Text),
-        ("incarnation", Number),
-        ("run", Number),
-        ("change", Number),
-        ("cause", Text),
-        ("scheduled_for", Time),
-        ("status", Text),
-        ("reason", Text),
-        ("attempts", Number),
-        ("retry_of", Number),
-        ("execution_id", Number),
-        ("started_at", Time),
-        ("finished_at", Time),
-    ],
-    newer: "excluded.change >= runs.change",
-};
-
-static ATTEMPTS: Table = Table {
-    name: "execution_logs",
-    key: "id",
-    columns: &[
-        ("id", Number),
-        ("change", Number),
-        ("task_id", Text),
-        ("incarnation", Number),
-        ("run", Number),
-        ("attempt", Number),
-        ("queue", Text),
-        ("worker_id", Text),
-        ("status", Text),
-        ("stop_requested", Flag),
-        ("output", Kind::Bytes),
-        ("log_tail", Kind::Bytes),
-        ("error", Text),
-        ("exit_code", Number),
-        ("scheduled_for", Time),
-        ("opened_at", Time),
-        ("started_at", Time),
-        ("finished_at", Time),
-    ],
-    newer: "excluded.change >= execution_logs.change",
-};
-
-static ACTS: Table = Table {
-    name: "dtask_audit",
-    key: "at, change",
-    columns: &[
-        ("at", Time),
-        ("change", Number),
-        ("actor", Text),
-        ("act", Text),
-        ("target", Text),
-        ("detail", Text),
-    ],
-    // It is there already.
-    newer: "false",
-};
-
-static UPSERT_TASKS: LazyLock<String> = LazyLock::new(|| TASKS.upsert());
-static UPSERT_RUNS: LazyLock<String> = LazyLock::new(|| RUNS.upsert());
-static UPSERT_ATTEMPTS: LazyLock<String> = LazyLock::new(|| ATTEMPTS.upsert());
-static INSERT_ACTS: LazyLock<String> = LazyLock::new(|| ACTS.upsert());
-
-impl Table {
-    fn upsert(&self) -> String {
-        let columns = self.columns.iter();
-        let names: Vec<_> = columns.clone().map(|(name, _)| *name).collect();
-        let arrays = columns.clone().enumerate().map(|(index, (_, kind))| {
-            let array = match kind {
-                Text => "text[]",
-                Number => "bigint[]",
-                Flag => "boolean[]",
-                Kind::Bytes => "bytea[]",
-                Time => "timestamptz[]",
-            };
-            format!("${}::{array}", index + 1)
-        });
-        let arrays: Vec<_> = arrays.collect();
-        let set: Vec<_> = names.iter().map(|name| format!("{name} = excluded.{name}")).collect();
-        format!(
-            "INSERT INTO {} ({}) SELECT * FROM unnest({}) ON CONFLICT ({}) DO UPDATE SET {} \
-             WHERE {}",
-            self.name,
-            names.join(", "),
-            arrays.join(", "),
-            self.key,
-            set.join(", "),
-            self.newer
-        )
-    }
+fn statement(table: &Table) -> String {
+    let arrays = table.columns.iter().enumerate().map(|(index, column)| {
+        let array = match column.kind {
+            Kind::Text => "text[]",
+            Kind::Number => "bigint[]",
+            Kind::Flag => "boolean[]",
+            Kind::Bytes => "bytea[]",
+            Kind::Time => "timestamptz[]",
+        };
+        format!("${}::{array}", index + 1)
+    });
+    let (name, arrays) = (table.name, arrays.collect::<Vec<_>>().join(", "));
+    format!("INSERT INTO {name} ({table}) SELECT * FROM unnest({arrays}) {}", table.on_conflict())
 }
 
 /// Notes a gap: what was dropped since the ones before it.
@@ -250,26 +92,23 @@ pub(super) async fn tasks(db: &mut PgConnection, rows: &[TaskRow]) -> Result<()>
     }
     let mut kept: Vec<usize> = newest.into_values().collect();
     kept.sort_unstable();
-    upsert(db, &TASKS, &UPSERT_TASKS, kept.into_iter().map(|index| &rows[index]), bind_task).await
+    let kept = kept.into_iter().map(|index| &rows[index]);
+    upsert(db, &TASKS, &UPSERT_TASKS, kept, |row, task| tables::task(row, task, false)).await
 }
 
 /// Upserts runs.
 pub(super) async fn runs(db: &mut PgConnection, rows: &[RunRow]) -> Result<()> {
-    upsert(db, &RUNS, &UPSERT_RUNS, rows.iter(), bind_run).await
+    upsert(db, &RUNS, &UPSERT_RUNS, rows.iter(), tables::run).await
 }
 
 /// Upserts attempts.
 pub(super) async fn attempts(db: &mut PgConnection, rows: &[AttemptRow]) -> Result<()> {
-    upsert(db, &ATTEMPTS, &UPSERT_ATTEMPTS, rows.iter(), bind_attempt).await
+    upsert(db, &ATTEMPTS, &UPSERT_ATTEMPTS, rows.iter(), tables::attempt).await
 }
 
 /// Inserts what callers did, unless it is there.
 pub(super) async fn acts(db: &mut PgConnection, rows: &[ActRow]) -> Result<()> {
-    upsert(db, &ACTS, &INSERT_ACTS, rows.iter(), |row, ActRow { number, act }| {
-        row.time(act.at).number(*number).text(actor(act)).text(act.verb.name());
-        row.text(&act.target).text(&act.detail);
-    })
-    .await
+    upsert(db, &ACTS, &INSERT_ACTS, rows.iter(), tables::act).await
 }
 
 async fn upsert<'r, R: 'r>(
@@ -312,12 +151,12 @@ enum Column<'r> {
 
 impl<'r> Rows<'r> {
     fn of(table: &Table) -> Self {
-        let columns = table.columns.iter().map(|(_, kind)| match kind {
-            Text => Column::Text(Vec::new()),
-            Number => Column::Number(Vec::new()),
-            Flag => Column::Flag(Vec::new()),
+        let columns = table.columns.iter().map(|column| match column.kind {
+            Kind::Text => Column::Text(Vec::new()),
+            Kind::Number => Column::Number(Vec::new()),
+            Kind::Flag => Column::Flag(Vec::new()),
             Kind::Bytes => Column::Bytes(Vec::new()),
-            Time => Column::Time(Vec::new()),
+            Kind::Time => Column::Time(Vec::new()),
         });
         Self { columns: columns.collect(), next: 0, rows: 0, bytes: 0 }
     }
@@ -351,28 +190,30 @@ impl<'r> Rows<'r> {
         &mut self.columns[self.next - 1]
     }
 
-    fn maybe_text(&mut self, value: Option<Cow<'r, str>>) -> &mut Self {
+    fn any_text(&mut self, value: Cow<'r, str>) -> &mut Self {
         match self.column() {
-            Column::Text(values) => values.push(value.map(storable)),
+            Column::Text(values) => values.push(Some(storable(value))),
             _ => unreachable!("rows bind columns in the table's order"),
         }
         self
     }
+}
 
+impl<'r> Values<'r> for Rows<'r> {
     fn text(&mut self, value: &'r str) -> &mut Self {
-        self.maybe_text(Some(Cow::Borrowed(value)))
+        self.any_text(value.into())
     }
 
-    fn maybe_number(&mut self, value: Option<i64>) -> &mut Self {
+    fn made_text(&mut self, value: String) -> &mut Self {
+        self.any_text(value.into())
+    }
+
+    fn signed(&mut self, value: i64) -> &mut Self {
         match self.column() {
-            Column::Number(values) => values.push(value),
+            Column::Number(values) => values.push(Some(value)),
             _ => unreachable!("rows bind columns in the table's order"),
         }
         self
-    }
-
-    fn number(&mut self, value: impl Into<u64>) -> &mut Self {
-        self.maybe_number(Some(signed(value.into())))
     }
 
     fn flag(&mut self, value: bool) -> &mut Self {
@@ -383,7 +224,7 @@ impl<'r> Rows<'r> {
         self
     }
 
-    fn bytes(&mut self, value: &'r Bytes) -> &mut Self {
+    fn bytes(&mut self, value: &'r [u8]) -> &mut Self {
         self.bytes += value.len();
         match self.column() {
             Column::Bytes(values) => values.push(value),
@@ -392,16 +233,12 @@ impl<'r> Rows<'r> {
         self
     }
 
-    fn maybe_time(&mut self, value: Option<Timestamp>) -> &mut Self {
+    fn time(&mut self, at: Timestamp) -> &mut Self {
         match self.column() {
-            Column::Time(values) => values.push(value.map(Moment)),
+            Column::Time(values) => values.push(Some(Moment(at))),
             _ => unreachable!("rows bind columns in the table's order"),
         }
         self
-    }
-
-    fn time(&mut self, value: Timestamp) -> &mut Self {
-        self.maybe_time(Some(value))
     }
 
     fn nulls(&mut self, count: usize) -> &mut Self {
@@ -415,86 +252,4 @@ impl<'r> Rows<'r> {
         }
         self
     }
-}
-
-fn bind_task<'r>(row: &mut Rows<'r>, task: &'r TaskRow) {
-    let view = &task.view;
-    let profile = &view.profile;
-    row.text(&view.id).number(view.serial).number(task.number).flag(task.deleted);
-    row.text(&view.name).text(&profile.kind).text(&profile.queue);
-    row.text(word(&STATUSES, &view.status)).number(view.priority).bytes(&view.payload);
-    row.maybe_time(view.at);
-    match &view.recurrence {
-        None => row.nulls(9),
-        Some(recurrence) => bind_recurrence(row, recurrence),
-    };
-    let retry = &profile.retry;
-    row.number(retry.max_retries).text(word(&words::BACKOFF, &retry.backoff));
-    row.number(retry.backoff_base_ms).number(retry.backoff_max_ms);
-    // JSON: [1,2].
-    row.maybe_text(Some(format!("{:?}", retry.no_retry_exit).into()));
-    row.number(profile.run_timeout_ms);
-    match &view.wait {
-        None => row.nulls(4),
-        Some(wait) => row
-            .text(word(&WAITS, &wait.code))
-            .text(&wait.message)
-            .time(wait.since)
-            .maybe_time(wait.until),
-    };
-    match &view.last_run {
-        None => row.nulls(7),
-        Some(run) => row
-            .number(run.run.0)
-            .text(word(&CAUSES, &run.cause))
-            .time(run.scheduled_for)
-            .text(word(&STATUSES, &run.status))
-            .text(&run.reason)
-            .number(run.attempts)
-            .maybe_number(run.retry_of.map(|run| i64::from(run.0))),
-    };
-    row.maybe_time(view.last_success_at).maybe_time(view.last_failure_at);
-    row.number(view.consecutive_failures).number(view.runs_count).number(view.revision);
-    row.time(view.created_at).time(view.updated_at);
-    row.maybe_time(view.next_run_at).maybe_time(view.finished_at);
-    let owner = &*profile.about.owner;
-    row.maybe_text(Some(owner).filter(|owner| !owner.is_empty()).map(Into::into));
-    row.maybe_text(more::write(view).map(Into::into));
-}
-
-/// `every` to `overlap`.
-fn bind_recurrence<'b, 'r>(row: &'b mut Rows<'r>, recurrence: &'r Recurrence) -> &'b mut Rows<'r> {
-    match &recurrence.rule {
-        Rule::Every { period_ms, start } => {
-            row.number(*period_ms).maybe_time(*start).nulls(4);
-        }
-        Rule::Cron { expr, zone, gap, fold } => {
-            row.nulls(2).text(expr).text(zone);
-            row.text(word(&words::DST_GAP, gap)).text(word(&words::DST_FOLD, fold));
-        }
-    }
-    row.text(word(&words::MISFIRE, &recurrence.misfire))
-        .number(recurrence.catch_up_ms)
-        .text(word(&words::OVERLAP, &recurrence.overlap))
-}
-
-fn bind_run<'r>(row: &mut Rows<'r>, run: &'r RunRow) {
-    let view = &run.view;
-    row.text(&run.task_id).number(run.incarnation).number(view.run.0).number(run.number);
-    row.text(word(&CAUSES, &view.cause)).time(view.scheduled_for);
-    row.text(word(&STATUSES, &view.status)).text(&view.reason).number(view.attempts);
-    row.maybe_number(view.retry_of.map(|run| i64::from(run.0)));
-    row.maybe_number(view.token.map(|token| signed(token.0)));
-    row.maybe_time(view.started_at).maybe_time(view.finished_at);
-}
-
-fn bind_attempt<'r>(row: &mut Rows<'r>, attempt: &'r AttemptRow) {
-    let view = &attempt.view;
-    row.number(view.token.0).number(attempt.number).text(&attempt.task_id);
-    row.number(attempt.incarnation).number(attempt.run.0).number(view.attempt);
-    row.text(&attempt.queue).text(&view.worker).text(word(&OUTCOMES, &view.outcome));
-    row.flag(view.stop_requested).bytes(&view.output).bytes(&view.tail).text(&view.error);
-    row.maybe_number(view.exit_code.map(i64::from));
-    row.time(view.scheduled_for).time(view.opened_at);
-    row.maybe_time(view.started_at).maybe_time(view.finished_at);
 }

@@ -5,6 +5,7 @@ use rusqlite::Connection;
 
 use super::row::Row;
 use crate::history::hours;
+use crate::history::tables::Values as _;
 
 /// Raises the sums of the hours in which the batch's rows lie.
 pub(super) fn raise(db: &Connection, batch: &HistoryBatch) -> rusqlite::Result<()> {

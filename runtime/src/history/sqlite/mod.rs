@@ -15,8 +15,6 @@ use std::time::Duration;
 use rusqlite::{Connection, OpenFlags};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 
-use super::words;
-
 pub use reader::SqliteReader;
 pub use writer::SqliteWriter;
 

@@ -5,6 +5,8 @@
 use dtask_core::time::Timestamp;
 use rusqlite::{CachedStatement, Connection, ToSql};
 
+use crate::history::tables::Values;
+
 /// Longer values are bound each time: to compare them costs as much.
 const REMEMBERED_MAX: usize = 64;
 
@@ -49,14 +51,23 @@ impl<'db> Row<'db> {
         self
     }
 
-    /// A text that each row has for itself.
-    pub(super) fn own_text(&mut self, value: &str) -> &mut Self {
+    /// Writes the row and makes ready for the next one.
+    pub(super) fn store(&mut self) -> rusqlite::Result<()> {
+        self.values = 0;
+        if let Some(error) = self.failed.take() {
+            return Err(error);
+        }
+        self.statement.raw_execute().map(drop)
+    }
+}
+
+impl Values<'_> for Row<'_> {
+    fn own_text(&mut self, value: &str) -> &mut Self {
         *self.next() = Held::Unknown;
         self.bind(value)
     }
 
-    /// A text that rows share.
-    pub(super) fn text(&mut self, value: &str) -> &mut Self {
+    fn text(&mut self, value: &str) -> &mut Self {
         match self.next() {
             Held::Text(held) if held == value => return self,
             Held::Text(held) if value.len() <= REMEMBERED_MAX => {
@@ -69,7 +80,15 @@ impl<'db> Row<'db> {
         self.bind(value)
     }
 
-    pub(super) fn bytes(&mut self, value: &[u8]) -> &mut Self {
+    fn made_text(&mut self, value: String) -> &mut Self {
+        self.text(&value)
+    }
+
+    fn flag(&mut self, value: bool) -> &mut Self {
+        self.signed(value.into())
+    }
+
+    fn bytes(&mut self, value: &[u8]) -> &mut Self {
         match self.next() {
             Held::Bytes(held) if held == value => return self,
             Held::Bytes(held) if value.len() <= REMEMBERED_MAX => {
@@ -82,7 +101,7 @@ impl<'db> Row<'db> {
         self.bind(value)
     }
 
-    pub(super) fn signed(&mut self, value: i64) -> &mut Self {
+    fn signed(&mut self, value: i64) -> &mut Self {
         match self.next() {
             Held::Number(held) if *held == value => return self,
             held => *held = Held::Number(value),
@@ -90,27 +109,11 @@ impl<'db> Row<'db> {
         self.bind(value)
     }
 
-    /// Numbers stay below 2^63 (tokens below 2^53, P7.1); one beyond is stored as the largest.
-    pub(super) fn number(&mut self, value: impl Into<u64>) -> &mut Self {
-        self.signed(i64::try_from(value.into()).unwrap_or(i64::MAX))
-    }
-
-    pub(super) fn maybe(&mut self, value: Option<i64>) -> &mut Self {
-        match value {
-            Some(value) => self.signed(value),
-            None => self.nulls(1),
-        }
-    }
-
-    pub(super) fn time(&mut self, at: Timestamp) -> &mut Self {
+    fn time(&mut self, at: Timestamp) -> &mut Self {
         self.signed(at.as_micros())
     }
 
-    pub(super) fn maybe_time(&mut self, at: Option<Timestamp>) -> &mut Self {
-        self.maybe(at.map(Timestamp::as_micros))
-    }
-
-    pub(super) fn nulls(&mut self, count: usize) -> &mut Self {
+    fn nulls(&mut self, count: usize) -> &mut Self {
         for _ in 0..count {
             match self.next() {
                 Held::Null => {}
@@ -121,14 +124,5 @@ impl<'db> Row<'db> {
             }
         }
         self
-    }
-
-    /// Writes the row and makes ready for the next one.
-    pub(super) fn store(&mut self) -> rusqlite::Result<()> {
-        self.values = 0;
-        if let Some(error) = self.failed.take() {
-            return Err(error);
-        }
-        self.statement.raw_execute().map(drop)
     }
 }

@@ -9,6 +9,7 @@ use crate::history::queries::signed;
 use crate::history::spans::{
     EXECUTION_QUEUES, List, TASK_QUEUES, TASK_TAGS, TASK_TYPES, WORKERS, tag,
 };
+use crate::history::tables::Values as _;
 
 const INSERT: &str = "INSERT OR IGNORE INTO dtask_spans (list, word, span) VALUES (?, ?, ?)";
 
