@@ -14,7 +14,7 @@ use crate::spec::Profile;
 use crate::spec::upstream::recalled_bytes;
 use crate::state::command::entry::EntryBuilder;
 use crate::state::view::{TaskStatus, TaskView};
-use crate::state::{Again, Backfill, By, Command, Create, Deed, Rerun, Update};
+use crate::state::{Backfill, By, Command, Create, Past, Rerun, Update};
 use crate::time::Timestamp;
 
 /// Why a command was proposed, and who waits for its answer.
@@ -304,17 +304,19 @@ impl Drafts {
         origins.push(origin);
     }
 
-    /// Adds a command about a task that history told of; `again.past.profile` is set here (P5.2).
-    pub fn again(
+    /// Adds a command about a task that history told of; `past.profile` is set here (P5.2).
+    pub fn past(
         &mut self,
         at: Timestamp,
         profile: &Profile,
-        mut again: Again<'_>,
+        mut command: Command<'_>,
         origin: Origin,
     ) {
-        let (builder, origins) = self.room(at, again_weight(&again));
-        again.past.profile = builder.intern(profile);
-        builder.push(&Command::Again(again));
+        let (builder, origins) = self.room(at, weight(&command));
+        if let Command::Again { past, .. } | Command::DeletePast { past, .. } = &mut command {
+            past.profile = builder.intern(profile);
+        }
+        builder.push(&command);
         origins.push(origin);
     }
 
@@ -396,7 +398,8 @@ fn weight(command: &Command<'_>) -> usize {
     const NUMBERS: usize = 64;
     match command {
         Command::Create(create) => create_weight(create),
-        Command::Again(again) => again_weight(again),
+        Command::Again { past, rerun } => past_weight(past) + rerun_weight(rerun),
+        Command::DeletePast { past, .. } => past_weight(past),
         Command::Close(close) => {
             NUMBERS + close.output.len() + close.error.len() + close.tail.len()
         }
@@ -439,13 +442,9 @@ fn rerun_weight(rerun: &Rerun<'_>) -> usize {
         + rerun.recalled.len()
 }
 
-fn again_weight(again: &Again<'_>) -> usize {
-    let reason = again.past.last_run.as_ref().map_or(0, |run| run.reason.len());
-    let deed = match &again.deed {
-        Deed::Run(rerun) => rerun_weight(rerun),
-        Deed::Delete { .. } => 0,
-    };
-    deed + REST + again.id.len() + again.past.name.len() + again.past.payload.len() + reason
+fn past_weight(past: &Past<'_>) -> usize {
+    let reason = past.last_run.as_ref().map_or(0, |run| run.reason.len());
+    REST + past.id.len() + past.name.len() + past.payload.len() + reason
 }
 
 /// A profile of its own and a recurrence, when they are there.

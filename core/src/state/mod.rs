@@ -35,8 +35,8 @@ pub use apply::{
     Applied, ApplyError, Changes, Finished, Recall, Recalled, Refusal, Survivor, Tail,
 };
 pub use command::{
-    Again, Backfill, Becomes, By, Close, Command, Create, Deed, Fire, Missed, NewLimits, Onward,
-    Open, Passed, Past, RaiseLevel, RequestId, Rerun, Start, Update, Wish,
+    Backfill, Becomes, By, Close, Command, Create, Fire, Missed, NewLimits, Onward, Open, Passed,
+    Past, RaiseLevel, RequestId, Rerun, Start, Update, Wish,
 };
 pub use index::keys::{Behind, KeyId};
 pub use index::queues::QueueId;

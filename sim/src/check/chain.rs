@@ -263,8 +263,8 @@ impl Chain {
                 promises.s8_created_was_invoked(&id, update.payload)?;
             }
             let meaning = self.ledger.take(entry, &command, answer)?;
-            if let (Meaning::Rerun { .. }, Command::Again(again)) = (meaning, &command) {
-                back.push((again.id, again.serial.0));
+            if let (Meaning::Rerun { .. }, Command::Again { past, .. }) = (meaning, &command) {
+                back.push((past.id, past.serial.0));
             }
             if meaning != Meaning::Nothing {
                 meanings.push(meaning);

@@ -82,7 +82,8 @@ pub(super) fn trims(entry: &[u8]) -> Vec<Trim> {
         | Command::Cancel { .. }
         | Command::Claim { .. }
         | Command::Trigger { .. }
-        | Command::Again(_)
+        | Command::Again { .. }
+        | Command::DeletePast { .. }
         | Command::Delete { .. }
         | Command::Update(_)
         | Command::Pause { .. }

@@ -9,7 +9,7 @@ use dtask_core::frame::{Assignment, Hello, WorkerFrame};
 use dtask_core::id::{InstanceId, SessionId};
 use dtask_core::spec::Profile;
 use dtask_core::state::command::entry::EntryRef;
-use dtask_core::state::{Again, Command, Deed, Start};
+use dtask_core::state::{Command, Start};
 
 use super::ledger::Ledger;
 use super::{Verdict, Violation, hold};
@@ -145,9 +145,7 @@ impl Offers {
                 Ok(Command::Open(open)) => by(open.target.serial.0, Some(open.instance)),
                 Ok(Command::Fire(fire)) => by(fire.target.serial.0, fire.open),
                 Ok(Command::Trigger { target, rerun }) => by(target.serial.0, rerun.open),
-                Ok(Command::Again(Again { serial, deed: Deed::Run(rerun), .. })) => {
-                    by(serial.0, rerun.open)
-                }
+                Ok(Command::Again { past, rerun }) => by(past.serial.0, rerun.open),
                 Ok(_) | Err(_) => (None, None),
             };
             let (Some(instance), Some(profile)) = (instance, profile) else { continue };

@@ -11,7 +11,7 @@ use super::replies::refused;
 use crate::ask::{Rejection, Reply, StoredTask};
 use crate::cursor::Put;
 use crate::effect::Effect;
-use crate::id::{RecordRef, Serial};
+use crate::id::RecordRef;
 use crate::leader::Leader;
 use crate::leader::dispatch::Floor;
 use crate::leader::draft::Origin;
@@ -21,9 +21,7 @@ use crate::spec::upstream::put_recalled;
 use crate::spec::{Recurrence, steps};
 use crate::state::command::codec::put_wish;
 use crate::state::view::TaskView;
-use crate::state::{
-    Again, Applied, Backfill, Command, Deed, Missed, Past, Refusal, RequestId, Rerun, State,
-};
+use crate::state::{Applied, Backfill, Command, Missed, Past, Refusal, RequestId, Rerun, State};
 use crate::time::Timestamp;
 
 impl Leader {
@@ -220,25 +218,21 @@ impl Leader {
         let StoredTask { view, as_of, before_gap } = stored;
         // Upholds S13: in the gap the task may have run again, or have been deleted, unless what the
         // state remembers of its end says that the row is right.
-        if before_gap && !state.remembers_end(&id, view.serial, Past::of(&view, as_of).ended_at) {
+        let past = Box::new(Past { id: &id, ..Past::of(&view, as_of) });
+        if before_gap && !state.remembers_end(&id, view.serial, past.ended_at) {
             return out.push(Effect::Answer { ticket, reply: Reply::Rejected(Rejection::InGap) });
         }
         let (mut open, mut told) = (None, Vec::new());
-        let deed = match &change {
+        let command = match &change {
             Errand::Rerun { wish, beside, payload, recalled, .. } => {
                 put_recalled(&mut told, recalled);
                 open = self.slot_for_new(&view.profile, state, floor);
                 let (key, payload) = (key(&id, &change), payload.as_deref());
-                Deed::Run(Rerun {
-                    wish: *wish,
-                    key,
-                    open,
-                    beside: *beside,
-                    payload,
-                    recalled: &told,
-                })
+                let rerun =
+                    Rerun { wish: *wish, key, open, beside: *beside, payload, recalled: &told };
+                Command::Again { past, rerun }
             }
-            Errand::Delete { cancel } => Deed::Delete { cancel: *cancel },
+            Errand::Delete { cancel } => Command::DeletePast { past, cancel: *cancel },
             // What has ended cannot be changed, whatever history tells; a claim has no task.
             Errand::Cancel { .. }
             | Errand::Claim { .. }
@@ -255,12 +249,6 @@ impl Leader {
             }
         };
         let (profile, was) = (view.profile.clone(), Box::new(view.clone()));
-        let again = Again {
-            id: &id,
-            serial: Serial(view.serial),
-            past: Box::new(Past::of(&view, as_of)),
-            deed,
-        };
         let origin = match change {
             Errand::Delete { .. } => Origin::Delete { ticket, was },
             Errand::Rerun { .. }
@@ -279,7 +267,7 @@ impl Leader {
             }
         };
         self.count(&origin);
-        self.drafts.again(at, &profile, again, origin);
+        self.drafts.past(at, &profile, command, origin);
     }
 
     /// The answer to a cancel, a trigger or a retry. `was` is the task as history told of it.

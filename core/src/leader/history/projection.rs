@@ -79,9 +79,9 @@ enum Phase {
     /// The next batch begins behind the cursor, once the log names this database.
     Idle { cursor: HistoryCursor, lonely_since: Option<Instant> },
     /// The database lacks what has left memory: current tasks are written again.
-    Behind { epoch: u64, again: Again },
+    Behind { epoch: u64, again: Rewrite },
     /// A batch is out that ends at `through`; behind it, tasks may have to be written again.
-    Storing { through: u64, then: Option<Again>, ask: Instant },
+    Storing { through: u64, then: Option<Rewrite>, ask: Instant },
     /// The cursor does not fit what this node has applied: a newer leader's word, or not this log's.
     /// Nothing is stored until a ReadIndex round or the end of this leadership tells which.
     Doubtful(HistoryCursor),
@@ -92,7 +92,7 @@ enum Phase {
 
 /// A walk over all current tasks, for a database that lacks changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Again {
+struct Rewrite {
     gap: HistoryGap,
     /// Where it goes on.
     slot: u64,
@@ -249,7 +249,7 @@ impl Projection {
             Phase::Idle { cursor, .. } if cursor.epoch != state.history_epoch() => {}
             // P9.5: changes have left memory that this database was to get.
             Phase::Idle { cursor, .. } if cursor.through < state.stored() => {
-                let again = Again { gap: state.gap_after(cursor.through), slot: 0 };
+                let again = Rewrite { gap: state.gap_after(cursor.through), slot: 0 };
                 self.store_again(now, cursor.epoch, again, state, out);
             }
             Phase::Idle { cursor, lonely_since } => {
@@ -306,12 +306,12 @@ impl Projection {
         &mut self,
         now: Instant,
         epoch: u64,
-        Again { gap, slot }: Again,
+        Rewrite { gap, slot }: Rewrite,
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
         let (batch, next) = state.history_again(gap, slot, limits::HISTORY_BATCH_CHANGES_MAX);
-        let then = next.map(|slot| Again { gap, slot });
+        let then = next.map(|slot| Rewrite { gap, slot });
         match then {
             // Nothing here is newer than the database: the next turn goes on from there.
             Some(again) if batch.tasks.is_empty() => self.phase = Phase::Behind { epoch, again },
@@ -324,7 +324,7 @@ impl Projection {
         now: Instant,
         epoch: u64,
         mut batch: HistoryBatch,
-        then: Option<Again>,
+        then: Option<Rewrite>,
         out: &mut Outbox<Effect>,
     ) {
         (batch.cluster, batch.epoch) = (self.cluster, epoch);

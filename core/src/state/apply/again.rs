@@ -14,7 +14,7 @@ use crate::state::index::table::id_hash;
 use crate::state::rows::record::{Body, Phase, Record, flag};
 use crate::state::rows::schedules::Series;
 use crate::state::view::{RunCause, RunView, TaskStatus};
-use crate::state::{Again, Applied, Deed, Refusal, Rerun, State, Wish};
+use crate::state::{Applied, Past, Refusal, Rerun, State, Wish};
 
 impl State {
     /// A trigger or retry; a request id that came before changes nothing (P8.3).
@@ -32,48 +32,52 @@ impl State {
         Ok(answer)
     }
 
-    /// The task comes back as it ended, if it is not here by now; then it is as any other.
+    /// The same for a task that history told of.
     pub(super) fn again(
         &mut self,
-        again: &Again<'_>,
+        past: &Past<'_>,
+        rerun: Rerun<'_>,
         table: &mut EntryProfiles<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        if let Deed::Run(rerun) = again.deed
-            && let Some(answer) = self.asked_before(rerun.key)
-        {
+        if let Some(answer) = self.asked_before(rerun.key) {
             return answer;
         }
-        let slot = match self.slot_of(again.id.as_bytes()) {
+        let target = self.come_back(past, Some(&rerun), table)?;
+        self.rerun(target, rerun, changes)
+    }
+
+    /// The task comes back as it ended, if it is not here by now; then it is as any other. It stays
+    /// away if the `rerun` for which it comes would be refused.
+    pub(super) fn come_back(
+        &mut self,
+        past: &Past<'_>,
+        rerun: Option<&Rerun<'_>>,
+        table: &mut EntryProfiles<'_>,
+    ) -> Result<RecordRef, Refusal> {
+        let slot = match self.slot_of(past.id.as_bytes()) {
             Some(slot) => slot,
             None => {
-                self.check_past(again)?;
-                self.bring_back(again, table)?
+                self.check_past(past, rerun)?;
+                self.bring_back(past, table)?
             }
         };
         let target = self.reference(slot);
         // Upholds S9: the id names another creation by now.
-        if target.serial != again.serial {
-            return Err(Refusal::Stale);
-        }
-        match again.deed {
-            Deed::Run(rerun) => self.rerun(target, rerun, changes),
-            Deed::Delete { cancel } => self.delete(target, cancel, changes),
-        }
+        if target.serial == past.serial { Ok(target) } else { Err(Refusal::Stale) }
     }
 
     /// P2.2: refuses what was planned on another creation, or would be refused once the task is
     /// back. Upholds S9.
-    fn check_past(&self, again: &Again<'_>) -> Result<(), Refusal> {
-        let past = &*again.past;
-        if again.serial.0 >= self.meta.next_serial {
+    fn check_past(&self, past: &Past<'_>, rerun: Option<&Rerun<'_>>) -> Result<(), Refusal> {
+        if past.serial.0 >= self.meta.next_serial {
             return Err(Refusal::Stale);
         }
         // Upholds S13: since history was read the task may have run again and ended anew, or a later
         // creation of the id may have come and gone.
-        match self.ids.newest(id_hash(self.key, again.id.as_bytes())) {
+        match self.ids.newest(id_hash(self.key, past.id.as_bytes())) {
             Some((number, ended))
-                if ended.serial != again.serial.0
+                if ended.serial != past.serial.0
                     || number >= past.as_of
                     || ended.ended_at != past.ended_at =>
             {
@@ -89,17 +93,13 @@ impl State {
         {
             return Err(Refusal::Malformed);
         }
-        Self::check_names(again.id, past.name)?;
+        Self::check_names(past.id, past.name)?;
         self.check_room()?;
-        match again.deed {
-            Deed::Run(rerun) => {
-                check_own(again.id)?;
-                self.check_live()?;
-                check_payload(rerun.payload)?;
-                repeated_run(rerun.wish, past.runs, |_| false).map(|_| ())
-            }
-            Deed::Delete { .. } => Ok(()),
-        }
+        let Some(rerun) = rerun else { return Ok(()) };
+        check_own(past.id)?;
+        self.check_live()?;
+        check_payload(rerun.payload)?;
+        repeated_run(rerun.wish, past.runs, |_| false).map(|_| ())
     }
 
     fn check_live(&self) -> Result<(), Refusal> {
@@ -109,14 +109,13 @@ impl State {
     /// The task's record as it ended. It counts as changed: its row is written again.
     fn bring_back(
         &mut self,
-        again: &Again<'_>,
+        past: &Past<'_>,
         table: &mut EntryProfiles<'_>,
     ) -> Result<u32, Refusal> {
-        let past = &*again.past;
         let profile = table.resolve(self, past.profile)?;
-        let serial = again.serial.0;
+        let serial = past.serial.0;
         let at = if past.at.is_some() { flag::HAS_AT } else { 0 };
-        let body = Body::task(again.id, past.name, past.payload);
+        let body = Body::task(past.id, past.name, past.payload);
         let bytes = body.bytes().len() as u64;
         let slot = self.insert_known(Record {
             serial,
@@ -134,7 +133,7 @@ impl State {
             flags: flag::RECURRING | at,
         })?;
         self.leave_out_of_walk(slot);
-        let hash = id_hash(self.key, again.id.as_bytes());
+        let hash = id_hash(self.key, past.id.as_bytes());
         self.ids.enter(hash, slot);
         self.pinned.add_record(bytes);
         let mut schedule = Series::new(past.recurrence.as_deref().cloned(), None);

@@ -108,7 +108,10 @@ impl State {
             Command::Claim { request, content } => self.claim(request, *content),
             Command::TimeOut { token, target } => self.time_out(*token, *target, changes),
             Command::Trigger { target, rerun } => self.rerun(*target, *rerun, changes),
-            Command::Again(again) => self.again(again, table, changes),
+            Command::Again { past, rerun } => self.again(past, *rerun, table, changes),
+            Command::DeletePast { past, cancel } => self
+                .come_back(past, None, table)
+                .and_then(|target| self.delete(target, *cancel, changes)),
             Command::Delete { target, cancel } => self.delete(*target, *cancel, changes),
             Command::RegisterInstance { instance, name, lease_ms } => {
                 self.register(*instance, name, *lease_ms)

@@ -11,7 +11,7 @@ use crate::spec::upstream::put_recalled;
 use crate::state::rows::codec::{put_hand, put_lease, put_run};
 use crate::state::rows::passes::put_pass;
 use crate::state::{
-    Again, Close, Command, Create, Deed, Fire, Passed, Past, RequestId, Rerun, Start, Update, Wish,
+    Close, Command, Create, Fire, Passed, Past, RequestId, Rerun, Start, Update, Wish,
 };
 
 /// Appends a command.
@@ -46,7 +46,8 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             put_record(out, *target);
             put_rerun(out, *rerun);
         }
-        Command::Again(again) => put_again(out, again),
+        Command::Again { past, rerun } => put_past(out, past, 1, |out| put_rerun(out, *rerun)),
+        Command::DeletePast { past, cancel } => put_past(out, past, 2, |out| out.put_flag(*cancel)),
         Command::Claim { request, content } => {
             out.put_u8(15);
             out.put_text(request);
@@ -193,24 +194,13 @@ fn put_start(out: &mut Vec<u8>, start: &Start) {
     }
 }
 
-fn put_again(out: &mut Vec<u8>, again: &Again<'_>) {
+/// What is done to it stands behind its id and serial, under a tag of its own.
+fn put_past(out: &mut Vec<u8>, past: &Past<'_>, tag: u8, deed: impl FnOnce(&mut Vec<u8>)) {
     out.put_u8(14);
-    out.put_text(again.id);
-    out.put_u64(again.serial.0);
-    match again.deed {
-        Deed::Run(rerun) => {
-            out.put_u8(1);
-            put_rerun(out, rerun);
-        }
-        Deed::Delete { cancel } => {
-            out.put_u8(2);
-            out.put_flag(cancel);
-        }
-    }
-    put_past(out, &again.past);
-}
-
-fn put_past(out: &mut Vec<u8>, past: &Past<'_>) {
+    out.put_text(past.id);
+    out.put_u64(past.serial.0);
+    out.put_u8(tag);
+    deed(out);
     out.put_text(past.name);
     out.put_bytes(past.payload);
     out.put_u16(past.profile);

@@ -13,8 +13,8 @@ use crate::spec::upstream::read_recalled;
 use crate::state::rows::codec::{read_hand, read_lease, read_run, read_status};
 use crate::state::rows::passes::read_pass;
 use crate::state::{
-    Again, Backfill, By, Close, Command, Create, Deed, Fire, Onward, Open, Passed, Past,
-    RaiseLevel, RequestId, Rerun, Start, Update, Wish,
+    Backfill, By, Close, Command, Create, Fire, Onward, Open, Passed, Past, RaiseLevel, RequestId,
+    Rerun, Start, Update, Wish,
 };
 
 /// Reads a command that fills `bytes`.
@@ -50,7 +50,7 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
             levels: Levels { from: from.u32()?, to: from.u32()? },
         },
         13 => Command::HistoryDropped { through: from.u64()? },
-        14 => Command::Again(read_again(&mut from)?),
+        14 => read_again(&mut from)?,
         15 => Command::Claim { request: from.text()?, content: from.u64()? },
         16 => {
             let (to, release, count) = (from.u32()?, from.text()?, from.u16()?);
@@ -144,21 +144,24 @@ fn read_passed(from: &mut Cursor<'_>) -> Result<Passed, DecodeError> {
     Ok(Passed { due: from.time()?, also_missed: from.u32()? })
 }
 
-fn read_again<'a>(from: &mut Cursor<'a>) -> Result<Again<'a>, DecodeError> {
-    Ok(Again {
-        id: from.text()?,
-        serial: Serial(from.u64()?),
-        deed: match from.u8()? {
-            1 => Deed::Run(read_rerun(from)?),
-            2 => Deed::Delete { cancel: from.flag()? },
-            other => return Err(DecodeError::Tag("a deed", other)),
-        },
-        past: Box::new(read_past(from)?),
+fn read_again<'a>(from: &mut Cursor<'a>) -> Result<Command<'a>, DecodeError> {
+    let (id, serial) = (from.text()?, Serial(from.u64()?));
+    let past = |from: &mut Cursor<'a>| read_past(id, serial, from).map(Box::new);
+    Ok(match from.u8()? {
+        1 => Command::Again { rerun: read_rerun(from)?, past: past(from)? },
+        2 => Command::DeletePast { cancel: from.flag()?, past: past(from)? },
+        other => return Err(DecodeError::Tag("a deed", other)),
     })
 }
 
-fn read_past<'a>(from: &mut Cursor<'a>) -> Result<Past<'a>, DecodeError> {
+fn read_past<'a>(
+    id: &'a str,
+    serial: Serial,
+    from: &mut Cursor<'a>,
+) -> Result<Past<'a>, DecodeError> {
     Ok(Past {
+        id,
+        serial,
         name: from.text()?,
         payload: from.bytes()?,
         profile: from.u16()?,

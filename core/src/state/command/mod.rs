@@ -77,8 +77,21 @@ pub enum Command<'a> {
         /// What is asked for.
         rerun: Rerun<'a>,
     },
-    /// Act on a task that has ended and whose body has left memory (P8.5).
-    Again(Again<'a>),
+    /// [`Self::Trigger`] of a task that has ended and left memory (P8.5). What ended stays ended: a
+    /// further run is a run of its own.
+    Again {
+        /// The task.
+        past: Box<Past<'a>>,
+        /// What is asked for.
+        rerun: Rerun<'a>,
+    },
+    /// [`Self::Delete`] of such a task: its row is marked in history.
+    DeletePast {
+        /// The task.
+        past: Box<Past<'a>>,
+        /// Also when it runs again by now.
+        cancel: bool,
+    },
     /// Give a task another spec.
     Update(Box<Update<'a>>),
     /// Hold a task's runs and stop its clock.
@@ -330,35 +343,13 @@ pub enum Missed {
     Run,
 }
 
-/// Act on an ended task as history tells it (P8.5). What ended stays ended: a further run is a run
-/// of its own.
+/// An ended task as its row in history tells it: what `apply` needs to bring its body back.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Again<'a> {
+pub struct Past<'a> {
     /// The task's id.
     pub id: &'a str,
     /// The creation that this was planned on: refused when the id names another one by now.
     pub serial: Serial,
-    /// What history tells of it.
-    pub past: Box<Past<'a>>,
-    /// What to do.
-    pub deed: Deed<'a>,
-}
-
-/// What is done to an ended task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deed<'a> {
-    /// One more run.
-    Run(Rerun<'a>),
-    /// Its row is marked in history.
-    Delete {
-        /// Also when it runs again by now.
-        cancel: bool,
-    },
-}
-
-/// An ended task as its row in history tells it: what `apply` needs to bring its body back.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Past<'a> {
     /// Display name; empty means the id.
     pub name: &'a str,
     /// Uninterpreted.
@@ -398,6 +389,8 @@ impl<'a> Past<'a> {
     /// What `view`, a row of history, tells; `profile` is the entry's to set.
     pub fn of(view: &'a TaskView, as_of: u64) -> Self {
         Self {
+            id: &view.id,
+            serial: Serial(view.serial),
             // A task without a name of its own shows its id.
             name: if view.name == view.id { "" } else { &view.name },
             payload: &view.payload,

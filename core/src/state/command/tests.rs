@@ -20,8 +20,8 @@ use crate::spec::{
 };
 use crate::state::view::{BackfillView, RunCause, RunView, TaskStatus};
 use crate::state::{
-    Again, Backfill, Becomes, By, Close, Command, Create, Deed, Fire, NewLimits, Onward, Open,
-    Passed, Past, RaiseLevel, RequestId, Rerun, Start, Update, Wish,
+    Backfill, Becomes, By, Close, Command, Create, Fire, NewLimits, Onward, Open, Passed, Past,
+    RaiseLevel, RequestId, Rerun, Start, Update, Wish,
 };
 use crate::time::Timestamp;
 
@@ -213,7 +213,7 @@ fn command(m: &Material, profile: u16) -> Command<'_> {
         9 => Command::RegisterInstance { instance, name: &m.text, lease_ms: m.numbers[1] as u32 },
         10 => Command::RetireInstance { instance },
         11 => Command::HistoryDropped { through: m.numbers[1] },
-        12 => Command::Again(again(m, profile, open)),
+        12 => again(m, profile, open),
         13 => Command::Claim { request: &m.other, content: m.numbers[0] },
         14 => Command::RaiseLevel(RaiseLevel {
             to: m.numbers[0] as u32,
@@ -300,7 +300,7 @@ fn rerun(m: &Material, open: Option<InstanceId>) -> Rerun<'_> {
     }
 }
 
-fn again(m: &Material, profile: u16, open: Option<InstanceId>) -> Again<'_> {
+fn again(m: &Material, profile: u16, open: Option<InstanceId>) -> Command<'_> {
     let time = Timestamp::from_micros(m.numbers[1] as i64);
     let last_run = RunView {
         run: RunNumber(m.small[0]),
@@ -316,6 +316,8 @@ fn again(m: &Material, profile: u16, open: Option<InstanceId>) -> Again<'_> {
     };
     let recurrence = m.recurrence.clone();
     let past = Past {
+        id: &m.text,
+        serial: Serial(m.numbers[0]),
         name: &m.other,
         payload: &m.bytes,
         profile,
@@ -333,11 +335,10 @@ fn again(m: &Material, profile: u16, open: Option<InstanceId>) -> Again<'_> {
         last_run: m.flag.then_some(last_run),
         as_of: m.numbers[3],
     };
-    let deed = match m.small[1] % 2 {
-        0 => Deed::Run(rerun(m, open)),
-        _ => Deed::Delete { cancel: m.flag },
-    };
-    Again { id: &m.text, serial: Serial(m.numbers[0]), past: Box::new(past), deed }
+    match m.small[1] % 2 {
+        0 => Command::Again { past: Box::new(past), rerun: rerun(m, open) },
+        _ => Command::DeletePast { past: Box::new(past), cancel: m.flag },
+    }
 }
 
 fn build(level: u32, at: i64, materials: &[Material]) -> (bytes::Bytes, Vec<u16>) {

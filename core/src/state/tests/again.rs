@@ -4,13 +4,11 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::{Rig, WORKER, close, create, created, profile, recurring, trigger};
-use crate::id::{RecordRef, RunNumber, Serial, Token};
+use crate::id::{RecordRef, RunNumber, Token};
 use crate::spec::{AttemptOutcome, Overlap};
 use crate::state::outbox::{RunRow, TaskRow};
 use crate::state::view::{RunCause, TaskStatus};
-use crate::state::{
-    Again, Applied, Close, Command, Create, Deed, Past, Refusal, RequestId, Rerun, Start, Wish,
-};
+use crate::state::{Applied, Close, Command, Create, Past, Refusal, RequestId, Rerun, Start, Wish};
 use crate::time::Timestamp;
 
 fn rerun(wish: Wish, request: Option<&str>) -> Rerun<'_> {
@@ -50,9 +48,12 @@ fn ended(rig: &mut Rig, id: &str, outcome: AttemptOutcome) -> TaskRow {
     row
 }
 
-fn again<'a>(rig: &Rig, row: &'a TaskRow, deed: Deed<'a>) -> Command<'a> {
-    let past = Box::new(Past::of(&row.view, rig.state.ended_end()));
-    Command::Again(Again { id: &row.view.id, serial: Serial(row.view.serial), past, deed })
+fn past<'a>(rig: &Rig, row: &'a TaskRow) -> Box<Past<'a>> {
+    Box::new(Past::of(&row.view, rig.state.ended_end()))
+}
+
+fn again<'a>(rig: &Rig, row: &'a TaskRow, rerun: Rerun<'a>) -> Command<'a> {
+    Command::Again { past: past(rig, row), rerun }
 }
 
 #[test]
@@ -84,7 +85,7 @@ fn an_ended_task_in_memory_gets_a_further_run() {
 fn a_task_that_history_alone_has_gets_a_further_run() {
     let mut rig = Rig::new();
     let row = ended(&mut rig, "a", AttemptOutcome::Cancelled);
-    let command = again(&rig, &row, Deed::Run(rerun(Wish::Retry(RunNumber(1)), None)));
+    let command = again(&rig, &row, rerun(Wish::Retry(RunNumber(1)), None));
     let (_, token) = fired(rig.one(command));
     rig.end(token, AttemptOutcome::Succeeded);
     let (tasks, runs) = rows(&rig);
@@ -105,13 +106,13 @@ fn a_task_that_history_alone_has_gets_a_further_run() {
 fn deleting_what_history_alone_has_marks_its_row_and_nothing_else() {
     let mut rig = Rig::new();
     let row = ended(&mut rig, "a", AttemptOutcome::Succeeded);
-    let command = again(&rig, &row, Deed::Delete { cancel: false });
+    let command = Command::DeletePast { past: past(&rig, &row), cancel: false };
     assert_eq!(rig.one(command), Applied::Done);
     assert_eq!((rig.state.find("a"), rig.state.is_deleted("a")), (None, true));
     let marked = rows(&rig).0.pop().expect("its row");
     assert!(marked.deleted);
     assert_eq!(marked.view, row.view);
-    let command = again(&rig, &row, Deed::Delete { cancel: false });
+    let command = Command::DeletePast { past: past(&rig, &row), cancel: false };
     assert_eq!(rig.one(command.clone()), Applied::Refused(Refusal::NotFound));
     rig.store_all();
     assert_eq!(rig.one(command), Applied::Refused(Refusal::Stale));
@@ -126,9 +127,9 @@ fn a_recurring_task_that_was_cancelled_runs_once_more_and_does_not_recur() {
     rig.one(Command::Cancel { target: task, key: None });
     let row = rows(&rig).0.pop().expect("its row");
     rig.store_all();
-    let retry = again(&rig, &row, Deed::Run(rerun(Wish::RetryLatest, None)));
+    let retry = again(&rig, &row, rerun(Wish::RetryLatest, None));
     assert_eq!(rig.one(retry), Applied::Refused(Refusal::NoSuchRun), "it never ran");
-    let (_, token) = fired(rig.one(again(&rig, &row, Deed::Run(rerun(Wish::Trigger, None)))));
+    let (_, token) = fired(rig.one(again(&rig, &row, rerun(Wish::Trigger, None))));
     rig.end(token, AttemptOutcome::Succeeded);
     let row = rows(&rig).0.pop().expect("its row");
     assert_eq!((row.view.status, row.view.next_run_at), (TaskStatus::Succeeded, None));
@@ -139,8 +140,8 @@ fn a_recurring_task_that_was_cancelled_runs_once_more_and_does_not_recur() {
 fn a_row_that_is_older_than_the_latest_end_brings_nothing_back() {
     let mut rig = Rig::new();
     let row = ended(&mut rig, "a", AttemptOutcome::Cancelled);
-    let late = again(&rig, &row, Deed::Run(rerun(Wish::Trigger, None)));
-    let (_, token) = fired(rig.one(again(&rig, &row, Deed::Run(rerun(Wish::Trigger, None)))));
+    let late = again(&rig, &row, rerun(Wish::Trigger, None));
+    let (_, token) = fired(rig.one(again(&rig, &row, rerun(Wish::Trigger, None))));
     rig.end(token, AttemptOutcome::Succeeded);
     rig.store_all();
     assert_eq!(rig.one(late), Applied::Refused(Refusal::Stale));
@@ -157,12 +158,15 @@ fn what_is_remembered_of_an_end_vouches_for_its_row_alone() {
     assert!(vouches(&rig, &row));
     assert!(!rig.state.remembers_end("a", row.view.serial + 1, end(&row)));
     rig.pass(10);
-    let (_, token) = fired(rig.one(again(&rig, &row, Deed::Run(rerun(Wish::Trigger, None)))));
+    let (_, token) = fired(rig.one(again(&rig, &row, rerun(Wish::Trigger, None))));
     rig.end(token, AttemptOutcome::Succeeded);
     let later = rows(&rig).0.pop().expect("its row");
     rig.store_all();
     assert!(vouches(&rig, &later) && !vouches(&rig, &row));
-    assert_eq!(rig.one(again(&rig, &later, Deed::Delete { cancel: false })), Applied::Done);
+    assert_eq!(
+        rig.one(Command::DeletePast { past: past(&rig, &later), cancel: false }),
+        Applied::Done
+    );
     rig.store_all();
     assert!(!vouches(&rig, &later), "it was deleted");
 }
@@ -172,7 +176,7 @@ fn an_id_that_names_another_task_by_now_brings_nothing_back() {
     let mut rig = Rig::new();
     let row = ended(&mut rig, "a", AttemptOutcome::Cancelled);
     rig.pass(3_601);
-    let late = again(&rig, &row, Deed::Run(rerun(Wish::Trigger, None)));
+    let late = again(&rig, &row, rerun(Wish::Trigger, None));
     let task = rig.submit("a");
     assert_eq!(rig.one(late.clone()), Applied::Refused(Refusal::Stale));
     let token = rig.start(task, 1);
@@ -208,7 +212,7 @@ fn only_a_run_that_exists_and_has_ended_is_repeated() {
 fn a_request_that_comes_twice_makes_one_run() {
     let mut rig = Rig::new();
     let row = ended(&mut rig, "a", AttemptOutcome::Cancelled);
-    let ask = |wish, request| Deed::Run(rerun(wish, request));
+    let ask = |wish, request| rerun(wish, request);
     let first = again(&rig, &row, ask(Wish::RetryLatest, Some("r1")));
     let (_, token) = fired(rig.one(first.clone()));
     assert_eq!(rig.one(first.clone()), Applied::Repeated { live: None });

@@ -9,9 +9,7 @@ use crate::limits;
 use crate::spec::{AttemptOutcome, Overlap, Rule};
 use crate::state::snapshot::Loader;
 use crate::state::view::TaskStatus;
-use crate::state::{
-    Again, Applied, Command, Create, Deed, Fire, Passed, Past, Refusal, Rerun, Start, Update,
-};
+use crate::state::{Applied, Command, Create, Fire, Passed, Past, Refusal, Rerun, Start, Update};
 use crate::time::Timestamp;
 
 fn seconds(seconds: i64) -> Timestamp {
@@ -234,8 +232,8 @@ fn a_repeat_of_the_first_spec_is_a_repeat_also_when_history_alone_has_the_task()
     assert_eq!(rig.one(first()), Applied::Repeated { live: None });
     // It runs again, and ends again.
     let past = Box::new(Past::of(&row, rig.state.ended_end()));
-    let deed = Deed::Run(Rerun { open: Some(WORKER), ..Rerun::default() });
-    let again = Command::Again(Again { id: "a", serial: task.serial, past, deed });
+    let rerun = Rerun { open: Some(WORKER), ..Rerun::default() };
+    let again = Command::Again { past, rerun };
     let Applied::Fired { opened: Some(token), .. } = rig.one(again) else { panic!("it runs") };
     let back = rig.state.find("a");
     assert_eq!(rig.one(first()), Applied::Repeated { live: back });

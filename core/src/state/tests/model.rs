@@ -152,7 +152,10 @@ impl Model {
             }
             Command::TimeOut { token, target } => self.time_out(*token, *target),
             Command::Trigger { target, rerun } => self.rerun(*target, *rerun),
-            Command::Again(again) => self.again(again),
+            Command::Again { past, rerun } => self.again(past, *rerun),
+            Command::DeletePast { past, cancel } => {
+                self.come_back(past, None).and_then(|target| self.delete(target, *cancel))
+            }
             Command::Delete { target, cancel } => self.delete(*target, *cancel),
             Command::RegisterInstance { instance, .. } => {
                 self.instances.insert(*instance, false);

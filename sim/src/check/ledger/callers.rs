@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use dtask_core::id::RecordRef;
 use dtask_core::pass::{Pass, Role};
 use dtask_core::spec::Profile;
-use dtask_core::state::{Again, Deed, Rerun};
+use dtask_core::state::Rerun;
 use dtask_core::state::{Applied, Backfill, By, Command, Refusal, Start};
 use dtask_core::time::Timestamp;
 
@@ -131,10 +131,10 @@ impl Ledger {
         };
         let tables = match command {
             Command::Create(create) => vec![Some(xxh3_64(create.payload))],
-            Command::Again(Again { deed: Deed::Run(Rerun { payload: Some(_), .. }), .. }) => {
-                Vec::new()
+            Command::Again { rerun: Rerun { payload: Some(_), .. }, .. } => Vec::new(),
+            Command::Again { past, .. } | Command::DeletePast { past, .. } => {
+                vec![Some(xxh3_64(past.payload))]
             }
-            Command::Again(again) => vec![Some(xxh3_64(again.past.payload))],
             Command::Update(update) => vec![held(&update.target), Some(xxh3_64(update.payload))],
             Command::Cancel { target, .. }
             | Command::Delete { target, .. }
@@ -203,9 +203,9 @@ impl Ledger {
                 let recurs = matches!(create.start, Start::Recurring { .. });
                 new(create.profile, recurs.then(|| create.id.into()))
             }
-            Command::Again(again) => {
-                let perhaps = self.find(again.id).map(|(_, task)| task.profile.clone());
-                Wish { perhaps, ..new(again.past.profile, Some(again.id.into())) }
+            Command::Again { past, .. } | Command::DeletePast { past, .. } => {
+                let perhaps = self.find(past.id).map(|(_, task)| task.profile.clone());
+                Wish { perhaps, ..new(past.profile, Some(past.id.into())) }
             }
             Command::Update(update) => {
                 let becomes = entry.bytes.profile(update.profile).ok();

@@ -169,7 +169,12 @@ impl Ledger {
             Command::Trigger { target, rerun } => {
                 self.rerun(entry, target.serial.0, *rerun, answer)
             }
-            Command::Again(again) => self.again(entry, again, answer),
+            Command::Again { past, rerun } => {
+                self.of_past(past, answer, |it| it.rerun(entry, past.serial.0, *rerun, answer))
+            }
+            Command::DeletePast { past, cancel } => {
+                self.of_past(past, answer, |it| it.delete(entry, past.serial.0, *cancel, answer))
+            }
             Command::Delete { target, cancel } => {
                 self.delete(entry, target.serial.0, *cancel, answer)
             }

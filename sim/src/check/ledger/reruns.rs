@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::RecordRef;
-use dtask_core::state::{Again, Applied, Deed, Refusal, Rerun};
+use dtask_core::state::{Applied, Past, Refusal, Rerun};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -12,22 +12,18 @@ use crate::check::{Verdict, Violation, hold};
 
 impl Ledger {
     /// A command that carries what history tells of its task.
-    pub(super) fn again(
+    pub(super) fn of_past(
         &mut self,
-        entry: Entry<'_>,
-        again: &Again<'_>,
+        past: &Past<'_>,
         answer: Applied,
+        deed: impl FnOnce(&mut Self) -> Result<Meaning, Violation>,
     ) -> Result<Meaning, Violation> {
-        let serial = again.serial.0;
+        let serial = past.serial.0;
         if !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. }) {
-            let newest = self.by_id.get(again.id) == Some(&serial);
-            hold!("S9", newest, "{} comes back as serial {serial}, an older task", again.id);
+            let newest = self.by_id.get(past.id) == Some(&serial);
+            hold!("S9", newest, "{} comes back as serial {serial}, an older task", past.id);
         }
-        let meaning = match again.deed {
-            Deed::Run(rerun) => self.rerun(entry, serial, rerun, answer)?,
-            Deed::Delete { cancel } => self.delete(entry, serial, cancel, answer)?,
-        };
-        Ok(match meaning {
+        Ok(match deed(self)? {
             Meaning::Rerun { .. } => Meaning::Rerun { from_history: true },
             Meaning::Nothing if answer == Applied::Refused(Refusal::Stale) => Meaning::StaleRow,
             other => other,

@@ -15,7 +15,7 @@ use crate::state::outbox::Change;
 use crate::state::rows::acts::{Act, Verb, put_act};
 use crate::state::rows::codec::kind;
 use crate::state::rows::record::flag;
-use crate::state::{Applied, Backfill, By, Command, Deed, Refusal, Rerun, Start, State, Wish};
+use crate::state::{Applied, Backfill, By, Command, Refusal, Rerun, Start, State, Wish};
 
 /// What a command reaches.
 enum Reach<'a> {
@@ -130,18 +130,15 @@ impl State {
                 let profile = table.resolve(self, update.profile)?;
                 (Role::Submit, Reach::Starts(Some(update.target), Some((profile, update.payload))))
             }
-            Command::Again(again) => {
+            Command::Again { past, .. } | Command::DeletePast { past, .. } => {
                 // It may be back since history told of it, and have moved.
-                let back = self.find(again.id);
-                let profile = table.resolve(self, again.past.profile)?;
-                let own = match again.deed {
-                    Deed::Run(rerun) => rerun.payload,
-                    Deed::Delete { .. } => None,
+                let back = self.find(past.id);
+                let profile = table.resolve(self, past.profile)?;
+                let payload = match command {
+                    Command::Again { rerun: Rerun { payload: Some(own), .. }, .. } => own,
+                    _ => past.payload,
                 };
-                (
-                    Role::Submit,
-                    Reach::Starts(back, Some((profile, own.unwrap_or(again.past.payload)))),
-                )
+                (Role::Submit, Reach::Starts(back, Some((profile, payload))))
             }
             Command::Cancel { target, .. }
             | Command::Delete { target, .. }
@@ -201,13 +198,11 @@ impl State {
                 let (verb, detail) = wish(rerun);
                 (verb, self.task_of_act(*target)?, detail)
             }
-            Command::Again(again) => {
-                let (verb, detail) = match &again.deed {
-                    Deed::Run(rerun) => wish(rerun),
-                    Deed::Delete { .. } => (Verb::Delete, nothing()),
-                };
-                (verb, again.id.into(), detail)
+            Command::Again { past, rerun } => {
+                let (verb, detail) = wish(rerun);
+                (verb, past.id.into(), detail)
             }
+            Command::DeletePast { past, .. } => (Verb::Delete, past.id.into(), nothing()),
             Command::Backfill(backfill) => {
                 let detail = match &backfill.hand {
                     Some(hand) => format!("from {} to {}", hand.next, hand.end),
@@ -264,10 +259,8 @@ fn ids_of<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
     let (task, key) = match command {
         Command::Claim { request, .. } => return [None, Some(request)],
         Command::Create(create) => (Some(create.id), None),
-        Command::Again(again) => match again.deed {
-            Deed::Run(rerun) => (Some(again.id), rerun.key),
-            Deed::Delete { .. } => (Some(again.id), None),
-        },
+        Command::Again { past, rerun } => (Some(past.id), rerun.key),
+        Command::DeletePast { past, .. } => (Some(past.id), None),
         Command::Cancel { key, .. } | Command::Backfill(Backfill { key, .. }) => (None, *key),
         Command::Trigger { rerun, .. } => (None, rerun.key),
         Command::Update(_)

@@ -2,7 +2,7 @@
 
 use super::{Entity, Model, Stand};
 use crate::id::{RecordRef, RunNumber};
-use crate::state::{Again, Applied, Deed, Refusal, RequestId, Rerun, Wish};
+use crate::state::{Applied, Past, Refusal, RequestId, Rerun, Wish};
 
 impl Entity {
     /// A one-shot that has ended stands for itself and its one run; from here on for runs.
@@ -48,18 +48,25 @@ impl Model {
         Some(if same { Ok(Applied::Repeated { live: None }) } else { Err(Refusal::RequestReused) })
     }
 
-    pub(super) fn again(&mut self, again: &Again<'_>) -> Result<Applied, Refusal> {
-        let serial = again.serial.0;
-        if let Deed::Run(rerun) = again.deed
-            && let Some(answer) = self.asked_before(rerun.key)
-        {
+    pub(super) fn again(&mut self, past: &Past<'_>, rerun: Rerun<'_>) -> Result<Applied, Refusal> {
+        if let Some(answer) = self.asked_before(rerun.key) {
             return answer;
         }
-        match self.named(again.id) {
+        let target = self.come_back(past, Some(rerun.wish))?;
+        self.rerun(target, rerun)
+    }
+
+    pub(super) fn come_back(
+        &mut self,
+        past: &Past<'_>,
+        wish: Option<Wish>,
+    ) -> Result<RecordRef, Refusal> {
+        let serial = past.serial.0;
+        match self.named(past.id) {
             Some(held) if held != serial => return Err(Refusal::Stale),
             Some(_) => {}
             None => {
-                let Some((known, gone, entry)) = self.ended.get(again.id) else {
+                let Some((known, gone, entry)) = self.ended.get(past.id) else {
                     return Err(Refusal::Stale);
                 };
                 // What left memory within this entry left after history was read.
@@ -74,24 +81,18 @@ impl Model {
                 if back.runs == 0 && back.overlap.is_none() {
                     back.become_task_of_runs();
                 }
-                if let Deed::Run(Rerun { wish: Wish::Retry(run), .. }) = again.deed
+                if let Some(Wish::Retry(run)) = wish
                     && (run.0 == 0 || run.0 > back.runs)
                 {
                     return Err(Refusal::NoSuchRun);
                 }
-                if let Deed::Run(Rerun { wish: Wish::RetryLatest, .. }) = again.deed
-                    && back.runs == 0
-                {
+                if wish == Some(Wish::RetryLatest) && back.runs == 0 {
                     return Err(Refusal::NoSuchRun);
                 }
                 self.entities.insert(serial, back);
             }
         }
-        let target = self.reference(serial);
-        match again.deed {
-            Deed::Run(rerun) => self.rerun(target, rerun),
-            Deed::Delete { cancel } => self.delete(target, cancel),
-        }
+        Ok(self.reference(serial))
     }
 
     fn trigger(&mut self, target: RecordRef, rerun: Rerun<'_>) -> Result<Applied, Refusal> {

@@ -17,8 +17,8 @@ use crate::state::tests::model::{Entity, Model, Stand};
 use crate::state::tests::{close, recurring};
 use crate::state::view::{BackfillView, TaskView};
 use crate::state::{
-    Again, Backfill, Becomes, Close, Command, Create, Deed, Fire, NewLimits, Onward, Open, Passed,
-    Past, RequestId, Rerun, Start, State, Update,
+    Backfill, Becomes, Close, Command, Create, Fire, NewLimits, Onward, Open, Passed, Past,
+    RequestId, Rerun, Start, State, Update,
 };
 use crate::time::Timestamp;
 
@@ -219,11 +219,10 @@ pub(super) fn command<'a>(
                 let mut past = Box::new(Past::of(row, state.ended_end()));
                 let own = |retries: &u16| *retries == row.profile.retry.max_retries;
                 past.profile = RETRIES.iter().position(own).map_or(0, |number| number as u16);
-                let deed = match wish {
-                    8 | 9 => Deed::Delete { cancel: *wish == 9 },
-                    _ => Deed::Run(rerun((*wish, *request), open(*n), ids)),
-                };
-                Command::Again(Again { id: &row.id, serial: Serial(row.serial), past, deed })
+                match wish {
+                    8 | 9 => Command::DeletePast { past, cancel: *wish == 9 },
+                    _ => Command::Again { past, rerun: rerun((*wish, *request), open(*n), ids) },
+                }
             }
         },
         Wish::Update { pick, spec, start, stale, passed } => {
