@@ -1,0 +1,175 @@
+//! One node by itself, told by hand what a cluster of three would tell it.
+
+mod snapshots;
+mod turn;
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Input, Node, NodeConfig};
+use crate::ask::{Rejection, Reply, Request};
+use crate::consensus::{Body, Envelope, Membership, RaftMessage, SnapshotMeta};
+use crate::effect::{Effect, Note};
+use crate::id::{ClusterId, GroupId, Incarnation, NodeId, Ticket};
+use crate::log::Recovered;
+use crate::machine::{Machine as _, Outbox};
+use crate::pass::{Pass, Role};
+use crate::spec::{Draft, NewTask};
+use crate::state::command::entry::EntryBuilder;
+use crate::state::{Changes, Command};
+use crate::time::{Instant, Now, Timestamp};
+
+const VOTERS: [(NodeId, Incarnation); 3] =
+    [(NodeId(1), Incarnation(11)), (NodeId(2), Incarnation(12)), (NodeId(3), Incarnation(13))];
+const CLUSTER: ClusterId = ClusterId(5);
+/// raft-rs's number of `MsgSnapshot`.
+const MSG_SNAPSHOT: u8 = 7;
+const TERM: u64 = 1;
+
+fn config() -> NodeConfig {
+    NodeConfig::new(NodeId(1), VOTERS.map(|(id, _)| id).to_vec(), Incarnation(11), 1)
+}
+
+/// Node 1. New, it follows node 2.
+struct Alone {
+    node: Node,
+    now: Now,
+}
+
+fn task(id: &str, cron: Option<&str>) -> NewTask {
+    Draft { id, kind: "a", cron, ..Draft::default() }.check().expect("it is legal")
+}
+
+impl Alone {
+    fn new() -> Self {
+        let formed = Some((CLUSTER, VOTERS.to_vec()));
+        let disk =
+            Recovered { life: 1, incarnation: Incarnation(11), formed, ..Recovered::default() };
+        let now = Now { mono: Instant::from_micros(1), wall: Timestamp::from_seconds(1_000) };
+        Self { node: Node::new(config(), disk), now }
+    }
+
+    /// A cluster of one, which leads.
+    fn leading(change: impl FnOnce(&mut NodeConfig)) -> Self {
+        let mut config = NodeConfig::new(NodeId(1), alloc::vec![NodeId(1)], Incarnation(11), 1);
+        change(&mut config);
+        let disk = Recovered { life: 1, incarnation: Incarnation(11), ..Recovered::default() };
+        let mut sole = Self { node: Node::new(config, disk), ..Self::new() };
+        sole.turns(50);
+        sole
+    }
+
+    /// Turns, whose writes are each durable for the next.
+    fn turns(&mut self, count: usize) -> Vec<Effect> {
+        let mut all = Vec::new();
+        for _ in 0..count {
+            self.now.mono = self.now.mono + crate::limits::TICK;
+            for effect in self.tell(Input::Flush) {
+                if let Effect::Persist(persist) = &effect {
+                    self.tell(Input::Persisted { n: persist.n });
+                }
+                all.push(effect);
+            }
+        }
+        all
+    }
+
+    fn ask(&mut self, ticket: u64, request: Request) -> Vec<Effect> {
+        self.tell(Input::Ask { ticket: Ticket(ticket), request, by: None })
+    }
+
+    fn submit(&mut self, ticket: u64, id: &str) {
+        self.ask(ticket, Request::Submit(alloc::vec![task(id, None)]));
+    }
+
+    fn tell(&mut self, input: Input) -> Vec<Effect> {
+        let mut out = Outbox::new();
+        self.node.step(self.now, input, &mut out);
+        out.drain().collect()
+    }
+
+    fn hear(&mut self, body: Body) -> Vec<Effect> {
+        let (group, cluster) = (GroupId(1), Some(CLUSTER));
+        let envelope =
+            Envelope { group, cluster, from: VOTERS[1], to: NodeId(1), body, vitals: None };
+        self.tell(Input::Peer(envelope.into()))
+    }
+
+    /// The leader says that the state at `index` is there.
+    fn hear_of(&mut self, index: u64) {
+        let members = Membership::founded(&VOTERS);
+        let snapshot = Some(SnapshotMeta { index, term: TERM, members });
+        let kind = MSG_SNAPSHOT;
+        let word = RaftMessage { kind, term: TERM, snapshot, ..RaftMessage::default() };
+        self.hear(Body::Raft([word].into()));
+    }
+
+    fn notes(&mut self, input: Input) -> Vec<Note> {
+        let note = |effect| if let Effect::Note(note) = effect { Some(note) } else { None };
+        self.tell(input).into_iter().filter_map(note).collect()
+    }
+}
+
+#[test]
+fn a_node_whose_state_is_wrong_answers_only_what_is_asked_of_itself() {
+    let mut follower = Alone::new();
+    follower.node.diverge(7, &mut Outbox::new());
+    let ask = |request| Input::Ask { ticket: Ticket(1), request, by: None };
+    let stale = follower.tell(ask(Request::Queues { stale: true }));
+    let refused = Reply::Rejected(Rejection::NoLeader);
+    assert_eq!(stale, [Effect::Answer { ticket: Ticket(1), reply: refused }]);
+    let [Effect::Answer { reply: Reply::Cluster(_), .. }] =
+        &follower.tell(ask(Request::Cluster))[..]
+    else {
+        panic!("it tells how it is")
+    };
+}
+
+#[test]
+fn a_reader_without_a_leader_is_told_so_when_its_patience_ends() {
+    let mut follower = Alone::new();
+    let request = Request::Queues { stale: false };
+    follower.tell(Input::Ask { ticket: Ticket(1), request, by: None });
+    let refused = Effect::Answer { ticket: Ticket(1), reply: Reply::Rejected(Rejection::NoLeader) };
+    follower.now.mono = follower.now.mono + Duration::from_millis(2_900);
+    assert!(!follower.tell(Input::Flush).contains(&refused));
+    follower.now.mono = follower.now.mono + Duration::from_millis(100);
+    assert!(follower.tell(Input::Flush).contains(&refused));
+}
+
+#[test]
+fn a_node_that_has_halted_says_nothing_more() {
+    let mut follower = Alone::new();
+    follower.hear_of(5);
+    let reason = "this node refuses to go on".into();
+    follower.node.halt(reason, &mut Outbox::new());
+    assert_eq!(follower.tell(Input::Flush), []);
+    assert_eq!(follower.node.next_deadline(), None);
+}
+
+/// The entry that took a pass back may be on its disk and not be known to be committed.
+#[test]
+fn a_leader_that_has_not_woken_takes_nothing_where_passes_are_asked_for() {
+    let mut follower = Alone::new();
+    follower.node.lead(follower.now, 2);
+    let claim = Request::Claim { request: "r".into(), content: 1 };
+    let ask = || Input::Ask { ticket: Ticket(1), request: claim.clone(), by: None };
+    assert_eq!(follower.tell(ask()), [], "it waits until the leader wakes");
+    let made_at = Timestamp::default();
+    let (kinds, queues) = (Vec::new(), Vec::new());
+    let pass = Pass {
+        hash: [1; 32],
+        role: Role::Submit,
+        kinds,
+        queues,
+        inside: false,
+        made_at,
+        until: None,
+    };
+    let mut entry = EntryBuilder::new(1, made_at);
+    entry.push(&Command::Pass { name: "ci", pass: Some(Box::new(pass)) });
+    follower.node.state.apply(1, &entry.finish(), &mut Changes::default()).expect("it is ours");
+    let refused = Effect::Answer { ticket: Ticket(1), reply: Reply::Rejected(Rejection::NoLeader) };
+    assert_eq!(follower.tell(ask()), [refused]);
+}

@@ -1,0 +1,109 @@
+//! A node's own snapshots, and those that it is sent.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{Alone, TERM, VOTERS, config};
+use crate::ask::Request;
+use crate::consensus::{Body, SnapshotPiece};
+use crate::effect::{Effect, Note};
+use crate::id::Ticket;
+use crate::node::snapshots::decode;
+use crate::node::{Input, start};
+use crate::state::Changes;
+
+/// The state after `index` empty entries, in two pieces.
+fn snapshot(index: u64) -> [Body; 2] {
+    let mut state = start::new_state(&config(), &VOTERS);
+    for next in 1..=index {
+        state.apply(next, &[], &mut Changes::default()).expect("it says nothing");
+    }
+    state.begin_snapshot();
+    let all = state.step_snapshot(usize::MAX).expect("it walks");
+    assert!(all.done);
+    let half = all.data.len() / 2;
+    let piece = |offset: usize, data: Bytes, last| {
+        Body::Snapshot(SnapshotPiece { index, term: TERM, offset: offset as u64, data, last })
+    };
+    [piece(0, all.data.slice(..half), false), piece(half, all.data.slice(half..), true)]
+}
+
+#[test]
+fn a_snapshot_is_installed_before_the_first_piece_of_the_next_one() {
+    let mut follower = Alone::new();
+    for piece in snapshot(5) {
+        follower.hear(piece);
+    }
+    assert!(follower.tell(Input::Flush).contains(&Effect::SnapshotFinish { index: 5 }));
+    follower.hear_of(5);
+    // In one turn its file is in place, and the leader, which was not answered in time, begins again
+    // with what it has by now.
+    follower.tell(Input::SnapshotSaved { index: 5 });
+    let [first, rest] = snapshot(9);
+    follower.hear(first);
+    assert!(follower.notes(Input::Flush).contains(&Note::SnapshotInstalled { index: 5 }));
+    assert_eq!(follower.node.state().applied_index(), 5);
+    follower.hear(rest);
+    assert!(follower.tell(Input::Flush).contains(&Effect::SnapshotFinish { index: 9 }));
+}
+
+#[test]
+fn a_damaged_snapshot_is_aborted_and_leaves_the_state() {
+    let mut follower = Alone::new();
+    let [first, _] = snapshot(5);
+    let [_, rest] = snapshot(6);
+    let Body::Snapshot(rest) = rest else { panic!("a piece") };
+    follower.hear(first);
+    follower.hear(Body::Snapshot(SnapshotPiece { index: 5, ..rest }));
+    let effects = follower.tell(Input::Flush);
+    assert!(effects.contains(&Effect::SnapshotAbort { index: 5 }), "{effects:?}");
+    assert!(!effects.contains(&Effect::SnapshotFinish { index: 5 }), "{effects:?}");
+    assert_eq!(follower.node.state().applied_index(), 0);
+}
+
+fn written(effects: &[Effect]) -> Vec<Bytes> {
+    let data = |effect: &Effect| {
+        if let Effect::SnapshotWrite { data, .. } = effect { Some(data.clone()) } else { None }
+    };
+    effects.iter().filter_map(data).collect()
+}
+
+#[test]
+fn a_walk_waits_for_its_disk_and_shows_the_state_at_which_it_began() {
+    let mut sole = Alone::leading(|config| config.snapshot_ahead_bytes_max = 40);
+    sole.submit(1, "before");
+    sole.turns(3);
+    let (index, digest) = (sole.node.state().applied_index(), sole.node.state().digest());
+    sole.ask(2, Request::Backup);
+    let mut effects = sole.turns(2);
+    sole.submit(3, "meanwhile");
+    effects.extend(sole.turns(3));
+    assert_eq!(written(&effects).concat().len(), 40);
+    assert!(!sole.node.snapshots.is_walking(), "only the disk can bring it on");
+    for bytes in (1..200).map(|pieces| pieces * 40) {
+        sole.tell(Input::SnapshotWritten { bytes });
+        effects.extend(sole.turns(1));
+    }
+    assert!(effects.contains(&Effect::SnapshotFinish { index }));
+    let copy = decode(config().levels, index, &written(&effects)).expect("it is whole");
+    assert_eq!(copy.digest(), digest);
+    assert!(copy.find("meanwhile").is_none() && sole.node.state().find("meanwhile").is_some());
+}
+
+#[test]
+fn a_backup_is_given_when_its_file_is_in_place_to_whoever_still_waits() {
+    let copies = |effects: Vec<Effect>| -> Vec<Ticket> {
+        let to =
+            |effect| if let Effect::Copy { ticket, .. } = effect { Some(ticket) } else { None };
+        effects.into_iter().filter_map(to).collect()
+    };
+    let mut sole = Alone::leading(|_| ());
+    let index = sole.node.state().applied_index();
+    sole.ask(1, Request::Backup);
+    sole.ask(2, Request::Backup);
+    assert_eq!(copies(sole.turns(10)), []);
+    sole.tell(Input::Abandon { ticket: Ticket(1) });
+    sole.tell(Input::SnapshotSaved { index });
+    assert_eq!(copies(sole.turns(1)), [Ticket(2)]);
+}
