@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
-use crate::mutants;
 use crate::run::{
     EXIT_NONDETERMINISM, EXIT_SAFETY, EXIT_UNPROBED, Plan, differing, exit_code, report, run,
     run_seed,
 };
 use crate::world::Sabotage;
 use crate::world::config::{Config, Profile};
+use crate::{check, mutants};
 
 /// Finds bugs of DTask in simulated clusters and hands them over as seeds.
 #[derive(Debug, Parser)]
@@ -18,6 +18,9 @@ use crate::world::config::{Config, Profile};
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
+    /// Let these checks pass, by id (L14) or file (idle.rs): does any other one see the bug?
+    #[arg(long, global = true, value_delimiter = ',')]
+    without: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -83,6 +86,7 @@ enum Command {
 impl Cli {
     /// Does it, and returns the exit code.
     pub fn run(self) -> i32 {
+        check::leave_out(self.without.clone());
         match self.command {
             Command::Run { seed: Some(seed), profile, verbose, .. } => one(seed, profile, verbose),
             Command::Run {
@@ -112,7 +116,11 @@ impl Cli {
                 0
             }
             Command::Canary => canary(),
-            Command::Mutants { only, seeds, workspace } => mutants::run(&workspace, &only, seeds),
+            Command::Mutants { only, seeds, workspace } => {
+                let mut hunt = vec!["run".to_owned(), format!("--seeds={seeds}")];
+                hunt.extend(self.without.iter().map(|check| format!("--without={check}")));
+                mutants::run(&workspace, &only, &hunt)
+            }
         }
     }
 }

@@ -7,10 +7,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// Tries every patch whose name begins with one of `only`, or all; the exit code is 1 when one
-/// survives.
-pub fn run(workspace: &Path, only: &[String], seeds: u64) -> i32 {
-    match try_all(workspace, only, seeds) {
+/// Tries every patch whose name begins with one of `only`, or all, with the arguments `hunt`; the
+/// exit code is 1 when one survives.
+pub fn run(workspace: &Path, only: &[String], hunt: &[String]) -> i32 {
+    match try_all(workspace, only, hunt) {
         Ok(survivors) => i32::from(survivors > 0),
         Err(error) => {
             eprintln!("mutants: {error}");
@@ -19,7 +19,7 @@ pub fn run(workspace: &Path, only: &[String], seeds: u64) -> i32 {
     }
 }
 
-fn try_all(workspace: &Path, only: &[String], seeds: u64) -> io::Result<usize> {
+fn try_all(workspace: &Path, only: &[String], hunt: &[String]) -> io::Result<usize> {
     let mut patches: Vec<PathBuf> = fs::read_dir(workspace.join("sim/mutants"))?
         .filter_map(|entry| Some(entry.ok()?.path()))
         .filter(|path| path.extension().is_some_and(|extension| extension == "patch"))
@@ -32,11 +32,11 @@ fn try_all(workspace: &Path, only: &[String], seeds: u64) -> io::Result<usize> {
     let mut survivors = 0;
     for patch in &patches {
         copy_sources(workspace, &copy)?;
-        let verdict = try_one(&copy, &target, &fs::canonicalize(patch)?, seeds)?;
+        let verdict = try_one(&copy, &target, &fs::canonicalize(patch)?, hunt)?;
         if verdict.is_none() {
             survivors += 1;
         }
-        let text = verdict.unwrap_or_else(|| format!("SURVIVED {seeds} seeds"));
+        let text = verdict.unwrap_or_else(|| format!("SURVIVED {}", hunt.join(" ")));
         println!("{:<40} {text}", stem(patch));
     }
     println!("mutants={} caught={}", patches.len(), patches.len() - survivors);
@@ -51,7 +51,12 @@ fn stem(path: &Path) -> String {
 }
 
 /// What caught it; `None` when nothing did.
-fn try_one(copy: &Path, target: &Path, patch: &Path, seeds: u64) -> io::Result<Option<String>> {
+fn try_one(
+    copy: &Path,
+    target: &Path,
+    patch: &Path,
+    hunt: &[String],
+) -> io::Result<Option<String>> {
     let applied = Command::new("git")
         .args(["apply", "--unsafe-paths", "--directory"])
         .arg(copy)
@@ -76,9 +81,7 @@ fn try_one(copy: &Path, target: &Path, patch: &Path, seeds: u64) -> io::Result<O
             String::from_utf8_lossy(&built.stderr)
         )));
     }
-    let run = Command::new(target.join("release/dtask-sim"))
-        .args(["run", "--seeds", &seeds.to_string()])
-        .output()?;
+    let run = Command::new(target.join("release/dtask-sim")).args(hunt).output()?;
     if run.status.success() {
         return Ok(None);
     }

@@ -24,6 +24,7 @@ pub mod told;
 pub mod wire;
 
 use std::fmt;
+use std::sync::OnceLock;
 
 /// A broken invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,10 +51,23 @@ impl fmt::Display for Violation {
 /// What a checker says.
 pub type Verdict = Result<(), Violation>;
 
+/// Invariants and files whose checks this process does without.
+static LEFT_OUT: OnceLock<Vec<String>> = OnceLock::new();
+
+/// Lets checks pass, by their ids or the ends of their files' paths: to learn whether any other one
+/// sees a bug. The first call counts.
+pub fn leave_out(checks: Vec<String>) {
+    LEFT_OUT.get_or_init(|| checks);
+}
+
+pub(crate) fn is_left_out(id: &str, file: &str) -> bool {
+    LEFT_OUT.get().into_iter().flatten().any(|check| check == id || file.ends_with(check))
+}
+
 /// Fails with `id` and the formatted detail unless the condition holds.
 macro_rules! hold {
     ($id:literal, $condition:expr, $($detail:tt)+) => {
-        if !$condition {
+        if !$condition && !$crate::check::is_left_out($id, file!()) {
             return Err($crate::check::Violation::new($id, format!($($detail)+)));
         }
     };
