@@ -251,7 +251,7 @@ pub enum LeaderFrame {
 }
 
 /// An attempt for a worker.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
     /// The fencing token; also the execution's id.
     pub token: Token,
@@ -277,4 +277,11 @@ pub struct Assignment {
     pub upstreams: Bytes,
     /// What an earlier attempt of the run saved; or empty.
     pub saved: Bytes,
+}
+
+impl Assignment {
+    /// The bytes of what may be large.
+    pub const fn weight(&self) -> usize {
+        self.payload.len() + self.upstreams.len() + self.saved.len()
+    }
 }

@@ -58,6 +58,8 @@ pub const PRIORITY_MAX: u8 = 9;
 pub const LIVE_TASKS_MAX: u64 = 10_000_000;
 /// Proposed and not yet applied bytes on a node: bounds memory and the time to drain.
 pub const INFLIGHT_BYTES_MAX: usize = 64 << 20;
+/// Attempts that a leader puts together in one turn: up to twenty milliseconds, where all is escaped.
+pub const HANDOUT_BYTES_MAX: usize = 4 << 20;
 /// The history outbox, in bytes of what its records pin.
 pub const OUTBOX_BYTES_MAX: u64 = 1 << 30;
 /// The smallest bound of the history outbox that makes sense: between three quarters of it and 95 %
@@ -107,6 +109,8 @@ pub const WORKER_HELD_MAX: usize = 2 * WORKER_SLOTS_MAX as usize;
 pub const WORKER_KINDS_MAX: usize = 1_000;
 /// Labels of one worker: people read them in one table cell.
 pub const WORKER_LABELS_MAX: usize = 64;
+/// A worker's types, queues and labels together.
+pub const WORKER_NAMES_BYTES_MAX: usize = 64 << 10;
 /// Connected workers.
 pub const WORKERS_MAX: usize = 10_000;
 /// Connections of one node: all workers, and twice as many callers.

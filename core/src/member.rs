@@ -9,7 +9,7 @@ use alloc::boxed::Box;
 use core::fmt;
 
 /// What helps a node whose disk has lost what it confirmed: as the one that it was it must not vote again.
-pub const REPLACE: &str = "restore the disk, or replace the node: `dtask cluster remove`, then start it \
+pub const REPLACE: &str = "mend the disk (never put an older copy back), or replace the node: `dtask cluster remove`, then start it \
                            with an empty data directory, and it joins as a new one";
 
 /// The feature levels that a program knows.

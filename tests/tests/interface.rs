@@ -10,7 +10,7 @@ use dtask_tests::{files, root, text};
 type Names = BTreeSet<String>;
 
 /// What the page says of each bound, in its order.
-const LIMITS: [(&str, u64); 26] = [
+const LIMITS: [(&str, u64); 27] = [
     ("a payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("a result", limits::RESULT_BYTES_MAX as u64),
     ("the kept log of an attempt", limits::OUTPUT_TAIL_BYTES_MAX as u64),
@@ -40,6 +40,7 @@ const LIMITS: [(&str, u64); 26] = [
     ("tokens", limits::PASSES_MAX as u64),
     ("tags of a task", limits::TAGS_MAX as u64),
     ("labels of a worker", limits::WORKER_LABELS_MAX as u64),
+    ("types, queues and labels of a worker together", limits::WORKER_NAMES_BYTES_MAX as u64),
 ];
 
 #[test]

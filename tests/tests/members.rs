@@ -118,10 +118,9 @@ fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
         let votes = |node: &Value| node["id"] == 4 && node["role"] != "learner";
         Ok(view["nodes"].as_array().filter(|nodes| nodes.iter().any(votes)).map(|_| ()))
     })?;
-    // Of three, two must live.
+    // Of three, two must live; and one that has just died is not taken for living.
     let other = (1..=3).find(|id| *id != leader as usize).context("three nodes")?;
     cluster.kill(other)?;
-    std::thread::sleep(Duration::from_secs(3));
     let (code, said) = say(&cluster.servers(), &["--cluster-key", &key, "cluster", "remove", "4"])?;
     ensure!(code == 4 && said.contains(&format!("remove node {other}")), "{code}: {said}");
     Ok(())

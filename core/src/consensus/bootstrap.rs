@@ -155,9 +155,10 @@ pub(super) fn meet_formed(members: &Membership, from: (NodeId, Incarnation), ask
 /// What a node is told whose id another disk has.
 pub fn other_disk(id: NodeId) -> String {
     format!(
-        "the cluster knows node {id} by another data directory; restore that one, or, if node {id} runs \
-         elsewhere, start this one with the --id that it had. If that directory is lost, say \
-         `dtask cluster remove {id}` and start this node again: it joins as a new one"
+        "the cluster knows node {id} by another data directory; mount that very one, never an older copy \
+         of it, or, if node {id} runs elsewhere, start this one with the --id that it had. If that \
+         directory is lost, say `dtask cluster remove {id}` and start this node again: it joins as a \
+         new one"
     )
 }
 

@@ -33,13 +33,14 @@ use firing::Firing;
 use history::projection::{Heard, Projection};
 use stamp::Stamp;
 use workers::Registry;
+use workers::handout::Handout;
 use workers::leases::Leases;
 use workers::sessions::Sessions;
 
 use crate::ask::{Rejection, Reply};
 use crate::effect::{Effect, Note};
 use crate::frame::Report;
-use crate::id::{ClusterId, InstanceId, NodeId, RecordRef, SessionId, Ticket, Token};
+use crate::id::{ClusterId, InstanceId, NodeId, SessionId, Ticket, Token};
 use crate::limits;
 use crate::machine::{Deadline, Outbox, When};
 use crate::member::{FIRST, Member};
@@ -67,6 +68,8 @@ pub struct Terms {
     pub heartbeat: Duration,
     /// Proposed and not yet applied bytes (P8.4).
     pub inflight_bytes_max: usize,
+    /// What the attempts may weigh that one turn puts together.
+    pub handout_bytes_max: usize,
     /// How much may wait for history (P9.5).
     pub outbox_bytes_max: u64,
     /// Ended tasks and runs that stay in memory when there is no history (P9.5).
@@ -103,6 +106,7 @@ pub struct Leader {
     floor: Floor,
     registry: Registry,
     leases: Leases,
+    handout: Handout,
     reports: Vec<(SessionId, Report)>,
     /// What attempts have saved in this turn.
     saves: BTreeMap<Token, Bytes>,
@@ -160,6 +164,7 @@ impl Leader {
             floor: Floor::default(),
             registry: Registry::default(),
             leases: Leases::default(),
+            handout: Handout::default(),
             reports: Vec::new(),
             saves: BTreeMap::new(),
             firing: Firing::default(),
@@ -249,8 +254,11 @@ impl Leader {
         if let Some(projection) = &mut self.projection {
             projection.offer(now.mono, state, out);
         }
+        self.send_unsent(now.mono, state);
         self.sessions.flush(out);
-        self.admission.end_turn();
+        if self.in_flight.is_empty() {
+            self.admission.rest();
+        }
     }
 
     /// The bytes that are to be proposed next, if any.
@@ -323,6 +331,7 @@ impl Leader {
         let wishes = [
             mono(self.projection.as_ref().and_then(Projection::next), "a history batch"),
             mono(self.registry.next(), "an instance to retire"),
+            mono(self.handout.is_behind().then_some(now.mono), "attempts to be sent"),
             self.planning_deadline(now, state),
         ];
         wishes.into_iter().flatten().reduce(|a, b| a.nearer(Some(b), now))
@@ -412,16 +421,5 @@ impl Leader {
         let hand = self.hands(state).next();
         let due = fire.map(|(due, _)| due).into_iter().chain(hand.map(|_| state.at()));
         due.chain(state.next_wake()).min()
-    }
-
-    /// Sends an open attempt to its worker, if it has a session.
-    fn send_attempt(&mut self, now: Instant, state: &State, token: Token, target: RecordRef) {
-        let Some(lease) = self.leases.lease_mut(token) else { return };
-        lease.sent = now;
-        let Some(session) = self.sessions.of(lease.instance) else { return };
-        let active = self.sessions.session(session).is_some_and(|session| session.active);
-        if active && let Some(assignment) = state.assignment(target, token) {
-            self.sessions.send_open(session, assignment);
-        }
     }
 }

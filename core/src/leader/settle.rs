@@ -32,6 +32,7 @@ impl Leader {
         if self.awake {
             self.follow_changes(now, state, changes, out);
         }
+        self.admission.rest();
         while let Some(entry) = self.in_flight.pop_front_if(|entry| entry.index <= index) {
             self.settle_entry(now, entry, (term, index), state, changes, out);
         }
@@ -90,6 +91,9 @@ impl Leader {
             self.tell_of_readers(*token, *instance);
         }
         for (token, instance, why) in &changes.stops {
+            if *why == StopWhy::Terminated {
+                self.hurry(now.mono, state, *token);
+            }
             self.stop(now.mono, *token, *instance, *why);
         }
         for (token, instance) in &changes.closed {

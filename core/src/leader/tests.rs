@@ -92,6 +92,7 @@ pub(super) fn leading(state: &State) -> Leader {
         member: Member::default(),
         heartbeat: TTL / 5,
         inflight_bytes_max: limits::INFLIGHT_BYTES_MAX,
+        handout_bytes_max: crate::limits::HANDOUT_BYTES_MAX,
         outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
         ended_kept: 10,
     };

@@ -170,7 +170,12 @@ impl Node {
     pub fn cluster_view(&self) -> ClusterView {
         let (clocks, _) = self.vitals.clocks(self.now);
         let median = clocks::median(&clocks);
-        let standing = self.consensus.standing();
+        let mut standing = self.consensus.standing();
+        // Upholds L11: a learner never campaigns, so raft lets it believe in a dead leader for ever.
+        let learns = !self.votes(self.config.id);
+        standing
+            .leader
+            .take_if(|leader| learns && self.vitals.has_fallen_silent(self.now, *leader));
         let table = self.consensus.members();
         let progress = self.consensus.progress();
         let lag = self.state.changes().saturating_sub(self.state.stored());

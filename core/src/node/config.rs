@@ -40,6 +40,8 @@ pub struct NodeConfig {
     pub digest_every: u64,
     /// Proposed and not yet applied bytes; a quarter is kept for what is not new work (P8.4).
     pub inflight_bytes_max: usize,
+    /// What the attempts may weigh that a leader puts together in one turn.
+    pub handout_bytes_max: usize,
     /// How much may wait for history (P9.5).
     pub outbox_bytes_max: u64,
     /// Ended ids that stay reserved in a cluster that is formed with this; later it is agreed (P8.2).
@@ -81,6 +83,7 @@ impl NodeConfig {
             snapshot_ahead_bytes_max: limits::SNAPSHOT_AHEAD_BYTES_MAX,
             digest_every: limits::DIGEST_EVERY,
             inflight_bytes_max: limits::INFLIGHT_BYTES_MAX,
+            handout_bytes_max: limits::HANDOUT_BYTES_MAX,
             outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
             ended_ids_max: limits::DEDUP_IDS_MAX as u64,
             ended_kept: limits::ENDED_KEPT,

@@ -26,6 +26,8 @@ const WISHES_MAX: usize = 64;
 const BEHIND_MAX: u64 = 1_000;
 /// … and may vote once it has done so for this long.
 const STEADY: Duration = Duration::from_secs(5);
+/// How long the others may take to show that they live, before a voter is removed.
+const ANSWERS_MAX: Duration = Duration::from_secs(3);
 /// How long another node may take to lead when it is asked to.
 const TRANSFER_MAX: Duration = Duration::from_secs(3);
 /// Between two tries to hand leadership on.
@@ -34,7 +36,8 @@ const HAND_ON_EVERY: Duration = Duration::from_secs(3);
 /// What callers want of the membership, and how far that has come.
 #[derive(Debug, Default)]
 pub(super) struct Wishes {
-    open: Vec<(Ticket, MemberWish)>,
+    /// With the moment at which each came.
+    open: Vec<(Ticket, MemberWish, Instant)>,
     /// The entry of the step that is on its way.
     under_way: Option<u64>,
     /// Whose address is on its way to the log, by this leadership.
@@ -57,7 +60,7 @@ enum Next {
 impl Wishes {
     /// Forgets a caller.
     pub(super) fn abandon(&mut self, ticket: Ticket) {
-        self.open.retain(|(open, _)| *open != ticket);
+        self.open.retain(|(open, ..)| *open != ticket);
         self.transfer.take_if(|(open, _)| *open == ticket);
     }
 
@@ -71,7 +74,7 @@ impl Wishes {
         let transfer = self.transfer.take();
         let open = core::mem::take(self).open;
         self.transfer = transfer;
-        open.into_iter().map(|(ticket, _)| ticket).collect()
+        open.into_iter().map(|(ticket, ..)| ticket).collect()
     }
 }
 
@@ -82,9 +85,15 @@ fn nobody_fit() -> Rejection {
 
 impl Node {
     /// Takes a wish in.
-    pub(super) fn wish(&mut self, ticket: Ticket, wish: MemberWish, out: &mut Outbox<Effect>) {
+    pub(super) fn wish(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        wish: MemberWish,
+        out: &mut Outbox<Effect>,
+    ) {
         if self.wishes.open.len() < WISHES_MAX {
-            return self.wishes.open.push((ticket, wish));
+            return self.wishes.open.push((ticket, wish, now.mono));
         }
         let what = format!("{WISHES_MAX} changes of the membership wait").into();
         let reply = Reply::Rejected(Rejection::Full { what, retry_after_ms: 1_000 });
@@ -146,12 +155,12 @@ impl Node {
     /// next step.
     fn next_change(&mut self, now: Now, out: &mut Outbox<Effect>) -> Option<Amendment> {
         let (mut open, mut change) = (core::mem::take(&mut self.wishes.open), None);
-        open.retain(|(ticket, wish)| {
+        open.retain(|(ticket, wish, since)| {
             let answer = self.wrong(wish).map(Reply::Rejected).or_else(|| self.fulfilled(wish));
             let reply = match answer {
                 Some(reply) => reply,
                 None if change.is_some() => return true,
-                None => match self.judge(now, wish, out) {
+                None => match self.judge(now, wish, *since, out) {
                     Next::Refuse(why) => Reply::Rejected(why),
                     Next::Wait => return true,
                     Next::Propose(next) => {
@@ -206,7 +215,13 @@ impl Node {
         Some(Reply::Joined(Box::new(Joined { id, cluster, founders, nodes })))
     }
 
-    fn judge(&mut self, now: Now, wish: &MemberWish, out: &mut Outbox<Effect>) -> Next {
+    fn judge(
+        &mut self,
+        now: Now,
+        wish: &MemberWish,
+        since: Instant,
+        out: &mut Outbox<Effect>,
+    ) -> Next {
         let table = self.consensus.members();
         match wish {
             MemberWish::Join { incarnation, .. }
@@ -238,7 +253,8 @@ impl Node {
                 }
             }
             MemberWish::Seats { count } => Next::Propose(Amendment::Seats(*count)),
-            MemberWish::Remove { node } => match self.at_risk_without(now, *node) {
+            MemberWish::Remove { node } => match self.at_risk_without(now, *node, since) {
+                Some(_) if now.mono.since(since) < ANSWERS_MAX => Next::Wait,
                 Some(detail) => Next::Refuse(Rejection::QuorumAtRisk { detail }),
                 // P13.2: it would end its own leadership, and be gone before anybody knows.
                 None if *node == self.config.id => self.leave_office(now, out),
@@ -247,17 +263,23 @@ impl Node {
         }
     }
 
-    /// Why the others could not go on without this voter.
-    fn at_risk_without(&self, now: Now, node: NodeId) -> Option<Box<str>> {
+    /// Why the others could not go on without this voter. Alive is who has answered `since` that was
+    /// asked: one that has just died was heard of late, and so is one that hears nobody.
+    fn at_risk_without(&self, now: Now, node: NodeId, since: Instant) -> Option<Box<str>> {
         if !self.votes(node) {
             return None;
         }
         let rest: Vec<NodeId> =
             self.consensus.members().voters().filter(|id| *id != node).collect();
-        let alive = |id: &NodeId| *id == self.config.id || self.vitals.is_alive(now, *id);
+        let alive = |id: &NodeId| {
+            *id == self.config.id
+                || self.vitals.has_answered(*id, since) && self.vitals.is_alive(now, *id)
+        };
         let (living, dead): (Vec<NodeId>, Vec<NodeId>) = rest.iter().partition(|id| alive(id));
         if rest.is_empty() {
-            return Some("it is the only node that votes; let others join first".into());
+            return Some(
+                "it is the only node that votes; let others join first, and give them seats".into(),
+            );
         }
         (living.len() < quorum(rest.len())).then(|| {
             let dead: Vec<_> = dead.iter().map(|id| format!("{id}")).collect();

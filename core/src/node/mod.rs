@@ -335,7 +335,7 @@ impl Node {
                 .push(Effect::Answer { ticket, reply: Reply::Rejected(Rejection::NoLeader) });
         }
         let request = match request {
-            Request::Members(wish) => return self.wish(ticket, wish, out),
+            Request::Members(wish) => return self.wish(now, ticket, wish, out),
             Request::Transfer { to } => return self.hand_over(now, ticket, to, out),
             request => request,
         };

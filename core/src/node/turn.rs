@@ -255,6 +255,7 @@ impl Node {
             member: self.config.member(),
             heartbeat: self.config.lease_heartbeat,
             inflight_bytes_max: self.config.inflight_bytes_max,
+            handout_bytes_max: self.config.handout_bytes_max,
             outbox_bytes_max: self.config.outbox_bytes_max,
             ended_kept: self.config.ended_kept,
         };

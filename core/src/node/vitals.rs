@@ -50,6 +50,8 @@ struct Peer {
     asked: VecDeque<(u64, Instant)>,
     /// The newest mark heard from it, and when.
     heard: Option<(u64, Instant)>,
+    /// When the newest mark was sent that it has answered.
+    answered: Option<Instant>,
     /// Its wall clock, and when it showed that.
     clock: Option<(Timestamp, Instant)>,
     /// Its slowest sync, and when it told of that.
@@ -153,6 +155,7 @@ impl PeerVitals {
         }
         let Some((mark, age)) = vitals.echo else { return };
         let Some(&(_, sent)) = peer.asked.iter().find(|(asked, _)| *asked == mark) else { return };
+        peer.answered = peer.answered.max(Some(sent));
         let both_ways = now.mono.since(sent).saturating_sub(age);
         if both_ways <= ROUND_TRIP_MAX {
             peer.clock = Some((vitals.wall + both_ways / 2, now.mono));
@@ -171,6 +174,16 @@ impl PeerVitals {
     pub(super) fn is_alive(&self, now: Now, peer: NodeId) -> bool {
         let heard = self.peers.get(&peer).and_then(|peer| peer.heard);
         heard.is_some_and(|(_, at)| now.mono.since(at) <= ALIVE)
+    }
+
+    /// Whether it was heard, and that is too long ago.
+    pub(super) fn has_fallen_silent(&self, now: Now, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.heard.is_some() && !peer.is_heard(now))
+    }
+
+    /// Whether it has answered something that it was told from that moment on.
+    pub(super) fn has_answered(&self, peer: NodeId, since: Instant) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.answered >= Some(since))
     }
 
     /// Whether it has just spoken, and hears this node too.

@@ -5,9 +5,9 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::draft::check_name;
 use super::error::FieldError;
 use super::home::check_whole_id;
+use super::names::{check_name, is_key};
 use super::text::duration;
 use super::upstream::OnFailure;
 use crate::cursor::{Cursor, DecodeError, Put};
@@ -275,8 +275,8 @@ fn labels(field: &str, given: &[(&str, &str)], faults: &mut Vec<FieldError>) -> 
         return Vec::new();
     }
     for (name, value) in given {
-        if name.is_empty() || name.contains('=') {
-            let hint = "a name has one character at least, and no =";
+        if !is_key(name) {
+            let hint = "a name has one character at least, no =, and is not <<";
             faults.push(FieldError::invalid(field, format!("{name:?} cannot name a label"), hint));
         }
         faults.extend(check_name(field, name).and(check_name(field, value)).err());

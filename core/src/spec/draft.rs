@@ -13,6 +13,7 @@ use super::cron::Calendars;
 use super::details::{Day, Details};
 use super::error::{FieldError, InvalidReason};
 use super::home::check_whole_id;
+use super::names::is_key;
 use super::names::required_name;
 pub use super::names::{check_id, check_moment, check_name};
 use super::steps;
@@ -184,11 +185,12 @@ impl Draft<'_> {
         if tags > max {
             let detail = format!("{tags} tags, at most {max}");
             faults.0.push(FieldError::invalid("tags", detail, "give fewer tags"));
+            return About::default();
         }
         for (name, value) in &self.tags {
-            if name.is_empty() || name.contains('=') {
+            if !is_key(name) {
                 let detail = format!("{name:?} cannot name a tag");
-                let hint = "a name has one character at least, and no =";
+                let hint = "a name has one character at least, no =, and is not <<";
                 faults.0.push(FieldError::invalid("tags", detail, hint));
             }
             faults.keep(check_name("tags", name));

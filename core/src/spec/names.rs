@@ -62,7 +62,7 @@ pub fn check_name(field: &str, name: &str) -> Result<(), FieldError> {
     if chars > limits::NAME_CHARS_MAX {
         return Err(too_long(field, chars));
     }
-    if let Some(at) = name.chars().position(char::is_control) {
+    if let Some(at) = name.chars().position(|c| c.is_control() || c == '\u{feff}') {
         return Err(FieldError::invalid(
             field,
             format!("the character at position {} is a control character", at + 1),
@@ -90,4 +90,9 @@ pub(super) fn required_name<'a>(field: &str, name: &'a str) -> Result<&'a str, F
 fn too_long(field: &str, chars: usize) -> FieldError {
     let max = limits::NAME_CHARS_MAX;
     FieldError::invalid(field, format!("{chars} characters, at most {max}"), "shorten it")
+}
+
+/// Whether it can name a tag or a label. In a YAML file `<<` merges maps.
+pub(super) fn is_key(name: &str) -> bool {
+    !name.is_empty() && !name.contains('=') && name != "<<"
 }

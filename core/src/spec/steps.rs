@@ -65,6 +65,14 @@ impl Row<'_> {
         self.after.iter().map(|place| usize::from(u16::from_le_bytes(*place)))
     }
 
+    /// Its queue and its type, with which its profile begins.
+    fn class(&self) -> Result<(&str, &str), DecodeError> {
+        let mut from = Cursor::new(self.work);
+        let (_priority, mut profile) = (from.u8()?, Cursor::new(from.bytes()?));
+        let kind = profile.text()?;
+        Ok((profile.text()?, kind))
+    }
+
     /// The rest of it.
     ///
     /// # Errors
@@ -112,6 +120,13 @@ pub fn rows(table: &[u8]) -> Result<Vec<Row<'_>>, DecodeError> {
 pub fn each_profile(task: &Profile, payload: &[u8], holds: impl Fn(&Profile) -> bool) -> bool {
     let rows = if *task.kind == *KIND { rows(payload).unwrap_or_default() } else { Vec::new() };
     holds(task) && rows.iter().all(|row| row.work().is_ok_and(|step| holds(&step.profile)))
+}
+
+/// The same of their queues and types alone, for which nothing is copied.
+pub fn each_class(task: &Profile, payload: &[u8], holds: impl Fn(&str, &str) -> bool) -> bool {
+    let rows = if *task.kind == *KIND { rows(payload).unwrap_or_default() } else { Vec::new() };
+    holds(&task.queue, &task.kind)
+        && rows.iter().all(|row| row.class().is_ok_and(|(queue, kind)| holds(queue, kind)))
 }
 
 /// The steps of a table.

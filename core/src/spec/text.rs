@@ -197,6 +197,15 @@ impl core::fmt::Display for Json<'_> {
     }
 }
 
+/// A word as a shell takes it: names that others have chosen stand in lines that people are told to type.
+pub fn quoted(word: &str) -> String {
+    let plain = |c: char| c.is_alphanumeric() || "-_./:=@%+,".contains(c);
+    match !word.is_empty() && word.chars().all(plain) {
+        true => word.into(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

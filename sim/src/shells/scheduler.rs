@@ -55,6 +55,7 @@ pub async fn life(cluster: Arc<Cluster>, place: usize) {
             durable: opened.durable,
             history,
             read: Some(Arc::new(SimReader(cluster.database.clone()))),
+            history_unsaid: false,
             handle,
             inbox,
             grpc: own,

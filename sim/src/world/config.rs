@@ -52,6 +52,8 @@ pub struct Config {
     pub digest_every: u64,
     /// Bytes of proposals on their way (P8.4).
     pub inflight_bytes: usize,
+    /// What the attempts of one turn may weigh.
+    pub handout_bytes: usize,
     /// Bytes of a log segment.
     pub segment_bytes: u64,
     /// True wall time at the beginning, in microseconds since 1970.
@@ -232,6 +234,8 @@ impl Config {
             snapshot_ahead_bytes: limits::SNAPSHOT_AHEAD_BYTES_MAX as u64,
             digest_every: limits::DIGEST_EVERY,
             inflight_bytes: limits::INFLIGHT_BYTES_MAX,
+            // In every fifth seed nearly each waits for a turn of its own.
+            handout_bytes: if seed % 5 == 4 { 0 } else { limits::HANDOUT_BYTES_MAX },
             segment_bytes: log_uniform(rng, 8_192, 131_072),
             epoch: EPOCHS[rng.below(2) as usize],
             piece_bytes: log_uniform(rng, 256, 65_536),

@@ -49,6 +49,13 @@ pub enum Lull {
     Over,
 }
 
+impl Lull {
+    /// It ends at its bound also where the check of that bound is left out.
+    const fn within(self, long: u64, bound: u64) -> Self {
+        if long <= bound { self } else { Self::Over }
+    }
+}
+
 impl World {
     /// Goes on with the lull, once nothing else does. True when there is nothing more to see.
     pub(super) fn lull_goes_on(&mut self, calm: bool) -> Result<bool, Violation> {
@@ -65,6 +72,8 @@ impl World {
             Lull::Quiet(since) => {
                 let long = self.at - since;
                 hold!("L6", long <= QUIET_MICROS, "tasks of the lull are open after {long} us");
+                // Where that check is left out, they would be waited for without end.
+                self.over |= long > QUIET_MICROS;
                 Lull::Quiet(since)
             }
             Lull::Gathering(since) => self.workers_gather(since)?,
@@ -97,7 +106,7 @@ impl World {
         if let Some(worker) = away {
             let name = &worker.config.name;
             hold!("L14", self.at - since <= BACK_MICROS, "worker {name} does not come back");
-            return Ok(Lull::Gathering(since));
+            return Ok(Lull::Gathering(since).within(self.at - since, BACK_MICROS));
         }
         for (queue, kind) in
             QUEUES.iter().flat_map(|queue| KINDS[..3].iter().map(move |k| (queue, k)))
@@ -160,7 +169,7 @@ impl World {
             running(short),
             short.config.slots
         );
-        Ok(Lull::Filling(since))
+        Ok(Lull::Filling(since).within(self.at - since, FILLED_MICROS))
     }
 
     /// Whether those that lived through the faults do without spare workers: in half of the seeds

@@ -247,6 +247,7 @@ impl World {
             peers,
             snapshot_log_bytes_min: self.config.snapshot_log_bytes,
             inflight_bytes_max: self.config.inflight_bytes,
+            handout_bytes_max: self.config.handout_bytes,
             digest_every: self.config.digest_every,
             snapshot_ahead_bytes_max: self.config.snapshot_ahead_bytes as usize,
             ended_ids_max: self.config.ended_ids_max,

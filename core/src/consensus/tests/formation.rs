@@ -46,7 +46,7 @@ fn a_node_whose_directory_was_emptied_halts_with_the_remedy() {
     cluster.start(emptied);
     cluster.run(2_000);
     let reason = cluster.member(emptied).halted.clone().expect("it halts");
-    assert!(reason.contains("another data directory; restore that one"), "{reason}");
+    assert!(reason.contains("another data directory; mount that very one"), "{reason}");
     let spoke = |envelope: &Envelope| {
         envelope.from.0 == emptied && !matches!(envelope.body, Body::Introduce { .. })
     };

@@ -14,7 +14,7 @@ use crate::id::{RunNumber, Ticket};
 use crate::limits;
 use crate::pass::{Asker, Pass};
 use crate::spec::upstream::recalled_bytes;
-use crate::spec::{NewTask, Recalled, Recurrence, Schedule, schedule};
+use crate::spec::{NewTask, Profile, Recalled, Recurrence, Schedule, schedule, steps};
 use crate::state::{Missed, NewLimits, Wish};
 
 /// When a refused caller should try again: a commit takes less, a full share some of them.
@@ -141,11 +141,11 @@ pub struct Admission {
     calls: BTreeMap<u64, Call>,
     next_call: u64,
     tasks: VecDeque<Staged>,
-    /// What is left of submits whose calendars were too many for their turn.
+    /// What is left of submits that were too much effort for their turn.
     later: VecDeque<Staged>,
-    /// What the calendars of the tasks cost that were taken in this turn.
-    expressions: u32,
-    /// The same of its changes.
+    /// The [`effort`] of the tasks that were taken since an entry was last applied.
+    spent: u32,
+    /// The same of changes.
     changed: u32,
     /// What the staged tasks and changes weigh.
     bytes: usize,
@@ -260,10 +260,8 @@ impl Admission {
         self.changes.push(asked);
     }
 
-    /// Whether this turn has time for a change that asks these calendars; if so, it is spent.
-    pub fn has_time_for<'a>(&mut self, asked: impl Iterator<Item = &'a Recurrence>) -> bool {
-        // Its first fire time, and those that have passed.
-        let cost = 4 * asked.map(schedule::cost).sum::<u32>();
+    /// Whether this turn has time for a change of this effort; if so, it is spent.
+    pub const fn has_time_for(&mut self, cost: u32) -> bool {
         let has = cost == 0 || self.changed < limits::EXPRESSIONS_OF_TURN_MAX;
         self.changed += if has { cost } else { 0 };
         has
@@ -274,21 +272,20 @@ impl Admission {
         !self.tasks.is_empty() || !self.later.is_empty() || !self.changes.is_empty()
     }
 
-    /// Takes the next task to be proposed. When a turn has had its calendars, submits that bring more wait
+    /// Takes the next task to be proposed. When a turn has had its share of effort, submits that take more wait
     /// for the next one, which what becomes of this entry begins; others pass them.
     pub fn pop(&mut self) -> Option<Staged> {
-        let staged = if self.expressions < limits::EXPRESSIONS_OF_TURN_MAX {
+        let staged = if self.spent < limits::EXPRESSIONS_OF_TURN_MAX {
             self.later.pop_front().or_else(|| self.tasks.pop_front())?
         } else {
             while let Some(next) = self.tasks.pop_front_if(|next| {
-                expressions(&next.task) > 0
-                    || self.later.back().is_some_and(|last| last.call == next.call)
+                effort(next) > 0 || self.later.back().is_some_and(|last| last.call == next.call)
             }) {
                 self.later.push_back(next);
             }
             self.tasks.pop_front()?
         };
-        self.expressions += expressions(&staged.task);
+        self.spent += effort(&staged);
         self.bytes = self.bytes.saturating_sub(weight(&staged.task));
         if let Some(call) = self.calls.get_mut(&staged.call) {
             call.proposed = true;
@@ -296,9 +293,10 @@ impl Admission {
         Some(staged)
     }
 
-    /// The next turn has time for calendars again.
-    pub const fn end_turn(&mut self) {
-        (self.expressions, self.changed) = (0, 0);
+    /// There is time again: an entry was applied, or none is on its way. If each turn had its share,
+    /// many quick ones would make entries that all nodes apply at once.
+    pub const fn rest(&mut self) {
+        (self.spent, self.changed) = (0, 0);
     }
 
     /// Notes the answer to one task of a submit; the reply when it was the last.
@@ -332,9 +330,22 @@ impl Admission {
     }
 }
 
-fn expressions(task: &NewTask) -> u32 {
-    recurrence_of(task).map_or(0, schedule::cost)
+/// What a task takes beyond its bytes, in expressions of a calendar.
+fn effort(Staged { task, by, .. }: &Staged) -> u32 {
+    recurrence_of(task).map_or(0, schedule::cost) + tables(by.as_deref(), &task.profile)
 }
+
+/// How many tables of steps each node may have to read to judge a token's command about such a task
+/// (P12.4): its own, and one of each task that it comes after, whatever that has become by then.
+pub fn tables(by: Option<&Asker>, task: &Profile) -> u32 {
+    if by.is_none_or(|by| by.hash.is_none()) {
+        return 0;
+    }
+    task.conditions().after.len() as u32 + if *task.kind == *steps::KIND { OWN_TABLE } else { 0 }
+}
+
+/// Of its own steps all is read, of the others' only queue and type.
+const OWN_TABLE: u32 = 4;
 
 /// How a task recurs.
 pub fn recurrence_of(task: &NewTask) -> Option<&Recurrence> {

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::admission::{Asked, Errand, recurrence_of};
+use super::admission::{Asked, Errand, recurrence_of, tables};
 use super::replies::refused;
 use crate::ask::{Rejection, Reply, StoredTask};
 use crate::cursor::Put;
@@ -18,7 +18,7 @@ use crate::leader::draft::Origin;
 use crate::machine::Outbox;
 use crate::pass::Pass;
 use crate::spec::upstream::put_recalled;
-use crate::spec::{Recurrence, steps};
+use crate::spec::{schedule, steps};
 use crate::state::command::codec::put_wish;
 use crate::state::view::TaskView;
 use crate::state::{Applied, Backfill, Command, Missed, Past, Refusal, RequestId, Rerun, State};
@@ -81,7 +81,7 @@ impl Leader {
                 | Errand::Limit { .. }
                 | Errand::Pass { .. } => None,
             });
-            if !self.admission.has_time_for(calendars(&asked.change, target, state)) {
+            if !self.admission.has_time_for(effort(&asked, target, state)) {
                 self.admission.put_back(asked);
                 // A dry run makes no entry, and the next turn comes when one is agreed.
                 if self.in_flight.is_empty() {
@@ -319,20 +319,23 @@ impl Leader {
     }
 }
 
-/// The schedules whose fire times a change asks for.
-fn calendars<'a>(
-    change: &'a Errand,
-    target: Option<RecordRef>,
-    state: &'a State,
-) -> impl Iterator<Item = &'a Recurrence> {
-    let new = if let Errand::Update { task, .. } = change { recurrence_of(task) } else { None };
+/// What a change takes beyond its bytes: calendars that are asked, and tables by which it is judged.
+fn effort(asked: &Asked, target: Option<RecordRef>, state: &State) -> u32 {
+    let new = if let Errand::Update { task, .. } = &asked.change { Some(&**task) } else { None };
     let asks = matches!(
-        change,
+        asked.change,
         Errand::Update { .. }
             | Errand::Backfill { range: Some(_), .. }
             | Errand::Resume { missed: Missed::Skip }
     );
-    target.filter(|_| asks).and_then(|task| state.recurrence(task)).into_iter().chain(new)
+    let held = target.filter(|_| asks).and_then(|task| state.recurrence(task));
+    // Its first fire time, and those that have passed.
+    let calendars = held.into_iter().chain(new.and_then(recurrence_of));
+    let calendars = 4 * calendars.map(schedule::cost).sum::<u32>();
+    let past = asked.past.as_ref().map(|past| &*past.view.profile);
+    let held = target.and_then(|task| state.profile_of(task)).or(past);
+    let profiles = held.into_iter().chain(new.map(|task| &task.profile));
+    calendars + profiles.map(|it| tables(asked.by.as_deref(), it)).sum::<u32>()
 }
 
 /// The request id of a change, with a hash of what is asked for (P8.3): the task by the id that the

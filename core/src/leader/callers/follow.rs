@@ -105,7 +105,7 @@ impl Follow {
         let reader = self.readers.get_mut(&ticket)?;
         let taken = reader.taken.as_mut()?;
         // More than it was sent it cannot have.
-        *taken = offset.min(reader.next).max(*taken);
+        *taken = Some(offset.min(reader.next)).filter(|has| has > taken)?;
         let token = reader.token?;
         Some((token, self.taken_by_all(token)?))
     }

@@ -91,15 +91,17 @@ impl Leader {
         let Some(task) = state.find(id) else { return out.push(not_live) };
         let Some(view) = state.task_view(task) else { return out.push(not_live) };
         let run = view.last_run.as_ref().and_then(|run| state.live_run(task, run.run));
-        let attempts =
-            state.attempt_views(if token.is_some() { task } else { run.unwrap_or(task) });
+        let of = if token.is_some() { task } else { run.unwrap_or(task) };
+        // Whole, each would come with its result and the graph of its steps.
+        let attempts = state.attempt_briefs(of, |_| false);
         let attempt = match token {
             Some(token) => attempts.into_iter().find(|attempt| attempt.token == token),
             None => attempts.into_iter().next_back(),
         };
         match (attempt, run) {
             (Some(attempt), _) if attempt.outcome.is_some() => {
-                out.push(follow::last_piece(ticket, attempt.token, &attempt.tail, place));
+                let tail = bytes::Bytes::copy_from_slice(state.tail_of(attempt.token));
+                out.push(follow::last_piece(ticket, attempt.token, &tail, place));
             }
             (Some(attempt), _) => {
                 let token = attempt.token;

@@ -106,8 +106,8 @@ pub(in crate::leader) fn refused(
         },
         Refusal::OtherKind => Rejection::Invalid {
             field: "type".into(),
-            detail: "a run waits with a payload of its own, which was meant for the present type: \
-                     cancel that run, or let it begin"
+            detail: "a run waits with a payload of its own, which was meant for the present type and \
+                     queue: cancel that run, or let it begin"
                 .into(),
         },
         Refusal::Forgotten => Rejection::Forgotten,

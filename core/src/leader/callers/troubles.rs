@@ -9,6 +9,7 @@ use core::time::Duration;
 
 use crate::ask::{Reply, Trouble, TroubleKind, pattern};
 use crate::leader::Leader;
+use crate::spec::text::quoted;
 use crate::spec::{Needs, steps};
 use crate::state::view::{PauseView, TaskStatus, WaitCode};
 use crate::state::{ReadyClass, ReadyRun, State};
@@ -123,7 +124,7 @@ impl Leader {
             let start = match kind {
                 "exec" => "--allow-exec".into(),
                 "http" => "--allow-http URL-PREFIX".into(),
-                other => format!("--handler {other}=COMMAND"),
+                other => format!("--handler {}=COMMAND", quoted(other)),
             };
             let why = format!(
                 "{runs}: no connected worker runs type {kind} in queue {queue}; start one with \
@@ -243,7 +244,7 @@ fn paused(now: Now, state: &State) -> (Vec<Trouble>, bool) {
     let queues = state.paused_queues().filter(|(_, pause)| old(pause)).map(|(queue, pause)| {
         let (what, remedy) = match queue {
             "" => ("the cluster".into(), "dtask cluster resume".into()),
-            queue => (format!("queue {queue}"), format!("dtask queue resume {queue}")),
+            queue => (format!("queue {queue}"), format!("dtask queue resume {}", quoted(queue))),
         };
         let message = format!("{what} is paused{}; `{remedy}` lets it go on", note(pause));
         let (kind, since) = (TroubleKind::Paused, pause.since);

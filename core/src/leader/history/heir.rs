@@ -27,7 +27,10 @@ impl Leader {
         let Some(ClusterId(heir)) = self.heir.take() else { return };
         let note = format!("cluster {heir:016x} was restored in its place: switch this one off");
         if state.pause_of("").is_none_or(|pause| *pause.note != note) {
-            let text = format!("the cluster pauses, since {note}");
+            let text = format!(
+                "the cluster pauses, since {note}. If this one was restored of that one, its database \
+                 was put back to an older copy: docs/backups.md tells how to hand it over"
+            );
             out.push(Effect::Note(Note::Warning { text }));
             self.push(at, &Command::Valve { queue: "", pause: Some(&note) }, Origin::Heir);
         }

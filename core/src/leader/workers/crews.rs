@@ -15,6 +15,7 @@ pub struct CrewId(pub usize);
 /// What a crew takes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Offer {
+    /// Ascending: each line asks each crew, and a worker may name a thousand.
     kinds: Vec<Box<str>>,
     /// None: all.
     queues: Vec<Box<str>>,
@@ -36,12 +37,15 @@ pub struct Crews {
 impl Offer {
     /// What a worker says that it takes.
     pub fn of(hello: &Hello) -> Self {
-        Self { kinds: hello.kinds.clone(), queues: hello.queues.clone() }
+        let mut kinds = hello.kinds.clone();
+        kinds.sort_unstable();
+        Self { kinds, queues: hello.queues.clone() }
     }
 
     /// Whether it takes this type, in this queue.
     pub fn serves(&self, queue: &str, kind: &str) -> bool {
-        namespace::covers(&self.queues, queue) && self.kinds.iter().any(|own| **own == *kind)
+        namespace::covers(&self.queues, queue)
+            && self.kinds.binary_search_by(|own| (**own).cmp(kind)).is_ok()
     }
 }
 

@@ -2,6 +2,7 @@
 //! after their receipt, reports become commands, live output goes to its readers.
 
 pub mod crews;
+pub(super) mod handout;
 pub mod leases;
 pub mod sessions;
 
@@ -255,7 +256,9 @@ impl Leader {
         let instance = session.hello.instance;
         // Whoever takes nothing new leaves when this is answered: not before the last attempt that
         // was promised to it has come, or nobody would hear of that until its lease ends.
-        if session.hello.draining && self.sessions.load(instance).promised > 0 {
+        if session.hello.draining
+            && (self.sessions.load(instance).promised > 0 || self.owes(instance))
+        {
             return;
         }
         let extends = self.extend(now, instance, tokens);

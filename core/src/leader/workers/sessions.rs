@@ -327,6 +327,7 @@ impl Sessions {
     pub fn views(&self, now: Instant) -> Vec<WorkerView> {
         let here = self.sessions.values().map(|session| (&session.hello, session.heard, true));
         let away = self.away.values().map(|(hello, heard)| (hello, *heard, false));
+        let share = LIST_BYTES_MAX / (self.sessions.len() + self.away.len()).max(1);
         let mut views: Vec<WorkerView> = here
             .chain(away)
             .map(|(hello, heard, connected)| WorkerView {
@@ -334,9 +335,9 @@ impl Sessions {
                 instance: hello.instance.0,
                 slots: hello.slots,
                 running: self.load(hello.instance).running,
-                kinds: hello.kinds.clone(),
-                queues: hello.queues.clone(),
-                labels: hello.labels.clone(),
+                kinds: within(share, &hello.kinds),
+                queues: within(share, &hello.queues),
+                labels: within(share, &hello.labels),
                 draining: hello.draining,
                 connected,
                 silent_ms: u64::try_from(now.since(heard).as_millis()).unwrap_or(u64::MAX),
@@ -441,7 +442,7 @@ fn open_frames(opens: Vec<Assignment>) -> Vec<LeaderFrame> {
     let mut frame = Vec::new();
     let mut bytes = 0;
     for assignment in opens {
-        let weight = assignment.payload.len() + assignment.upstreams.len() + assignment.saved.len();
+        let weight = assignment.weight();
         let full = frame.len() >= OPENS_PER_FRAME_MAX || bytes + weight > OPEN_BYTES_PER_FRAME_MAX;
         if full && !frame.is_empty() {
             frames.push(LeaderFrame::Open(core::mem::take(&mut frame)));
@@ -472,3 +473,15 @@ fn ranges(mut tokens: Vec<Token>) -> Vec<(Token, Token)> {
 #[cfg(test)]
 #[path = "sessions_tests.rs"]
 mod tests;
+
+/// What the types of all workers may weigh in a list, and so their queues and their labels: whoever
+/// names very many must not make the list too large to be sent.
+const LIST_BYTES_MAX: usize = 3 << 20;
+
+/// The first names, as far as they fit, and then a sign that there are more.
+fn within(mut bytes: usize, names: &[Box<str>]) -> Vec<Box<str>> {
+    let mut fits = |len: usize| bytes.checked_sub(len + 3).map(|left| bytes = left).is_some();
+    let mut shown: Vec<_> = names.iter().take_while(|name| fits(name.len())).cloned().collect();
+    shown.extend((shown.len() < names.len()).then(|| "…".into()));
+    shown
+}

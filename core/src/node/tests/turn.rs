@@ -5,9 +5,12 @@ use alloc::vec::Vec;
 use super::{Alone, task};
 use crate::ask::{Rejection, Reply, Request};
 use crate::effect::Effect;
-use crate::id::Ticket;
-use crate::machine::Outbox;
+use crate::frame::{Hello, LeaderFrame, WorkerFrame};
+use crate::id::{InstanceId, SessionId, Ticket};
+use crate::machine::{Machine as _, Outbox, When};
 use crate::node::Input;
+use crate::pass::Asker;
+use crate::spec::{Conditions, NewTask};
 use crate::time::Timestamp;
 
 fn answers(effects: &[Effect]) -> Vec<(u64, &Reply)> {
@@ -84,4 +87,44 @@ fn a_batch_of_calendars_takes_several_turns_and_keeps_no_plain_task_waiting() {
     assert_eq!(live, [0, 65, 129, 193, 257, 301, 301]);
     let serial = |id: &str| sole.node.state().find(id).map(|task| task.serial);
     assert!((0..300).map(|n| serial(&alloc::format!("{n}"))).is_sorted());
+}
+
+/// Each node reads the steps of all that such a task comes after, to see that its caller reaches them.
+#[test]
+fn what_a_token_submits_behind_many_tasks_goes_an_entry_at_a_time_however_quick_turns_are() {
+    let mut sole = Alone::leading(|_| ());
+    let mut follower = task("follower", None);
+    let after = (0..64).map(|n| alloc::format!("{n}").into()).collect();
+    follower.profile.conditions = Some(Conditions { after, ..Conditions::default() }.into());
+    let by = Some(Asker { name: "ci".into(), hash: Some([1; 32]) }.into());
+    let request = Request::Submit(alloc::vec![follower; 6]);
+    sole.tell(Input::Ask { ticket: Ticket(1), request, by });
+    let hasty: Vec<_> = (0..10).flat_map(|_| sole.tell(Input::Flush)).collect();
+    let [n] = writes(&hasty)[..] else { panic!("one write: {hasty:?}") };
+    sole.tell(Input::Persisted { n });
+    let answered = [(); 3].map(|()| answers(&sole.turns(1)).len());
+    assert_eq!(answered, [0, 0, 1]);
+}
+
+#[test]
+fn heavy_attempts_reach_their_worker_over_several_turns_that_follow_at_once() {
+    let mut sole = Alone::leading(|config| config.handout_bytes_max = 1_500);
+    let heavy = |n| NewTask { payload: alloc::vec![0; 1_000].into(), ..task(n, None) };
+    sole.ask(1, Request::Submit(["a", "b", "c", "d", "e", "f", "g"].map(heavy).into()));
+    sole.turns(3);
+    let (queues, labels, tokens, draining) = Default::default();
+    let (name, instance, kinds) = ("w".into(), InstanceId(1), alloc::vec!["a".into()]);
+    let lease = crate::limits::LEASE_TTL;
+    let hello = Hello { name, instance, slots: 7, kinds, queues, labels, tokens, draining, lease };
+    sole.tell(Input::Worker { session: SessionId(1), frame: WorkerFrame::Hello(hello) });
+    let mut sent = Vec::new();
+    for _ in 0..10 {
+        for effect in sole.turns(1) {
+            if let Effect::ToWorker { frame: LeaderFrame::Open(attempts), .. } = effect {
+                let next = sole.node.next_deadline().map(|deadline| deadline.at);
+                sent.push((attempts.len(), next == Some(When::Mono(sole.now.mono))));
+            }
+        }
+    }
+    assert_eq!(sent, [(4, true), (2, true), (1, false)]);
 }

@@ -214,14 +214,15 @@ impl State {
         self.release_profile(before);
     }
 
-    /// A payload that somebody gave a run was meant, and allowed, for the type of its time: whoever makes
-    /// the task a command would else run what somebody else has written.
+    /// A payload that somebody gave a run was meant, and allowed, for the type and queue of its time: whoever makes
+    /// the task a command, or moves it to other machines, would else run what somebody else has written.
     fn check_kind(&self, slot: u32, profile: u32) -> Result<(), Refusal> {
         let (Some(extras), Some(schedule)) = (self.extras.get(&slot), self.schedules.at(slot))
         else {
             return Ok(());
         };
-        let kind = |profile| self.profiles.at(profile).map(|it| &it.profile.kind);
+        let kind =
+            |profile| self.profiles.at(profile).map(|it| (&it.profile.kind, &it.profile.queue));
         let own = schedule.live.iter().filter(|(run, _)| extras.kept_for(**run).is_some());
         let mut own = own.filter_map(|(_, run)| self.slab.at(*run));
         let changes = own.any(|run| run.attempts == 0 && kind(run.profile) != kind(profile));

@@ -22,7 +22,8 @@ impl State {
         let another = epoch != 0 && self.meta.epoch != 0 && self.meta.epoch != epoch;
         // Upholds S18: what a database took that the log does not name is no reason to let go. One
         // that holds nothing takes the place of the one before, which was lost (P9.2).
-        if through > newest || (another && through > 0) {
+        // No snapshot that named an epoch beyond all numbers could be read again.
+        if through > newest || (another && through > 0) || epoch > crate::limits::NUMBER_MAX {
             return Err(Refusal::Stale);
         }
         // Epoch zero stores to nowhere (`--history none`), which is no database to remember.

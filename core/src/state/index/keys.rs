@@ -54,7 +54,9 @@ pub(crate) struct Keys {
     standing: BTreeMap<Rank, u32>,
     /// Those that wait behind them, or behind those that run: of a rank the one first that was made first.
     behind: BTreeMap<(Rank, u64), u32>,
-    /// How many of each queue do.
+    /// Ranks of which somebody waits and nobody stands: a key may have thousands of others.
+    vacant: BTreeSet<Rank>,
+    /// How many of each queue wait.
     waiting: BTreeMap<QueueId, u64>,
     running: BTreeSet<(KeyId, u32)>,
     /// The newest task that others of the key and policy meet, as long as it waits: whoever asks looks at
@@ -116,11 +118,13 @@ impl Keys {
     /// A run stands in line.
     pub(crate) fn stand(&mut self, run: Member) {
         self.standing.insert(run.rank(), run.slot);
+        self.vacant.remove(&run.rank());
     }
 
     /// A run waits behind others.
     pub(crate) fn wait(&mut self, run: Member) {
         self.behind.insert((run.rank(), run.serial), run.slot);
+        self.review(&run);
         if let Some(queue) = self.at(run.key).map(|key| key.queue) {
             *self.waiting.entry(queue).or_default() += 1;
         }
@@ -149,7 +153,16 @@ impl Keys {
         } else {
             self.wait_no_more(&run);
         }
+        self.review(&run);
         self.touch(run.key);
+    }
+
+    fn review(&mut self, run: &Member) {
+        if self.is_standing(run) || self.behind(run.rank()).next().is_none() {
+            self.vacant.remove(&run.rank());
+        } else {
+            self.vacant.insert(run.rank());
+        }
     }
 
     /// One who waited comes into line.
@@ -222,14 +235,10 @@ impl Keys {
         self.standing.contains_key(&run.rank())
     }
 
-    /// The runs of a key that wait and are the first of their rank.
+    /// The runs of a key that wait and are the first of a rank of which nobody stands in line.
     pub(crate) fn firsts(&self, key: KeyId) -> impl Iterator<Item = u32> + '_ {
-        let mut from = ((key, ClassId(0), 0), 0);
-        core::iter::from_fn(move || {
-            let (&(rank, _), &slot) = self.behind.range(from..).next()?;
-            from = (rank, u64::MAX);
-            (rank.0 == key).then_some(slot)
-        })
+        let all = (key, ClassId(0), 0)..=(key, ClassId(u32::MAX), u8::MAX);
+        self.vacant.range(all).filter_map(|rank| self.behind(*rank).next())
     }
 
     /// All who wait in a rank, in their order.

@@ -21,7 +21,7 @@ fn update(update: Update<'_>) -> Command<'_> {
 }
 
 /// From second 1,060 on every `period` seconds.
-fn every(period: u64, next: i64) -> Start {
+pub(super) fn every(period: u64, next: i64) -> Start {
     let mut start = recurring(Overlap::Allow, Some(seconds(next)));
     if let Start::Recurring { recurrence, .. } = &mut start {
         recurrence.rule = Rule::Every { period_ms: period * 1_000, start: None };
@@ -29,7 +29,7 @@ fn every(period: u64, next: i64) -> Start {
     start
 }
 
-fn minutely(rig: &mut Rig) -> RecordRef {
+pub(super) fn minutely(rig: &mut Rig) -> RecordRef {
     created(rig.one(Command::Create(Create { start: every(60, 1_060), ..create("r") })))
 }
 
@@ -294,7 +294,7 @@ fn a_task_does_not_become_one_of_the_other_kind() {
 }
 
 #[test]
-fn a_payload_that_was_given_to_a_run_does_not_run_as_another_type() {
+fn a_payload_that_was_given_to_a_run_does_not_run_as_another_type_or_in_another_queue() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     let rerun = Rerun { payload: Some(b"of a stranger"), ..Rerun::default() };
@@ -305,6 +305,8 @@ fn a_payload_that_was_given_to_a_run_does_not_run_as_another_type() {
     let other = crate::spec::Profile { kind: "shell".into(), ..profile(3) };
     let new = [update(edit(&rig, task, Create { start: every(60, 1_060), ..create("r") }))];
     assert_eq!(rig.run_with(&other, &new), [Applied::Refused(Refusal::OtherKind)]);
+    let moved = crate::spec::Profile { queue: "production".into(), ..profile(3) };
+    assert_eq!(rig.run_with(&moved, &new), [Applied::Refused(Refusal::OtherKind)]);
     // Once it has begun it keeps its type.
     rig.start(run, 1);
     assert_eq!(rig.run_with(&other, &new), [Applied::Done]);

@@ -4,11 +4,13 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Rig, create, created, profile};
+use super::edits::{every, minutely};
+use super::{Rig, WORKER, create, created, edit, profile};
+use crate::id::RunNumber;
 use crate::spec::AttemptOutcome::Succeeded;
 use crate::spec::{Conditions, Profile};
 use crate::state::outbox::TaskRow;
-use crate::state::{Command, Create, Recall, Start, Survivor, Tail};
+use crate::state::{Applied, Command, Create, Recall, Rerun, Start, Survivor, Tail};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -60,6 +62,26 @@ fn a_task_comes_after_one_that_ended_long_before_the_backup() {
     let after = with(Conditions { after: vec!["first".into()], ..Conditions::default() });
     lost.run_with(&after, &[Command::Create(later)]);
     assert_eq!(restored(backup, &rows(&lost)).status("later"), "waiting");
+}
+
+#[test]
+fn a_run_does_not_carry_its_old_payload_into_the_new_type_of_its_task() {
+    let [backup, mut lost] = [(); 2].map(|()| {
+        let mut rig = Rig::new();
+        let task = minutely(&mut rig);
+        let rerun = Rerun { payload: Some(b"rm -r /"), open: Some(WORKER), ..Rerun::default() };
+        rig.one(Command::Trigger { target: task, rerun });
+        rig
+    });
+    let task = lost.state.find("r").expect("it was made");
+    let new = edit(&lost, task, Create { start: every(60, 1_060), ..create("r") });
+    let command = Profile { kind: "shell".into(), ..profile(3) };
+    assert_eq!(lost.run_with(&command, &[Command::Update(new.into())]), [Applied::Done]);
+    let rig = restored(backup, &rows(&lost));
+    let task = rig.state.find("r").expect("it is back");
+    assert_eq!(rig.state.profile_of(task).map(|it| &*it.kind), Some("shell"));
+    let run = rig.state.live_run(task, RunNumber(1)).expect("its attempt is open");
+    assert_ne!(rig.state.payload_of(run.slot.0), b"rm -r /");
 }
 
 #[test]

@@ -39,8 +39,7 @@ impl State {
     /// order in which they were made: the numbers of classes differ from node to node.
     fn call_up(&mut self, key: KeyId) {
         let firsts = self.classes.keys.firsts(key).filter_map(|slot| self.keyed(slot));
-        let mut next: Vec<Member> =
-            firsts.filter(|run| !self.classes.keys.is_standing(run)).collect();
+        let mut next: Vec<Member> = firsts.collect();
         next.sort_unstable_by_key(|run| run.serial);
         for run in next {
             self.touch_run(run.slot);

@@ -86,9 +86,9 @@ impl State {
 
     fn sees(&self, pass: &Pass, task: RecordRef) -> bool {
         let Some(task) = self.task_of(task).filter(|_| pass.is_confined()) else { return true };
-        let sees = |it: &Profile| pass.sees(&it.queue, &it.kind);
+        let sees = |queue: &str, kind: &str| pass.sees(queue, kind);
         self.profile_of(task)
-            .is_none_or(|own| steps::each_profile(own, self.payload_of(task.slot.0), sees))
+            .is_none_or(|own| steps::each_class(own, self.payload_of(task.slot.0), sees))
     }
 
     /// A pass must reach all that a task starts, and all whose results it is given (P18.8).
@@ -290,7 +290,11 @@ fn ids_of<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
 
 fn wish(rerun: &Rerun<'_>) -> (Verb, String) {
     match rerun.wish {
-        Wish::Trigger => (Verb::Trigger, String::new()),
+        // Else any command would pass for a run of a schedule that somebody has reviewed.
+        Wish::Trigger => {
+            let own = |own: &[u8]| format!("with a payload of its own, of {} bytes", own.len());
+            (Verb::Trigger, rerun.payload.map(own).unwrap_or_default())
+        }
         Wish::RetryLatest => (Verb::Retry, String::new()),
         Wish::Retry(run) => (Verb::Retry, format!("run {run}")),
     }

@@ -36,7 +36,7 @@ pub(super) struct Run {
     pub(super) beside: bool,
     /// What it carries instead of the task's payload.
     pub(super) payload: Option<Box<[u8]>>,
-    /// Nobody knows what it was to carry: it starts no attempt.
+    /// Nobody knows what it was to carry, or that was meant for another type or queue: it starts no attempt.
     pub(super) void: bool,
 }
 
@@ -128,15 +128,22 @@ impl Run {
         // Upholds S33: what has begun keeps its payload.
         let begun = slot.filter(|_| held.is_some_and(|run| run.attempts > 0));
         let begun = begun.and_then(|slot| state.slab.at(slot)).map(|it| it.body.payload());
+        let payload = kept.or(begun.filter(|it| *it != &*task.payload));
+        // Upholds S22: a run comes back with its task's type and queue, for which nobody has allowed
+        // what it carries.
+        let was = held.and_then(|run| state.profiles.at(run.profile)).map(|it| &it.profile);
+        let moved =
+            was.is_some_and(|it| it.kind != task.profile.kind || it.queue != task.profile.queue);
+        // Whoever asks for a run may bring a payload, which history does not hold.
+        let unknown = held.is_none() && matches!(view.cause, RunCause::Trigger | RunCause::Retry);
         Self {
             view: view.clone(),
             failures: failures.min(task.profile.retry.max_retries),
             until: task.wait.as_ref().and_then(|wait| wait.until).filter(|_| waits),
             open: open.cloned().map(Box::new),
             beside: held.is_some_and(|run| run.body.run_head().beside),
-            payload: kept.or(begun.filter(|it| *it != &*task.payload)).map(Box::from),
-            // Whoever asks for a run may bring a payload, which history does not hold.
-            void: held.is_none() && matches!(view.cause, RunCause::Trigger | RunCause::Retry),
+            payload: payload.filter(|_| !moved).map(Box::from),
+            void: unknown || moved && payload.is_some(),
         }
     }
 

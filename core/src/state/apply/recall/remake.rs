@@ -14,7 +14,7 @@ use crate::state::{Changes, State};
 
 const FULL: &str = "there is no room for it";
 /// Why a run is skipped whose payload is not known.
-const VOID: &str = "restored: history does not tell with which payload it was asked for";
+const VOID: &str = "restored: its payload is not known, or was meant for another type or queue";
 
 impl State {
     pub(super) fn remake(&mut self, plan: &Plan) -> Result<(), &'static str> {

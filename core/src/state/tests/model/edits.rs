@@ -167,10 +167,13 @@ impl Model {
             Start::Ready | Start::At(_) if recurs => return Err(Refusal::Malformed),
             Start::Ready | Start::At(_) if begun => return Err(Refusal::Begun),
             Start::Recurring { recurrence, next } => {
-                let other = super::keys::KINDS[usize::from(update.profile)];
+                let new = usize::from(update.profile);
+                let other = (super::keys::KINDS[new], QUEUES[new]);
                 let meant = |run: &u64| {
                     let it = &self.entities[run];
-                    it.own_payload && it.attempts == 0 && self.kind(*run) != other
+                    it.own_payload
+                        && it.attempts == 0
+                        && (self.kind(*run), self.queue(*run)) != other
                 };
                 if self.live_runs(serial).iter().any(meant) {
                     return Err(Refusal::OtherKind);
