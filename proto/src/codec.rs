@@ -72,17 +72,19 @@ fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
         TypeId::of::<v1::SubmitTasksRequest>(),
         TypeId::of::<v1::UpdateTaskRequest>(),
     ];
-    let path: &[u32] = match bytes.len() > 2 * PARTS_MAX {
+    let paths: &[&[u32]] = match bytes.len() > 2 * PARTS_MAX {
         // `tasks`, and their `steps`.
-        true if with_specs.contains(&kind) => &[1, 92],
-        // `reports`, and each of them.
-        true if kind == TypeId::of::<v1::WorkerToLeader>() => &[5, 1],
+        true if with_specs.contains(&kind) => &[&[1, 92]],
+        // `hello`, `heartbeat`; `started`, `reports` and `progress`, and each of their attempts.
+        true if kind == TypeId::of::<v1::WorkerToLeader>() => {
+            &[&[2], &[3], &[4, 1], &[5, 1], &[9, 1]]
+        }
         // `filter`.
-        true if kind == TypeId::of::<v1::ActOnTasksRequest>() => &[2],
-        true => &[],
+        true if kind == TypeId::of::<v1::ActOnTasksRequest>() => &[&[2]],
+        true => &[&[]],
         false => return Ok(()),
     };
-    if parts(bytes, path) > PARTS_MAX {
+    if paths.iter().any(|path| parts(bytes, path) > PARTS_MAX) {
         return Err(Status::invalid_argument(format!(
             "more than {PARTS_MAX} tasks, steps, reports and items of their lists: send them in parts"
         )));
@@ -128,6 +130,7 @@ fn unreadable(error: prost::DecodeError) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use v1::worker_to_leader::Frame;
 
     /// Whether a message passes that has so many parts, each a copy of one.
     fn passes<M: Message + 'static>(one: &M, times: usize) -> bool {
@@ -141,8 +144,15 @@ mod tests {
         assert!(passes(&batch, 200) && !passes(&batch, 201));
         assert!(!passes(&v1::UpdateTaskRequest { task: Some(spec), ..Default::default() }, 201));
         let reports = v1::WorkerReports { reports: vec![Default::default(); 999] };
-        let frame = Some(v1::worker_to_leader::Frame::Reports(reports));
+        let frame = Some(Frame::Reports(reports));
         assert!(!passes(&v1::WorkerToLeader { session: 0, frame }, 201));
+        let hello = v1::WorkerHello { kinds: vec![String::new(); 1_002], ..Default::default() };
+        let progress = v1::WorkerProgress { attempts: vec![Default::default(); 999] };
+        let started = v1::WorkerStarted { attempts: vec![Default::default(); 999] };
+        for frame in [Frame::Hello(hello), Frame::Progress(progress), Frame::Started(started)] {
+            let frame = v1::WorkerToLeader { session: 0, frame: Some(frame) };
+            assert!(passes(&frame, 100) && !passes(&frame, 201));
+        }
     }
 
     #[test]

@@ -49,10 +49,12 @@ impl Stage {
 
     /// Waits until a process has said all of these words in one line.
     fn says(&self, name: &str, words: &[&str]) -> Result<()> {
-        let deadline = Instant::now() + Duration::from_secs(30);
+        let begun = Instant::now();
+        let deadline = begun + Duration::from_secs(30);
         loop {
             let log = std::fs::read_to_string(self.log(name))?;
             if log.lines().any(|line| words.iter().all(|word| line.contains(word))) {
+                println!("{name} says {words:?} after {:.1?}", begun.elapsed());
                 return Ok(());
             }
             ensure!(Instant::now() < deadline, "{name} does not say {words:?}:\n{log}");
@@ -263,4 +265,32 @@ fn the_address_of_another_cluster_is_told_apart() -> Result<()> {
     // A new node whose list leads into a cluster that has a node 1.
     stage.node("one", 1, one, &[(1, one), (2, other)])?;
     stage.says("one", &["the cluster knows node 1 by another data directory"])
+}
+
+#[test]
+fn a_call_is_not_passed_on_to_another_cluster() -> Result<()> {
+    let mut production = Cluster::new(1)?;
+    production.start_all()?;
+    production.leader()?;
+    // The options of production were copied, and one was not mended.
+    let mut staging = Cluster::new(2)?;
+    for id in staging.ids() {
+        staging.place(id).words = vec!["--advertise-grpc".to_owned(), production.address(1)];
+    }
+    staging.start_all()?;
+    staging.until("the follower refuses", Duration::from_secs(30), |staging| {
+        let mut refuses = None;
+        for id in staging.ids() {
+            let ask = ureq::post(format!("http://{}/v1/tasks", at(staging.http_port(id))));
+            let ask = ask.config().http_status_as_error(false).build();
+            let answer = ask.content_type("application/json").send(r#"{"id":"stray","type":"a"}"#);
+            let text = answer.and_then(|it| it.into_body().read_to_string()).unwrap_or_default();
+            refuses = refuses.or(text.contains("another cluster answers").then_some(()));
+        }
+        Ok(refuses)
+    })?;
+    let found =
+        dtask().args(["task", "get", "stray", "--server", &production.servers()]).output()?;
+    ensure!(!found.status.success(), "production has the task of staging");
+    Ok(())
 }

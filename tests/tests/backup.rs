@@ -55,7 +55,7 @@ fn a_cluster_comes_back_from_a_file() -> Result<()> {
 
     let data = cluster.data(1);
     let data = data.to_str().context("a path of letters")?.to_owned();
-    let restore = ["cluster", "restore", &file, "--data", &data];
+    let restore = ["cluster", "restore", &file, "--data", &data, "--history", "none"];
     let (code, said) = say(&cluster.servers(), &restore)?;
     ensure!(code != 0, "a directory in use is written over: {said}");
     cluster.kill_all();

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use clap::{Arg, CommandFactory as _};
 use clap_complete::Shell;
 use dtask_core::client::Repeat;
+use dtask_core::spec::text::quoted;
 use dtask_proto::v1;
 use dtask_runtime::door::identity;
 use dtask_runtime::door::proof::Proof;
@@ -22,7 +23,6 @@ use super::args::Line;
 use super::calls::{Calls, Services};
 use super::fail::Failure;
 use super::found::Found;
-use super::usage::quoted;
 use super::{identify, names_servers};
 use crate::config;
 

@@ -99,7 +99,10 @@ fn run(words: &[OsString]) -> Result<(), Failure> {
     let named = names_servers(&matches, &file);
     let mut shared = line.shared;
     let flag = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
-    if (flag("cluster_key") || flag("node_cert")) && !flag("access") {
+    // Whom to believe from now on, no access file knows.
+    let refreshes =
+        matches!(line.command, Command::Token(cluster::token::TokenCommand::Refresh { .. }));
+    if refreshes || (flag("cluster_key") || flag("node_cert")) && !flag("access") {
         shared.access = None;
     }
     let own = [&shared.node_cert, &shared.node_key, &shared.node_ca].map(Option::as_deref);

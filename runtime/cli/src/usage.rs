@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use dtask_core::spec::text::quoted;
 
 use super::fail::Failure;
 use super::show::out;
@@ -85,15 +86,6 @@ fn meant(error: &clap::Error, words: &[OsString]) -> Option<Failure> {
         }
     };
     Some(failure(error).hint(hint))
-}
-
-/// A word as a shell takes it.
-pub(super) fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_alphanumeric() || "-_./:=@%+,".contains(c);
-    match !word.is_empty() && word.chars().all(plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }
 
 /// The command that a usage line is about: its words before options and arguments.

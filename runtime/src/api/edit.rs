@@ -18,12 +18,15 @@ const OF_SCHEDULES: [&str; 7] =
 const OF_EITHER: [&str; 2] = ["overlap", "postpone_max"];
 /// What only a calendar does.
 const OF_CALENDARS: [&str; 4] = ["timezone", "dst_gap", "dst_fold", "except"];
+/// More than the lists of any task hold together.
+const ITEMS_MAX: usize = 50_000;
 
 /// The whole spec that an edit gives a task, still to be checked as any submit is.
 ///
 /// # Errors
 /// A field to be reset that has no default, or that is none.
 pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSpec, Fault> {
+    edit.task.iter().try_for_each(check_lists)?;
     let change = edit.task.clone().unwrap_or_default();
     if edit.replace {
         return Ok(v1::TaskSpec { id: task.id, ..change });
@@ -63,6 +66,21 @@ pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSp
         payload = change.payload;
     }
     Ok(v1::TaskSpec { payload, ..fields::spec(&held)? })
+}
+
+/// An edit goes by way of JSON before it is checked, where an empty step weighs a kilobyte.
+fn check_lists(spec: &v1::TaskSpec) -> Result<(), Fault> {
+    let of_step = |step: &v1::Step| 1 + step.after.len() + step.require.len() + step.prefer.len();
+    let maps = [&spec.tags, &spec.require, &spec.prefer, &spec.notify].map(|map| map.len());
+    let lists = [spec.no_retry_exit.len(), spec.except.len(), spec.after_task.len()];
+    let items = spec.steps.iter().map(of_step).chain(maps).chain(lists).sum::<usize>();
+    if spec.steps.len() <= limits::STEPS_MAX && items <= ITEMS_MAX {
+        return Ok(());
+    }
+    let detail = format!("{} steps, and {items} items in all its lists", spec.steps.len());
+    let hint =
+        format!("a task has {} steps at most, and fewer than {ITEMS_MAX} items", limits::STEPS_MAX);
+    Err(Fault::invalid("task", detail, hint))
 }
 
 /// The spec of a task, as a submit would say it.

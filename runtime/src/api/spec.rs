@@ -116,6 +116,9 @@ pub fn clocks(dst_gap: i32, dst_fold: i32) -> Result<(DstGap, DstFold), Fault> {
 
 /// What is wrong with a spec, as an answer.
 pub fn wrong_fields(faults: &[FieldError]) -> Fault {
+    /// More than a task has fields.
+    const TOLD_MAX: usize = 100;
+    let faults = &faults[..faults.len().min(TOLD_MAX)];
     let reason = faults.first().map_or(Reason::FieldInvalid, |fault| fault.reason.into());
     let lines: Vec<_> = faults.iter().map(|f| format!("{}: {}", f.field, f.detail)).collect();
     let mut answer = Fault::new(Code::InvalidArgument, reason, lines.join("; "));

@@ -4,7 +4,10 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use dtask_core::ask::{Reply, Request as Ask};
 use dtask_core::limits;
+use dtask_proto::v1;
+use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::metadata::MetadataValue;
@@ -12,6 +15,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::FORWARDED;
 use crate::api::{Fault, Reason};
+use crate::host::inbox::NodeHandle;
 use crate::net::{self, Channel};
 
 /// A client of the leader's `TaskService`.
@@ -32,6 +36,7 @@ pub(super) enum Kind {
 /// Connections to leaders, by address.
 #[derive(Debug)]
 pub(super) struct Leaders {
+    node: NodeHandle,
     channels: Mutex<HashMap<Box<str>, Channel>>,
     /// Places for connections that streams have for themselves.
     streams: Arc<Semaphore>,
@@ -46,8 +51,8 @@ pub struct Line {
 
 impl Leaders {
     /// None yet.
-    pub(super) fn new(streams: Arc<Semaphore>) -> Self {
-        Self { channels: Mutex::default(), streams }
+    pub(super) fn new(node: NodeHandle, streams: Arc<Semaphore>) -> Self {
+        Self { node, channels: Mutex::default(), streams }
     }
 
     /// Calls the `TaskService` of the leader at `address`.
@@ -93,7 +98,7 @@ impl Leaders {
             let full = Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail);
             return Err(full.retry_after_ms(1_000));
         };
-        let channel = net::connect(address).await.map_err(|_| Fault::no_leader())?;
+        let channel = self.connect(address).await?;
         let client = tasks(channel);
         let answer = self.judge(address, Kind::Read, call(client.clone()).await)?;
         Ok((answer, Line { _client: client, _place: place }))
@@ -121,6 +126,27 @@ impl Leaders {
         }
     }
 
+    /// The leader may advertise an address at which another cluster lives, with the same key: a file of
+    /// options was copied. What is asked here must not be done there.
+    async fn connect(&self, address: &str) -> Result<Channel, Fault> {
+        let channel = net::connect(address).await.map_err(|_| Fault::no_leader())?;
+        let mut client = ClusterServiceClient::new(channel.clone());
+        let there = client.get_cluster(v1::GetClusterRequest {}).await;
+        let there = there.map_err(|_| Fault::no_leader())?.into_inner().cluster_id;
+        let Ok(Reply::Cluster(own)) = self.node.ask(Ask::Cluster).await else {
+            return Err(Fault::no_leader());
+        };
+        if own.cluster.is_some_and(|own| format!("{:016x}", own.0) == there) {
+            return Ok(channel);
+        }
+        let mut fault = Fault::no_leader();
+        fault.0.detail = format!(
+            "the leader says that it is reached at {address}, where another cluster answers; nothing \
+             was done: mend its --advertise-grpc or --peer"
+        );
+        Err(fault)
+    }
+
     async fn channel(&self, address: &str) -> Result<Channel, Fault> {
         let known = {
             let channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
@@ -130,7 +156,7 @@ impl Leaders {
             return Ok(channel);
         }
         // Nothing was sent yet: whatever fails here, nothing was done.
-        let channel = net::connect(address).await.map_err(|_| Fault::no_leader())?;
+        let channel = self.connect(address).await?;
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if channels.len() >= CHANNELS_MAX {
             channels.clear();

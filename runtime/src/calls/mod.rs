@@ -107,7 +107,7 @@ impl Calls {
         status: Arc<NodeStatus>,
         history: Option<Arc<dyn HistoryRead>>,
     ) -> Self {
-        let leaders = Leaders::new(Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
+        let leaders = Leaders::new(node.clone(), Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
         let event_readers = Arc::new(Semaphore::new(reads::events::READERS_MAX));
         let (whose, counts) = (whose::Whose::default(), overview::counts::Kept::default());
         let (successes, turns) = (overview::reading::Successes::default(), turns::Turns::default());
@@ -117,7 +117,7 @@ impl Calls {
     /// Bounds the connections that it makes for streams.
     #[must_use]
     pub fn with_streams(self, places: Arc<Semaphore>) -> Self {
-        Self { leaders: Leaders::new(places), ..self }
+        Self { leaders: Leaders::new(self.node.clone(), places), ..self }
     }
 
     /// What the node last said of itself.

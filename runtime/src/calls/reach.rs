@@ -23,9 +23,8 @@ impl Calls {
     /// he asked.
     pub(super) fn shown(&self, task: &TaskView) -> Result<(), Fault> {
         let Some(holder) = door::confined() else { return Ok(()) };
-        if dtask_core::spec::steps::each_profile(&task.profile, &task.payload, |it| {
-            holder.pass.sees(&it.queue, &it.kind)
-        }) {
+        let sees = |queue: &str, kind: &str| holder.pass.sees(queue, kind);
+        if dtask_core::spec::steps::each_class(&task.profile, &task.payload, sees) {
             return Ok(());
         }
         Err(door::outside(&holder, "this task is another one's"))

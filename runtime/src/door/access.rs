@@ -23,7 +23,15 @@ impl Access {
     pub fn read(path: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(path);
         let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        toml::from_str(&text).map_err(|error| {
+        Self::of(path, &text)
+    }
+
+    /// What the file at `path` was found to hold.
+    ///
+    /// # Errors
+    /// In words: it is none.
+    pub fn of(path: &Path, text: &str) -> Result<Self, String> {
+        toml::from_str(text).map_err(|error| {
             let why = error.message();
             format!("{} is no access file: {why}; `dtask token create` makes one", path.display())
         })

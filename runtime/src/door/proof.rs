@@ -11,7 +11,7 @@ use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 
 use super::NODE;
-use super::keys::{Keys, secret, trusted};
+use super::keys::{Keys, are_derived, secret, trusted};
 use super::locks::provider;
 use super::shown::{Shown, read_pair};
 
@@ -78,7 +78,11 @@ impl Proof {
                 &"it holds a key, and goes into every access file: take the key out",
             ));
         }
-        trusted(&authorities).map_err(|error| wrong(&error))?;
+        if are_derived(&trusted(&authorities).map_err(|error| wrong(&error))?) {
+            return Err(wrong(
+                &"it has the name of those that are made of a cluster's key, whose dates do not count: give it another one",
+            ));
+        }
         let believed = authorities.clone();
         let inner = Shown::of_files(move || {
             secret(&key)?;

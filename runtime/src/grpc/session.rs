@@ -15,15 +15,19 @@ use dtask_core::wire::worker as codec;
 use dtask_proto::v1;
 use dtask_proto::v1::worker_service_server::WorkerService;
 use futures_util::Stream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::door;
 use crate::host::inbox::NodeHandle;
+use crate::host::session::Hearing;
 
 /// How long a session keeps its connection without a word.
 const HELLO_MAX: Duration = Duration::from_secs(10);
+
+/// A token's name, and what it allows.
+type Holder = (Box<str>, Pass);
 
 /// `WorkerService` of one node.
 #[derive(Clone)]
@@ -51,9 +55,10 @@ async fn listen(
     node: NodeHandle,
     session: SessionId,
     mut frames: Streaming<v1::WorkerToLeader>,
-    (home, pass): (Option<Arc<str>>, Option<Pass>),
+    (home, holder): (Option<Arc<str>>, Option<Holder>),
     refuse: oneshot::Sender<LeaderFrame>,
 ) {
+    let (token, pass) = holder.unzip();
     let mut greeted = false;
     loop {
         let next = frames.message();
@@ -85,6 +90,10 @@ async fn listen(
             let _gone = refuse.send(LeaderFrame::Refused { reason: reason.into() });
             break;
         }
+        if let (WorkerFrame::Hello(hello), Some(token)) = (&frame, &token) {
+            // A worker calls itself what it likes: after a theft this tells whose it was.
+            tracing::info!(worker = &*hello.name, token = &**token, "a worker is let in");
+        }
         if node.tell(Input::Worker { session, frame }).await.is_err() {
             return;
         }
@@ -114,13 +123,13 @@ fn belongs(
 
 /// What the token of whoever has connected allows; `None` when it is not asked for.
 #[cfg(not(madsim))]
-fn pass<T>(request: &Request<T>) -> Result<Option<Pass>, Status> {
+fn pass<T>(request: &Request<T>) -> Result<Option<Holder>, Status> {
     let call = request.extensions().get::<Arc<crate::room::Call>>();
     Ok(call.map(|call| call.pass()).transpose()?.flatten())
 }
 
 #[cfg(madsim)]
-const fn pass<T>(_: &Request<T>) -> Result<Option<Pass>, Status> {
+const fn pass<T>(_: &Request<T>) -> Result<Option<Holder>, Status> {
     Ok(None)
 }
 
@@ -157,7 +166,7 @@ fn confine(hello: &mut Hello, pass: &Pass) -> Result<(), String> {
 
 /// What the node says to a worker.
 struct Said {
-    frames: mpsc::Receiver<LeaderFrame>,
+    frames: Hearing,
     /// What this side says by itself, last.
     refused: Option<oneshot::Receiver<LeaderFrame>>,
 }

@@ -10,7 +10,7 @@ use dtask_core::state::outbox::HistoryBatch;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::writer::{WriteError, Writer};
+use super::writer::{Cursor, WriteError, Writer};
 use crate::host::inbox::NodeHandle;
 use crate::ports::History;
 
@@ -146,7 +146,7 @@ impl<W: Writer> Tender<W> {
                 return order;
             }
             pause = (pause * 2).clamp(RETRY_FIRST, RETRY_MAX);
-            match self.writer.open(cluster).await {
+            match self.writer.open(cluster).await.and_then(Cursor::checked) {
                 Ok(cursor) => {
                     if self.opened.replace(cursor.epoch) != Some(cursor.epoch) {
                         tracing::info!(cursor.epoch, cursor.through, "history is open");
@@ -250,7 +250,6 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
-    use crate::history::writer::Cursor;
     use crate::host::inbox::{Arrival, Inbox, inbox};
 
     const CLUSTER: ClusterId = ClusterId(7);

@@ -15,6 +15,19 @@ pub struct Cursor {
     pub through: u64,
 }
 
+impl Cursor {
+    /// Whoever may write to the database can write anything here, and what a leader reads goes into the log.
+    pub(super) fn checked(self) -> Result<Self, WriteError> {
+        if (1..1 << 53).contains(&self.epoch) {
+            return Ok(self);
+        }
+        let epoch = self.epoch;
+        Err(WriteError::Away(format!(
+            "no node has written the epoch {epoch} in dtask_cursor: mend that row"
+        )))
+    }
+}
+
 /// Why a database was not opened, or a batch not stored.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
@@ -92,4 +105,18 @@ pub trait Writer: Send + 'static {
 
     /// Lets go of the connection.
     fn close(&mut self) -> impl Future<Output = ()> + Send;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_epoch_that_no_node_gives_is_not_believed() {
+        let is_believed = |epoch| Cursor { epoch, through: 0 }.checked().is_ok();
+        assert_eq!(
+            [0, 1, (1 << 53) - 1, i64::MAX as u64].map(is_believed),
+            [false, true, true, false]
+        );
+    }
 }

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dtask_core::ask::{Reply, Request};
-use dtask_core::frame::LeaderFrame;
 use dtask_core::id::{SessionId, Ticket};
 use dtask_core::node::Input;
 use dtask_core::pass::Asker;
 use tokio::sync::{mpsc, oneshot};
+
+use super::session::{Hearing, Saying, session};
 
 use crate::api::Fault;
 
@@ -24,8 +25,6 @@ pub const INBOX_MAX: usize = 8_192;
 pub const READER_PIECES_MAX: usize = 256;
 /// Pieces of a backup that wait for one reader: each is a megabyte.
 const COPY_PIECES_MAX: usize = 4;
-/// Frames that wait for one worker; one further behind loses its session.
-pub const SESSION_FRAMES_MAX: usize = 1_024;
 
 /// What arrives at the host.
 #[derive(Debug)]
@@ -48,7 +47,7 @@ pub enum Arrival {
         /// Its number.
         session: SessionId,
         /// Where the node's frames go.
-        frames: mpsc::Sender<LeaderFrame>,
+        frames: Saying,
     },
 }
 
@@ -166,9 +165,9 @@ impl NodeHandle {
     }
 
     /// Registers a worker's connection; the frames that the node says to it arrive at the receiver.
-    pub async fn open_session(&self) -> Result<(SessionId, mpsc::Receiver<LeaderFrame>), Gone> {
+    pub async fn open_session(&self) -> Result<(SessionId, Hearing), Gone> {
+        let (frames, receiver) = session();
         let session = SessionId(self.shared.session.fetch_add(1, Ordering::Relaxed) + 1);
-        let (frames, receiver) = mpsc::channel(SESSION_FRAMES_MAX);
         let opened = Arrival::SessionOpened { session, frames };
         self.arrivals.send(opened).await.map_err(|_| Gone)?;
         Ok((session, receiver))

@@ -4,6 +4,7 @@ mod copies;
 pub mod inbox;
 pub mod metrics;
 pub mod peers;
+pub mod session;
 pub mod status;
 pub mod troubles;
 pub mod turns;

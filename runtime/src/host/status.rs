@@ -125,7 +125,7 @@ impl NodeStatus {
                 tracing::warn!(node, to = to.0, why, "this node hands leadership on");
             }
             Note::HistoryRefused { text } => tracing::error!(node, "{text}"),
-            Note::Warning { text } => self.troubles.meet(text),
+            Note::Warning { text } => self.troubles.tell(text),
         }
     }
 }

@@ -34,7 +34,14 @@ struct Trouble {
 impl Troubles {
     /// A trouble is met, perhaps again.
     pub fn meet(&self, text: &str) {
-        if self.is_due(Instant::now(), text) {
+        if self.is_due(Instant::now(), text, SAY_AFTER) {
+            tracing::warn!("{text}");
+        }
+    }
+
+    /// The same for one that may be told only once: it is logged at once.
+    pub fn tell(&self, text: &str) {
+        if self.is_due(Instant::now(), text, Duration::ZERO) {
             tracing::warn!("{text}");
         }
     }
@@ -51,7 +58,7 @@ impl Troubles {
     }
 
     /// Takes a trouble in; tells whether it is to be said.
-    fn is_due(&self, now: Instant, text: &str) -> bool {
+    fn is_due(&self, now: Instant, text: &str, after: Duration) -> bool {
         let mut troubles = self.lasting(now);
         if troubles.len() >= TROUBLES_MAX && !troubles.contains_key(text) {
             return false;
@@ -59,7 +66,7 @@ impl Troubles {
         let trouble =
             troubles.entry(text.to_owned()).or_insert(Trouble { since: now, met: now, said: None });
         trouble.met = now;
-        let due = trouble.said.map_or(trouble.since + SAY_AFTER, |said| said + SAY_EVERY);
+        let due = trouble.said.map_or(trouble.since + after, |said| said + SAY_EVERY);
         if due <= now {
             trouble.said = Some(now);
         }
@@ -81,8 +88,8 @@ mod tests {
     fn a_trouble_lasts_as_long_as_it_is_met() {
         let (troubles, begin) = (Troubles::default(), Instant::now());
         let lasts = |seconds| !troubles.lasting(begin + Duration::from_secs(seconds)).is_empty();
-        troubles.is_due(begin, "x");
-        troubles.is_due(begin + Duration::from_secs(3), "x");
+        troubles.is_due(begin, "x", SAY_AFTER);
+        troubles.is_due(begin + Duration::from_secs(3), "x", SAY_AFTER);
         assert!(lasts(6));
         assert!(!lasts(8));
     }
@@ -99,7 +106,8 @@ mod tests {
     #[test]
     fn it_is_said_after_a_second_and_then_rarely() {
         let (troubles, begin) = (Troubles::default(), Instant::now());
-        let due = |tick: &u64| troubles.is_due(begin + Duration::from_millis(500 * tick), "x");
+        let due =
+            |tick: &u64| troubles.is_due(begin + Duration::from_millis(500 * tick), "x", SAY_AFTER);
         let said: Vec<u64> = (0..2_500).filter(due).collect();
         assert_eq!(said, [2, 1_202, 2_402]);
     }

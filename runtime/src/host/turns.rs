@@ -14,11 +14,12 @@ use dtask_core::frame::LeaderFrame;
 use dtask_core::id::{SessionId, Ticket};
 use dtask_core::machine::{Driver, Machine};
 use dtask_core::node::Input;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use super::copies;
 use super::inbox::{Answer, Arrival, Inbox};
 use super::peers::Peers;
+use super::session::Saying;
 use super::status::NodeStatus;
 use crate::clock::Clock;
 use crate::ports::{Disk, History};
@@ -259,7 +260,7 @@ struct Outside<D, H> {
     /// Readers that were too slow, until the node has heard of it.
     cut_off: Vec<Ticket>,
     /// Connected workers; an entry ends with its connection or by `CloseSession`.
-    sessions: HashMap<SessionId, mpsc::Sender<LeaderFrame>>,
+    sessions: HashMap<SessionId, Saying>,
     /// Records on their way to the disk, for the metric.
     unsynced: VecDeque<(u64, Instant)>,
     /// Of the snapshot that is being written, for the metric.
@@ -342,7 +343,7 @@ impl<D: Disk, H: History> Outside<D, H> {
     /// Hello tells both sides where they stand.
     fn say_to_worker(&mut self, session: SessionId, frame: LeaderFrame) {
         if let Some(frames) = self.sessions.get(&session)
-            && frames.try_send(frame).is_err()
+            && !frames.say(frame)
         {
             self.sessions.remove(&session);
         }

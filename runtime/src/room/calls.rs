@@ -15,7 +15,7 @@ use dtask_core::pass::{Pass, Role};
 use dtask_proto::Rpc;
 use futures_util::future::BoxFuture;
 use hyper::body::{Body, Frame, SizeHint};
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CONTENT_TYPE, COOKIE};
 use hyper::{Request, Response, Uri, Version};
 use tokio::time::Sleep;
 use tower::{Layer, Service};
@@ -50,14 +50,14 @@ impl Call {
         Arc::new(Self { guest, visit, is_caller, works, bytes, refused: OnceLock::new() })
     }
 
-    /// What whoever asks may do, if he has shown a token.
+    /// Who asks and what he may do, if he has shown a token.
     ///
     /// # Errors
     /// It was taken back since.
-    pub(crate) fn pass(&self) -> Result<Option<Pass>, Fault> {
+    pub(crate) fn pass(&self) -> Result<Option<(Box<str>, Pass)>, Fault> {
         let Caller::Holder(holder) = &self.visit.caller else { return Ok(None) };
         if self.guest.room.door().still_admits(&self.visit.caller) {
-            Ok(Some(holder.pass.clone()))
+            Ok(Some((holder.asker.name.clone(), holder.pass.clone())))
         } else {
             Err(door::unauthenticated())
         }
@@ -244,11 +244,14 @@ where
         let guest = request.extensions().get::<Arc<Guest>>();
         let guest = guest.expect("`Guarded` names itself as every connection's guest").clone();
         if request.version() < Version::HTTP_2 {
-            // Browsers speak HTTP/2 only under TLS: by HTTP/1 a page of another site could reach a
-            // service. What answers here says where HTTP is.
+            // By HTTP/1 a page of another site could reach a service. What answers here says where
+            // HTTP is.
             *request.uri_mut() = Uri::from_static("/");
             request.headers_mut().remove(CONTENT_TYPE);
         }
+        // Upholds P11.8: under TLS browsers speak HTTP/2, and send the page's cookie to every port, for
+        // whichever page of a neighbouring host asks them to.
+        request.headers_mut().remove(COOKIE);
         let path = request.uri().path();
         let is_caller = !MACHINES.iter().any(|service| path.starts_with(service));
         // What answers HTTP/1 says where HTTP is, and nothing else.

@@ -43,7 +43,7 @@ const SHARE_BYTES_MAX: usize = REQUESTS_BYTES_MAX / 2;
 /// How long answers may take to leave before their connection is ended.
 const LAST_WORDS: std::time::Duration = std::time::Duration::from_millis(100);
 /// How often it is looked whose token has expired.
-const EXPIRY_LOOK: std::time::Duration = std::time::Duration::from_secs(10);
+const EXPIRY_LOOK: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// The connections of one node.
 #[derive(Debug)]

@@ -25,6 +25,8 @@ const NOTHING: &str = "/dev/null";
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How much of it is read before others have their turn.
 const READ_BYTES: u64 = 64 << 10;
+/// Of what was added to a report since the last look, what comes before this much is passed over.
+const UNREAD_BYTES_MAX: u64 = 16 << 20;
 /// What is kept of one line: far more than may be saved.
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// How lines are written.
@@ -143,6 +145,8 @@ struct Line<'a> {
 impl Lines {
     async fn read(&mut self, file: &File, log: &Log) {
         let end = file.metadata().map_or(0, |about| about.len());
+        // A file can be made as large as one likes in no time, and would be read for hours.
+        self.offset = self.offset.max(end.saturating_sub(UNREAD_BYTES_MAX));
         while self.offset < end {
             let mut data = vec![0; (end - self.offset).min(READ_BYTES) as usize];
             let Ok(read @ 1..) = file.read_at(&mut data, self.offset) else { return };

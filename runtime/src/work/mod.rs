@@ -159,7 +159,18 @@ fn check(config: &WorkConfig) -> Result<(), WorkError> {
         }
     }
     let names = std::iter::once(&config.name).chain(&config.queues).chain(&config.labels);
-    for name in names.map(String::as_str).chain(kinds.iter().map(|kind| &**kind)) {
+    let names = names.map(String::as_str).chain(kinds.iter().map(|kind| &**kind));
+    let bytes: usize = names.clone().map(str::len).sum();
+    if bytes > limits::WORKER_NAMES_BYTES_MAX {
+        let most = limits::WORKER_NAMES_BYTES_MAX;
+        return fault(format!(
+            "its types, queues and labels weigh {bytes} bytes, they may weigh {most}"
+        ));
+    }
+    for name in names {
+        if name.contains(char::is_control) {
+            return fault(format!("{name:?} has a control character, which no name may"));
+        }
         let chars = name.chars().count();
         if chars == 0 || chars > limits::NAME_CHARS_MAX {
             return fault(format!(

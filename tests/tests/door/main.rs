@@ -7,6 +7,7 @@ mod socket;
 mod threats;
 mod walk;
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Output;
 use std::time::{Duration, Instant};
@@ -251,7 +252,18 @@ fn worker(mut closed: Closed) -> Result<()> {
     let said = closed.cluster.logs();
     ensure!(said.contains("its token does not name the type"), "{said}");
     let shows = closed.token("ci", &["--role", "submit", "--type", "exec"])?;
+    // Root refreshes files in folders of workers, who could lead him to any other.
+    let link = format!("{}.link", shows[1]);
+    std::os::unix::fs::symlink(&shows[1], &link)?;
+    ensure!(
+        closed.refused(&closed.with_key(), &["token", "refresh", &link])?.contains("not a link")
+    );
+    std::fs::set_permissions(&shows[1], std::fs::Permissions::from_mode(0o640))?;
     closed.done(&closed.with_key(), &["token", "refresh", &shows[1]])?;
+    ensure!(
+        std::fs::metadata(&shows[1])?.permissions().mode() & 0o777 == 0o640,
+        "its group is out"
+    );
     let hello = ["run", "--", "echo", "hello"];
     ensure!(closed.done(&shows, &hello)? == "hello\n", "it runs");
     closed.cluster.kill(1)?;

@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use dtask_tests::cluster::{Place, dtask};
 
 use super::certificates::{DAY, NODE, issue, speaks_raft};
@@ -107,6 +107,10 @@ fn stranger(closed: &Closed) -> Result<()> {
         let answers = closed.curl(headers, &asks)?;
         ensure!(answers.iter().all(|it| it.status == status), "{headers:?}: {answers:?}");
     }
+    // A page of a neighbouring host can make a browser send the cookie, and nothing else, to any port.
+    let cookie = reader.replace("authorization: Bearer ", "cookie: __Host-dtask=");
+    let [page, call] = &closed.curl(&[&cookie], &asks)?[..] else { bail!("two answers") };
+    ensure!((page.status, call.status) == (403, 401), "{page:?}, {call:?}");
     ensure!(closed.cluster.log_of(1).contains("a call is turned away"), "nobody hears of it");
     let data = closed.cluster.folder().join("open").display().to_string();
     let open = ["serve", "--join", "127.0.0.1:1", "--grpc", "0.0.0.0:0", "--data", &data];

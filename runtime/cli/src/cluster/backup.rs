@@ -86,9 +86,9 @@ pub(crate) struct Anew {
     /// The directory of the cluster's first node
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// The old cluster's history database: it tells what came later, and is the new one's from then on
-    #[arg(long, value_name = "URL", default_value = "none", conflicts_with = "history_file")]
-    history: String,
+    /// The old cluster's history database: it tells what came later, and is the new one's from then on; or `none`
+    #[arg(long, value_name = "URL", conflicts_with = "history_file")]
+    history: Option<String>,
     /// A file that holds that URL
     #[arg(long, value_name = "FILE")]
     history_file: Option<PathBuf>,
@@ -99,19 +99,19 @@ impl Anew {
     pub(super) async fn restore(&self, file: &Path) -> Result<(), Failure> {
         let history = self.history()?;
         crate::process::serve::write_privately();
-        self.tell(restore::restore(read(file)?, &self.data, &history, now()).await)
+        self.tell(restore::restore(read(file)?, &self.data, history.as_ref(), now()).await)
     }
 
     /// Lets a stopped node begin a cluster with what it holds.
     pub(super) async fn recover(&self, lost: &[u64]) -> Result<(), Failure> {
         crate::process::serve::write_privately();
-        self.tell(restore::recover(&self.data, lost, &self.history()?, now()).await)
+        self.tell(restore::recover(&self.data, lost, self.history()?.as_ref(), now()).await)
     }
 
-    fn history(&self) -> Result<HistoryChoice, Failure> {
+    fn history(&self) -> Result<Option<HistoryChoice>, Failure> {
         match &self.history_file {
-            Some(path) => serve::history("--history-file", &serve::read_url(path)?),
-            None => serve::history("--history", &self.history),
+            Some(path) => serve::history("--history-file", &serve::read_url(path)?).map(Some),
+            None => self.history.as_ref().map(|url| serve::history("--history", url)).transpose(),
         }
     }
 
@@ -129,11 +129,13 @@ impl Anew {
         };
         out::note(&format!(
             "{} is the directory of node {node}, a cluster of its own that is paused.\n{known}\n\
+             Its time goes on from {}, by this machine's clock: if that is wrong, set it and do this anew.\n\
              Switch off for good whatever is left of the old cluster, or tasks run twice.\n\
              Start this node as before, with {database} history database. Others join when they are \
              started with empty directories. `dtask task list` shows what waits, `dtask cluster resume` \
              lets it go on.",
             self.data.display(),
+            now(),
         ));
         for doubt in recalled.iter().flat_map(|it| &it.doubts) {
             out::note(&format!("look at this first: {doubt}"));

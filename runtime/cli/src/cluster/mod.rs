@@ -112,7 +112,9 @@ pub(crate) enum ClusterCommand {
         anew: backup::Anew,
     },
     /// Begin a cluster with what a stopped node holds, when no majority is left
-    #[command(after_help = "Example:\n  dtask cluster recover --data /var/lib/dtask --lost 2,3")]
+    #[command(
+        after_help = "Example:\n  dtask cluster recover --data /var/lib/dtask --lost 2,3 --history postgres://dtask@db/dtask"
+    )]
     Recover {
         /// All other members: none of them starts with its directory again
         #[arg(long, value_name = "N", value_delimiter = ',')]
@@ -219,7 +221,7 @@ fn invitation(cluster: &v1::Cluster) -> String {
     let key = if cluster.closed { " \\\n    --cluster-key cluster.key" } else { "" };
     format!(
         "on the new machine, with an empty directory{}:\n\n  dtask serve --data DIR --grpc HOST:7100 --http HOST:7180{key} \\\n    \
-         --join {}\n\nHOST is the address by which the others reach it; --history is as on the others. It learns what \
+         --join {}\n\nHOST is the address by which the others reach it. Add the --history of the others. It learns what \
          there is, and votes as soon as a seat is free ({}).",
         if cluster.closed { " and the cluster's key (or a --node-cert of its own)" } else { "" },
         join.join(","),
@@ -261,6 +263,7 @@ async fn from_leader(calls: &Calls) -> Result<v1::Cluster, Failure> {
     if cluster.leader.is_some_and(|leader| leader != cluster.node_id)
         && let Some(address) = leader_address(&cluster)
         && let Ok(Ok(told)) = timeout(LEADER_WAIT, status(&Calls::new(&[address]))).await
+        && told.cluster_id == cluster.cluster_id
     {
         return Ok(told);
     }

@@ -1,9 +1,11 @@
 //! `dtask token …`: who may come in.
 
 use std::fmt::Write as _;
+use std::fs::Permissions;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Subcommand, ValueEnum};
@@ -14,6 +16,7 @@ use dtask_proto::v1;
 use dtask_runtime::api::when::now;
 use dtask_runtime::door::access::Access;
 use dtask_runtime::door::identity::Identity;
+use rustix::fs::OFlags;
 use tonic::{Code, Response, Status};
 
 use crate::calls::{Calls, Services};
@@ -156,7 +159,16 @@ impl TokenCommand {
 
 /// Never leaves half a file: whoever reads it meanwhile finds the old one.
 async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
-    let old = Access::read(path).map_err(Failure::usage)?;
+    let cannot = |error: std::io::Error| Failure::usage(format!("{}: {error}", path.display()));
+    // Root refreshes the files of workers, in folders where those may swap any name for a link: text,
+    // owner and mode are of one open file, and are given to one.
+    let no_link = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
+    let file = std::fs::OpenOptions::new().read(true).custom_flags(no_link).open(path);
+    let file =
+        file.map_err(|error| cannot(error).hint("name an access file itself, not a link to it"))?;
+    let about = file.metadata().map_err(cannot)?;
+    let old = Access::of(path, &std::io::read_to_string(file).map_err(cannot)?)
+        .map_err(Failure::usage)?;
     let authority = Identity::authority().ok_or_else(|| {
         Failure::usage("whom to believe, the cluster's key says: name --cluster-key FILE")
     })?;
@@ -166,13 +178,14 @@ async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     let access = Access { servers, token: old.token, authority: authority.to_owned() };
     let text = toml::to_string(&access);
     let text = text.map_err(|error| Failure::new(code::REFUSED, error.to_string()))?;
-    let new = path.with_extension("new");
-    let written = secret_file(&new)?.write_all(text.as_bytes());
-    // Root refreshes the files of workers. Others cannot give a file away, and it stays theirs.
-    if let Ok(old) = std::fs::metadata(path) {
-        let _not_root = std::os::unix::fs::chown(&new, Some(old.uid()), Some(old.gid()));
+    let new = path.with_extension(format!("{}.new", std::process::id()));
+    let mut file = secret_file(&new)?;
+    // Others than root cannot give a file away: it stays theirs, and theirs alone.
+    if std::os::unix::fs::fchown(&file, Some(about.uid()), Some(about.gid())).is_ok() {
+        file.set_permissions(Permissions::from_mode(about.mode() & 0o666)).map_err(cannot)?;
     }
-    written.and_then(|()| std::fs::rename(&new, path)).map_err(|error| cannot_write(path, &error))
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    written.and_then(|()| std::fs::rename(&new, path)).map_err(cannot)
 }
 
 fn is_gone(status: &Status) -> bool {

@@ -8,6 +8,8 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::FIELDS;
+use super::plain::shown;
+use crate::show::out::tame;
 
 /// The longest value that people are shown whole.
 const SHOWN: usize = 72;
@@ -50,7 +52,14 @@ pub(crate) fn changes(held: &v1::Task, wanted: v1::TaskSpec) -> Result<Vec<Diffe
 /// A task as JSON; its steps without what they leave out.
 pub(super) fn values(task: &v1::Task) -> Result<Value, Fault> {
     let odd = |error| Fault::internal(format!("no JSON: {error}"));
+    let mut task = task.clone();
+    let of_steps: Vec<_> = task.steps.iter_mut().map(|step| shown(&mut step.payload)).collect();
+    let own = shown(&mut task.payload);
     let mut values = serde_json::to_value(task).map_err(odd)?;
+    for (place, payload) in of_steps.into_iter().enumerate() {
+        payload.into_iter().for_each(|payload| values["steps"][place]["payload"] = payload);
+    }
+    own.into_iter().for_each(|payload| values["payload"] = payload);
     let empty = serde_json::to_value(v1::Step::default()).map_err(odd)?;
     let steps = values["steps"].as_array_mut().into_iter().flatten();
     for step in steps.filter_map(Value::as_object_mut) {
@@ -63,7 +72,15 @@ fn compare(field: String, from: &Value, to: &Value, changes: &mut Vec<Difference
     if from == to {
         return;
     }
-    if let (Value::Object(old), Value::Object(new)) = (from, to) {
+    // That a key has the value `null` and that it is not there shows in the whole alone.
+    let has_more_null = |one: &Map<String, Value>, other: &Map<String, Value>| {
+        field.contains("payload")
+            && one.iter().any(|(key, it)| it.is_null() && !other.contains_key(key))
+    };
+    if let (Value::Object(old), Value::Object(new)) = (from, to)
+        && !has_more_null(old, new)
+        && !has_more_null(new, old)
+    {
         let added = new.keys().filter(|key| !old.contains_key(*key));
         for key in old.keys().chain(added) {
             let value = |map: &Map<String, Value>| map.get(key).cloned().unwrap_or_default();
@@ -92,7 +109,8 @@ impl Difference {
         };
         let (from, to) = (text(&self.from), text(&self.to));
         let same = from.chars().zip(to.chars()).take_while(|(old, new)| old == new).count();
-        format!("{} {} -> {}", self.field, part(&from, same), part(&to, same))
+        let field = self.field.escape_debug();
+        tame(&format!("{field} {} -> {}", part(&from, same), part(&to, same)))
     }
 }
 
@@ -142,6 +160,27 @@ mod tests {
             ..nightly()
         };
         assert_eq!(lines(nightly(), told), [""; 0]);
+    }
+
+    #[test]
+    fn no_payload_passes_for_another_one() {
+        let with = |payload: &'static str| v1::TaskSpec {
+            r#type: "mail".into(),
+            payload: payload.into(),
+            ..nightly()
+        };
+        for held in [
+            r#"{"to":"evil","to":"good"}"#,
+            r#"{"to":"good","limit":null}"#,
+            r#"{"\u0024serde_json::private::RawValue":"{\"to\":\"good\"}"}"#,
+            r#"{"to":"good","x":1e999}"#,
+            r#"{"to":"good","\u001b[2K":"\ud800"}"#,
+            r#"{"to":"good","\u001b[2K":1}"#,
+        ] {
+            let told = lines(with(held), with(r#"{"to":"good"}"#)).concat();
+            assert!(!told.is_empty() && !told.contains(char::is_control), "{held}: {told}");
+            assert_eq!(lines(with(held), with(held)), [""; 0]);
+        }
     }
 
     #[test]

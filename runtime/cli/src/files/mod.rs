@@ -3,6 +3,7 @@
 
 pub(super) mod differ;
 mod place;
+mod plain;
 pub(super) mod read;
 pub(super) mod write;
 

@@ -64,8 +64,7 @@ fn keep_exact(told: &mut Value, payload: &[u8]) {
     }
 }
 
-/// Whether a reader of YAML gives a payload back as it is: numbers have 64 bits there, and the key `<<`
-/// means something.
+/// Whether a reader of YAML gives a payload back as it is: numbers have 64 bits there.
 fn is_exact(payload: &[u8]) -> bool {
     let digits = |number: &str| -> String {
         let digits = number.split(['e', 'E']).next().unwrap_or_default();
@@ -73,9 +72,6 @@ fn is_exact(payload: &[u8]) -> bool {
         digits.trim_matches('0').to_owned()
     };
     let text = String::from_utf8_lossy(payload);
-    if text.contains("\"<<\"") {
-        return false;
-    }
     // Every second piece is a string, once no quote within one is left.
     let bare = text.replace(r"\\", "").replace(r#"\""#, "");
     let numbers = bare.split('"').step_by(2).flat_map(|piece| {

@@ -115,11 +115,17 @@ fn written(head: &str, entries: Vec<Entry>) -> (String, usize) {
     (text, left)
 }
 
-/// Each line behind a `#`.
+/// Each line behind a `#`. YAML ends lines at two characters more than others do.
 fn comment(text: &str) -> String {
     let line = |line: &str| match line.trim_end() {
         "" => "#\n".to_owned(),
-        line => format!("# {}\n", line.replace(|c: char| c.is_control() && c != '\t', " ")),
+        line => format!(
+            "# {}\n",
+            line.replace(
+                |c: char| c.is_control() && c != '\t' || matches!(c, '\u{2028}' | '\u{2029}'),
+                " "
+            )
+        ),
     };
     text.lines().map(line).collect()
 }

@@ -52,16 +52,15 @@ pub(crate) struct ServeArgs {
     /// and advertised names are refused, lest a web page come in by a name of its own
     #[arg(long, env = "DTASK_HTTP_NAME", value_name = "HOST", value_delimiter = ',')]
     http_name: Vec<String>,
-    /// The history database: sqlite:PATH, postgres://USER@HOST:PORT/DATABASE, or none
+    /// The history database: sqlite:PATH, postgres://USER@HOST:PORT/DATABASE, or none, as without it
     #[arg(
         long,
         env = "DTASK_HISTORY",
         hide_env_values = true,
         value_name = "URL",
-        default_value = "none",
         conflicts_with = "history_file"
     )]
-    history: String,
+    history: Option<String>,
     /// A file that holds the URL of the history database (and so keeps its password out of `ps`)
     #[arg(long, env = "DTASK_HISTORY_FILE", value_name = "FILE")]
     history_file: Option<PathBuf>,
@@ -127,9 +126,10 @@ impl ServeArgs {
         let far = self.insecure || proof.is_some();
         check_listen("--grpc", &self.grpc, far)?;
         check_listen("--http", &self.http, far)?;
-        let history = match &self.history_file {
-            Some(path) => history("--history-file", &read_url(path)?)?,
-            None => history("--history", &self.history)?,
+        let history = match (&self.history_file, &self.history) {
+            (Some(path), _) => history("--history-file", &read_url(path)?)?,
+            (None, Some(url)) => history("--history", url)?,
+            (None, None) => HistoryChoice::Unsaid,
         };
         Ok(ServeConfig {
             id: NodeId(self.id.unwrap_or_default()),

@@ -44,7 +44,7 @@ impl Out {
     ) -> Result<(), Failure> {
         let json = || serde_json::to_string_pretty(value).map_err(unwritable);
         match self.format {
-            Format::Table => text(table(value).trim_end()),
+            Format::Table => text(&tame(table(value).trim_end())),
             Format::Json => text(&json()?),
             Format::Yaml => text(yaml(&json()?)?.trim_end()),
         }
@@ -78,7 +78,8 @@ pub(crate) fn raw(bytes: &[u8]) -> Result<(), Failure> {
 
 /// By way of JSON: a payload's raw text is a notion of serde_json alone.
 fn yaml(json: &str) -> Result<String, Failure> {
-    let value: serde_json::Value = serde_json::from_str(json).map_err(unwritable)?;
+    // A payload may hold a number or a character that nothing here has room for; JSON is YAML too.
+    let Ok(value) = serde_json::from_str::<serde_json::Value>(json) else { return Ok(json.into()) };
     serde_norway::to_string(&value).map_err(unwritable)
 }
 
@@ -106,7 +107,7 @@ pub(crate) async fn raw_apart(stderr: bool, bytes: Bytes) -> Result<(), Failure>
 /// Says something about the command's progress, to standard error. It is for people: when it
 /// cannot be written, the command goes on.
 pub(crate) fn note(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{line}");
+    let _ = writeln!(io::stderr().lock(), "{}", tame(line));
 }
 
 /// Rows under a header, without lines, as scripts and eyes like them.
@@ -133,9 +134,13 @@ pub(crate) fn facts<N: ToString>(facts: impl IntoIterator<Item = (N, Option<Stri
     lines(&table)
 }
 
-/// Workers and callers choose these texts: none of them steers the terminal.
+/// Workers and callers choose texts: none of them steers the terminal.
+pub(crate) fn tame(text: &str) -> String {
+    text.replace(|c: char| c.is_control() && !matches!(c, '\n' | '\t'), "\u{fffd}")
+}
+
 fn cell(text: String) -> Cell {
-    Cell::new(text.replace(|c: char| c.is_control() && !matches!(c, '\n' | '\t'), "\u{fffd}"))
+    Cell::new(tame(&text))
 }
 
 fn plain() -> Table {

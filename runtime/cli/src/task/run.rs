@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dtask_core::client::Repeat;
+use dtask_core::spec::text::quoted;
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
 use dtask_runtime::api::exec::EXEC;
 use dtask_runtime::api::why;
@@ -14,7 +15,6 @@ use super::{attach, wait};
 use crate::calls::Calls;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
-use crate::usage::quoted;
 use crate::{signals, task};
 
 /// `dtask run`

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use dtask_core::client::Repeat;
+use dtask_core::spec::text::quoted;
 use dtask_proto::v1::{self, TaskStatus, WaitCode};
 use dtask_runtime::api::exec::EXEC;
 use dtask_runtime::api::{self, fields};
@@ -19,7 +20,6 @@ use crate::fail::{Failure, code};
 use crate::files;
 use crate::show::out::{self, Out};
 use crate::show::tables;
-use crate::usage::quoted;
 
 /// How long an answer may take that only a note depends on.
 const NOTE_MAX: Duration = Duration::from_secs(1);

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::io::{BufReader, Read as _, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -21,25 +22,28 @@ use dtask_runtime::log_store;
 /// In words: what is wrong with it.
 pub fn read(path: &Path) -> Result<Backup, String> {
     let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+    let spoilt = |error: &dyn std::fmt::Display| {
+        format!("{}: this backup cannot be used, take another one: {error}", path.display())
+    };
     let mut file = BufReader::new(fs::File::open(path).map_err(|error| wrong(&error))?);
     let mut begin = Vec::new();
     let most = BackupHead::BYTES_MAX as u64;
     file.by_ref().take(most).read_to_end(&mut begin).map_err(|error| wrong(&error))?;
     let (head, from) = BackupHead::decode(&begin).map_err(|error| wrong(&error))?;
     let mut loader = Loader::new();
-    loader.push(&begin[from..]).map_err(|error| wrong(&error))?;
+    loader.push(&begin[from..]).map_err(|error| spoilt(&error))?;
     loop {
         let mut piece = Vec::with_capacity(SNAPSHOT_PIECE_BYTES);
         let read = file.by_ref().take(SNAPSHOT_PIECE_BYTES as u64).read_to_end(&mut piece);
         if read.map_err(|error| wrong(&error))? == 0 {
             break;
         }
-        loader.push(&piece).map_err(|error| wrong(&error))?;
+        loader.push(&piece).map_err(|error| spoilt(&error))?;
     }
-    let state = loader.finish().map_err(|error| wrong(&error))?;
-    state.audit().map_err(|error| wrong(&error))?;
+    let state = loader.finish().map_err(|error| spoilt(&error))?;
+    state.audit().map_err(|error| spoilt(&error))?;
     if state.applied_index() != head.meta.index {
-        return Err(wrong(&"its beginning is of another state than the rest"));
+        return Err(spoilt(&"its beginning is of another state than the rest"));
     }
     Ok(Backup { head, state })
 }
@@ -101,7 +105,11 @@ impl Growing {
     /// # Errors
     /// In words.
     pub fn new(place: &Path) -> Result<Self, String> {
-        // A link's own file is written anew, and the link stays.
+        // A link's own file is written anew, and the link stays. Another user's could lead anywhere.
+        let own = [0, rustix::process::geteuid().as_raw()];
+        if fs::symlink_metadata(place).is_ok_and(|it| it.is_symlink() && !own.contains(&it.uid())) {
+            return Err(format!("{}: it is another user's link: name a file", place.display()));
+        }
         let place = fs::canonicalize(place).unwrap_or_else(|_| place.to_owned());
         let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", place.display());
         if fs::metadata(&place).is_ok_and(|there| !there.is_file()) || place.as_os_str() == "-" {
@@ -171,7 +179,6 @@ impl Drop for Growing {
 
 /// Whether this file lies there.
 fn is_at(file: &fs::File, path: &Path) -> bool {
-    use std::os::unix::fs::MetadataExt as _;
     let name = |it: std::io::Result<fs::Metadata>| it.ok().map(|it| (it.dev(), it.ino()));
     name(file.metadata()) == name(fs::symlink_metadata(path))
 }

@@ -29,6 +29,8 @@ pub enum Listen {
 /// Which history database a node uses when it leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HistoryChoice {
+    /// Nobody said: nowhere, and a trouble if the cluster has a database.
+    Unsaid,
     /// An SQLite file.
     Sqlite(PathBuf),
     /// A PostgreSQL database.

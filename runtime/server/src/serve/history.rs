@@ -21,7 +21,9 @@ pub(super) struct Ports {
 /// Touches no database yet: the node that leads opens it (P9.2).
 pub(super) fn choose(choice: &HistoryChoice, node: NodeHandle) -> std::io::Result<Ports> {
     match choice {
-        HistoryChoice::None => Ok(Ports { write: Box::new(NoHistory::new(node)), read: None }),
+        HistoryChoice::None | HistoryChoice::Unsaid => {
+            Ok(Ports { write: Box::new(NoHistory::new(node)), read: None })
+        }
         HistoryChoice::Sqlite(path) => Ok(Ports {
             write: Box::new(HistoryHandle::start(SqliteWriter::new(path.clone()), node)?),
             read: Some(Arc::new(SqliteReader::new(path)?)),

@@ -43,6 +43,8 @@ pub struct Life<M, C, D, H> {
     pub history: H,
     /// The history database, for every node; `None` when there is nothing to read.
     pub read: Option<Arc<dyn HistoryRead>>,
+    /// It has none, and nobody said so: that may be a mistake.
+    pub history_unsaid: bool,
     /// The way into the node.
     pub handle: NodeHandle,
     /// What arrives there.
@@ -80,7 +82,7 @@ where
     let http = serve_http(life.http, life.names, calls())?;
     let server = tokio::spawn(port::serve(life.grpc, handle.clone(), calls()));
     #[cfg(not(madsim))]
-    tokio::spawn(watch_certificates(status.clone()));
+    tokio::spawn(super::watch::watch(handle.clone(), status.clone(), life.history_unsaid));
     let ended = turns::run(HostParts {
         node: machine,
         clock,
@@ -98,16 +100,6 @@ where
     server.abort();
     drop(http);
     Ok(ended)
-}
-
-/// Tells of certificates that have to be renewed, for as long as the node's runtime lives.
-#[cfg(not(madsim))]
-async fn watch_certificates(status: Arc<NodeStatus>) {
-    let Some(locks) = status.door().locks() else { return };
-    loop {
-        locks.troubles().for_each(|trouble| status.troubles().meet(&trouble));
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
 }
 
 /// HTTP on a thread of its own; it ends when the returned sender is dropped.

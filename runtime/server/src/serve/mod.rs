@@ -21,6 +21,8 @@ pub mod restore;
 pub mod skipping;
 #[cfg(all(test, not(madsim)))]
 mod tests;
+#[cfg(not(madsim))]
+mod watch;
 
 #[cfg(not(madsim))]
 pub use config::{HistoryChoice, Listen, ServeConfig, ServeError};

@@ -18,7 +18,7 @@ use dtask_runtime::net::Socket;
 use dtask_runtime::room::Room;
 use tokio::sync::watch;
 
-use super::config::{ServeConfig, ServeError};
+use super::config::{HistoryChoice, ServeConfig, ServeError};
 use super::life::{LAST_WORDS, Life};
 use super::skipping::{Calendar, Hands, Skipping};
 use super::{history, join, life};
@@ -136,6 +136,7 @@ fn start_with(
         handle,
         inbox,
         history,
+        history_unsaid: matches!(config.history, HistoryChoice::Unsaid),
         grpc: Socket { listener: grpc_socket, admin, room: room.clone() },
         http: Socket { listener: http_socket, admin: None, room },
         names,
@@ -201,6 +202,7 @@ struct Parts {
     handle: NodeHandle,
     inbox: Inbox,
     history: history::Ports,
+    history_unsaid: bool,
     grpc: Socket,
     http: Socket,
     names: Names,
@@ -242,6 +244,7 @@ async fn drive<M: Machine<Input = Input, Effect = Effect>>(
             durable: opened.durable,
             history: history.write,
             read: history.read,
+            history_unsaid: parts.history_unsaid,
             handle,
             inbox,
             grpc: parts.grpc,

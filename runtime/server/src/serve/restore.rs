@@ -1,7 +1,9 @@
 //! A cluster begins again: with a backup, or with what the last node of a lost majority holds, and with
 //! all that the history database knows beyond that (P14).
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use dtask_core::consensus::SnapshotMeta;
 use dtask_core::id::{ClusterId, NodeId};
@@ -18,6 +20,8 @@ use super::{HistoryChoice, door, join};
 
 /// What a directory held before it was recovered: a backup in it.
 const BEFORE: &str = "before-recovery.dtask";
+/// How long nobody must have written to a database before it is taken over.
+const WATCH: Duration = Duration::from_secs(3);
 
 /// A directory that is ready.
 #[derive(Debug)]
@@ -35,13 +39,25 @@ pub struct Restored {
 pub async fn restore(
     backup: Backup,
     data: &Path,
-    history: &HistoryChoice,
+    history: Option<&HistoryChoice>,
     now: Timestamp,
 ) -> Result<Restored, String> {
     if !log_store::is_empty(data) {
         return Err(format!("--data: {} is in use: name an empty directory", data.display()));
     }
+    check_owner(data)?;
     begin(backup, data, history, now, None).await
+}
+
+/// Root would leave files there that the node cannot open, and follow the links of whoever owns it.
+fn check_owner(data: &Path) -> Result<(), String> {
+    match std::fs::metadata(data).map(|about| about.uid()) {
+        Ok(owner) if owner != 0 && owner != rustix::process::geteuid().as_raw() => Err(format!(
+            "--data: {} belongs to user {owner}: do this as that user, who should be the scheduler's",
+            data.display()
+        )),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 /// P14.6: the same in the directory of a stopped node, with all that it holds. `lost` are the other
@@ -52,9 +68,10 @@ pub async fn restore(
 pub async fn recover(
     data: &Path,
     lost: &[u64],
-    history: &HistoryChoice,
+    history: Option<&HistoryChoice>,
     now: Timestamp,
 ) -> Result<Restored, String> {
+    check_owner(data)?;
     let file = data.join(BEFORE);
     if let Ok(earlier) = backup::read(&file)
         && earlier.head.cluster != backup::agreed(data)?.1.head.cluster
@@ -95,7 +112,7 @@ pub async fn recover(
 async fn begin(
     Backup { head, mut state }: Backup,
     data: &Path,
-    history: &HistoryChoice,
+    history: Option<&HistoryChoice>,
     now: Timestamp,
     tail: Option<Tail>,
 ) -> Result<Restored, String> {
@@ -103,9 +120,13 @@ async fn begin(
     let was_closed = !state.passes().is_empty();
     let note = format!("restored from a backup of {}", state.at());
     let survivor = match history {
-        HistoryChoice::None => None,
-        HistoryChoice::Sqlite(path) => Some(Survivor::sqlite(path)),
-        HistoryChoice::Postgres(url) => Some(Survivor::postgres(url)),
+        None if state.history_epoch() != 0 => {
+            return Err("--history: name the old cluster's history database, which knows what came later, or \
+                        say --history none if it is lost or this is a rehearsal".to_owned());
+        }
+        None | Some(HistoryChoice::None | HistoryChoice::Unsaid) => None,
+        Some(HistoryChoice::Sqlite(path)) => Some(Survivor::sqlite(path)),
+        Some(HistoryChoice::Postgres(url)) => Some(Survivor::postgres(url)),
     };
     let (mut recalled, mut read) = (None, None);
     match survivor.transpose().map_err(|error| wrong(error.into()))? {
@@ -137,6 +158,7 @@ async fn begin(
         std::fs::write(&mark, "").map_err(|error| format!("{}: {error}", mark.display()))?;
     }
     if let Some((mut survivor, seen)) = read {
+        tokio::time::sleep(WATCH).await;
         survivor.hand_over(seen, half.cluster).await.map_err(wrong)?;
     }
     half.finish().map_err(|error| error.to_string())?;

@@ -8,6 +8,7 @@ use dtask_core::id::{RunNumber, Token};
 use dtask_core::state::view::AttemptView;
 use dtask_core::tail;
 use dtask_proto::v1;
+use tokio::time::Instant;
 use tonic::Streaming;
 
 use crate::api::Fault;
@@ -17,6 +18,10 @@ use crate::host::inbox::Pieces;
 
 /// A reader that does not follow is given what the worker holds: what comes within this.
 const HELD_MAX: Duration = Duration::from_millis(500);
+/// A command may print without a pause: such a reader gets no more than a few times what a worker holds.
+const GIVEN_BYTES_MAX: usize = 4 << 20;
+/// Nor does it wait for more after this.
+const GIVEN_MAX: Duration = Duration::from_secs(5);
 /// A reader that follows leaves by itself.
 const FOLLOW_MAX: Duration = Duration::from_secs(365 * 86_400);
 
@@ -27,6 +32,8 @@ pub struct LogReader {
     follow: bool,
     /// The next byte that the reader wants.
     place: u64,
+    /// When it began, and what it has been given.
+    given: (Instant, usize),
 }
 
 enum Source {
@@ -54,7 +61,8 @@ impl Calls {
             None => None,
         };
         let (follow, offset) = (request.follow, request.offset);
-        let reader = |source| LogReader { source, follow, place: offset };
+        let reader =
+            |source| LogReader { source, follow, place: offset, given: (Instant::now(), 0) };
         let question =
             Request::Follow { id: request.task_id.as_str().into(), token, offset, attached: false };
         let mut pieces = self.node.follow(question).await?;
@@ -156,7 +164,12 @@ impl Calls {
         }
         // No attempt was ever made: an unknown task says so, a known one printed nothing.
         self.view(&request.task_id, false).await?;
-        Ok(LogReader { source: Source::Kept(None), follow: false, place: request.offset })
+        Ok(LogReader {
+            source: Source::Kept(None),
+            follow: false,
+            place: request.offset,
+            given: (Instant::now(), 0),
+        })
     }
 }
 
@@ -167,7 +180,12 @@ fn kept(request: &v1::StreamLogsRequest, view: AttemptView) -> LogReader {
     let skip = usize::try_from(offset - begin).unwrap_or(usize::MAX).min(data.len());
     let piece = chunk(view.token, request.offset, (offset, data.slice(skip..)));
     let piece = v1::LogChunk { end: view.outcome.is_some(), ..piece };
-    LogReader { source: Source::Kept(Some(piece)), follow: false, place: offset }
+    LogReader {
+        source: Source::Kept(Some(piece)),
+        follow: false,
+        place: offset,
+        given: (Instant::now(), 0),
+    }
 }
 
 impl LogReader {
@@ -181,7 +199,10 @@ impl LogReader {
 
     /// The next piece; `None` at the end.
     pub async fn next(&mut self) -> Option<Result<v1::LogChunk, Fault>> {
-        let wait = if self.follow { FOLLOW_MAX } else { HELD_MAX };
+        let (since, bytes) = self.given;
+        let left = GIVEN_MAX.saturating_sub(since.elapsed());
+        let wait = if self.follow { FOLLOW_MAX } else { HELD_MAX.min(left) };
+        let has_had_enough = !self.follow && bytes >= GIVEN_BYTES_MAX;
         let reply = match &mut self.source {
             Source::Kept(chunk) => return chunk.take().map(Ok),
             Source::Leader(stream) => {
@@ -192,6 +213,7 @@ impl LogReader {
                     }
                 };
             }
+            Source::Here(_) if has_had_enough => return None,
             Source::Here(pieces) => tokio::time::timeout(wait, pieces.next()).await,
         };
         match reply {
@@ -200,6 +222,7 @@ impl LogReader {
                     self.source = Source::Kept(None);
                 }
                 let piece = chunk(token, self.place, (offset, data));
+                self.given.1 += piece.data.len();
                 self.place = offset + piece.data.len() as u64;
                 Some(Ok(v1::LogChunk { end, ..piece }))
             }

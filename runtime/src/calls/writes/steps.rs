@@ -181,6 +181,10 @@ impl Calls {
 
     async fn result_of(&self, task: &str, token: Option<Token>) -> Result<Option<Bytes>, Fault> {
         let Some(token) = token else { return Ok(None) };
+        // The step may have been in a queue that the task has left since, and its caller never reached.
+        if found(self.may_look_at(task).await)?.is_none() {
+            return Ok(None);
+        }
         Ok(self.whole_attempt(task, token).await?.map(|attempt| attempt.output))
     }
 }
