@@ -4,6 +4,7 @@
 //! A call is put to this node; what only the leader may do is forwarded to it, once, with the
 //! message as the caller sent it (P3.6). What is no longer in memory is read from history (P8.7).
 
+mod boxed;
 mod cluster;
 mod forward;
 mod key;
@@ -45,6 +46,7 @@ pub use writes::many::REQUEST_ID_OF_MANY_MAX;
 pub use writes::submit::fresh_id;
 
 pub use crate::door::FORWARDED;
+pub use boxed::Boxed;
 
 /// What is known of a call beside its message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

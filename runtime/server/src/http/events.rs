@@ -26,7 +26,7 @@ pub(super) async fn follow(
     let mut request: v1::WatchEventsRequest = input::query(&pairs, &[])?;
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     request.after = last.or(request.after);
-    let reader = surface.calls.watch_events(request).await.map_err(Problem)?;
+    let reader = surface.calls.0.watch_events(request).await.map_err(Problem)?;
     let some = stream::unfold(reader, |mut reader| async move {
         let events = reader.next().await.events;
         Some((stream::iter(events), reader))

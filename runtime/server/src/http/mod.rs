@@ -31,7 +31,7 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 use axum::{Router, middleware};
-use dtask_runtime::calls::Calls;
+use dtask_runtime::calls::{Boxed, Calls};
 use dtask_runtime::net::Socket;
 use tokio::sync::watch;
 
@@ -58,13 +58,13 @@ const KEEP_ALIVE: std::time::Duration = std::time::Duration::from_secs(10);
 /// What every route has.
 #[derive(Clone)]
 pub struct Surface {
-    calls: Arc<Calls>,
+    calls: Boxed,
     names: Names,
 }
 
 /// The routes over the calls of a node that goes by `names`.
 pub fn router(calls: Arc<Calls>, names: Names) -> Router {
-    let surface = Surface { calls, names };
+    let surface = Surface { calls: Boxed(calls), names };
     let router = routes::router()
         .merge(page::routes())
         .fallback(edge::no_such_path)
