@@ -1,6 +1,7 @@
 //! How something ended that a step or a task comes after, and what follows from that.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::cursor::{Cursor, DecodeError, Put};
@@ -43,8 +44,8 @@ pub struct Handed {
     pub fate: Fate,
     /// Its last attempt.
     pub execution: Option<Token>,
-    /// Its result, where that goes by value.
-    pub output: Option<Box<str>>,
+    /// Its result, where that goes by value: one text for all who come after it.
+    pub output: Option<Arc<str>>,
 }
 
 /// What history tells of tasks that have left memory, by their ids: for one that comes after them.
@@ -112,7 +113,7 @@ impl Handed {
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         let text = |from: &mut Cursor<'_>| {
-            core::str::from_utf8(from.bytes()?).map(Box::from).map_err(|_| DecodeError::Text)
+            core::str::from_utf8(from.bytes()?).map(Arc::from).map_err(|_| DecodeError::Text)
         };
         Ok(Self {
             fate: from.one_of("a fate", &Fate::ALL)?,
