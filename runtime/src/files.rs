@@ -19,12 +19,12 @@ pub fn raise() -> usize {
 }
 
 /// How many this process was given, for programs that it starts; `None` when nothing was changed.
-pub(crate) fn given() -> Option<u64> {
+pub fn given() -> Option<u64> {
     GIVEN.get().and_then(|given| given.current)
 }
 
 /// Goes back to `soft` open files, before another program takes this process over.
-pub(crate) fn lower(soft: u64) {
+pub fn lower(soft: u64) {
     let now = getrlimit(Resource::Nofile);
     // It was allowed before; a refusal leaves the handler more than it was given.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(soft), maximum: now.maximum });

@@ -2,8 +2,8 @@
 //!
 //! `host` drives a scheduler node: its turns, its inbox, its peers. `calls` is what callers may do, and
 //! `grpc` is a door to it, for which `api` crosses between wire and domain; `room`
-//! bounds who comes in. `log_store` and `history` are the disks behind a node. `dtask-server` makes a process
-//! of all that, and `work` drives a worker. `client` and `bench` call a cluster. What
+//! bounds who comes in. `log_store` and `history` are the disks behind a node. `dtask-process` makes processes
+//! of all that. `client` and `bench` call a cluster. What
 //! must also run under madsim names no process, no SQL and no socket of its own.
 
 pub mod address;
@@ -28,4 +28,3 @@ pub mod ports;
 pub mod room;
 #[cfg(not(madsim))]
 pub mod this_thread;
-pub mod work;

@@ -56,7 +56,7 @@ const STATE: House = House {
 };
 
 const RUNTIME: House = House {
-    folders: &["runtime/src", "runtime/server/src"],
+    folders: &["runtime/src", "runtime/process/src"],
     prefixes: &["crate::", "dtask_runtime::"],
     ground: &["address", "api", "cause", "clock", "door", "files", "percent", "this_thread"],
     rooms: &[

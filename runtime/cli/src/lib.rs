@@ -26,13 +26,13 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
+use dtask_process::serve::config::GRPC;
 use dtask_runtime::api::when::now;
 use dtask_runtime::client::{calls, fail};
 use dtask_runtime::door::access::Access;
 use dtask_runtime::door::identity::{self, Identity};
 use dtask_runtime::door::proof::Proof;
 use dtask_runtime::this_thread;
-use dtask_server::serve::config::GRPC;
 
 use args::{Command, ConfigCommand, Line, Shared};
 use calls::Calls;
@@ -59,7 +59,7 @@ pub fn command() -> clap::Command {
 
 /// Runs the program with the process's arguments.
 pub fn main(program: Program) -> ExitCode {
-    if let Some(code) = dtask_runtime::work::watchdog::intercept() {
+    if let Some(code) = dtask_process::work::watchdog::intercept() {
         return code;
     }
     let mut words: Vec<OsString> = std::env::args_os().collect();
@@ -279,7 +279,7 @@ mod tests {
     fn no_text_promises_a_command_that_does_not_exist() {
         let line = Line::command();
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let mut folders = ["runtime/src", "runtime/server", "runtime/cli", "docs", "proto"]
+        let mut folders = ["runtime/src", "runtime/process", "runtime/cli", "docs", "proto"]
             .map(|it| root.join(it))
             .to_vec();
         let mut texts = vec![root.join("README.md"), root.join("ARCHITECTURE.md")];

@@ -1,4 +1,4 @@
-//! What callers may do, on any surface: gRPC (`crate::grpc`) and HTTP (`dtask_server::http`) both render
+//! What callers may do, on any surface: gRPC (`crate::grpc`) and HTTP (`dtask_process::http`) both render
 //! these functions over the schema's messages.
 //!
 //! A call is put to this node; what only the leader may do is forwarded to it, once, with the

@@ -150,7 +150,7 @@ pub(super) fn are_derived(authorities: &RootCertStore) -> bool {
 }
 
 /// Of certificates as PEM.
-pub(crate) fn trusted(authorities: &str) -> Result<RootCertStore, String> {
+pub fn trusted(authorities: &str) -> Result<RootCertStore, String> {
     let mut store = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
         let added = certificate.map_err(|error| error.to_string());

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dtask_core::client::Repeat;
 use dtask_core::time::Timestamp;
+use dtask_process::serve::skipping::Calendar;
 use dtask_proto::v1::{self, TaskStatus};
 use dtask_runtime::api::when;
-use dtask_server::serve::skipping::Calendar;
 use serde::de::DeserializeOwned;
 
 use crate::line::Line;

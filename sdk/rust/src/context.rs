@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use dtask_core::limits::SAVED_BYTES_MAX;
 use dtask_core::time::Timestamp;
-use dtask_runtime::work::TaskHandle;
+use dtask_process::work::TaskHandle;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use dtask_core::spec::FieldError;
+use dtask_process::work::TaskError;
 use dtask_runtime::api::{Fault, spec};
-use dtask_runtime::work::TaskError;
 
 /// Why a call, or a worker, did not succeed.
 #[derive(Clone, Debug)]

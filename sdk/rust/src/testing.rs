@@ -7,11 +7,11 @@ use dtask_core::client::Repeat;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
 use dtask_core::spec::text::parse_time;
+use dtask_process::serve::node::{self, Running};
+use dtask_process::serve::skipping::Calendar;
+use dtask_process::serve::{HistoryChoice, Listen, ServeConfig};
+use dtask_process::work::{self, Drained, WorkError};
 use dtask_proto::v1;
-use dtask_runtime::work::{self, Drained, WorkError};
-use dtask_server::serve::node::{self, Running};
-use dtask_server::serve::skipping::Calendar;
-use dtask_server::serve::{HistoryChoice, Listen, ServeConfig};
 use tokio::task::JoinSet;
 
 use crate::context::system_time;

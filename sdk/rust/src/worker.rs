@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::limits;
-use dtask_runtime::work::{self, HandlerError, Handlers, TaskError, TaskHandle, WorkConfig};
+use dtask_process::work::{self, HandlerError, Handlers, TaskError, TaskHandle, WorkConfig};
 use futures_util::FutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

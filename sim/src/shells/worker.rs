@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dtask_core::id::{InstanceId, Token};
 use dtask_core::limits;
 use dtask_core::rng::Rng;
-use dtask_runtime::work::{self, Handlers, TaskError, TaskHandle, WorkConfig};
+use dtask_process::work::{self, Handlers, TaskError, TaskHandle, WorkConfig};
 
 use super::books::Witness;
 use super::cluster::{self, Cluster};

@@ -1,7 +1,7 @@
 //! The worst day (P14): a majority is lost and one node is recovered, or all are and a backup is restored;
 //! with the database or without. In the midst of the other faults it happens to copies of disk and database,
 //! so that a seed has many such days and the old cluster goes on. The steps are those of
-//! `runtime/server/src/serve/restore.rs`, with rows out of the World's tables.
+//! `runtime/process/src/serve/restore.rs`, with rows out of the World's tables.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

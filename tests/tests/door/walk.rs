@@ -37,7 +37,7 @@ fn ways() -> Vec<Way> {
             }
         }
     }
-    let (_, routes) = text(&root().join("runtime/server/src/http/routes.rs"));
+    let (_, routes) = text(&root().join("runtime/process/src/http/routes.rs"));
     for route in routes.split("    Route::").skip(1) {
         if let [_, line, _, call, ..] = route.split('"').collect::<Vec<_>>()[..]
             && let Some((method, path)) = line.split_once(' ')

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use dtask_process::dev;
+use dtask_process::dev::{DevAddress, DevConfig};
 use dtask_runtime::api::when;
-use dtask_server::dev;
-use dtask_server::dev::{DevAddress, DevConfig};
 
 use super::log;
 use super::log::LogFormat;
@@ -40,7 +40,7 @@ pub(crate) struct DevArgs {
     grpc: String,
     /// Run tasks of type http whose URL begins so
     #[arg(long, value_name = "URL-PREFIX", value_delimiter = ',')]
-    allow_http: Vec<dtask_runtime::work::UrlPrefix>,
+    allow_http: Vec<dtask_process::work::UrlPrefix>,
     /// Throw away what an earlier `dtask dev` left in the directory
     #[arg(long)]
     fresh: bool,
@@ -81,7 +81,7 @@ impl DevArgs {
             clock: clock.transpose()?,
             allow_http: self.allow_http,
             insecure: self.insecure,
-            watchdog: Some(dtask_runtime::work::OWN_PROGRAM.into()),
+            watchdog: Some(dtask_process::work::OWN_PROGRAM.into()),
             program: std::env::args().next().unwrap_or_else(|| "dtask".to_owned()),
         };
         until_signalled(|shutdown| dev::run(config, shutdown))

@@ -7,11 +7,11 @@ use std::pin::Pin;
 use clap::Args;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
+use dtask_process::serve::config::{GRPC, HTTP};
+use dtask_process::serve::{self, HistoryChoice, Listen, ServeConfig, ServeError};
 use dtask_runtime::address;
 use dtask_runtime::door::proof::Proof;
 use dtask_runtime::history::PostgresUrl;
-use dtask_server::serve::config::{GRPC, HTTP};
-use dtask_server::serve::{self, HistoryChoice, Listen, ServeConfig, ServeError};
 use rustix::fs::Mode;
 
 use super::log::{self, LogOptions};

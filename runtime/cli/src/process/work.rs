@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use dtask_core::spec::text::parse_duration_ms;
-use dtask_runtime::work::watchdog::Heir;
-use dtask_runtime::work::{self, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
+use dtask_process::work::watchdog::Heir;
+use dtask_process::work::{self, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
 
 use super::log::{self, LogOptions};
 use super::serve::not_started;

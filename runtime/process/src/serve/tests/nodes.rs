@@ -3,14 +3,15 @@
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
+use crate::work;
+use crate::work::{Handlers, WorkConfig};
 use dtask_core::id::NodeId;
 use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use dtask_runtime::api::Fault;
+use dtask_runtime::net;
 use dtask_runtime::net::Channel;
-use dtask_runtime::work::{Handlers, WorkConfig};
-use dtask_runtime::{net, work};
 use tokio::sync::oneshot;
 use tonic::Code;
 

@@ -9,6 +9,9 @@ mod send;
 
 use bytes::Bytes;
 use dtask_core::limits;
+use dtask_runtime::api::http::{EXAMPLE, Payload, address, parse};
+use dtask_runtime::cause::cause;
+use dtask_runtime::door;
 use hyper::header::{CONTENT_TYPE, LOCATION};
 use hyper::{Method, StatusCode};
 use ring::hmac;
@@ -19,9 +22,6 @@ pub use allow::UrlPrefix;
 
 use super::function::{TaskError, TaskHandle};
 use super::process::result_of;
-use crate::api::http::{EXAMPLE, Payload, address, parse};
-use crate::cause::cause;
-use crate::door;
 
 /// Redirects that one attempt follows.
 const REDIRECTS_MAX: usize = 5;

@@ -2,10 +2,9 @@
 
 use std::str::FromStr;
 
+use dtask_runtime::api::http::address;
+use dtask_runtime::percent;
 use url::Url;
-
-use crate::api::http::address;
-use crate::percent;
 
 /// The beginning of the URLs that the operator allows: scheme, host, port, and whole segments of
 /// the path.

@@ -25,7 +25,7 @@ pub(super) fn run(mut words: impl Iterator<Item = OsString>) -> ExitCode {
         return ExitCode::from(NOT_STARTED);
     };
     if let Some(given) = files.to_str().and_then(|files| files.parse().ok()) {
-        crate::files::lower(given);
+        dtask_runtime::files::lower(given);
     }
     let error = match register(&worker, &watchdog) {
         Ok(()) => Command::new(program).args(words).exec(),

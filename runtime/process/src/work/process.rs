@@ -16,6 +16,7 @@ use dtask_core::frame::{Assignment, Pipe};
 use dtask_core::limits;
 use dtask_core::worker::config::ATTACHED_HELD_MAX;
 use dtask_core::worker::{Ending, Signal, weight};
+use dtask_runtime::clock::{Clock as _, SystemClock};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStdin, Command};
 use tokio::sync::{mpsc, watch};
@@ -24,7 +25,6 @@ use super::folder::{Folder, fresh_stem};
 use super::group::Group;
 use super::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
 use super::watchdog::Watchdog;
-use crate::clock::{Clock as _, SystemClock};
 
 /// Variables of the worker's own environment that every process gets.
 const USUAL_ENV: [&str; 3] = ["PATH", "HOME", "LANG"];

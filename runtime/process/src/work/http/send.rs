@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::limits;
+use dtask_runtime::api::http::Payload;
 use http_body_util::{BodyExt as _, Full};
 use hyper::header::HOST;
 use hyper::{HeaderMap, Request, Response};
@@ -17,8 +18,6 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 use tower::Service as _;
 use url::{Position, Url};
-
-use crate::api::http::Payload;
 
 /// How long a host may take to let somebody in. Its answer may take as long as the task's timeout.
 const CONNECT_MAX: Duration = Duration::from_secs(10);

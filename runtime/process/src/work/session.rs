@@ -7,13 +7,13 @@ use dtask_core::wire::worker::{decode_leader_frame, encode_worker_frame};
 use dtask_core::worker::{ConnectionId, Input};
 use dtask_proto::v1::WorkerToLeader;
 use dtask_proto::v1::worker_service_client::WorkerServiceClient;
+use dtask_runtime::net;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::Status;
 use tracing::debug;
 
 use super::search::Findings;
-use crate::net;
 
 /// Frames on their way to the transport. A worker sends one or two a turn; when this many wait,
 /// the connection is stuck and given up.

@@ -12,11 +12,11 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::work;
+use crate::work::{Handlers, WorkConfig};
 use dtask_core::id::NodeId;
 use dtask_core::limits;
 use dtask_core::time::Timestamp;
-use dtask_runtime::work;
-use dtask_runtime::work::{Handlers, WorkConfig};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

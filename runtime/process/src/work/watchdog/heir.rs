@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dtask_core::id::InstanceId;
+use dtask_runtime::door::access::Access;
+use dtask_runtime::door::identity::Identity;
 
-use crate::door::access::Access;
-use crate::door::identity::Identity;
 use crate::work::{Handlers, WorkConfig, host};
 
 /// Variables by which the watchdog is told, in this order. Arguments would show in `ps`, and who

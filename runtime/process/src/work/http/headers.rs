@@ -4,11 +4,11 @@ use std::fmt::Write as _;
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
 use dtask_core::frame::Assignment;
+use dtask_runtime::api::when;
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
 use ring::{digest, hmac};
 
-use crate::api::when;
 use crate::work::process::task_env;
 
 /// The shortest secret that Standard Webhooks allows.

@@ -129,7 +129,7 @@ impl Watchdog {
             .arg(std::process::id().to_string())
             .arg(path(self.state().pipe.as_raw_fd()))
             .arg(path(self.failures.as_raw_fd()))
-            .arg(crate::files::given().map_or_else(String::new, |files| files.to_string()))
+            .arg(dtask_runtime::files::given().map_or_else(String::new, |files| files.to_string()))
             .args(argv);
         command
     }

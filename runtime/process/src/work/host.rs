@@ -10,6 +10,7 @@ use dtask_core::time::Now;
 use dtask_core::worker::{
     Effect, Farewell, Input, Note, Signal, Worker, WorkerConfig as MachineConfig,
 };
+use dtask_runtime::clock::{Clock, SystemClock};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
@@ -18,7 +19,6 @@ use super::runner::{Begun, Control, Events};
 use super::search::Search;
 use super::session::Session;
 use super::{Drained, WorkConfig, WorkError};
-use crate::clock::{Clock, SystemClock};
 
 /// Inputs on their way to the machine. Full slows handlers that write and the reading of frames,
 /// never the machine.

@@ -151,7 +151,7 @@ impl Handlers {
     #[cfg(not(madsim))]
     pub fn exec(self) -> Result<Self, HandlerError> {
         let runner = super::exec::ExecRunner::new(self.processes());
-        self.runner(crate::api::exec::EXEC, runner)
+        self.runner(dtask_runtime::api::exec::EXEC, runner)
     }
 
     /// Registers the type `http`: requests that callers send, to where the operator allows them.
@@ -161,7 +161,7 @@ impl Handlers {
     #[cfg(not(madsim))]
     pub fn http(self, requests: super::Requests) -> Result<Self, HandlerError> {
         let requests = Arc::new(requests);
-        self.function(crate::api::http::HTTP, move |task| {
+        self.function(dtask_runtime::api::http::HTTP, move |task| {
             let requests = requests.clone();
             async move { requests.run(task).await }
         })

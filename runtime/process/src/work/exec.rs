@@ -3,10 +3,10 @@
 use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
 use dtask_core::worker::Ending;
+use dtask_runtime::api::exec::{EXAMPLE, parse};
 
 use super::process::{Launch, Processes, Stdout, task_env};
 use super::runner::{Begun, Events, Runner};
-use crate::api::exec::{EXAMPLE, parse};
 
 /// Runs what the payload names.
 #[derive(Debug)]

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use dtask_core::time::Instant;
+use dtask_runtime::clock::{Clock as _, SystemClock};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getppid, kill_process_group, setsid, test_kill_process_group};
 use tokio::net::unix::pipe::Receiver;
@@ -15,7 +16,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::frame::{FRAME_BYTES, Frame};
 use super::heir::Heir;
 use super::{NAME, STEM};
-use crate::clock::{Clock as _, SystemClock};
 use crate::work::folder;
 
 /// The longest sleep while anything runs: a timer stands still while the machine sleeps, the clock
