@@ -36,8 +36,7 @@ const HAND_ON_EVERY: Duration = Duration::from_secs(3);
 /// What callers want of the membership, and how far that has come.
 #[derive(Debug, Default)]
 pub(super) struct Wishes {
-    /// With the moment at which each came.
-    open: Vec<(Ticket, MemberWish, Instant)>,
+    open: Vec<(Ticket, MemberWish, Since)>,
     /// The entry of the step that is on its way.
     under_way: Option<u64>,
     /// Whose address is on its way to the log, by this leadership.
@@ -48,6 +47,13 @@ pub(super) struct Wishes {
     steady: BTreeMap<NodeId, (Instant, u64)>,
     /// Who waits until another node leads, and no longer than until then.
     transfer: Option<(Ticket, Instant)>,
+}
+
+/// When a wish came, and how far the log was agreed then.
+#[derive(Clone, Copy, Debug)]
+struct Since {
+    at: Instant,
+    agreed: u64,
 }
 
 /// What is to be done about a wish.
@@ -93,7 +99,8 @@ impl Node {
         out: &mut Outbox<Effect>,
     ) {
         if self.wishes.open.len() < WISHES_MAX {
-            return self.wishes.open.push((ticket, wish, now.mono));
+            let since = Since { at: now.mono, agreed: self.consensus.commit_index() };
+            return self.wishes.open.push((ticket, wish, since));
         }
         let what = format!("{WISHES_MAX} changes of the membership wait").into();
         let reply = Reply::Rejected(Rejection::Full { what, retry_after_ms: 1_000 });
@@ -219,7 +226,7 @@ impl Node {
         &mut self,
         now: Now,
         wish: &MemberWish,
-        since: Instant,
+        since: Since,
         out: &mut Outbox<Effect>,
     ) -> Next {
         let table = self.consensus.members();
@@ -254,7 +261,7 @@ impl Node {
             }
             MemberWish::Seats { count } => Next::Propose(Amendment::Seats(*count)),
             MemberWish::Remove { node } => match self.at_risk_without(now, *node, since) {
-                Some(_) if now.mono.since(since) < ANSWERS_MAX => Next::Wait,
+                Some(_) if now.mono.since(since.at) < ANSWERS_MAX => Next::Wait,
                 Some(detail) => Next::Refuse(Rejection::QuorumAtRisk { detail }),
                 // P13.2: it would end its own leadership, and be gone before anybody knows.
                 None if *node == self.config.id => self.leave_office(now, out),
@@ -264,17 +271,21 @@ impl Node {
     }
 
     /// Why the others could not go on without this voter. Alive is who has answered `since` that was
-    /// asked: one that has just died was heard of late, and so is one that hears nobody.
-    fn at_risk_without(&self, now: Now, node: NodeId, since: Instant) -> Option<Box<str>> {
+    /// asked, and has what was agreed by then: one that has just died was heard of late, and so is one that
+    /// hears nobody, or whose disk hangs.
+    fn at_risk_without(&self, now: Now, node: NodeId, since: Since) -> Option<Box<str>> {
         if !self.votes(node) {
             return None;
         }
         let rest: Vec<NodeId> =
             self.consensus.members().voters().filter(|id| *id != node).collect();
-        let alive = |id: &NodeId| {
-            *id == self.config.id
-                || self.vitals.has_answered(*id, since) && self.vitals.is_alive(now, *id)
+        let progress = self.consensus.progress();
+        let goes_on = |id: NodeId| {
+            self.vitals.has_answered(id, since.at)
+                && self.vitals.is_alive(now, id)
+                && progress.iter().any(|peer| peer.id == id && peer.match_index >= since.agreed)
         };
+        let alive = |id: &NodeId| *id == self.config.id || goes_on(*id);
         let (living, dead): (Vec<NodeId>, Vec<NodeId>) = rest.iter().partition(|id| alive(id));
         if rest.is_empty() {
             return Some(

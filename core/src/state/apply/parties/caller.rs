@@ -289,13 +289,13 @@ fn ids_of<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
 }
 
 fn wish(rerun: &Rerun<'_>) -> (Verb, String) {
-    match rerun.wish {
-        // Else any command would pass for a run of a schedule that somebody has reviewed.
-        Wish::Trigger => {
-            let own = |own: &[u8]| format!("with a payload of its own, of {} bytes", own.len());
-            (Verb::Trigger, rerun.payload.map(own).unwrap_or_default())
-        }
-        Wish::RetryLatest => (Verb::Retry, String::new()),
-        Wish::Retry(run) => (Verb::Retry, format!("run {run}")),
-    }
+    let (verb, run) = match rerun.wish {
+        Wish::Trigger => (Verb::Trigger, None),
+        Wish::RetryLatest => (Verb::Retry, None),
+        Wish::Retry(run) => (Verb::Retry, Some(format!("run {run}"))),
+    };
+    // Else any command would pass for a run of a task that somebody has reviewed. A table is a node's work.
+    let own = rerun.payload.filter(|own| !steps::is_table(own));
+    let own = own.map(|own| format!("with a payload of its own, of {} bytes", own.len()));
+    (verb, run.into_iter().chain(own).collect::<alloc::vec::Vec<_>>().join(", "))
 }
