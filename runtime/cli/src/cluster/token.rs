@@ -16,7 +16,7 @@ use dtask_proto::v1;
 use dtask_runtime::api::when::now;
 use dtask_runtime::door::access::Access;
 use dtask_runtime::door::identity::Identity;
-use rustix::fs::OFlags;
+use rustix::fs::{Mode, OFlags, openat, renameat};
 use tonic::{Code, Response, Status};
 
 use crate::calls::{Calls, Services};
@@ -160,12 +160,15 @@ impl TokenCommand {
 /// Never leaves half a file: whoever reads it meanwhile finds the old one.
 async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     let cannot = |error: std::io::Error| Failure::usage(format!("{}: {error}", path.display()));
-    // Root refreshes the files of workers, in folders where those may swap any name for a link: text,
-    // owner and mode are of one open file, and are given to one.
-    let no_link = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
-    let file = std::fs::OpenOptions::new().read(true).custom_flags(no_link).open(path);
-    let file =
-        file.map_err(|error| cannot(error).hint("name an access file itself, not a link to it"))?;
+    // Root refreshes the files of workers, who may swap any name on the way for a link: all is done in one
+    // open folder, and text, owner and mode are of one open file and are given to one.
+    let (name, folder) = (path.file_name().unwrap_or_default(), path.with_file_name("."));
+    let folder = std::fs::File::open(folder).map_err(cannot)?;
+    let open = |name: &std::ffi::OsStr, how: OFlags| -> std::io::Result<std::fs::File> {
+        Ok(openat(&folder, name, how | OFlags::NOFOLLOW, Mode::RUSR | Mode::WUSR)?.into())
+    };
+    let file = open(name, OFlags::RDONLY | OFlags::NONBLOCK)
+        .map_err(|error| cannot(error).hint("name an access file itself, not a link to it"))?;
     let about = file.metadata().map_err(cannot)?;
     let old = Access::of(path, &std::io::read_to_string(file).map_err(cannot)?)
         .map_err(Failure::usage)?;
@@ -178,14 +181,15 @@ async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     let access = Access { servers, token: old.token, authority: authority.to_owned() };
     let text = toml::to_string(&access);
     let text = text.map_err(|error| Failure::new(code::REFUSED, error.to_string()))?;
-    let new = path.with_extension(format!("{}.new", std::process::id()));
-    let mut file = secret_file(&new)?;
+    let new = Path::new(name).with_extension(format!("{}.new", std::process::id()));
+    let mut file =
+        open(new.as_os_str(), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL).map_err(cannot)?;
     // Others than root cannot give a file away: it stays theirs, and theirs alone.
     if std::os::unix::fs::fchown(&file, Some(about.uid()), Some(about.gid())).is_ok() {
         file.set_permissions(Permissions::from_mode(about.mode() & 0o666)).map_err(cannot)?;
     }
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-    written.and_then(|()| std::fs::rename(&new, path)).map_err(cannot)
+    written.and_then(|()| Ok(renameat(&folder, &new, &folder, name)?)).map_err(cannot)
 }
 
 fn is_gone(status: &Status) -> bool {

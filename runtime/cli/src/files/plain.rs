@@ -12,8 +12,27 @@ use serde_json::{Value, json};
 /// Takes such a payload out, and tells how it is shown instead: by its bytes.
 pub(super) fn shown(payload: &mut Bytes) -> Option<Value> {
     let is_odd = serde_json::from_slice::<IgnoredAny>(payload).is_ok()
-        && serde_json::from_slice::<Plain>(payload).is_err();
+        && (serde_json::from_slice::<Plain>(payload).is_err() || !is_exact(payload));
     is_odd.then(|| json!({ "base64": STANDARD.encode(std::mem::take(payload)) }))
+}
+
+/// Whether a reader of YAML gives a payload back as it is: numbers have 64 bits there.
+pub(super) fn is_exact(payload: &[u8]) -> bool {
+    let digits = |number: &str| -> String {
+        let digits = number.split(['e', 'E']).next().unwrap_or_default();
+        let digits: String = digits.chars().filter(char::is_ascii_digit).collect();
+        digits.trim_matches('0').to_owned()
+    };
+    let text = String::from_utf8_lossy(payload);
+    // Every second piece is a string, once no quote within one is left.
+    let bare = text.replace(r"\\", "").replace(r#"\""#, "");
+    let numbers = bare.split('"').step_by(2).flat_map(|piece| {
+        piece.split(|c: char| !c.is_ascii_digit() && !matches!(c, '.' | '-' | '+' | 'e' | 'E'))
+    });
+    numbers.filter(|word| word.contains(|c: char| c.is_ascii_digit())).all(|number| {
+        let read = serde_json::from_str::<serde_json::Number>(number);
+        read.is_ok_and(|read| digits(&read.to_string()) == digits(number))
+    })
 }
 
 /// JSON whose numbers and characters exist, in which no key comes twice, and none means something to a

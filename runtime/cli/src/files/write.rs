@@ -10,6 +10,7 @@ use dtask_runtime::api::spec::new_task;
 use dtask_runtime::api::{Fault, views};
 use serde_json::{Map, Value, json};
 
+use super::plain::is_exact;
 use super::{FIELDS, differ};
 
 /// The fields of a task as a file has them.
@@ -62,25 +63,6 @@ fn keep_exact(told: &mut Value, payload: &[u8]) {
     if !is_exact(payload) {
         told["payload"] = json!({ "base64": STANDARD.encode(payload) });
     }
-}
-
-/// Whether a reader of YAML gives a payload back as it is: numbers have 64 bits there.
-fn is_exact(payload: &[u8]) -> bool {
-    let digits = |number: &str| -> String {
-        let digits = number.split(['e', 'E']).next().unwrap_or_default();
-        let digits: String = digits.chars().filter(char::is_ascii_digit).collect();
-        digits.trim_matches('0').to_owned()
-    };
-    let text = String::from_utf8_lossy(payload);
-    // Every second piece is a string, once no quote within one is left.
-    let bare = text.replace(r"\\", "").replace(r#"\""#, "");
-    let numbers = bare.split('"').step_by(2).flat_map(|piece| {
-        piece.split(|c: char| !c.is_ascii_digit() && !matches!(c, '.' | '-' | '+' | 'e' | 'E'))
-    });
-    numbers.filter(|word| word.contains(|c: char| c.is_ascii_digit())).all(|number| {
-        let read = serde_json::from_str::<serde_json::Number>(number);
-        read.is_ok_and(|read| digits(&read.to_string()) == digits(number))
-    })
 }
 
 #[cfg(test)]

@@ -117,7 +117,8 @@ impl Growing {
         }
         let mut begins = [0; 8];
         let read = fs::File::open(&place).and_then(|mut there| there.read_exact(&mut begins));
-        if read.is_ok() && BackupHead::decode(&begins) == Err(BackupError::NotOne) {
+        let is_short = fs::metadata(&place).is_ok_and(|there| (1..8).contains(&there.len()));
+        if is_short || read.is_ok() && BackupHead::decode(&begins) == Err(BackupError::NotOne) {
             return Err(wrong(&"it is there, and is no backup: name another file"));
         }
         let mut temp = place.as_os_str().to_owned();
