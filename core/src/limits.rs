@@ -27,8 +27,9 @@ pub const NAMESPACE_CHARS_MAX: usize = 32;
 pub const CRON_CHARS_MAX: usize = 256;
 /// Cron expressions of one schedule: each is asked for every fire time.
 pub const EXPRESSIONS_MAX: usize = 8;
-/// Expressions that a leader reads in one turn for new tasks, again for changes, and again for fire times. Each takes tens of
-/// microseconds, and up to half a millisecond when clocks skip all that it names.
+/// Expressions that a leader reads between two applied entries for new tasks, again for changes, and in one turn for
+/// fire times. Each takes tens of microseconds, and up to half a millisecond when clocks skip all that it names. A table
+/// of steps by which a token's command is judged counts as one.
 pub const EXPRESSIONS_OF_TURN_MAX: u32 = 128;
 /// Days on which a schedule does not fire: as many as a year has.
 pub const EXCEPT_MAX: usize = 366;

@@ -19,7 +19,7 @@ const OF_EITHER: [&str; 2] = ["overlap", "postpone_max"];
 /// What only a calendar does.
 const OF_CALENDARS: [&str; 4] = ["timezone", "dst_gap", "dst_fold", "except"];
 /// More than the lists of any task hold together.
-const ITEMS_MAX: usize = 50_000;
+const ITEMS_MAX: usize = 110_000;
 
 /// The whole spec that an edit gives a task, still to be checked as any submit is.
 ///
@@ -70,7 +70,9 @@ pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSp
 
 /// An edit goes by way of JSON before it is checked, where an empty step weighs a kilobyte.
 fn check_lists(spec: &v1::TaskSpec) -> Result<(), Fault> {
-    let of_step = |step: &v1::Step| 1 + step.after.len() + step.require.len() + step.prefer.len();
+    let of_step = |step: &v1::Step| {
+        1 + step.after.len() + step.require.len() + step.prefer.len() + step.no_retry_exit.len()
+    };
     let maps = [&spec.tags, &spec.require, &spec.prefer, &spec.notify].map(|map| map.len());
     let lists = [spec.no_retry_exit.len(), spec.except.len(), spec.after_task.len()];
     let items = spec.steps.iter().map(of_step).chain(maps).chain(lists).sum::<usize>();

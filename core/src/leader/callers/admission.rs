@@ -332,12 +332,12 @@ impl Admission {
 
 /// What a task takes beyond its bytes, in expressions of a calendar.
 fn effort(Staged { task, by, .. }: &Staged) -> u32 {
-    recurrence_of(task).map_or(0, schedule::cost) + tables(by.as_deref(), &task.profile)
+    recurrence_of(task).map_or(0, schedule::cost) + tables_to_judge(by.as_deref(), &task.profile)
 }
 
 /// How many tables of steps each node may have to read to judge a token's command about such a task
 /// (P12.4): its own, and one of each task that it comes after, whatever that has become by then.
-pub fn tables(by: Option<&Asker>, task: &Profile) -> u32 {
+pub fn tables_to_judge(by: Option<&Asker>, task: &Profile) -> u32 {
     if by.is_none_or(|by| by.hash.is_none()) {
         return 0;
     }

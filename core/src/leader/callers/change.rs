@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::admission::{Asked, Errand, recurrence_of, tables};
+use super::admission::{Asked, Errand, recurrence_of, tables_to_judge};
 use super::replies::refused;
 use crate::ask::{Rejection, Reply, StoredTask};
 use crate::cursor::Put;
@@ -335,7 +335,7 @@ fn effort(asked: &Asked, target: Option<RecordRef>, state: &State) -> u32 {
     let past = asked.past.as_ref().map(|past| &*past.view.profile);
     let held = target.and_then(|task| state.profile_of(task)).or(past);
     let profiles = held.into_iter().chain(new.map(|task| &task.profile));
-    calendars + profiles.map(|it| tables(asked.by.as_deref(), it)).sum::<u32>()
+    calendars + profiles.map(|it| tables_to_judge(asked.by.as_deref(), it)).sum::<u32>()
 }
 
 /// The request id of a change, with a hash of what is asked for (P8.3): the task by the id that the

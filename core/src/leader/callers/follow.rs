@@ -105,7 +105,11 @@ impl Follow {
         let reader = self.readers.get_mut(&ticket)?;
         let taken = reader.taken.as_mut()?;
         // More than it was sent it cannot have.
-        *taken = Some(offset.min(reader.next)).filter(|has| has > taken)?;
+        let has = offset.min(reader.next);
+        if has <= *taken {
+            return None;
+        }
+        *taken = has;
         let token = reader.token?;
         Some((token, self.taken_by_all(token)?))
     }

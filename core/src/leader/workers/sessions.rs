@@ -22,6 +22,9 @@ use crate::{limits, namespace};
 const OPENS_PER_FRAME_MAX: usize = 256;
 /// Payload bytes in one frame of attempts: well below `limits::MESSAGE_BYTES_MAX`.
 const OPEN_BYTES_PER_FRAME_MAX: usize = 2 << 20;
+/// What the types of all workers may weigh in a list, and so their queues and their labels: whoever
+/// names very many must not make the list too large to be sent.
+const LIST_BYTES_MAX: usize = 3 << 20;
 
 /// A worker that has missed two heartbeats and a half gets nothing new.
 const SILENCE_MAX: Duration =
@@ -401,7 +404,14 @@ impl Sessions {
         if hello.name.contains(char::is_control) {
             return Some("name: it has a control character".into());
         }
-        None
+        let named = || hello.kinds.iter().chain(&hello.queues).chain(&hello.labels);
+        if let Some(odd) = named().find(|name| name.contains(char::is_control)) {
+            return Some(alloc::format!("{odd:?}: it has a control character").into());
+        }
+        let bytes: usize = named().map(|name| name.len()).sum();
+        let most = limits::WORKER_NAMES_BYTES_MAX;
+        (bytes > most)
+            .then(|| alloc::format!("types, queues, labels: {bytes} bytes; {most} fit").into())
     }
 }
 
@@ -434,6 +444,14 @@ impl Session {
         let serves_queue = namespace::covers(&self.hello.queues, queue);
         serves_queue && self.hello.kinds.iter().any(|own| **own == *kind)
     }
+}
+
+/// The first names, as far as they fit, and then a sign that there are more.
+fn within(mut bytes: usize, names: &[Box<str>]) -> Vec<Box<str>> {
+    let mut fits = |len: usize| bytes.checked_sub(len + 3).map(|left| bytes = left).is_some();
+    let mut shown: Vec<_> = names.iter().take_while(|name| fits(name.len())).cloned().collect();
+    shown.extend((shown.len() < names.len()).then(|| "…".into()));
+    shown
 }
 
 /// Packs attempts into frames of bounded count and bytes.
@@ -473,15 +491,3 @@ fn ranges(mut tokens: Vec<Token>) -> Vec<(Token, Token)> {
 #[cfg(test)]
 #[path = "sessions_tests.rs"]
 mod tests;
-
-/// What the types of all workers may weigh in a list, and so their queues and their labels: whoever
-/// names very many must not make the list too large to be sent.
-const LIST_BYTES_MAX: usize = 3 << 20;
-
-/// The first names, as far as they fit, and then a sign that there are more.
-fn within(mut bytes: usize, names: &[Box<str>]) -> Vec<Box<str>> {
-    let mut fits = |len: usize| bytes.checked_sub(len + 3).map(|left| bytes = left).is_some();
-    let mut shown: Vec<_> = names.iter().take_while(|name| fits(name.len())).cloned().collect();
-    shown.extend((shown.len() < names.len()).then(|| "…".into()));
-    shown
-}

@@ -105,3 +105,19 @@ fn a_new_leader_gives_nothing_to_a_worker_that_drains_already() {
     sessions.session_mut(id).expect("it has come").active = true;
     assert_eq!(sessions.session(id).map(|session| sessions.free(now, session)), Some(0));
 }
+
+#[test]
+fn worker_with_odd_or_too_many_names_is_told_why_it_is_refused() {
+    let heavy = alloc::vec!["k".repeat(100).into(); 700];
+    for (kinds, why) in [(alloc::vec!["a\nb".into()], "control character"), (heavy, "70000 bytes")]
+    {
+        let (mut sessions, mut out) = (Sessions::default(), Outbox::new());
+        let odd = Hello { kinds, ..hello(1) };
+        assert!(!sessions.hello(Instant::from_micros(0), SessionId(1), odd, &mut out));
+        let said: Vec<Effect> = out.drain().collect();
+        let Effect::ToWorker { frame: LeaderFrame::Refused { reason }, .. } = &said[0] else {
+            panic!("{said:?}")
+        };
+        assert!(reason.contains(why), "{reason}");
+    }
+}

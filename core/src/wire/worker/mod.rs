@@ -282,12 +282,6 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
     if hello.slots == 0 || hello.slots > limits::WORKER_SLOTS_MAX {
         return Err(FrameError::Invalid { field: "slots" });
     }
-    let named = hello.kinds.iter().chain(&hello.queues).chain(&hello.labels);
-    bounded(
-        "kinds, queues and labels",
-        named.map(String::len).sum(),
-        limits::WORKER_NAMES_BYTES_MAX,
-    )?;
     Ok(Hello {
         name: name("name", hello.name)?,
         instance: InstanceId(positive("instance", hello.instance)?),
@@ -455,7 +449,7 @@ fn short(field: &'static str, text: String) -> Result<Box<str>, FrameError> {
 }
 
 fn name(field: &'static str, text: String) -> Result<Box<str>, FrameError> {
-    if text.is_empty() || text.contains(char::is_control) {
+    if text.is_empty() {
         return Err(FrameError::Invalid { field });
     }
     short(field, text)
