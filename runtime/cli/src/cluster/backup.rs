@@ -99,20 +99,17 @@ impl Anew {
     pub(super) async fn restore(&self, file: &Path) -> Result<(), Failure> {
         let history = self.history()?;
         crate::process::serve::write_privately();
-        self.tell(restore::restore(read(file)?, &self.data, history.as_ref(), now()).await)
+        self.tell(restore::restore(read(file)?, &self.data, &history, now()).await)
     }
 
     /// Lets a stopped node begin a cluster with what it holds.
     pub(super) async fn recover(&self, lost: &[u64]) -> Result<(), Failure> {
         crate::process::serve::write_privately();
-        self.tell(restore::recover(&self.data, lost, self.history()?.as_ref(), now()).await)
+        self.tell(restore::recover(&self.data, lost, &self.history()?, now()).await)
     }
 
-    fn history(&self) -> Result<Option<HistoryChoice>, Failure> {
-        match &self.history_file {
-            Some(path) => serve::history("--history-file", &serve::read_url(path)?).map(Some),
-            None => self.history.as_ref().map(|url| serve::history("--history", url)).transpose(),
-        }
+    fn history(&self) -> Result<HistoryChoice, Failure> {
+        serve::history_of(self.history_file.as_deref(), self.history.as_deref())
     }
 
     fn tell(&self, done: Result<Restored, String>) -> Result<(), Failure> {

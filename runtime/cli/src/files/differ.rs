@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::FIELDS;
-use super::plain::shown;
+use super::plain::take_odd;
 use crate::show::out::tame;
 
 /// The longest value that people are shown whole.
@@ -53,8 +53,8 @@ pub(crate) fn changes(held: &v1::Task, wanted: v1::TaskSpec) -> Result<Vec<Diffe
 pub(super) fn values(task: &v1::Task) -> Result<Value, Fault> {
     let odd = |error| Fault::internal(format!("no JSON: {error}"));
     let mut task = task.clone();
-    let of_steps: Vec<_> = task.steps.iter_mut().map(|step| shown(&mut step.payload)).collect();
-    let own = shown(&mut task.payload);
+    let of_steps: Vec<_> = task.steps.iter_mut().map(|step| take_odd(&mut step.payload)).collect();
+    let own = take_odd(&mut task.payload);
     let mut values = serde_json::to_value(task).map_err(odd)?;
     for (place, payload) in of_steps.into_iter().enumerate() {
         payload.into_iter().for_each(|payload| values["steps"][place]["payload"] = payload);

@@ -10,7 +10,7 @@ use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, SeqAcce
 use serde_json::{Value, json};
 
 /// Takes such a payload out, and tells how it is shown instead: by its bytes.
-pub(super) fn shown(payload: &mut Bytes) -> Option<Value> {
+pub(super) fn take_odd(payload: &mut Bytes) -> Option<Value> {
     let is_odd = serde_json::from_slice::<IgnoredAny>(payload).is_ok()
         && (serde_json::from_slice::<Plain>(payload).is_err() || !is_exact(payload));
     is_odd.then(|| json!({ "base64": STANDARD.encode(std::mem::take(payload)) }))

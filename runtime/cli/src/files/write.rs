@@ -1,8 +1,6 @@
 //! A task becomes a YAML document: what is not the default, always in the same order, so that a file
 //! changes only where its task has.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use dtask_core::spec::task::defaults;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
@@ -10,7 +8,6 @@ use dtask_runtime::api::spec::new_task;
 use dtask_runtime::api::{Fault, views};
 use serde_json::{Map, Value, json};
 
-use super::plain::is_exact;
 use super::{FIELDS, differ};
 
 /// The fields of a task as a file has them.
@@ -39,13 +36,7 @@ pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, Fault> {
         usual[field] = Value::Null;
     }
     let mut told = values(task.clone())?;
-    keep_exact(&mut told, &task.payload);
     usual["steps"] = json!([]);
-    for step in told["steps"].as_array_mut().into_iter().flatten() {
-        if let Some(own) = task.steps.iter().find(|own| step["name"] == own.name) {
-            keep_exact(step, &own.payload);
-        }
-    }
     let told = FIELDS.iter().map(|field| ((*field).to_owned(), told[*field].take()));
     Ok(told.filter(|(field, value)| *value != usual[field]).collect())
 }
@@ -59,15 +50,10 @@ pub(crate) fn document(task: &v1::TaskSpec) -> Result<String, Fault> {
         .map_err(|error| Fault::internal(format!("no YAML: {error}")))
 }
 
-fn keep_exact(told: &mut Value, payload: &[u8]) {
-    if !is_exact(payload) {
-        told["payload"] = json!({ "base64": STANDARD.encode(payload) });
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::plain::is_exact;
     use crate::files::{Source, read};
 
     fn report() -> v1::TaskSpec {

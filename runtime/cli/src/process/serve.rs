@@ -126,11 +126,7 @@ impl ServeArgs {
         let far = self.insecure || proof.is_some();
         check_listen("--grpc", &self.grpc, far)?;
         check_listen("--http", &self.http, far)?;
-        let history = match (&self.history_file, &self.history) {
-            (Some(path), _) => history("--history-file", &read_url(path)?)?,
-            (None, Some(url)) => history("--history", url)?,
-            (None, None) => HistoryChoice::Unsaid,
-        };
+        let history = history_of(self.history_file.as_deref(), self.history.as_deref())?;
         Ok(ServeConfig {
             id: NodeId(self.id.unwrap_or_default()),
             data: self.data,
@@ -208,7 +204,16 @@ fn peer(text: &str) -> Result<(NodeId, String), Failure> {
     }
 }
 
-pub(crate) fn history(option: &str, url: &str) -> Result<HistoryChoice, Failure> {
+/// What `--history-file` or `--history` says.
+pub(crate) fn history_of(file: Option<&Path>, url: Option<&str>) -> Result<HistoryChoice, Failure> {
+    match (file, url) {
+        (Some(path), _) => history("--history-file", &read_url(path)?),
+        (None, Some(url)) => history("--history", url),
+        (None, None) => Ok(HistoryChoice::Unsaid),
+    }
+}
+
+fn history(option: &str, url: &str) -> Result<HistoryChoice, Failure> {
     let hint = "write sqlite:PATH, postgres://USER@HOST:PORT/DATABASE, or none";
     if PostgresUrl::is_one(url) {
         // The error does not repeat the URL, which may hold a password.

@@ -39,7 +39,7 @@ pub struct Restored {
 pub async fn restore(
     backup: Backup,
     data: &Path,
-    history: Option<&HistoryChoice>,
+    history: &HistoryChoice,
     now: Timestamp,
 ) -> Result<Restored, String> {
     if !log_store::is_empty(data) {
@@ -68,7 +68,7 @@ fn check_owner(data: &Path) -> Result<(), String> {
 pub async fn recover(
     data: &Path,
     lost: &[u64],
-    history: Option<&HistoryChoice>,
+    history: &HistoryChoice,
     now: Timestamp,
 ) -> Result<Restored, String> {
     check_owner(data)?;
@@ -112,7 +112,7 @@ pub async fn recover(
 async fn begin(
     Backup { head, mut state }: Backup,
     data: &Path,
-    history: Option<&HistoryChoice>,
+    history: &HistoryChoice,
     now: Timestamp,
     tail: Option<Tail>,
 ) -> Result<Restored, String> {
@@ -120,13 +120,13 @@ async fn begin(
     let was_closed = !state.passes().is_empty();
     let note = format!("restored from a backup of {}", state.at());
     let survivor = match history {
-        None if state.history_epoch() != 0 => {
+        HistoryChoice::Unsaid if state.history_epoch() != 0 => {
             return Err("--history: name the old cluster's history database, which knows what came later, or \
                         say --history none if it is lost or this is a rehearsal".to_owned());
         }
-        None | Some(HistoryChoice::None | HistoryChoice::Unsaid) => None,
-        Some(HistoryChoice::Sqlite(path)) => Some(Survivor::sqlite(path)),
-        Some(HistoryChoice::Postgres(url)) => Some(Survivor::postgres(url)),
+        HistoryChoice::None | HistoryChoice::Unsaid => None,
+        HistoryChoice::Sqlite(path) => Some(Survivor::sqlite(path)),
+        HistoryChoice::Postgres(url) => Some(Survivor::postgres(url)),
     };
     let (mut recalled, mut read) = (None, None);
     match survivor.transpose().map_err(|error| wrong(error.into()))? {
