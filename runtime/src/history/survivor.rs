@@ -16,7 +16,7 @@ use super::sql::{Sql, Value};
 use super::tables::{ATTEMPTS, RUNS, TASKS};
 use super::writer::{Cursor, Writer as _};
 use super::{PostgresReader, PostgresUrl, PostgresWriter, SqliteReader, SqliteWriter};
-use crate::ports::{ActQuery, HistoryRead};
+use crate::ports::{ActQuery, ActedRow, HistoryRead};
 
 /// Rows of one answer: each may weigh a megabyte.
 const PAGE: usize = 256;
@@ -125,12 +125,17 @@ impl Survivor {
     ///
     /// # Errors
     /// Rows cannot be read.
-    pub async fn belies(&self, tail: &Tail) -> Result<bool> {
+    pub async fn belies(&self, tail: &Tail, state: &State) -> Result<bool> {
+        let acts =
+            self.last_acts(|act| tail.after().is_some_and(|after| act.change > after)).await?;
+        if acts.iter().any(|act| tail.is_belied_by_act(act.change, act.at)) {
+            return Ok(true);
+        }
         let mut behind = Some(Box::default());
         while let Some((id, after)) = behind.zip(tail.after()) {
             let tasks;
             (tasks, behind) = self.tasks(&id, after).await?;
-            if tasks.iter().any(|row| tail.is_belied_by(row)) {
+            if tasks.iter().any(|row| tail.is_belied_by(row, state)) {
                 return Ok(true);
             }
         }
@@ -221,21 +226,30 @@ impl Survivor {
     }
 
     async fn acts(&self, recall: &mut Recall, since: Timestamp) -> Result<()> {
-        let mut query = ActQuery { from: Some(since), limit: WINDOW as u32, ..ActQuery::default() };
-        let (mut acts, after) = (Vec::new(), recall.after());
-        loop {
-            let page = self.read().acts(query.clone()).await?;
-            let Some(last) = page.last() else { break };
-            query.after = Some((last.at, last.change));
-            // A deposed leader's last entries have given the same numbers to other changes.
-            acts.extend(page.into_iter().filter(|act| act.change > after || act.at > since));
-        }
+        // A deposed leader's last entries have given the same numbers to other changes, and may be the later.
+        let after = recall.after();
+        let acts = self.last_acts(|act| act.change > after || act.at > since).await?;
         for act in acts.iter().rev() {
             if let Some((_, verb)) = Verb::ALL.into_iter().find(|(name, _)| *name == &*act.act) {
                 recall.act(verb, &act.target, &act.detail);
             }
         }
         Ok(())
+    }
+
+    /// The newest first, as long as they are news.
+    async fn last_acts(&self, is_news: impl Fn(&ActedRow) -> bool) -> Result<Vec<ActedRow>> {
+        let mut query = ActQuery { limit: WINDOW as u32, ..ActQuery::default() };
+        let mut acts = Vec::new();
+        loop {
+            let page = self.read().acts(query.clone()).await?;
+            query.after =
+                page.last().filter(|last| is_news(last)).map(|last| (last.at, last.change));
+            acts.extend(page.into_iter().filter(&is_news));
+            if query.after.is_none() {
+                return Ok(acts);
+            }
+        }
     }
 
     async fn highest(&self, column: &str, table: &str) -> Result<u64> {

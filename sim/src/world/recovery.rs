@@ -120,7 +120,7 @@ impl World {
         let history = self.surviving_history();
         let rows = history.iter().flat_map(HistoryDb::newest_tasks);
         let mut news = rows.filter(|row| tail.after().is_some_and(|after| row.number > after));
-        if let Some(row) = news.find(|row| tail.is_belied_by(row)) {
+        if let Some(row) = news.find(|row| tail.is_belied_by(row, &backup.state)) {
             hold!(
                 "S45",
                 is_vain,

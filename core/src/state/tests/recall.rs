@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::edits::{every, minutely};
-use super::{Rig, WORKER, create, created, edit, profile};
-use crate::id::RunNumber;
+use super::{Rig, WORKER, create, created, edit, profile, trigger};
+use crate::id::{RunNumber, Token};
 use crate::spec::AttemptOutcome::Succeeded;
 use crate::spec::{Conditions, Profile};
 use crate::state::outbox::TaskRow;
@@ -65,6 +65,45 @@ fn a_task_comes_after_one_that_ended_long_before_the_backup() {
 }
 
 #[test]
+fn nor_does_it_come_after_one_that_has_taken_that_id_since() {
+    let (backup, mut lost) = (Rig::new(), Rig::new());
+    let [first, _] = ["first", "gate"].map(|id| lost.submit(id));
+    let after =
+        with(Conditions { after: vec!["first".into(), "gate".into()], ..Conditions::default() });
+    lost.run_with(&after, &[Command::Create(create("later"))]);
+    lost.one(Command::Delete { target: first, cancel: false });
+    let other = lost.submit("first");
+    let rig = restored(backup, &Vec::from_iter(rows(&lost).into_iter().filter(|row| !row.deleted)));
+    let other = rig.state.find("first").filter(|task| task.serial == other.serial);
+    assert_eq!(other.map(|task| rig.state.awaiting(task)), Some(0));
+}
+
+#[test]
+fn a_run_that_history_saw_end_does_not_go_on_whatever_number_its_row_has() {
+    let [mut deposed, mut successor] = [(); 2].map(|()| {
+        let mut rig = Rig::new();
+        let task = minutely(&mut rig);
+        rig.one(trigger(task, Some(WORKER)));
+        rig
+    });
+    let task = successor.state.find("r").expect("it was made");
+    successor.end(Token(1), Succeeded);
+    deposed.run(&["a", "b", "c", "d"].map(|id| Command::Create(create(id))));
+    for _ in 0..4 {
+        successor.one(trigger(task, None));
+    }
+    let mut batch = successor.state.history_batch(0, 100).expect("something has happened");
+    let found = Survivor { epoch: 5, through: 50, token: 9 };
+    let mut recall = Recall::begin(deposed.state, found, deposed.at + DAY).expect("it fits");
+    assert!(batch.runs[0].number <= recall.after() && batch.tasks[0].number > recall.after());
+    recall.task(batch.tasks.remove(0), &batch.runs, &batch.attempts).expect("a node wrote it");
+    let state = recall.finish("").expect("it is sound").0;
+    let task = state.find("r").expect("it is back");
+    let live = [1, 2, 3, 4, 5].map(|run| state.live_run(task, RunNumber(run)).is_some());
+    assert_eq!(live, [false, true, true, true, true]);
+}
+
+#[test]
 fn a_run_does_not_carry_its_old_payload_into_the_new_type_of_its_task() {
     let [backup, mut lost] = [(); 2].map(|()| {
         let mut rig = Rig::new();
@@ -92,10 +131,10 @@ fn history_belies_what_a_deposed_leader_kept_to_itself() {
     tail.grow(&deposed.state);
     successor.at = successor.at + Duration::from_secs(1);
     let task = created(successor.one(Command::Create(create("accepted"))));
-    assert!(!tail.is_belied_by(&rows(&deposed)[0]));
-    assert!(tail.is_belied_by(&rows(&successor)[0]));
+    assert!(!tail.is_belied_by(&rows(&deposed)[0], &deposed.state));
+    assert!(tail.is_belied_by(&rows(&successor)[0], &deposed.state));
     successor.start(task, 1);
-    assert!(tail.is_belied_by(&rows(&successor)[0]), "by its serial");
+    assert!(tail.is_belied_by(&rows(&successor)[0], &deposed.state), "by its serial");
 }
 
 #[test]
@@ -108,5 +147,21 @@ fn so_it_does_when_the_successor_has_the_stamp_of_an_agreed_entry_in_that_tail()
     deposed.one(Command::Create(create("never-accepted")));
     tail.grow(&deposed.state);
     successor.one(Command::Create(create("accepted")));
-    assert!(tail.is_belied_by(&rows(&successor)[0]));
+    assert!(tail.is_belied_by(&rows(&successor)[0], &deposed.state));
+}
+
+#[test]
+fn so_does_a_task_that_the_successor_deleted_and_an_act_that_changed_none() {
+    let (mut deposed, mut successor) = (Rig::new(), Rig::new());
+    let [target, _] = [&mut deposed, &mut successor].map(|rig| rig.submit("purge"));
+    let mut tail = Tail::behind(&deposed.state);
+    successor.one(Command::Delete { target, cancel: false });
+    deposed.at = deposed.at + Duration::from_secs(1);
+    deposed.submit("never-accepted");
+    tail.grow(&deposed.state);
+    let row = rows(&successor).remove(0);
+    assert!(row.deleted && tail.is_belied_by(&row, &deposed.state));
+    assert!(!tail.is_belied_by(&row, &successor.state), "had the tail deleted it");
+    assert!(tail.is_belied_by_act(row.number, successor.at));
+    assert!(!tail.is_belied_by_act(row.number, deposed.at));
 }

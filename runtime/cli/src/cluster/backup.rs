@@ -130,7 +130,7 @@ impl Anew {
              Switch off for good whatever is left of the old cluster, or tasks run twice.\n\
              Start this node as before, with {database} history database. Others join when they are \
              started with empty directories. `dtask task list` shows what waits, `dtask cluster resume` \
-             lets it go on.",
+             lets it go on. Then take a new backup.",
             self.data.display(),
             now(),
         ));

@@ -43,7 +43,11 @@ pub async fn restore(
     now: Timestamp,
 ) -> Result<Restored, String> {
     if !log_store::is_empty(data) {
-        return Err(format!("--data: {} is in use: name an empty directory", data.display()));
+        return Err(format!(
+            "--data: {} is in use, or has been: name an empty directory; before you empty this one, move \
+             a {BEFORE} out of it",
+            data.display()
+        ));
     }
     check_owner(data)?;
     begin(backup, data, history, now, None).await
@@ -139,7 +143,7 @@ async fn begin(
                 ));
             }
             if let Some(tail) = &tail
-                && survivor.belies(tail).await.map_err(wrong)?
+                && survivor.belies(tail, &state).await.map_err(wrong)?
             {
                 state = backup::agreed(data)?.1.state;
             }

@@ -71,7 +71,14 @@ impl Plan {
         };
         let (swept, held): (Vec<_>, Vec<_>) =
             held.filter_map(|&slot| state.run_view(slot)).partition(is_swept);
-        let news = rows.iter().filter(|run| run.number > after);
+        // Upholds S45: a deposed leader's tail may have given its number to something else, but no run that has
+        // ended begins again, and one that the backup never heard of is news.
+        let is_news = |run: &&RunRow| {
+            run.number > after
+                || run.view.status.is_terminal()
+                || before.is_some_and(|it| run.view.run.0 > it.runs)
+        };
+        let news = rows.iter().filter(is_news);
         let all =
             held.into_iter().chain(news.map(|run| run.view.clone())).chain(view.last_run.clone());
         let all: BTreeMap<u32, RunView> = all.map(|run| (run.run.0, run)).collect();

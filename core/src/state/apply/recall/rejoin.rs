@@ -118,7 +118,11 @@ impl State {
             self.drop_course(slot);
             let mut parts = Vec::new();
             for id in &after {
-                let part = ties.part(self, before.upstreams(), (id, id));
+                // P18.6: what was made after a task has only taken the id of one that it came after.
+                let came_before = |part: &Part| {
+                    run.1 > RunNumber(1) || part.task.is_none_or(|task| task.serial < run.0)
+                };
+                let part = ties.part(self, before.upstreams(), (id, id)).filter(came_before);
                 let task = self.id_of(self.reference(slot)).unwrap_or_default();
                 if waits && part.as_ref().is_some_and(|part| self.has_missed(slot, part)) {
                     doubts.push(format!(

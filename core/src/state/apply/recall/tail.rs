@@ -48,12 +48,22 @@ impl Tail {
 
     /// Whether a row has one of its numbers from another entry. It is the stamp of the very entry that counts:
     /// a successor whose clock is behind begins with the stamp of the last one that it has, which may be here too.
-    pub fn is_belied_by(&self, TaskRow { number, view, deleted }: &TaskRow) -> bool {
+    /// `state` has all of them applied.
+    pub fn is_belied_by(&self, TaskRow { number, view, deleted }: &TaskRow, state: &State) -> bool {
         let changed = self.stamp(|reached| reached.change < *number);
         let created = self.stamp(|reached| reached.serial < view.serial);
         // A task that had ended keeps its time when it is deleted.
-        changed.is_some_and(|at| at != view.updated_at) && !deleted
+        let lives = || {
+            state.find(&view.id).is_some_and(|task| task.serial.0 == view.serial)
+                && !state.is_deleted(&view.id)
+        };
+        changed.is_some_and(|at| if *deleted { lives() } else { at != view.updated_at })
             || created.is_some_and(|at| at != view.created_at)
+    }
+
+    /// The same of what a caller did, which may have changed no task. Upholds S22.
+    pub fn is_belied_by_act(&self, number: u64, at: Timestamp) -> bool {
+        self.stamp(|reached| reached.change < number).is_some_and(|own| own != at)
     }
 
     /// Of the entry that has given a number, if it is one of these.
