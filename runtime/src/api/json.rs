@@ -134,6 +134,9 @@ fn wrong_kind(detail: &str) -> Option<(String, String)> {
         (expected, _) if expected.starts_with("struct ") => ("an object", String::new()),
         (expected, _) => (expected, String::new()),
     };
+    // A file that is no task at all may be a secret, and what is said of it may stand in the log of a pipeline.
+    let found =
+        if expected == "an object" && found.starts_with("string ") { "a text" } else { found };
     Some((format!("{found} where {expected} belongs"), hint))
 }
 

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
 use dtask_core::log::{DiskOp, File};
+use rustix::fs::OFlags;
 
 /// Zeros written at once when a file is preallocated.
 static ZEROS: [u8; 1 << 18] = [0; 1 << 18];
@@ -46,6 +47,8 @@ impl Directory {
             .create(true)
             .truncate(false)
             .write(true)
+            // Root takes backups of directories that are not his.
+            .custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed())
             .open(path.join("lock"))
             .map_err(failed("cannot write to"))?;
         match lock.try_lock() {

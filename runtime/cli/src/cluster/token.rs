@@ -16,7 +16,7 @@ use dtask_proto::v1;
 use dtask_runtime::api::when::now;
 use dtask_runtime::door::access::Access;
 use dtask_runtime::door::identity::Identity;
-use rustix::fs::{Mode, OFlags, openat, renameat};
+use rustix::fs::{Mode, OFlags, XattrFlags, fgetxattr, fsetxattr, openat, renameat};
 use tonic::{Code, Response, Status};
 
 use crate::calls::{Calls, Services};
@@ -116,7 +116,9 @@ impl TokenCommand {
                         let text = access_file(made)?;
                         let written =
                             file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-                        written.map_err(|error| cannot_write(&path, &error))?;
+                        let made =
+                            format!("the token was made: `dtask token revoke {}`", request.name);
+                        written.map_err(|error| cannot_write(&path, &error).hint(made))?;
                         out::note(&format!("{} opens the cluster: keep it secret", path.display()));
                         Ok(())
                     }
@@ -157,6 +159,9 @@ impl TokenCommand {
     }
 }
 
+/// Where a file names further users who may read it.
+const ACL: &str = "system.posix_acl_access";
+
 /// Never leaves half a file: whoever reads it meanwhile finds the old one.
 async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     let cannot = |error: std::io::Error| Failure::usage(format!("{}: {error}", path.display()));
@@ -170,6 +175,9 @@ async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     let file = open(name, OFlags::RDONLY | OFlags::NONBLOCK)
         .map_err(|error| cannot(error).hint("name an access file itself, not a link to it"))?;
     let about = file.metadata().map_err(cannot)?;
+    // Where a list names who may read, the group's bits are its mask, and would let all of the group in.
+    let mut list = [0; 4_096];
+    let listed = fgetxattr(&file, ACL, &mut list[..]).ok();
     let old = Access::of(path, &std::io::read_to_string(file).map_err(cannot)?)
         .map_err(Failure::usage)?;
     let authority = Identity::authority().ok_or_else(|| {
@@ -187,6 +195,10 @@ async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     // Others than root cannot give a file away: it stays theirs, and theirs alone.
     if std::os::unix::fs::fchown(&file, Some(about.uid()), Some(about.gid())).is_ok() {
         file.set_permissions(Permissions::from_mode(about.mode() & 0o666)).map_err(cannot)?;
+        if let Some(len) = listed {
+            fsetxattr(&file, ACL, &list[..len], XattrFlags::empty())
+                .map_err(|it| cannot(it.into()))?;
+        }
     }
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
     written.and_then(|()| Ok(renameat(&folder, &new, &folder, name)?)).map_err(cannot)
@@ -215,7 +227,7 @@ fn secret_file(path: &Path) -> Result<std::fs::File, Failure> {
 
 fn cannot_write(path: &Path, error: &std::io::Error) -> Failure {
     Failure::usage(format!("--out {}: {error}", path.display()))
-        .hint("name a file that is not there yet")
+        .hint("name a file that is not there yet, in a folder that is")
 }
 
 fn access_file(made: v1::CreateTokenResponse) -> Result<String, Failure> {

@@ -8,6 +8,7 @@ mod file;
 mod sources;
 
 use std::ffi::OsString;
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -27,21 +28,36 @@ const FILE_VARIABLE: &str = "DTASK_CONFIG";
 pub fn read(words: &[OsString], root: &clap::Command) -> Result<File, FileError> {
     let named = flag(words).or_else(|| std::env::var_os(FILE_VARIABLE).map(PathBuf::from));
     let known = known(root);
-    let trusted = [0, rustix::process::geteuid().as_raw()];
     match named {
         Some(path) => File::read(&path, &known),
-        // In a folder that others write to, it would have a worker run their commands.
-        None if std::fs::symlink_metadata(FILE).is_ok_and(|it| !trusted.contains(&it.uid())) => {
-            Err(FileError {
-                path: FILE.into(),
-                line: 0,
-                detail: "it is another user's".to_owned(),
-                hint: format!("if you trust it, name it: --config {FILE}"),
-            })
-        }
-        None if Path::new(FILE).exists() => File::read(Path::new(FILE), &known),
-        None => Ok(File::default()),
+        None => unnamed(Path::new(FILE), &known),
     }
+}
+
+/// In a folder that others write to, theirs would have a worker run their commands. What is read is the very
+/// file that was judged: they may swap it at any time.
+fn unnamed(path: &Path, known: &[(String, String)]) -> Result<File, FileError> {
+    let is_trusted =
+        |about: Metadata| [0, rustix::process::geteuid().as_raw()].contains(&about.uid());
+    let wrong = |detail: String| FileError {
+        path: path.to_owned(),
+        line: 0,
+        detail,
+        hint: format!("if you trust it, name it: --config {FILE}"),
+    };
+    let foreign = || wrong("it is another user's".to_owned());
+    if std::fs::symlink_metadata(path).is_ok_and(|name| !is_trusted(name)) {
+        return Err(foreign());
+    }
+    if !path.exists() {
+        return Ok(File::default());
+    }
+    let unreadable = |error| wrong(format!("cannot be read: {error}"));
+    let file = std::fs::File::open(path).map_err(unreadable)?;
+    if !file.metadata().is_ok_and(is_trusted) {
+        return Err(foreign());
+    }
+    File::parse(path, &std::io::read_to_string(file).map_err(unreadable)?, known)
 }
 
 /// `--config FILE` has to be known before the command line can be parsed on top of it.

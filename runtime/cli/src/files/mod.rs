@@ -51,7 +51,7 @@ pub(super) fn sources(paths: &[impl AsRef<Path>], is_meant: bool) -> Result<Vec<
             continue;
         }
         let before = found.len();
-        folder(path, &mut found)?;
+        folder(path, &path.canonicalize().unwrap_or_default(), &mut found)?;
         if found.len() == before && !is_meant {
             let wrong = format!("{}: no file with tasks is in it", path.display());
             return Err(Failure::usage(wrong).hint("they end in .yaml, .yml or .json"));
@@ -81,7 +81,7 @@ pub(super) fn source(path: &Path) -> Result<Source, Failure> {
 
 /// The files of a folder by name, those of its folders in their place. What begins with a dot is
 /// somebody else's. A link to a folder may lead back; to pass over it would make its tasks look removed.
-fn folder(path: &Path, found: &mut Vec<Source>) -> Result<(), Failure> {
+fn folder(path: &Path, named: &Path, found: &mut Vec<Source>) -> Result<(), Failure> {
     let unreadable = |error| Failure::usage(format!("cannot read {}: {error}", path.display()));
     let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let mut entries = entries.map_err(unreadable)?;
@@ -98,8 +98,15 @@ fn folder(path: &Path, found: &mut Vec<Source>) -> Result<(), Failure> {
             return Err(Failure::usage(wrong).hint(hint));
         }
         if kind.is_dir() {
-            folder(&path, found)?;
+            folder(&path, named, found)?;
         } else if path.extension().is_some_and(|end| ENDINGS.iter().any(|one| end == *one)) {
+            // Whoever may push a branch must not have a pipeline read its own secrets.
+            if kind.is_symlink() && path.canonicalize().is_ok_and(|to| !to.starts_with(named)) {
+                let wrong = format!("{}: a link out of the folder is not followed", path.display());
+                return Err(
+                    Failure::usage(wrong).hint("take it away, and name its file after -f, too")
+                );
+            }
             found.push(source(&path)?);
         }
     }
@@ -136,6 +143,10 @@ mod tests {
         assert!(sources(&[within("empty")], true).is_ok_and(|found| found.is_empty()));
         let empty = sources(&[within("empty")], false).expect_err("nothing is in it");
         assert!(empty.message.contains("no file with tasks"), "{empty}");
+        std::os::unix::fs::symlink("../z.yml", within("mail/z.yml")).expect("it is linked");
+        assert!(sources(&[within("mail")], false).is_err_and(|it| it.message.contains("link out")));
+        assert_eq!(sources(&[folder.path()], false).expect("it stays within").len(), 4);
+        std::fs::remove_file(within("mail/z.yml")).expect("it is removed");
         std::os::unix::fs::symlink("mail", within("linked")).expect("it is linked");
         let linked = sources(&[folder.path()], false).expect_err("its tasks would be missing");
         assert!(linked.message.contains("linked: a link to a folder"), "{linked}");

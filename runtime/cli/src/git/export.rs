@@ -1,12 +1,15 @@
 //! `dtask export`: writes the cluster's tasks as files that `dtask apply` reads and finds unchanged.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dtask_core::client::Repeat;
 use dtask_proto::v1;
 use dtask_runtime::api::edit::spec_of;
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 
 use super::apply;
 use crate::calls::Calls;
@@ -112,7 +115,14 @@ async fn list(
 /// Writes a task's file. Not every system that git serves takes a colon in a name.
 fn put(folder: &Path, id: &str, text: &str) -> Result<(), Failure> {
     let path = folder.join(format!("{}.yaml", id.replace(':', "%3A").replace('/', "%2F")));
-    let written = std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&path, text));
+    // A checkout may have a link of that name, to any file.
+    let how = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW;
+    let written = std::fs::create_dir_all(folder).and_then(|()| {
+        match rustix::fs::open(&path, how, Mode::from_raw_mode(0o666)) {
+            Err(Errno::LOOP) => Err(std::io::Error::other("it is a link: take it away")),
+            file => std::fs::File::from(file?).write_all(text.as_bytes()),
+        }
+    });
     written.map_err(|error| {
         Failure::new(code::REFUSED, format!("cannot write {}: {error}", path.display()))
     })

@@ -107,10 +107,22 @@ impl Growing {
     pub fn new(place: &Path) -> Result<Self, String> {
         // A link's own file is written anew, and the link stays. Another user's could lead anywhere.
         let own = [0, rustix::process::geteuid().as_raw()];
-        if fs::symlink_metadata(place).is_ok_and(|it| it.is_symlink() && !own.contains(&it.uid())) {
-            return Err(format!("{}: it is another user's link: name a file", place.display()));
-        }
-        let place = fs::canonicalize(place).unwrap_or_else(|_| place.to_owned());
+        // So could one's own in his folder, where he can swap it after this look.
+        let folder = place.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
+        let is_safe = |folder: fs::Metadata| {
+            own.contains(&folder.uid())
+                && (folder.mode() & 0o022 == 0 || folder.mode() & 0o1000 != 0)
+        };
+        let place = match fs::symlink_metadata(place).ok().filter(fs::Metadata::is_symlink) {
+            None => place.to_owned(),
+            Some(link) if own.contains(&link.uid()) && fs::metadata(folder).is_ok_and(is_safe) => {
+                fs::canonicalize(place).unwrap_or_else(|_| place.to_owned())
+            }
+            Some(_) => {
+                let whose = "another user's link, or one that he could change";
+                return Err(format!("{}: it is {whose}: name a file", place.display()));
+            }
+        };
         let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", place.display());
         if fs::metadata(&place).is_ok_and(|there| !there.is_file()) || place.as_os_str() == "-" {
             return Err(wrong(&"no file that could be replaced: name one, or a new one"));
@@ -189,5 +201,7 @@ fn open_private(path: &Path, new: bool) -> std::io::Result<fs::File> {
     use std::os::unix::fs::OpenOptionsExt as _;
     let mut options = fs::OpenOptions::new();
     options.write(true).create(true).create_new(new).truncate(false).mode(0o600);
-    options.custom_flags(rustix::fs::OFlags::NOFOLLOW.bits().cast_signed()).open(path)
+    // Nor does it wait for a reader, should that be a pipe.
+    let flags = rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::NONBLOCK;
+    options.custom_flags(flags.bits().cast_signed()).open(path)
 }
