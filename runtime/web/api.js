@@ -54,12 +54,33 @@ export async function get(path, how = {}) {
   return value;
 }
 
+const LONG = /[\d.]{16}/;
+/** @type {any} */
+const Json = JSON;
+
+/** Reads JSON whose long numbers are written again as they came. @param {string} text */
+export const exact = (text) =>
+  Json.parse(text, (/** @type {string} */ _, /** @type {any} */ value, /** @type {any} */ said) =>
+    typeof value === 'number' && LONG.test(said?.source) ? Json.rawJSON(said.source) : value,
+  );
+
+/** Only payloads and results keep them so. @param {any} value @returns {any} */
+function rounded(value) {
+  if (Json.isRawJSON?.(value)) return Number(value.rawJSON);
+  if (value && typeof value === 'object')
+    for (const key in value) if (key !== 'payload' && key !== 'output') value[key] = rounded(value[key]);
+  return value;
+}
+
 /** @param {Response} answer */
 async function read(answer) {
   const said = Date.parse(answer.headers.get('date') ?? '');
   // The header has whole seconds: less is no difference.
   if (said) offset = Math.abs(said - Date.now()) > 2000 ? said - Date.now() : 0;
-  const body = await answer.json().catch(() => null);
+  const body = await answer
+    .text()
+    .then((text) => (LONG.test(text) ? rounded(exact(text)) : JSON.parse(text)))
+    .catch(() => null);
   if (answer.ok) return body;
   const problem = new Problem(answer.status, body);
   problem.again = Number(answer.headers.get('retry-after') ?? 0);

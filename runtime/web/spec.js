@@ -1,4 +1,5 @@
 // A task as its form has it, and as the API and a terminal take it. All texts, as people type them.
+import { exact } from './api.js';
 import { quote } from './copy.js';
 import { isSaid, table } from './text.js';
 
@@ -138,7 +139,7 @@ export function specOf(form) {
 /** What was not JSON is a text. @param {string} text */
 function json(text) {
   try {
-    return JSON.parse(text);
+    return exact(text);
   } catch {
     return text;
   }
