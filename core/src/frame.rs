@@ -166,6 +166,10 @@ impl Report {
             .into();
         }
         let asked = self.again_after_ms.filter(|_| self.outcome == AttemptOutcome::Interrupted);
+        if self.outcome == AttemptOutcome::Interrupted {
+            // It costs no attempt, and so could fill history with results that nobody is given.
+            self.output = Bytes::new();
+        }
         self.again_after_ms = asked.map(|ms| ms.min(limits::DURATION_MS_MAX));
         if self.error.len() > limits::ERROR_BYTES_MAX {
             let cut = self.error.floor_char_boundary(limits::ERROR_BYTES_MAX);
@@ -248,6 +252,27 @@ pub enum LeaderFrame {
         /// How far it has come.
         offset: u64,
     },
+}
+
+impl LeaderFrame {
+    /// About what it takes of memory.
+    pub fn weight(&self) -> usize {
+        const REST: usize = 128;
+        REST + match self {
+            Self::Open(attempts) => attempts.iter().map(|it| 2 * REST + it.weight()).sum(),
+            Self::Welcome { extends, .. } | Self::Renewed { extends, .. } => {
+                size_of_val(&**extends)
+            }
+            Self::Acknowledged(ranges) => size_of_val(&**ranges),
+            Self::NotLeader { .. }
+            | Self::Refused { .. }
+            | Self::Dismiss
+            | Self::Stop { .. }
+            | Self::Follow { .. }
+            | Self::Unfollow { .. }
+            | Self::Taken { .. } => 0,
+        }
+    }
 }
 
 /// An attempt for a worker.

@@ -57,6 +57,16 @@ pub const EXIT_CODES: RangeInclusive<i32> = -64..=255;
 pub const PRIORITY_MAX: u8 = 9;
 /// Live tasks in a cluster: about 4.5 GB a node at 450 bytes each.
 pub const LIVE_TASKS_MAX: u64 = 10_000_000;
+/// What a namespace may weigh before it takes nothing new: a million small tasks, a tenth of the cluster's.
+/// At twice as much its fire times are skipped and its steps fail.
+pub const NAMESPACE_WEIGHT_MAX: u64 = 512 << 20;
+/// What a task or a run weighs there beside its id, its name and its payload.
+pub const RECORD_WEIGHT: u64 = 512;
+/// The same of a schedule that may fire more than once a minute. So a namespace makes some 16,000 runs a second
+/// at most, which history keeps up with.
+pub const FREQUENT_WEIGHT: u64 = 60 * RECORD_WEIGHT;
+/// What each combination of queue, type and needs weighs there: every plan looks at it, so that 5,000 fit.
+pub const CLASS_WEIGHT: u64 = 100 << 10;
 /// Proposed and not yet applied bytes on a node: bounds memory and the time to drain.
 pub const INFLIGHT_BYTES_MAX: usize = 64 << 20;
 /// Attempts that a leader puts together in one turn: up to twenty milliseconds, where all is escaped.
@@ -122,6 +132,19 @@ pub const FILES_RESERVED: usize = 128;
 /// What the requests of all callers may weigh together on one node, in bytes, while they are received
 /// and answered: four of the largest, or a burst of small ones.
 pub const REQUESTS_BYTES_MAX: usize = 64 << 20;
+/// What the calls of one token may keep in a node's memory, with all that waits for them to read it. Beyond
+/// that its heaviest connections are ended.
+pub const TOKEN_HELD_BYTES_MAX: usize = 256 << 20;
+/// The same of a token of workers: hundreds may each have had payloads and results of megabytes.
+pub const WORKERS_HELD_BYTES_MAX: usize = 2 << 30;
+/// Logs and events that one token follows at one node.
+pub const TOKEN_STREAMS_MAX: usize = 1_000;
+/// Of those, events: half of what a node takes at one port.
+pub const TOKEN_EVENTS_MAX: usize = 50;
+/// Questions of one token that a node works at together: each answer may be a megabyte.
+pub const TOKEN_QUESTIONS_MAX: usize = 32;
+/// A request of a call that takes no payload.
+pub const PLAIN_REQUEST_BYTES_MAX: usize = 1 << 20;
 /// How long a connection may take to begin, and over HTTP/1 to say the head of its next request.
 pub const HEADERS_MAX: Duration = Duration::from_secs(30);
 /// How long a request's body may take: a full batch over a slow line.
@@ -216,6 +239,8 @@ pub const HANDED_BYTES_MAX: usize = 64 << 10;
 pub const HANDED_OF_RUN_BYTES_MAX: usize = 1 << 20;
 /// All such results of a cluster.
 pub const HANDED_ALL_BYTES_MAX: usize = 256 << 20;
+/// All such results of one namespace.
+pub const HANDED_OF_NAMESPACE_BYTES_MAX: usize = HANDED_ALL_BYTES_MAX / 4;
 /// Labels that a task requires, and that it prefers.
 pub const TASK_LABELS_MAX: usize = 16;
 /// Where a notification goes, in bytes.

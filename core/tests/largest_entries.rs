@@ -48,7 +48,7 @@ fn entries() -> Vec<Bytes> {
         open: None,
         recalled: Vec::new(),
     };
-    drafts.create(at, &profile, largest, Origin::Retire);
+    drafts.create(at, &profile, largest, Origin::Heir);
     let payload = vec![b'y'; limits::PAYLOAD_BYTES_MAX];
     let update = Update {
         target: RecordRef { slot: Slot(0), serial: Serial(1) },
@@ -60,7 +60,7 @@ fn entries() -> Vec<Bytes> {
         start: Start::Ready,
         passed: None,
     };
-    drafts.update(at, &profile, update, Origin::Retire);
+    drafts.update(at, &profile, update, Origin::Heir);
     for _ in 0..=limits::ENTRY_COMMANDS_MAX {
         drafts.push(at, &Command::HistoryDropped { through: 0 }, Origin::Dropped);
     }

@@ -50,6 +50,30 @@ fn an_idle_cluster_writes_nothing_and_sleeps_between_ticks() {
     assert!(world.wakes - wakes <= 3 * 60 * 20, "{} wakes", world.wakes - wakes);
 }
 
+/// Nothing was written since that disk began to hang, so that its node has all there is.
+#[test]
+fn no_voter_is_removed_beside_one_whose_disk_hangs_nor_is_that_one_counted_on() {
+    use dtask_core::ask::{MemberWish, Rejection, Reply, Request};
+    use dtask_core::id::NodeId;
+
+    let mut world = world::World::new(3, 16 << 20);
+    let pass = |world: &mut world::World| {
+        let mut span = std::time::Duration::from_secs(12);
+        while !span.is_zero() {
+            span -= world.pass(span);
+        }
+        world.nodes().iter().find_map(|node| node.cluster_view().spare())
+    };
+    assert_eq!(pass(&mut world), Some(1));
+    let leader = world.leader().expect("all is well");
+    let [hung, sound] = [0, 1].map(|next| NodeId((leader.0 + next) % 3 + 1));
+    world.hung.insert(hung);
+    let ticket = world.ask(leader, Request::Members(MemberWish::Remove { node: sound }));
+    assert_eq!(pass(&mut world), Some(0));
+    let is_refusal = |seen: &world::Seen| matches!(seen, world::Seen::Answer(to, Reply::Rejected(Rejection::QuorumAtRisk { .. })) if *to == ticket);
+    assert!(world.seen().iter().any(is_refusal));
+}
+
 #[test]
 fn whatever_happens_every_accepted_task_ends_once_all_is_well() {
     let seeds = std::env::var("SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(12);
@@ -85,6 +109,7 @@ macro_rules! dialogues {
 dialogues!(
     a_task_runs_from_submit_to_result,
     attached_reader_goes_on_at_the_next_leader,
+    attempts_wait_for_a_worker_that_is_behind,
     attempt_sent_again_has_a_full_lease,
     cancel_while_running,
     cron_fire_by_a_new_leader,

@@ -47,6 +47,7 @@ const STATE: House = House {
         ("outbox", &["index", "rows"]),
         ("digest", &["index", "outbox", "rows"]),
         ("read", &["index", "rows"]),
+        ("weights", &["index", "rows"]),
         ("apply", &["command", "digest", "index", "outbox", "rows"]),
         ("audit", &["digest", "index", "outbox", "rows"]),
         ("snapshot", &["digest", "index", "outbox", "rows"]),

@@ -102,7 +102,7 @@ impl ClusterView {
     pub fn spare(&self) -> Option<u32> {
         let votes = |id| self.members.place(id).is_some_and(|place| place.votes);
         let voters = || self.nodes.iter().filter(|node| votes(node.id));
-        let living = voters().filter(|node| node.alive == Some(true)).count();
+        let living = voters().filter(|node| node.alive == Some(true) && !node.behind).count();
         let leads = self.leader == Some(self.node);
         leads.then(|| living.saturating_sub(quorum(voters().count())) as u32)
     }

@@ -68,6 +68,8 @@ pub struct ClusterView {
     pub changes: u64,
     /// Live tasks in memory.
     pub live_tasks: u64,
+    /// Namespaces that take nothing new.
+    pub full_namespaces: Vec<Box<str>>,
     /// Attempts that were ever opened (the newest token's number, less what a restore raised).
     pub attempts_opened: u64,
     /// Attempts that have not ended.
@@ -102,6 +104,8 @@ pub struct NodeView {
     pub role: Role,
     /// Where its log matches (the leader knows).
     pub match_index: Option<u64>,
+    /// It lacks what was agreed five to ten seconds ago (the leader knows).
+    pub behind: bool,
     /// It was heard of within an election timeout (the leader knows).
     pub alive: Option<bool>,
     /// How far its wall clock is ahead of the voters' median, in milliseconds, as far as the node

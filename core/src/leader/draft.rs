@@ -124,7 +124,10 @@ pub enum Origin {
         instance: InstanceId,
     },
     /// An instance that is gone.
-    Retire,
+    Retire {
+        /// Which.
+        instance: InstanceId,
+    },
     /// The pause for a cluster that was restored in the place of this one.
     Heir,
     /// History's cursor.
@@ -157,7 +160,7 @@ impl Origin {
             | Self::Pass { .. }
             | Self::Report { .. }
             | Self::Register { .. }
-            | Self::Retire
+            | Self::Retire { .. }
             | Self::Heir
             | Self::Save
             | Self::Stored
@@ -185,7 +188,7 @@ impl Origin {
             | Self::TimeOut
             | Self::Begin
             | Self::Register { .. }
-            | Self::Retire
+            | Self::Retire { .. }
             | Self::Heir
             | Self::Save
             | Self::Stored
@@ -214,7 +217,7 @@ impl Origin {
             | Self::TimeOut
             | Self::Begin
             | Self::Register { .. }
-            | Self::Retire
+            | Self::Retire { .. }
             | Self::Heir
             | Self::Save
             | Self::Stored

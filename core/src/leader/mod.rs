@@ -20,6 +20,7 @@ pub mod workers;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
+use core::cell::Cell;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -44,7 +45,7 @@ use crate::id::{ClusterId, InstanceId, NodeId, SessionId, Ticket, Token};
 use crate::limits;
 use crate::machine::{Deadline, Outbox, When};
 use crate::member::{FIRST, Member};
-use crate::state::State;
+use crate::state::{ClassId, State};
 use crate::time::{Instant, Now, Timestamp};
 
 pub use history::fit::HistoryCursor;
@@ -104,6 +105,10 @@ pub struct Leader {
     admission: Admission,
     sessions: Sessions,
     floor: Floor,
+    /// Of broadcasts, by class: which one of that number, and how many workers have come who could not run it.
+    unmet: BTreeMap<ClassId, (u64, u64)>,
+    /// Workers that were looked at in this turn, to tell why runs wait.
+    looks: Cell<usize>,
     registry: Registry,
     leases: Leases,
     handout: Handout,
@@ -162,6 +167,8 @@ impl Leader {
             admission: Admission::default(),
             sessions: Sessions::default(),
             floor: Floor::default(),
+            unmet: BTreeMap::new(),
+            looks: Cell::new(0),
             registry: Registry::default(),
             leases: Leases::default(),
             handout: Handout::default(),
@@ -256,6 +263,7 @@ impl Leader {
         }
         self.send_unsent(now.mono, state);
         self.sessions.flush(out);
+        self.looks.set(0);
         if self.in_flight.is_empty() {
             self.admission.rest();
         }

@@ -64,6 +64,7 @@ impl Leader {
         // stream of edits would else keep every plan waiting.
         let may_edit = self.planning == 0;
         let mut floor = core::mem::take(&mut self.floor);
+        floor.tidy(state.classes_len());
         floor.renew(now.mono, &mut self.sessions);
         Self::mark_waking(at, state, &mut floor);
         self.plan_own(now, at, state, &mut floor, out);
@@ -144,7 +145,7 @@ impl Leader {
         }
         for instance in self.registry.retiring(now.mono, &self.sessions) {
             if state.instance(instance).is_some() {
-                self.push(at, &Command::RetireInstance { instance }, Origin::Retire);
+                self.push(at, &Command::RetireInstance { instance }, Origin::Retire { instance });
             }
         }
         for (node, member) in core::mem::take(&mut self.announced) {

@@ -98,6 +98,7 @@ impl Leader {
         }
         for (token, instance) in &changes.closed {
             self.leases.close(*token);
+            self.handout.forget(*instance, *token);
             self.sessions.closed(*instance, *token);
             if !self.follow.is_empty() {
                 let tail = bytes::Bytes::copy_from_slice(state.tail_of(*token));
@@ -210,6 +211,10 @@ impl Leader {
                     self.registry.arriving.push(instance);
                 }
             }
+            // It may have come back while this was on its way, and found itself registered.
+            Origin::Retire { instance } => {
+                self.registry.arriving.extend(self.sessions.of(instance).map(|_| instance));
+            }
             Origin::Raise => self.raising = false,
             Origin::Fire { .. }
             | Origin::Lost { .. }
@@ -217,7 +222,6 @@ impl Leader {
             | Origin::Begin
             | Origin::Heir
             | Origin::Save
-            | Origin::Retire
             | Origin::Dropped
             | Origin::Addresses
             | Origin::By => {}
@@ -256,6 +260,7 @@ impl Leader {
             // The registry is full until instances are retired: the worker tries again.
             out.push(Effect::CloseSession { session });
             self.sessions.gone(session);
+            self.registry.make_room(now.mono);
             return;
         }
         self.welcome(now.mono, session, state);
@@ -279,6 +284,7 @@ impl Leader {
             | Refusal::NoSuchRun
             | Refusal::RequestReused
             | Refusal::Full
+            | Refusal::NamespaceFull
             | Refusal::PayloadsKept
             | Refusal::OwnPayload
             | Refusal::OtherKind
@@ -331,7 +337,7 @@ impl Leader {
             | Origin::Begin
             | Origin::Heir
             | Origin::Save
-            | Origin::Retire
+            | Origin::Retire { .. }
             | Origin::Stored
             | Origin::Dropped
             | Origin::Addresses
@@ -359,7 +365,7 @@ impl Origin {
             | Self::Begin
             | Self::Save
             | Self::Register { .. }
-            | Self::Retire
+            | Self::Retire { .. }
             | Self::Heir
             | Self::Stored
             | Self::Dropped

@@ -210,6 +210,7 @@ impl Node {
                     (false, false) => Role::Follower,
                 },
                 match_index: peer.map(|peer| peer.match_index),
+                behind: !own && peer.is_some_and(|peer| self.lag.is_behind(peer.match_index)),
                 alive: if own { Some(true) } else { peer.map(|peer| peer.alive || answers) },
                 clock_offset_ms: if own { Some(0) } else { self.vitals.ahead(self.now, id) }
                     .map(|ahead| (ahead - median) / 1_000),
@@ -237,6 +238,7 @@ impl Node {
             outbox_bytes_max: self.config.outbox_bytes_max,
             changes: self.state.changes(),
             live_tasks: self.state.live_tasks(),
+            full_namespaces: self.state.full_namespaces(),
             attempts_opened: self.state.attempts_opened(),
             attempts_running: self.state.attempts_running(),
             unknown_calendars: self.leader.as_ref().map_or(0, |leader| leader.schedules_left()),

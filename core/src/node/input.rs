@@ -74,6 +74,14 @@ pub enum Input {
         /// What it said.
         frame: WorkerFrame,
     },
+    /// The host has more for a worker than the network takes, or has no longer: no attempt is said to one
+    /// that is behind.
+    WorkerBehind {
+        /// Which.
+        session: SessionId,
+        /// False once it has caught up.
+        behind: bool,
+    },
     /// A worker's connection ended.
     WorkerGone {
         /// Which.

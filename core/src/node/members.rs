@@ -10,6 +10,8 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use bytes::Bytes;
+
 use super::Node;
 use crate::ask::{Joined, MemberWish, Rejection, Reply};
 use crate::consensus::{Amendment, Step, other_disk, quorum};
@@ -49,7 +51,7 @@ pub(super) struct Wishes {
     transfer: Option<(Ticket, Instant)>,
 }
 
-/// When a wish came, and how far the log was agreed then.
+/// When a wish came, and how far the logs of the others must go for it.
 #[derive(Clone, Copy, Debug)]
 struct Since {
     at: Instant,
@@ -99,7 +101,12 @@ impl Node {
         out: &mut Outbox<Effect>,
     ) {
         if self.wishes.open.len() < WISHES_MAX {
-            let since = Since { at: now.mono, agreed: self.consensus.commit_index() };
+            let mut since = Since { at: now.mono, agreed: self.consensus.commit_index() };
+            if matches!(wish, MemberWish::Remove { .. }) {
+                // In a quiet cluster a disk that hangs has all there is: the others must write something.
+                let probe = self.consensus.propose(Bytes::new());
+                since.agreed = probe.map_or(since.agreed + 1, |(_, index)| index);
+            }
             return self.wishes.open.push((ticket, wish, since));
         }
         let what = format!("{WISHES_MAX} changes of the membership wait").into();
@@ -280,12 +287,14 @@ impl Node {
         let rest: Vec<NodeId> =
             self.consensus.members().voters().filter(|id| *id != node).collect();
         let progress = self.consensus.progress();
-        let goes_on = |id: NodeId| {
-            self.vitals.has_answered(id, since.at)
-                && self.vitals.is_alive(now, id)
+        let answers = |id| self.vitals.has_answered(id, since.at) && self.vitals.is_alive(now, id);
+        let alive = |&id: &NodeId| {
+            if id == self.config.id {
+                return self.consensus.durable_index() >= since.agreed;
+            }
+            answers(id)
                 && progress.iter().any(|peer| peer.id == id && peer.match_index >= since.agreed)
         };
-        let alive = |id: &NodeId| *id == self.config.id || goes_on(*id);
         let (living, dead): (Vec<NodeId>, Vec<NodeId>) = rest.iter().partition(|id| alive(id));
         if rest.is_empty() {
             return Some(

@@ -143,6 +143,9 @@ impl Machine for Node {
                 }
             }
             Input::Worker { session, frame } => self.hear(now, session, frame, out),
+            Input::WorkerBehind { session, behind } => {
+                self.leader.iter_mut().for_each(|leader| leader.pace(session, behind));
+            }
             Input::WorkerGone { session } => {
                 if let Some(leader) = &mut self.leader {
                     leader.hang_up(now, session);

@@ -1,6 +1,7 @@
 //! The end of a turn: plan, propose, drain raft's Ready completely, apply, answer, emit (P1.2).
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -46,6 +47,7 @@ impl Node {
         }
         let fails = self.leader.as_ref().is_some_and(|leader| leader.history_trouble().is_some());
         self.lag.look(now.mono, &self.state, fails);
+        self.lag.look_at_log(now.mono, &self.state, self.is_leading());
         if self.state.applied_index() > applied {
             out.push(Effect::Note(Note::Applied { index: self.state.applied_index() }));
         }
@@ -211,8 +213,10 @@ impl Node {
         if self.waits.is_empty() {
             return;
         }
-        for finished in &self.changes.finished {
-            for (ticket, reply) in self.waits.look(finished.task, &self.state) {
+        // Hundreds of runs of one task may have ended, and thousands may wait for it.
+        let tasks = self.changes.finished.iter().map(|finished| finished.task);
+        for task in tasks.filter(|task| self.waits.is_awaited(*task)).collect::<BTreeSet<_>>() {
+            for (ticket, reply) in self.waits.look(task, &self.state) {
                 out.push(Effect::Answer { ticket, reply });
             }
         }

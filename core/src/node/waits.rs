@@ -14,8 +14,15 @@ use crate::state::view::TaskView;
 /// The waiting callers of one node.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    by_task: BTreeMap<RecordRef, Vec<(Ticket, Option<RunNumber>)>>,
+    by_task: BTreeMap<RecordRef, Waiting>,
     tasks: BTreeMap<Ticket, RecordRef>,
+}
+
+/// Those of one task.
+#[derive(Debug)]
+struct Waiting {
+    id: Box<str>,
+    callers: Vec<(Ticket, Option<RunNumber>)>,
 }
 
 impl Waits {
@@ -29,9 +36,9 @@ impl Waits {
     ) -> Option<Reply> {
         let missing = || Some(Reply::missing(id, state));
         let Some(task) = state.find(id) else { return missing() };
-        let Some(view) = state.task_view(task) else { return missing() };
+        let Some(view) = state.task_brief(task) else { return missing() };
         if is_over(&view, task, run, state) {
-            return Some(Reply::Task(Box::new(view)));
+            return state.task_view(task).map(|view| Reply::Task(Box::new(view)));
         }
         if self.tasks.len() >= limits::WAITERS_MAX {
             return Some(Reply::Rejected(Rejection::Full {
@@ -39,7 +46,8 @@ impl Waits {
                 retry_after_ms: 1_000,
             }));
         }
-        self.by_task.entry(task).or_default().push((ticket, run));
+        let first = || Waiting { id: id.into(), callers: Vec::new() };
+        self.by_task.entry(task).or_insert_with(first).callers.push((ticket, run));
         self.tasks.insert(ticket, task);
         None
     }
@@ -49,12 +57,17 @@ impl Waits {
         self.tasks.is_empty()
     }
 
+    /// Whether somebody waits for this one.
+    pub(super) fn is_awaited(&self, task: RecordRef) -> bool {
+        self.by_task.contains_key(&task)
+    }
+
     /// A task changed: those whose wait is over.
     pub(super) fn look(&mut self, task: RecordRef, state: &State) -> Vec<(Ticket, Reply)> {
         let Some(waiting) = self.by_task.get_mut(&task) else { return Vec::new() };
         let view = state.task_view(task);
         let mut over = Vec::new();
-        waiting.retain(|(ticket, run)| {
+        waiting.callers.retain(|(ticket, run)| {
             let reply = match &view {
                 Some(view) if is_over(view, task, *run, state) => {
                     Reply::Task(Box::new(view.clone()))
@@ -65,7 +78,7 @@ impl Waits {
             over.push((*ticket, reply));
             false
         });
-        if waiting.is_empty() {
+        if waiting.callers.is_empty() {
             self.by_task.remove(&task);
         }
         for (ticket, _) in &over {
@@ -76,6 +89,12 @@ impl Waits {
 
     /// Looks at every task again: state was replaced by a snapshot's.
     pub(super) fn look_at_all(&mut self, state: &State) -> Vec<(Ticket, Reply)> {
+        // Upholds S19: a task that ended, left memory and was run again lies elsewhere.
+        for (was, waiting) in core::mem::take(&mut self.by_task) {
+            let task = state.find(&waiting.id).filter(|it| it.serial == was.serial).unwrap_or(was);
+            self.tasks.extend(waiting.callers.iter().map(|(ticket, _)| (*ticket, task)));
+            self.by_task.insert(task, waiting);
+        }
         let tasks: Vec<RecordRef> = self.by_task.keys().copied().collect();
         tasks.into_iter().flat_map(|task| self.look(task, state)).collect()
     }
@@ -90,8 +109,8 @@ impl Waits {
     pub(super) fn abandon(&mut self, ticket: Ticket) {
         let Some(task) = self.tasks.remove(&ticket) else { return };
         if let Some(waiting) = self.by_task.get_mut(&task) {
-            waiting.retain(|(other, _)| *other != ticket);
-            if waiting.is_empty() {
+            waiting.callers.retain(|(other, _)| *other != ticket);
+            if waiting.callers.is_empty() {
                 self.by_task.remove(&task);
             }
         }
@@ -109,13 +128,9 @@ fn is_over(view: &TaskView, task: RecordRef, run: Option<RunNumber>, state: &Sta
         Some(run) if latest.is_some_and(|latest| latest.run == run) => {
             latest.is_some_and(|run| run.status.is_terminal())
         }
-        // An older run that is not in memory any more has ended; a later one has yet to come.
+        // An older run has ended unless it is among the unfinished; a later one has yet to come.
         Some(run) => {
-            let known = state.run_views(task).into_iter().find(|view| view.run == run);
-            match known {
-                Some(view) => view.status.is_terminal(),
-                None => latest.is_some_and(|latest| run < latest.run),
-            }
+            latest.is_some_and(|latest| run < latest.run) && state.live_run(task, run).is_none()
         }
     }
 }

@@ -6,6 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::error::FieldError;
+use super::error::shown;
 use super::home::check_whole_id;
 use super::names::{check_name, is_key};
 use super::text::duration;
@@ -250,7 +251,11 @@ impl ConditionsDraft<'_> {
         for &(name, url) in &self.notify {
             let Some(event) = Event::ALL.into_iter().find(|event| event.name() == name) else {
                 let hint = "events are failure, recovered and late";
-                faults.push(FieldError::invalid("notify", format!("{name:?} is no event"), hint));
+                faults.push(FieldError::invalid(
+                    "notify",
+                    format!("{:?} is no event", shown(name)),
+                    hint,
+                ));
                 break;
             };
             let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
@@ -277,7 +282,11 @@ fn labels(field: &str, given: &[(&str, &str)], faults: &mut Vec<FieldError>) -> 
     for (name, value) in given {
         if !is_key(name) {
             let hint = "a name has one character at least, no =, and is not <<";
-            faults.push(FieldError::invalid(field, format!("{name:?} cannot name a label"), hint));
+            faults.push(FieldError::invalid(
+                field,
+                format!("{:?} cannot name a label", shown(name)),
+                hint,
+            ));
         }
         faults.extend(check_name(field, name).and(check_name(field, value)).err());
     }

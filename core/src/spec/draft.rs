@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::conditions::{Conditions, ConditionsDraft};
 use super::cron::Calendars;
 use super::details::{Day, Details};
+use super::error::shown;
 use super::error::{FieldError, InvalidReason};
 use super::home::check_whole_id;
 use super::names::is_key;
@@ -189,7 +190,7 @@ impl Draft<'_> {
         }
         for (name, value) in &self.tags {
             if !is_key(name) {
-                let detail = format!("{name:?} cannot name a tag");
+                let detail = format!("{:?} cannot name a tag", shown(name));
                 let hint = "a name has one character at least, no =, and is not <<";
                 faults.0.push(FieldError::invalid("tags", detail, hint));
             }

@@ -80,3 +80,8 @@ impl fmt::Display for FieldError {
 }
 
 impl core::error::Error for FieldError {}
+
+/// As much of a wrong word as a fault repeats: it may have megabytes.
+pub(super) fn shown(word: &str) -> &str {
+    &word[..word.floor_char_boundary(200)]
+}

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::codec::{put_profile, read_profile};
 use super::draft::check_id;
+use super::error::shown;
 use super::error::{FieldError, InvalidReason};
 use super::task::Profile;
 use super::upstream::{Handed, OnFailure};
@@ -207,7 +208,7 @@ fn before(steps: &[Step]) -> Result<Vec<BTreeSet<usize>>, FieldError> {
     let of_step = |(place, step): (usize, &Step)| {
         let unknown = |name: &str| {
             let (field, hint) = (format!("steps[{place}].after"), "name a step of this task");
-            FieldError::invalid(field, format!("no step is called {name:?}"), hint)
+            FieldError::invalid(field, format!("no step is called {:?}", shown(name)), hint)
         };
         step.after
             .iter()

@@ -17,6 +17,7 @@ use crate::state::rows::course::Part;
 use crate::state::rows::limits::put_limits;
 use crate::state::rows::passes::put_named;
 use crate::state::rows::record::{Phase, Record, flag};
+use crate::state::view::RunCause;
 
 /// Returns early with a formatted finding unless the condition holds.
 macro_rules! demand {
@@ -45,6 +46,8 @@ impl State {
         self.audit_timers(&counts)?;
         self.audit_attempts(&counts)?;
         self.audit_courses()?;
+        let (shares, known) = (self.weigh_anew(), &self.classes.shares);
+        demand!(shares == *known, "P12.10: namespaces weigh {shares:?}, {known:?} is known");
         self.audit_digest()
     }
 
@@ -207,6 +210,9 @@ impl State {
             let Some(schedule) = self.schedules.at(slot) else { continue };
             let children = counts.children.get(&slot).copied().unwrap_or(0);
             demand!(schedule.children == children, "slot {slot} counts {} runs", schedule.children);
+            let runs = schedule.live.values().filter_map(|run| self.slab.at(*run));
+            let again = runs.filter(|run| run.body.run_head().cause == RunCause::Backfill).count();
+            demand!(schedule.backfilling as usize == again, "slot {slot} backfills {again} runs");
         }
         for queue in self.pauses.keys().chain(self.limits.keys()) {
             let found = self.classes.queues.find(queue).and_then(|it| self.classes.queues.at(it));
@@ -215,9 +221,9 @@ impl State {
         }
         let indexed = self.ids.live_len() + self.ids.ended_len();
         demand!(indexed == self.ids.index_len(), "the id index holds {}", self.ids.index_len());
-        let judged = self.schedules.judged();
-        let known = (self.schedules.failing(), self.schedules.busy());
-        demand!((&judged.0, &judged.1) == known, "{judged:?} fail or lag, {known:?} are known");
+        for (known, judged) in self.schedules.judged() {
+            demand!(*known == judged, "{judged:?} fail, lag or backfill, {known:?} are known");
+        }
         let planned = self.schedules.due().count();
         demand!(planned == self.schedules.due_len(), "the schedules' order differs");
         for (next, serial, slot) in self.schedules.due() {

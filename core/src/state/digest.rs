@@ -213,7 +213,9 @@ impl State {
         change(&mut head);
         let row = self.digest.head(slot, &head);
         self.digest.add(row);
+        self.unweigh(slot);
         self.courses.set_head(run, head);
+        self.weigh(slot);
     }
 
     /// Replaces a part of a run's course, or adds it behind the last.
@@ -226,7 +228,9 @@ impl State {
         }
         let row = self.digest.part(slot, place, &part);
         self.digest.add(row);
+        self.unweigh(slot);
         self.courses.set_part(slot, place, part);
+        self.weigh(slot);
     }
 
     /// Removes the course of a touched run, or of one that leaves memory.
@@ -236,7 +240,10 @@ impl State {
         {
             let rows = self.digest.course(slot, course);
             self.digest.subtract(rows);
-            self.courses.remove(record.named(slot));
+            let run = record.named(slot);
+            self.unweigh(slot);
+            self.courses.remove(run);
+            self.weigh(slot);
         }
     }
 

@@ -21,6 +21,7 @@ pub mod snapshot;
 #[cfg(test)]
 mod tests;
 pub mod view;
+mod weights;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

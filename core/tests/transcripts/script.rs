@@ -121,6 +121,11 @@ impl Script {
                 let token = Token(words.plain(2).parse().expect("a token"));
                 self.worker(words.plain(1)).tokens.retain(|held| *held != token);
             }
+            "behind" | "level" => {
+                let Worker { session, node, .. } = *self.worker(words.plain(1));
+                let behind = words.plain(0) == "behind";
+                self.world().tell(node, Input::WorkerBehind { session, behind });
+            }
             "leave" => {
                 let session = self.worker(words.plain(1)).session;
                 self.world().hang_up(session);

@@ -42,6 +42,8 @@ pub(crate) struct World {
     cut: BTreeSet<NodeId>,
     /// Stopped processes: nothing is fed to them.
     paused: BTreeSet<NodeId>,
+    /// Nodes whose disks hang.
+    pub(crate) hung: BTreeSet<NodeId>,
     /// Nodes that are reached elsewhere since their latest start.
     moved: BTreeSet<NodeId>,
     mail: VecDeque<Envelope>,
@@ -74,6 +76,7 @@ impl World {
             members: BTreeMap::new(),
             cut: BTreeSet::new(),
             paused: BTreeSet::new(),
+            hung: BTreeSet::new(),
             moved: BTreeSet::new(),
             mail: VecDeque::new(),
             seen: VecDeque::new(),
@@ -350,6 +353,7 @@ impl World {
 
     fn perform(&mut self, id: NodeId, effect: Effect) {
         match effect {
+            Effect::Persist(_) if self.hung.contains(&id) => {}
             Effect::Persist(persist) => {
                 let n = persist.n;
                 self.persists += 1;

@@ -129,7 +129,7 @@ pub(crate) fn applies(task: &NewTask) {
             open: None,
             recalled: Vec::new(),
         };
-        drafts.create(at, &task.profile, create, Origin::Retire);
+        drafts.create(at, &task.profile, create, Origin::Heir);
     }
     let mut state = State::new(IndexKey::default());
     let mut answers = Vec::new();

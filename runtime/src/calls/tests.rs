@@ -217,6 +217,7 @@ fn cluster_view() -> ClusterView {
         history_full: false,
         outbox_bytes_max: 1 << 30,
         changes: 9,
+        full_namespaces: Vec::new(),
         live_tasks: 0,
         attempts_opened: 0,
         attempts_running: 0,

@@ -1,7 +1,7 @@
 //! What workers told a leader of themselves, and what the leader makes of it (S43): an attempt goes
 //! to a worker that said that it runs such, and has not said that it takes no more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dtask_core::ask::WorkerView;
@@ -37,6 +37,8 @@ pub struct Offer {
 pub struct Offers {
     by_instance: BTreeMap<InstanceId, Offer>,
     sessions: BTreeMap<SessionId, InstanceId>,
+    /// Those of which the node knows that they are behind.
+    pub behind: BTreeSet<SessionId>,
 }
 
 impl Offer {
@@ -97,6 +99,12 @@ impl Offers {
         for offer in self.by_instance.values_mut() {
             offer.dismissed |= *offer.hello.name == *name;
         }
+    }
+
+    /// A worker has fallen behind, or caught up.
+    pub fn is_behind(&mut self, session: SessionId, behind: bool) {
+        self.behind.remove(&session);
+        self.behind.extend(behind.then_some(session));
     }
 
     /// A connection has ended.

@@ -75,6 +75,7 @@ const fn name(input: &Input) -> &'static str {
         Input::Abandon { .. } => "abandoned",
         Input::Taken { .. } => "output taken",
         Input::Worker { .. } => "worker frame",
+        Input::WorkerBehind { .. } => "session behind",
         Input::WorkerGone { .. } => "session gone",
         Input::HistoryReady { .. } => "history ready",
         Input::HistoryStored { .. } => "history stored",

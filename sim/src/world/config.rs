@@ -54,6 +54,8 @@ pub struct Config {
     pub inflight_bytes: usize,
     /// What the attempts of one turn may weigh.
     pub handout_bytes: usize,
+    /// Workers fall behind with what is said to them.
+    pub clogs: bool,
     /// Bytes of a log segment.
     pub segment_bytes: u64,
     /// True wall time at the beginning, in microseconds since 1970.
@@ -236,6 +238,7 @@ impl Config {
             inflight_bytes: limits::INFLIGHT_BYTES_MAX,
             // In every fifth seed nearly each waits for a turn of its own.
             handout_bytes: if seed % 5 == 4 { 0 } else { limits::HANDOUT_BYTES_MAX },
+            clogs: seed % 7 == 3,
             segment_bytes: log_uniform(rng, 8_192, 131_072),
             epoch: EPOCHS[rng.below(2) as usize],
             piece_bytes: log_uniform(rng, 256, 65_536),

@@ -101,6 +101,8 @@ impl World {
         let Some((odd, (who, _))) = self.odd.and_then(|odd| Some((odd, odd.struck?))) else {
             return (certain, arguable);
         };
+        // It may not keep up.
+        arguable.extend((odd.kind != Kind::Clock).then_some(Ill::NoSpare));
         match odd.kind {
             // Nobody can ask a node that is dead.
             Kind::Clock | Kind::Disk if !is_up(&who) => {}

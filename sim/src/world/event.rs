@@ -68,6 +68,8 @@ pub enum Event {
     MembersAgain,
     /// A worker's frame arrives at a node.
     ToNode(Life, SessionId, Box<WorkerFrame>),
+    /// A node notices that a worker is behind with what is said to it, or is no longer.
+    SessionBehind(Life, SessionId, bool),
     /// A node notices that a worker's connection ended.
     SessionGone(Life, SessionId),
     /// A worker's connection request arrives at a node.

@@ -2,11 +2,16 @@
 
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::id::SessionId;
+use dtask_core::spec::StopWhy;
 use dtask_core::worker::{ConnectionId, Input};
 
 use super::World;
 use super::event::{Event, Life};
 use super::trace::Probe;
+use crate::check::{Verdict, hold};
+
+/// How long a worker stays behind with what is said to it.
+const CLOG_MICROS_MAX: u64 = 400_000;
 
 /// A connection as both ends know it.
 #[derive(Clone, Debug)]
@@ -143,6 +148,7 @@ impl World {
     pub(super) fn tell_worker(&mut self, who: usize, session: SessionId, frame: LeaderFrame) {
         let verdict = self
             .l9_a_wrong_state_takes_no_session(who, &frame)
+            .and_then(|()| self.s43_who_is_behind_gets_nothing(who, session, &frame))
             .and_then(|()| self.judge_word_to_worker(who, &frame));
         if let Err(violation) = verdict {
             return self.violate(violation);
@@ -169,7 +175,34 @@ impl World {
         }
         let at = at.max(link.to_worker + 1);
         link.to_worker = at;
+        let node = link.node;
+        if self.config.clogs && matches!(frame, LeaderFrame::Open(_)) && self.rng.clog.chance(1, 8)
+        {
+            let until = self.at + 2 + self.rng.clog.below(CLOG_MICROS_MAX);
+            self.agenda.push(self.at + 1, Event::SessionBehind(node, session, true));
+            self.agenda.push(until, Event::SessionBehind(node, session, false));
+            self.probes.hit(Probe::WorkerBehind);
+        }
         self.agenda.push(at, Event::ToWorker(life, connection, Box::new(frame)));
+    }
+
+    /// S43: attempts do not pile up for a worker that is behind; only one that is to be killed goes at once.
+    fn s43_who_is_behind_gets_nothing(
+        &self,
+        who: usize,
+        session: SessionId,
+        frame: &LeaderFrame,
+    ) -> Verdict {
+        let LeaderFrame::Open(given) = frame else { return Ok(()) };
+        if !self.nodes[who].offers.behind.contains(&session) {
+            return Ok(());
+        }
+        for attempt in given {
+            let open = self.chain.state().open_attempt(attempt.token);
+            let killed = open.is_none_or(|open| open.stop == Some(StopWhy::Terminated));
+            hold!("S43", killed, "{session} is behind, and is sent token {}", attempt.token);
+        }
+        Ok(())
     }
 
     /// A node ends a worker's connection.

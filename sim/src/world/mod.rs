@@ -105,6 +105,7 @@ struct Chances {
     history: Rng,
     node: Rng,
     odd: Rng,
+    clog: Rng,
 }
 
 /// A cluster and everything around it.
@@ -212,6 +213,7 @@ impl World {
                 history: root.fork("history"),
                 node: root.fork("node"),
                 odd: root.fork("odd"),
+                clog: root.fork("clog"),
             },
             programs: Programs::draw(&mut root.fork("programs"), config.profile, nodes.len()),
             enrolment: Enrolment::new(root.fork("enrolment")),
@@ -312,6 +314,7 @@ impl World {
             | Event::Unreachable(life, _)
             | Event::Transfer(life, _)
             | Event::ToNode(life, ..)
+            | Event::SessionBehind(life, ..)
             | Event::SessionGone(life, _)
             | Event::HistoryOpen(life, ..)
             | Event::HistoryDone(life, ..) => self.node_event(life, event),

@@ -253,6 +253,10 @@ impl World {
                 self.nodes[who].offers.hears(at, session, &frame);
                 self.node_feed(who, Input::Worker { session, frame: *frame });
             }
+            Event::SessionBehind(_, session, behind) => {
+                self.nodes[who].offers.is_behind(session, behind);
+                self.node_feed(who, Input::WorkerBehind { session, behind });
+            }
             Event::SessionGone(_, session)
                 if self.nodes[who].sessions.remove(&session).is_some() =>
             {

@@ -246,6 +246,8 @@ probes! {
     OpenedAtOnce = "opened by its own create",
     /// An attempt was handed back by a draining worker.
     Interrupted = "attempt interrupted",
+    /// A worker fell behind with what its leader said.
+    WorkerBehind = "worker behind",
     /// A worker met a node that does not lead.
     WorkerRedirected = "worker redirected",
     /// New work was refused because too much was on its way.

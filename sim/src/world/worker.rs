@@ -22,8 +22,8 @@ use crate::check::fence::Fence;
 /// The types that the workload uses; the last is served by the worker of the liveness phase only.
 pub const KINDS: [&str; 4] = ["alpha", "beta", "gamma", "fresh"];
 
-/// The queues that the workload uses.
-pub const QUEUES: [&str; 2] = ["default", "other"];
+/// The queues that the workload uses. What is in the second is weighed, as all in a namespace is.
+pub const QUEUES: [&str; 2] = ["default", "team/other"];
 
 /// The keys that clients give some tasks.
 pub const KEYS: [&str; 3] = ["", "one", "two"];

@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::ask::{Accepted, Reply};
-use crate::ask::{Rejection, Seen, StoredTask, Stretch};
+use super::later::Later;
+use crate::ask::{Accepted, Rejection, Reply, Seen, StoredTask, Stretch};
 use crate::id::{RunNumber, Ticket};
 use crate::limits;
 use crate::pass::{Asker, Pass};
@@ -142,7 +142,7 @@ pub struct Admission {
     next_call: u64,
     tasks: VecDeque<Staged>,
     /// What is left of submits that were too much effort for their turn.
-    later: VecDeque<Staged>,
+    later: Later,
     /// The [`effort`] of the tasks that were taken since an entry was last applied.
     spent: u32,
     /// The same of changes.
@@ -276,12 +276,12 @@ impl Admission {
     /// for the next one, which what becomes of this entry begins; others pass them.
     pub fn pop(&mut self) -> Option<Staged> {
         let staged = if self.spent < limits::EXPRESSIONS_OF_TURN_MAX {
-            self.later.pop_front().or_else(|| self.tasks.pop_front())?
+            self.later.pop().or_else(|| self.tasks.pop_front())?
         } else {
-            while let Some(next) = self.tasks.pop_front_if(|next| {
-                effort(next) > 0 || self.later.back().is_some_and(|last| last.call == next.call)
-            }) {
-                self.later.push_back(next);
+            while let Some(next) =
+                self.tasks.pop_front_if(|next| effort(next) > 0 || self.later.has_call_of(next))
+            {
+                self.later.push(next);
             }
             self.tasks.pop_front()?
         };

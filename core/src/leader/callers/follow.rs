@@ -138,6 +138,8 @@ impl Follow {
             // Another piece beyond `next` means that the worker has lost what was between.
             let from = reader.next.max(offset);
             let piece = data.slice(usize::try_from(from - offset).unwrap_or(data.len())..);
+            // A byte of it would keep a megabyte, and be weighed as one byte.
+            let piece = if from > offset { Bytes::copy_from_slice(&piece) } else { piece };
             reader.next = end;
             let stderr = attached.is_some_and(|kept| kept.pipe == Pipe::Stderr);
             let reply = Reply::Output { token, offset: from, data: piece, end: false, stderr };

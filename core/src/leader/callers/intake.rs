@@ -89,7 +89,7 @@ impl Leader {
     ) {
         let not_live = Effect::Answer { ticket, reply: Reply::missing(id, state) };
         let Some(task) = state.find(id) else { return out.push(not_live) };
-        let Some(view) = state.task_view(task) else { return out.push(not_live) };
+        let Some(view) = state.task_brief(task) else { return out.push(not_live) };
         let run = view.last_run.as_ref().and_then(|run| state.live_run(task, run.run));
         let of = if token.is_some() { task } else { run.unwrap_or(task) };
         // Whole, each would come with its result and the graph of its steps.
@@ -188,7 +188,7 @@ impl Leader {
             });
             return;
         }
-        if view.status != TaskStatus::Ready {
+        if view.status != TaskStatus::Ready || !self.has_time_to_look() {
             return;
         }
         let profile = &view.profile;

@@ -5,6 +5,7 @@ mod change;
 mod edit;
 pub mod follow;
 pub mod intake;
+mod later;
 pub(super) mod replies;
 #[cfg(test)]
 mod tests;

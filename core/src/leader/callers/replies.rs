@@ -60,6 +60,7 @@ pub(in crate::leader) fn accepted(
         Applied::Refused(Refusal::UpstreamUnknown) => Err(Rejection::UpstreamUnknown),
         Applied::Refused(Refusal::Awaited) => Err(awaited()),
         Applied::Refused(Refusal::Full) => Err(full(state)),
+        Applied::Refused(Refusal::NamespaceFull) => Err(namespace_full()),
         Applied::Refused(_)
         | Applied::Opened { .. }
         | Applied::Closed { .. }
@@ -90,6 +91,7 @@ pub(in crate::leader) fn refused(
         Refusal::NotFound | Refusal::StaleToken => Rejection::NotFound { id: id.into() },
         Refusal::IdConflict => Rejection::IdConflict { id: id.into() },
         Refusal::Full => full(state),
+        Refusal::NamespaceFull => namespace_full(),
         Refusal::PayloadsKept => Rejection::Full {
             what: format!(
                 "runs that have begun hold {} MiB of earlier payloads of this task: change it again \
@@ -141,6 +143,17 @@ pub(in crate::leader) fn refused(
 fn awaited() -> Rejection {
     let what =
         format!("{} runs wait for a task of after_task, the most that may", limits::AWAITING_MAX);
+    Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
+}
+
+fn namespace_full() -> Rejection {
+    let what = format!(
+        "its namespace holds {} MiB, the most that one may: a task weighs its payload and {} bytes, \
+         each combination of queue, type and labels {} KiB; let some end, or cancel them",
+        limits::NAMESPACE_WEIGHT_MAX >> 20,
+        limits::RECORD_WEIGHT,
+        limits::CLASS_WEIGHT >> 10
+    );
     Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
 }
 

@@ -37,6 +37,13 @@ impl Leader {
             let Some((queue, kind, needs)) = state.names_of(line.class) else { continue };
             let mut names = BTreeSet::new();
             if needs.broadcast && self.registry.has_gathered(now.mono, &self.sessions) {
+                // Thousands may wait that nobody can run: each plan asks only who has come since.
+                let known = self.unmet.get(&line.class).filter(|(born, _)| *born == line.born);
+                let mut new = self.sessions.arrived_after(known.map_or(0, |(_, asked)| *asked));
+                if !new.any(|it| self.sessions.serves(it, queue, kind) && it.meets(needs)) {
+                    self.unmet.insert(line.class, (line.born, self.sessions.arrivals()));
+                    continue;
+                }
                 let able = self.sessions.serving(queue, kind).filter(|it| it.meets(needs));
                 names.extend(able.map(|session| &session.hello.name));
             }

@@ -15,6 +15,7 @@ mod tests;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use self::needs::Choosy;
@@ -30,7 +31,7 @@ use order::{Next, Order};
 /// its runs and others start in turns, every sixteenth start would be one of the others, and find that
 /// queue full.
 const BY_AGE_EVERY: u32 = 17;
-/// Lines that are remembered from plan to plan, before all are forgotten.
+/// Lines of classes that are gone, before all are forgotten.
 const LINES_KEPT_MAX: usize = 20_000;
 
 /// A ready run and the worker that gets it.
@@ -53,7 +54,7 @@ pub struct Pairing {
 #[derive(Debug, Default)]
 pub struct Floor {
     crews: Vec<Crew>,
-    /// Since when the crews' numbers mean what they mean here.
+    /// How many crews had been formed at the last plan.
     formed: u64,
     lines: Vec<Served>,
     /// The lines by queue and type, for runs that do not exist yet.
@@ -74,7 +75,7 @@ pub struct Floor {
 
 #[derive(Debug, Default)]
 struct Crew {
-    offer: Offer,
+    offer: Arc<Offer>,
     /// Those with a free slot, by session.
     members: Vec<Member>,
     free: u32,
@@ -100,6 +101,7 @@ struct Member {
 struct Served {
     queue: Box<str>,
     kind: Box<str>,
+    /// Ascending.
     crews: Vec<usize>,
     /// Not all of their members will do.
     choosy: Option<Choosy>,

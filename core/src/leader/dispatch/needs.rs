@@ -1,12 +1,12 @@
 //! Seats for runs that require labels, prefer some, or take several slots (P17.8). Labels are compared once
-//! for a line, and again when a worker has come.
+//! for a line and a worker.
 
 use alloc::collections::BTreeMap;
 
 use super::order::Next;
 use super::{Floor, Seat};
 use crate::id::InstanceId;
-use crate::leader::workers::sessions::{Session, Sessions};
+use crate::leader::workers::sessions::Sessions;
 use crate::spec::Needs;
 use crate::time::Timestamp;
 
@@ -35,12 +35,14 @@ impl Floor {
     pub(super) fn know_workers(&mut self, line: usize, sessions: &Sessions) {
         let line = &mut self.lines[line];
         let Some(Choosy { needs, workers, arrivals }) = &mut line.choosy else { return };
-        if core::mem::replace(arrivals, sessions.arrivals()) != sessions.arrivals() {
-            let able = sessions
-                .iter()
-                .filter(|(_, it)| line.crews.contains(&it.crew.0) && it.meets(needs));
-            let liked = |worker: &Session| needs.prefer.iter().filter(|it| worker.has(it)).count();
-            *workers = able.map(|(_, worker)| (worker.hello.instance, liked(worker))).collect();
+        for worker in sessions.arrived_after(core::mem::replace(arrivals, sessions.arrivals())) {
+            let instance = worker.hello.instance;
+            if line.crews.binary_search(&worker.crew.0).is_ok() && worker.meets(needs) {
+                workers.insert(instance, needs.prefer.iter().filter(|it| worker.has(it)).count());
+            } else {
+                // It may have come back with other labels.
+                workers.remove(&instance);
+            }
         }
         workers.retain(|worker, _| sessions.of(*worker).is_some());
         if self.seats.is_empty() {

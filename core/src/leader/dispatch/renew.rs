@@ -1,11 +1,12 @@
 //! From one plan's floor to the next: only those are looked at to whom something has happened, or a turn
 //! would cost as much as there are workers, and a crowd that comes or goes the square of that.
 
+use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::{Crew, Floor, LINES_KEPT_MAX, Member};
 use crate::id::SessionId;
-use crate::leader::workers::crews::CrewId;
+use crate::leader::workers::crews::{CrewId, Offer};
 use crate::leader::workers::sessions::Sessions;
 use crate::time::Instant;
 
@@ -16,14 +17,11 @@ impl Floor {
     /// Brings the free slots up to date.
     pub fn renew(&mut self, now: Instant, sessions: &mut Sessions) {
         let crews = sessions.crews();
-        if self.formed != crews.formed() || self.lines.len() > LINES_KEPT_MAX {
-            *self = Self { formed: crews.formed(), ..Self::default() };
-            for (crew, offer) in crews.offers() {
-                if self.crews.len() <= crew.0 {
-                    self.crews.resize_with(crew.0 + 1, Crew::default);
-                }
-                self.crews[crew.0].offer = offer.clone();
+        if self.formed != crews.formed() {
+            for (crew, offer) in crews.offers(self.formed) {
+                self.take_in(crew, offer);
             }
+            self.formed = crews.formed();
         }
         self.seats.clear();
         for (number, crew) in self.crews.iter_mut().enumerate() {
@@ -38,6 +36,29 @@ impl Floor {
         }
         while let Some(stirred) = self.taken.pop().or_else(|| sessions.next_stirred()) {
             self.look_at(now, stirred, sessions);
+        }
+    }
+
+    /// Forgets all lines once most of them are of classes that are gone; `classes` are left.
+    pub fn tidy(&mut self, classes: usize) {
+        // A class with needs has two.
+        if self.lines.len() > LINES_KEPT_MAX + 4 * classes {
+            *self = Self::default();
+        }
+    }
+
+    /// A new crew asks each line once: to ask all crews anew would cost a crowd of them the square of that.
+    fn take_in(&mut self, CrewId(crew): CrewId, offer: &Arc<Offer>) {
+        if self.crews.len() <= crew {
+            self.crews.resize_with(crew + 1, Crew::default);
+        }
+        self.crews[crew] = Crew { offer: offer.clone(), ..Crew::default() };
+        for line in &mut self.lines {
+            match (line.crews.binary_search(&crew), offer.serves(&line.queue, &line.kind)) {
+                (Ok(place), false) => _ = line.crews.remove(place),
+                (Err(place), true) => line.crews.insert(place, crew),
+                (Ok(_), true) | (Err(_), false) => {}
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::frame::Hello;
@@ -17,8 +18,10 @@ pub struct CrewId(pub usize);
 pub struct Offer {
     /// Ascending: each line asks each crew, and a worker may name a thousand.
     kinds: Vec<Box<str>>,
-    /// None: all.
+    /// The same, of those that it names singly.
     queues: Vec<Box<str>>,
+    /// Those that stand for a namespace. With neither it serves all.
+    stems: Vec<Box<str>>,
 }
 
 /// The crews of all connected workers.
@@ -29,7 +32,9 @@ pub struct Crews {
     /// Runs that it was given out of a line. Whoever takes the number over counts on from there: workers
     /// that come and go after a few runs make turns together.
     starts: Vec<u32>,
-    by_offer: BTreeMap<Offer, usize>,
+    by_offer: BTreeMap<Arc<Offer>, usize>,
+    /// What the crew of each number takes, or took; and which of all that ever were it is, from 1.
+    offers: Vec<(Arc<Offer>, u64)>,
     /// Crews that ever were: while it stays, every number means what it meant.
     formed: u64,
 }
@@ -37,15 +42,20 @@ pub struct Crews {
 impl Offer {
     /// What a worker says that it takes.
     pub fn of(hello: &Hello) -> Self {
-        let mut kinds = hello.kinds.clone();
+        let (mut kinds, mut queues) = (hello.kinds.clone(), hello.queues.clone());
         kinds.sort_unstable();
-        Self { kinds, queues: hello.queues.clone() }
+        queues.sort_unstable();
+        let stems = queues.extract_if(.., |word| namespace::stem(word).is_some()).collect();
+        Self { kinds, queues, stems }
     }
 
     /// Whether it takes this type, in this queue.
     pub fn serves(&self, queue: &str, kind: &str) -> bool {
-        namespace::covers(&self.queues, queue)
-            && self.kinds.binary_search_by(|own| (**own).cmp(kind)).is_ok()
+        let has =
+            |names: &[Box<str>], name| names.binary_search_by(|own| (**own).cmp(name)).is_ok();
+        let all = self.queues.is_empty() && self.stems.is_empty();
+        let within = || self.stems.iter().any(|word| namespace::means(word, queue));
+        has(&self.kinds, kind) && (all || has(&self.queues, queue) || within())
     }
 }
 
@@ -60,11 +70,14 @@ impl Crews {
         let crew = empty.unwrap_or_else(|| {
             self.members.push(0);
             self.starts.push(0);
+            self.offers.push(Default::default());
             self.members.len() - 1
         });
         self.members[crew] = 1;
-        self.by_offer.insert(offer, crew);
         self.formed += 1;
+        let offer = Arc::new(offer);
+        self.offers[crew] = (offer.clone(), self.formed);
+        self.by_offer.insert(offer, crew);
         CrewId(crew)
     }
 
@@ -72,7 +85,7 @@ impl Crews {
     pub fn leave(&mut self, crew: CrewId) {
         self.members[crew.0] -= 1;
         if self.members[crew.0] == 0 {
-            self.by_offer.retain(|_, other| *other != crew.0);
+            self.by_offer.remove(&self.offers[crew.0].0);
         }
     }
 
@@ -91,8 +104,14 @@ impl Crews {
         self.formed
     }
 
-    /// What each crew takes.
-    pub fn offers(&self) -> impl Iterator<Item = (CrewId, &Offer)> {
-        self.by_offer.iter().map(|(offer, crew)| (CrewId(*crew), offer))
+    /// What a crew takes.
+    pub fn offer(&self, crew: CrewId) -> &Offer {
+        &self.offers[crew.0].0
+    }
+
+    /// What those take that came after so many were [formed](Self::formed).
+    pub fn offers(&self, after: u64) -> impl Iterator<Item = (CrewId, &Arc<Offer>)> {
+        let new = self.offers.iter().enumerate().filter(move |(_, (_, formed))| *formed > after);
+        new.map(|(crew, (offer, _))| (CrewId(crew), offer))
     }
 }

@@ -2,6 +2,7 @@
 //! after their receipt, reports become commands, live output goes to its readers.
 
 pub mod crews;
+mod frames;
 pub(super) mod handout;
 pub mod leases;
 pub mod sessions;
@@ -58,6 +59,8 @@ pub(super) struct Registry {
     idle: BTreeMap<InstanceId, Instant>,
     /// When to look at `idle` next; perhaps early.
     look: Option<Instant>,
+    /// There is no room for another instance: none is kept for a reconnection.
+    full: bool,
     /// Until when workers may still be on their way to this leader.
     gathers: Option<Instant>,
 }
@@ -80,6 +83,14 @@ impl Registry {
             || self.idle.keys().all(here) && sessions.iter().all(|(_, it)| it.active)
     }
 
+    /// An instance found no room. Those of a token that was taken back must not keep it for minutes.
+    pub(super) fn make_room(&mut self, now: Instant) {
+        self.full = true;
+        // A crowd that is refused does not have all looked at in each turn.
+        let soon = now + limits::TICK;
+        self.look = Some(self.look.map_or(soon, |look| look.min(soon)));
+    }
+
     /// When to look for instances to retire.
     pub(super) const fn next(&self) -> Option<Instant> {
         self.look
@@ -90,13 +101,13 @@ impl Registry {
         if self.look.is_none_or(|look| look > now) {
             return Vec::new();
         }
-        let mut retiring = Vec::new();
+        let (mut retiring, full) = (Vec::new(), core::mem::take(&mut self.full));
         self.idle.retain(|instance, since| {
             if sessions.of(*instance).is_some() {
                 return false;
             }
             let load = sessions.load(*instance);
-            let due = *since + RETIRE_AFTER <= now && load.running == 0 && load.promised == 0;
+            let due = (full || *since + RETIRE_AFTER <= now) && load.is_idle();
             if due {
                 retiring.push(*instance);
             }
@@ -270,6 +281,10 @@ impl Leader {
     }
 
     fn extend(&mut self, now: Instant, instance: InstanceId, tokens: &[Token]) -> Vec<Token> {
+        for token in tokens {
+            // It was sent before the worker fell behind, and has arrived.
+            self.handout.forget(instance, *token);
+        }
         let leases = &mut self.leases;
         tokens.iter().copied().filter(|token| leases.extend(now, *token, instance)).collect()
     }

@@ -7,21 +7,18 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::crews::{CrewId, Crews, Offer};
+use super::frames::{open_frames, ranges};
 use crate::ask::WorkerView;
 use crate::effect::Effect;
 use crate::frame::{Assignment, Hello, LeaderFrame};
 use crate::id::{InstanceId, SessionId, Token};
+use crate::limits;
 use crate::machine::Outbox;
 use crate::spec::Needs;
 use crate::spec::conditions::WORKER_LABEL;
 use crate::state::OpenAttempt;
 use crate::time::Instant;
-use crate::{limits, namespace};
 
-/// Attempts in one frame: some hundreds, so that its cost is spread.
-const OPENS_PER_FRAME_MAX: usize = 256;
-/// Payload bytes in one frame of attempts: well below `limits::MESSAGE_BYTES_MAX`.
-const OPEN_BYTES_PER_FRAME_MAX: usize = 2 << 20;
 /// What the types of all workers may weigh in a list, and so their queues and their labels: whoever
 /// names very many must not make the list too large to be sent.
 const LIST_BYTES_MAX: usize = 3 << 20;
@@ -43,8 +40,12 @@ pub struct Session {
     pub heard: Instant,
     /// Somebody has asked it to finish and end: it gets nothing new, whether or not it has heard.
     pub dismissed: bool,
+    /// Its host has more for it than the network takes: attempts wait here.
+    pub behind: bool,
     /// Those who offer the same.
     pub crew: CrewId,
+    /// Which of all that ever were, from 1.
+    arrival: u64,
     opens: Vec<Assignment>,
     acks: Vec<Token>,
     frames: Vec<LeaderFrame>,
@@ -64,7 +65,8 @@ pub struct Load {
 }
 
 impl Load {
-    const fn is_idle(&self) -> bool {
+    /// It has no attempt, and none on its way.
+    pub const fn is_idle(&self) -> bool {
         self.running == 0 && self.promised == 0
     }
 }
@@ -84,6 +86,7 @@ pub struct Sessions {
     large: BTreeMap<Token, u32>,
     /// Sessions that ever were.
     arrivals: u64,
+    by_arrival: BTreeMap<u64, SessionId>,
     /// Sessions with something to say, each once.
     talkative: Vec<SessionId>,
     /// Sessions that have changed or ended since the last plan.
@@ -123,19 +126,22 @@ impl Sessions {
         }
         self.away.remove(&hello.instance);
         let crew = self.crews.join(Offer::of(&hello));
+        self.arrivals += 1;
+        self.by_arrival.insert(self.arrivals, id);
         let session = Session {
             hello,
             active: false,
             confirmed: false,
             heard: now,
             dismissed: false,
+            behind: false,
             crew,
+            arrival: self.arrivals,
             opens: Vec::new(),
             acks: Vec::new(),
             frames: Vec::new(),
         };
         self.sessions.insert(id, session);
-        self.arrivals += 1;
         true
     }
 
@@ -157,6 +163,7 @@ impl Sessions {
     fn remove(&mut self, id: SessionId) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
         self.crews.leave(session.crew);
+        self.by_arrival.remove(&session.arrival);
         self.stirred.insert(id, session.crew);
         Some(session)
     }
@@ -176,6 +183,11 @@ impl Sessions {
         let session = self.sessions.get_mut(&id)?;
         self.stirred.insert(id, session.crew);
         Some(session)
+    }
+
+    /// Says whether a session is behind; tells whether it was.
+    pub fn set_behind(&mut self, id: SessionId, behind: bool) -> bool {
+        self.sessions.get_mut(&id).is_some_and(|it| core::mem::replace(&mut it.behind, behind))
     }
 
     /// Takes the next session that may have more or fewer slots free than the last plan saw.
@@ -210,9 +222,19 @@ impl Sessions {
         self.arrivals
     }
 
+    /// Those that have come after so many.
+    pub fn arrived_after(&self, arrivals: u64) -> impl Iterator<Item = &Session> {
+        self.by_arrival.range(arrivals + 1..).filter_map(|(_, id)| self.session(*id))
+    }
+
     /// Those that take attempts of this type, in this queue.
     pub fn serving(&self, queue: &str, kind: &str) -> impl Iterator<Item = &Session> {
-        self.sessions.values().filter(move |it| it.takes_more() && it.serves(queue, kind))
+        self.sessions.values().filter(move |it| it.takes_more() && self.serves(it, queue, kind))
+    }
+
+    /// Whether it runs the type, in the queue.
+    pub fn serves(&self, session: &Session, queue: &str, kind: &str) -> bool {
+        self.crews.offer(session.crew).serves(queue, kind)
     }
 
     /// An attempt opened.
@@ -438,12 +460,6 @@ impl Session {
             None => self.hello.labels.iter().any(|own| **own == *label),
         }
     }
-
-    /// Whether it runs the type, in the queue.
-    pub fn serves(&self, queue: &str, kind: &str) -> bool {
-        let serves_queue = namespace::covers(&self.hello.queues, queue);
-        serves_queue && self.hello.kinds.iter().any(|own| **own == *kind)
-    }
 }
 
 /// The first names, as far as they fit, and then a sign that there are more.
@@ -452,40 +468,6 @@ fn within(mut bytes: usize, names: &[Box<str>]) -> Vec<Box<str>> {
     let mut shown: Vec<_> = names.iter().take_while(|name| fits(name.len())).cloned().collect();
     shown.extend((shown.len() < names.len()).then(|| "…".into()));
     shown
-}
-
-/// Packs attempts into frames of bounded count and bytes.
-fn open_frames(opens: Vec<Assignment>) -> Vec<LeaderFrame> {
-    let mut frames = Vec::new();
-    let mut frame = Vec::new();
-    let mut bytes = 0;
-    for assignment in opens {
-        let weight = assignment.weight();
-        let full = frame.len() >= OPENS_PER_FRAME_MAX || bytes + weight > OPEN_BYTES_PER_FRAME_MAX;
-        if full && !frame.is_empty() {
-            frames.push(LeaderFrame::Open(core::mem::take(&mut frame)));
-            bytes = 0;
-        }
-        bytes += weight;
-        frame.push(assignment);
-    }
-    if !frame.is_empty() {
-        frames.push(LeaderFrame::Open(frame));
-    }
-    frames
-}
-
-/// Joins neighbouring tokens into ranges.
-fn ranges(mut tokens: Vec<Token>) -> Vec<(Token, Token)> {
-    tokens.sort_unstable();
-    let mut ranges: Vec<(Token, Token)> = Vec::new();
-    for token in tokens {
-        match ranges.last_mut() {
-            Some((_, last)) if token.0 <= last.0.saturating_add(1) => *last = token,
-            _ => ranges.push((token, token)),
-        }
-    }
-    ranges
 }
 
 #[cfg(test)]

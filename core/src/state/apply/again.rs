@@ -27,6 +27,22 @@ impl State {
         if let Some(answer) = self.asked_before(rerun.key) {
             return answer;
         }
+        // What only goes sooner makes nothing new.
+        if let (slot, Phase::Done(_) | Phase::Scheduled, flags) = self.named(target)?
+            && flags & (flag::RUN | flag::DELETED) == 0
+            && self.only_run(slot).is_none()
+        {
+            self.check_share_of(slot)?;
+        }
+        self.run_as_asked(target, rerun, changes)
+    }
+
+    fn run_as_asked(
+        &mut self,
+        target: RecordRef,
+        rerun: Rerun<'_>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
         let answer = self.trigger(target, &rerun, changes)?;
         self.remember_request(rerun.key);
         Ok(answer)
@@ -43,8 +59,11 @@ impl State {
         if let Some(answer) = self.asked_before(rerun.key) {
             return answer;
         }
+        // Before it is back: what it brings along may fill its namespace.
+        let profile = table.resolve(self, past.profile)?;
+        self.check_share(profile)?;
         let target = self.come_back(past, Some(&rerun), table)?;
-        self.rerun(target, rerun, changes)
+        self.run_as_asked(target, rerun, changes)
     }
 
     /// The task comes back as it ended, if it is not here by now; then it is as any other. It stays
@@ -143,7 +162,7 @@ impl State {
         schedule.last_failure_at = past.last_failure_at;
         schedule.failures = past.failures;
         schedule.last_run = past.last_run.clone();
-        self.schedules.insert(slot, serial, schedule);
+        self.add_schedule(slot, serial, schedule);
         self.recall_first_spec(slot, hash);
         Ok(slot)
     }
@@ -218,7 +237,7 @@ impl State {
         schedule.last_failure_at = ended(TaskStatus::Failed);
         schedule.failures = u32::from(run.status == TaskStatus::Failed);
         schedule.last_run = Some(run.clone());
-        self.schedules.insert(slot, serial, schedule);
+        self.add_schedule(slot, serial, schedule);
         if let Some(record) = self.slab.at_mut(slot) {
             record.flags |= flag::RECURRING;
             (record.attempts, record.failures, record.last_token) = (0, 0, 0);

@@ -104,6 +104,8 @@ pub enum Refusal {
     Step,
     /// Whoever asked for it has no pass any more, or one that does not reach so far.
     Forbidden,
+    /// Its namespace weighs all that it may.
+    NamespaceFull,
     /// A bound of `limits.rs` is reached.
     Full,
     /// The bytes decode but make no sense.

@@ -88,6 +88,11 @@ impl State {
         if data.len() > limits::SAVED_BYTES_MAX {
             return Err(Refusal::Malformed);
         }
+        if self.overflows(slot)
+            && data.len() > self.courses.at(slot).map_or(0, |it| it.head.saved.len())
+        {
+            return Err(Refusal::NamespaceFull);
+        }
         self.amend(slot, |head| head.saved = Bytes::copy_from_slice(data));
         Ok(Applied::Done)
     }

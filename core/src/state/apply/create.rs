@@ -49,6 +49,7 @@ impl State {
         {
             return Err(Refusal::Full);
         }
+        self.check_share(profile)?;
         let upstreams =
             match self.profiles.are_plain() || matches!(create.start, Start::Recurring { .. }) {
                 true => None,
@@ -100,6 +101,16 @@ impl State {
         Ok(made)
     }
 
+    /// Upholds P12.10: a namespace that is full takes nothing new, and the others do.
+    pub(super) fn check_share(&self, profile: u32) -> Result<(), Refusal> {
+        if self.is_full(profile) { Err(Refusal::NamespaceFull) } else { Ok(()) }
+    }
+
+    /// The same for a task in memory.
+    pub(super) fn check_share_of(&self, task: u32) -> Result<(), Refusal> {
+        self.slab.at(task).map_or(Ok(()), |task| self.check_share(task.profile))
+    }
+
     /// Ids were forgotten that are still in their window (P8.2).
     pub(super) fn forgets_too_soon(&self) -> bool {
         let forgot = self.meta.forgot;
@@ -120,11 +131,13 @@ impl State {
         });
         let known = match held.and_then(|slot| Some((slot, self.slab.at(slot)?))) {
             Some((slot, record)) => {
-                let spec = self.spec_hash(slot, record);
-                let first = self.first_spec_hash(slot, record);
+                // Each of ten thousand small submits would else have a megabyte hashed.
+                let alike = record.body.payload().len() == create.payload.len();
+                let spec = alike.then(|| self.spec_hash(slot, record));
+                let first = self.extras.get(&slot).and_then(|extras| extras.first_spec);
                 Some(((spec, first), record.has(flag::DELETED), Some(record.named(slot))))
             }
-            None => self.ids.ended(hash).map(|it| ((it.spec, it.spec), it.deleted, None)),
+            None => self.ids.ended(hash).map(|it| ((Some(it.spec), None), it.deleted, None)),
         };
         let Some(((known, first), deleted, live)) = known else {
             return Earlier::Free { deleted: None };
@@ -132,7 +145,7 @@ impl State {
         let texts = (create.id, create.name, create.payload);
         let spec = self.spec_hash_of(texts, create.priority, profile, &create.start);
         // Upholds S9: the task may have been changed since it was accepted.
-        let same = known == spec || first == spec;
+        let same = known == Some(spec) || first == Some(spec);
         if same && !deleted {
             return Earlier::Answer(Ok(Applied::Repeated { live }));
         }
@@ -190,7 +203,7 @@ impl State {
             Start::Ready | Start::At(_) => opened = self.start_once(slot, create.open, changes),
             Start::Recurring { recurrence, next } => {
                 let schedule = Series::new(Some(Recurrence::clone(recurrence)), *next);
-                self.schedules.insert(slot, task.serial.0, schedule);
+                self.add_schedule(slot, task.serial.0, schedule);
                 if next.is_none() {
                     // The rule names no instant: it ends as it was accepted, and says so.
                     self.finish(slot, TaskStatus::Skipped, changes);
@@ -241,6 +254,7 @@ impl State {
             let row = self.digest.body(slot, serial, &record.body);
             self.digest.add(row);
         }
+        self.weigh(slot);
         self.dirty.push(slot);
         Ok(slot)
     }

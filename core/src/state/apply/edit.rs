@@ -52,6 +52,9 @@ impl State {
         {
             return Err(Refusal::OtherUpstreams);
         }
+        if self.overflows(slot) {
+            return Err(Refusal::NamespaceFull);
+        }
         match &update.start {
             Start::Recurring { recurrence, next } => {
                 self.update_recurring(update, profile, recurrence, *next, changes)
@@ -131,13 +134,17 @@ impl State {
         self.touch(slot);
         if let Some(kept) = kept {
             self.held_bytes += kept.payload.len() as u64;
+            self.unweigh(slot);
             self.extras_mut(slot).kept.push(kept);
+            self.weigh(slot);
         }
         self.replace_spec(slot, update, profile);
+        self.unweigh(slot);
         if let Some(schedule) = self.schedules.at_mut(slot) {
             schedule.recurrence = Some(recurrence.clone());
             schedule.revision = schedule.revision.saturating_add(1);
         }
+        self.weigh(slot);
         if new_rule {
             self.drop_hand(task);
         }
@@ -202,15 +209,19 @@ impl State {
         self.held_bytes += body.bytes().len() as u64;
         let row = self.digest.body(slot, serial, &body);
         self.digest.add(row);
+        self.unweigh(slot);
         if let Some(record) = self.slab.at_mut(slot) {
             record.body = body;
         }
+        self.weigh(slot);
     }
 
     fn set_profile(&mut self, slot: u32, profile: u32) {
         self.profiles.retain_number(profile);
+        self.unweigh(slot);
         let Some(record) = self.slab.at_mut(slot) else { return };
         let before = core::mem::replace(&mut record.profile, profile);
+        self.weigh(slot);
         self.release_profile(before);
     }
 
@@ -267,15 +278,20 @@ impl State {
         let hash = self.digest.content(own);
         self.held_bytes += own.len() as u64;
         let kept = Kept { hash, payload: own.into(), runs: alloc::vec![run.0] };
+        self.unweigh(task);
         self.extras_mut(task).kept.push(kept);
+        self.weigh(task);
     }
 
     /// A run of a touched task has ended: an old payload may go.
     pub(super) fn let_go_of_payload(&mut self, task: u32, run: u32) {
-        let Some(extras) = self.extras.get_mut(&task) else { return };
-        let before = extras.bytes();
-        extras.let_go(run);
-        self.held_bytes -= before - extras.bytes();
+        let Some(before) = self.extras.get(&task).map(|extras| extras.bytes()) else { return };
+        self.unweigh(task);
+        if let Some(extras) = self.extras.get_mut(&task) {
+            extras.let_go(run);
+            self.held_bytes -= before - extras.bytes();
+        }
+        self.weigh(task);
         self.shed_extras(task);
     }
 

@@ -146,7 +146,7 @@ impl State {
         let at = self.meta.at;
         let Some(schedule) = self.schedules.at_mut(parent) else { return };
         let (number, status, cause) = (run.run.0, run.status, run.cause);
-        schedule.live.remove(&number);
+        schedule.remove_live(number, cause);
         match run.status {
             // What is made up for says nothing of today.
             _ if run.cause == RunCause::Backfill => {}
@@ -235,6 +235,7 @@ impl State {
             self.end_id(slot);
         }
         self.drop_course(slot);
+        self.unweigh(slot);
         let Some(record) = self.slab.remove(slot) else { return };
         let bytes = record.body.bytes().len() as u64;
         self.held_bytes -= bytes;

@@ -12,6 +12,7 @@ use crate::cursor::DecodeError;
 use crate::spec::{Profile, codec};
 use crate::state::index::keys::KeyId;
 use crate::state::index::ready::{ClassId, Classes};
+use crate::state::index::shares::Weight;
 
 /// One profile in use.
 #[derive(Debug)]
@@ -82,6 +83,7 @@ impl Profiles {
         }
         let profile = codec::read_profile(bytes)?;
         let class = classes.retain(&profile.queue, &profile.kind, &profile.conditions().needs);
+        classes.shares.add(&profile.queue, Weight::of_profile(bytes.len()));
         let plain = profile.is_plain();
         self.special += usize::from(!plain);
         let queue = classes.at(class).map(|held| held.queue).filter(|_| !profile.key.is_empty());
@@ -122,6 +124,7 @@ impl Profiles {
         }
         let (hash, class, key) = (held.hash as u64, held.class, held.key);
         self.special -= usize::from(!held.plain);
+        classes.shares.subtract(&held.profile.queue, Weight::of_profile(held.bytes.len()));
         *place = None;
         if let Ok(entry) = self.by_hash.find_entry(hash, |&other| other == number) {
             entry.remove();

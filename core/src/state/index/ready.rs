@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use super::keys::{KeyId, Keys};
 use super::queues::{Queue, QueueId, Queues};
+use super::shares::{Shares, Weight};
 use super::slab::Slab;
 use crate::id::RecordRef;
 use crate::spec::Needs;
@@ -43,6 +44,7 @@ pub(crate) struct Classes {
     free: Vec<u32>,
     pub(crate) queues: Queues,
     pub(crate) keys: Keys,
+    pub(crate) shares: Shares,
     nonempty: BTreeSet<ClassId>,
     /// Classes that ever were.
     born: u64,
@@ -63,6 +65,7 @@ impl Classes {
             (self.classes.len() - 1) as u32
         });
         let class = ClassId(number);
+        self.shares.add(queue, Weight::CLASS);
         let queue = self.queues.add_class(queue, &sort, class);
         let (kind, needs) = sort;
         self.born += 1;
@@ -80,6 +83,8 @@ impl Classes {
             return;
         }
         if let Some(gone) = self.classes[class.0 as usize].take() {
+            let queue = self.queues.at(gone.queue).map_or("", |queue| &queue.name);
+            self.shares.subtract(queue, Weight::CLASS);
             self.queues.remove_class(gone.queue, &(gone.kind, gone.needs));
             self.free.push(class.0);
         }
@@ -87,6 +92,11 @@ impl Classes {
 
     pub(crate) fn at(&self, class: ClassId) -> Option<&Class> {
         self.classes.get(class.0 as usize)?.as_ref()
+    }
+
+    /// How many there are.
+    pub(crate) const fn len(&self) -> usize {
+        self.classes.len() - self.free.len()
     }
 
     /// Classes that have a ready run, ascending.

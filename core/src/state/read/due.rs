@@ -299,7 +299,7 @@ impl State {
     /// paused none does.
     pub fn due_hands(&self) -> impl Iterator<Item = DueHand<'_>> {
         let paused = self.pause_of("").is_some();
-        let free = self.schedules.hands().filter(move |(_, it)| !paused && self.may_backfill(it));
+        let free = self.schedules.hands().take_while(move |_| !paused);
         free.filter_map(|(slot, schedule)| {
             Some(DueHand {
                 task: self.slab.at(slot)?.named(slot),

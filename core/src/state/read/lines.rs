@@ -38,6 +38,11 @@ impl State {
         })
     }
 
+    /// How many classes there are, with ready runs or without.
+    pub const fn classes_len(&self) -> usize {
+        self.classes.len()
+    }
+
     /// When a rate will let somebody start who stands in line, and whom nothing else keeps from it.
     pub fn next_start(&self, at: Timestamp) -> Option<Timestamp> {
         let closed = self.limits.iter().filter(|(_, limits)| limits.starts_at(at) == 0);

@@ -105,6 +105,13 @@ impl Course {
         &self.parts
     }
 
+    /// What it weighs, and how much of that are results.
+    pub(crate) const fn bytes(&self) -> (u64, u64) {
+        const PART: usize = 256;
+        let all = self.parts.len() * PART + self.head.saved.len() + self.handed;
+        (all as u64, self.handed as u64)
+    }
+
     /// The tasks that it comes after.
     pub(crate) fn upstreams(&self) -> &[Part] {
         self.parts.get(..self.head.upstreams.into()).unwrap_or(&self.parts)

@@ -4,8 +4,9 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound;
 
+use crate::limits;
 use crate::spec::Recurrence;
-use crate::state::view::{BackfillView, RunView};
+use crate::state::view::{BackfillView, RunCause, RunView};
 use crate::time::Timestamp;
 
 /// What a recurring task has beyond its record. Stored as part of the record's row.
@@ -37,11 +38,36 @@ pub(crate) struct Series {
     pub(crate) stands: bool,
     /// Unfinished child runs by number. Derived.
     pub(crate) live: BTreeMap<u32, u32>,
+    /// How many of these are the second hand's. Derived.
+    pub(crate) backfilling: u32,
     /// Child records in memory, finished ones too. Derived.
     pub(crate) children: u32,
 }
 
 impl Series {
+    /// Whether the second hand may go on: so many of its runs are unfinished at once as somebody said.
+    pub(crate) fn may_backfill(&self) -> bool {
+        let room = self.live.len() < limits::UNFINISHED_RUNS_MAX;
+        self.hand.is_some_and(|hand| room && self.backfilling < hand.parallel)
+    }
+
+    /// Whether no run but the second hand's is unfinished.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        self.live.len() == self.backfilling as usize
+    }
+
+    /// A run is unfinished.
+    pub(crate) fn add_live(&mut self, number: u32, slot: u32, cause: RunCause) {
+        self.live.insert(number, slot);
+        self.backfilling += u32::from(cause == RunCause::Backfill);
+    }
+
+    /// It has ended.
+    pub(crate) fn remove_live(&mut self, number: u32, cause: RunCause) {
+        let was = self.live.remove(&number).is_some();
+        self.backfilling -= u32::from(was && cause == RunCause::Backfill);
+    }
+
     /// It failed since it last succeeded.
     const fn is_failing(&self) -> bool {
         self.recurrence.is_some() && self.failures > 0
@@ -69,6 +95,7 @@ impl Series {
             hand: None,
             stands: false,
             live: BTreeMap::new(),
+            backfilling: 0,
             children: 0,
         }
     }
@@ -80,7 +107,7 @@ pub(crate) struct Schedules {
     by_slot: BTreeMap<u32, Box<Series>>,
     /// (next fire time, serial, slot). Derived.
     due: BTreeSet<(Timestamp, u64, u32)>,
-    /// Slots of those with a second hand. Derived.
+    /// Slots of those with a second hand that may go on: those that wait cost no turn anything. Derived.
     hands: BTreeSet<u32>,
     /// Slots of those that fail. Derived.
     failing: BTreeSet<u32>,
@@ -95,15 +122,12 @@ impl Schedules {
         {
             self.due.insert((next, serial, slot));
         }
-        if schedule.hand.is_some() {
-            self.hands.insert(slot);
-        }
         self.by_slot.insert(slot, Box::new(schedule));
         self.judge(slot);
     }
 
-    /// Looks again at whether a schedule fails and keeps up: for whoever has changed its failures or
-    /// its runs.
+    /// Looks again at whether a schedule fails, keeps up and may backfill: for whoever has changed its
+    /// failures or its runs.
     pub(crate) fn judge(&mut self, slot: u32) {
         let schedule = self.by_slot.get(&slot);
         let judge = |set: &mut BTreeSet<u32>, belongs: bool| match belongs {
@@ -113,6 +137,7 @@ impl Schedules {
         };
         judge(&mut self.failing, schedule.is_some_and(|schedule| schedule.is_failing()));
         judge(&mut self.busy, schedule.is_some_and(|schedule| schedule.is_busy()));
+        judge(&mut self.hands, schedule.is_some_and(|schedule| schedule.may_backfill()));
     }
 
     pub(crate) const fn failing(&self) -> &BTreeSet<u32> {
@@ -123,8 +148,8 @@ impl Schedules {
         &self.busy
     }
 
-    /// What the two sets should hold, for the audit.
-    pub(crate) fn judged(&self) -> (BTreeSet<u32>, BTreeSet<u32>) {
+    /// What the three sets hold, and what they should, for the audit.
+    pub(crate) fn judged(&self) -> [(&BTreeSet<u32>, BTreeSet<u32>); 3] {
         let those = |is: fn(&Series) -> bool| {
             self.by_slot
                 .iter()
@@ -132,27 +157,26 @@ impl Schedules {
                 .map(|(slot, _)| *slot)
                 .collect()
         };
-        (those(Series::is_failing), those(Series::is_busy))
+        [
+            (&self.failing, those(Series::is_failing)),
+            (&self.busy, those(Series::is_busy)),
+            (&self.hands, those(Series::may_backfill)),
+        ]
     }
 
     /// Sets the second hand, or ends it.
     pub(crate) fn set_hand(&mut self, slot: u32, hand: Option<BackfillView>) {
         let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
         schedule.hand = hand;
-        if hand.is_some() {
-            self.hands.insert(slot);
-        } else {
-            self.hands.remove(&slot);
-        }
+        self.judge(slot);
     }
 
-    /// Schedules with a second hand.
+    /// Schedules with a second hand that may go on.
     pub(crate) fn hands(&self) -> impl Iterator<Item = (u32, &Series)> {
         self.hands.iter().filter_map(|&slot| Some((slot, self.at(slot)?)))
     }
 
     pub(crate) fn remove(&mut self, slot: u32, serial: u64) {
-        self.hands.remove(&slot);
         if let Some(gone) = self.by_slot.remove(&slot)
             && let Some(next) = gone.next_run_at
         {

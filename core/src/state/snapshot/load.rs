@@ -294,6 +294,7 @@ impl Loader {
             state.ids.enter(hash, slot);
         }
         state.recall_newest(slot);
+        state.weigh(slot);
         add_record_rows(state, slot);
         from.last(|from| course(state, slot, from))?;
         self.change(change, Change::Record { slot, serial })?;
@@ -340,7 +341,7 @@ fn link_runs(state: &mut State, runs: &[u32]) -> Result<(), SnapshotError> {
             Some(schedule) if held => {
                 schedule.children += 1;
                 if !done {
-                    schedule.live.insert(number, slot);
+                    schedule.add_live(number, slot, head.cause);
                 }
             }
             Some(_) | None => return Err(SnapshotError::Inconsistent("a run has no task")),

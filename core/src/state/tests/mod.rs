@@ -20,6 +20,7 @@ mod property;
 mod queues;
 mod recall;
 mod recurring;
+mod shares;
 mod steps;
 mod troubles;
 mod upcoming;
@@ -73,6 +74,17 @@ impl Rig {
         }
         self.apply(&builder.finish());
         core::mem::take(&mut self.changes.answers)
+    }
+
+    /// One command, where an audit behind each would take minutes.
+    fn unaudited(&mut self, profile: &Profile, command: Command<'_>) -> Applied {
+        let mut builder = EntryBuilder::new(1, self.at);
+        builder.intern(profile);
+        builder.push(&command);
+        self.index += 1;
+        self.changes.clear();
+        self.state.apply(self.index, &builder.finish(), &mut self.changes).expect("it is ours");
+        self.changes.answers[0]
     }
 
     fn apply(&mut self, entry: &[u8]) {

@@ -165,3 +165,15 @@ fn so_does_a_task_that_the_successor_deleted_and_an_act_that_changed_none() {
     assert!(tail.is_belied_by_act(row.number, successor.at));
     assert!(!tail.is_belied_by_act(row.number, deposed.at));
 }
+
+#[test]
+fn a_task_that_the_tail_deletes_while_it_runs_belies_nothing() {
+    let mut rig = Rig::new();
+    let target = rig.submit("long");
+    rig.start(target, 1);
+    let mut tail = Tail::behind(&rig.state);
+    rig.one(Command::Delete { target, cancel: true });
+    tail.grow(&rig.state);
+    let row = rows(&rig).remove(0);
+    assert!(row.deleted && !tail.is_belied_by(&row, &rig.state));
+}

@@ -12,6 +12,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use bytes::Bytes;
 use dtask_proto::v1 as pb;
 use dtask_proto::v1::leader_to_worker::Frame as ToWorker;
 use dtask_proto::v1::worker_to_leader::Frame as ToLeader;
@@ -128,7 +129,8 @@ pub fn decode_worker_frame(
             WorkerFrame::Output {
                 token: token(piece.token)?,
                 offset: piece.offset,
-                data: piece.data,
+                // It may wait for a reader, and must not keep all of the message with it.
+                data: Bytes::copy_from_slice(&piece.data),
                 end: piece.end,
                 attached: piece.attached.then_some(Kept {
                     pipe: if piece.stderr { Pipe::Stderr } else { Pipe::Stdout },

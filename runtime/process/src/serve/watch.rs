@@ -17,7 +17,8 @@ pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_uns
     while let Ok(Reply::Cluster(cluster)) = node.ask(Request::Cluster).await {
         let certificates = status.door().locks().into_iter().flat_map(|locks| locks.troubles());
         let history = lost_history(&cluster).filter(|_| history_unsaid);
-        for trouble in certificates.chain(history).chain(laggards(&cluster, &mut agreed)) {
+        let others = laggards(&cluster, &mut agreed).into_iter().chain(full_namespaces(&cluster));
+        for trouble in certificates.chain(history).chain(others) {
             status.troubles().meet(&trouble);
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -31,6 +32,17 @@ fn lost_history(cluster: &ClusterView) -> Option<String> {
             "node {} has no --history, and its cluster has a database: nothing is stored while it \
              leads; name that database, or say --history none",
             cluster.node
+        )
+    })
+}
+
+/// Its callers are told so, but nobody may look at the fire times that it skips.
+fn full_namespaces(cluster: &ClusterView) -> impl Iterator<Item = String> {
+    let leads = cluster.leader == Some(cluster.node);
+    cluster.full_namespaces.iter().filter(move |_| leads).map(|name| {
+        format!(
+            "the namespace {name} is full, and takes no new tasks: `dtask queue list --namespace {name}` \
+             shows what waits there; give it workers, or cancel what nobody needs"
         )
     })
 }
@@ -72,6 +84,7 @@ mod tests {
             http: "".into(),
             role: Role::Follower,
             match_index: Some(has),
+            behind: false,
             alive: Some(true),
             clock_offset_ms: None,
             levels: None,

@@ -67,7 +67,7 @@ impl State {
         }
         self.amend(slot, |head| (head.upstreams, head.waits) = (upstreams.len() as u16, true));
         for (place, part) in upstreams.into_iter().enumerate() {
-            let end = part.end.map(|end| end.within(&mut self.courses.room(slot)));
+            let end = part.end.map(|end| end.within(&mut self.room_for_results(slot)));
             self.set_part(slot, place, Part { end, ..part });
         }
         self.stir(slot);
@@ -128,8 +128,14 @@ impl State {
     /// Upholds S38: the result lies with whoever waits for it, whatever becomes of the one that gave it.
     pub(super) fn end_part(&mut self, (slot, place): (u32, usize), end: &Handed, reason: &str) {
         let Some(part) = self.courses.at(slot).and_then(|it| it.parts().get(place)) else { return };
-        let end = Some(end.within(&mut self.courses.room(slot)));
+        let end = Some(end.within(&mut self.room_for_results(slot)));
         self.set_part(slot, place, Part { end, reason: reason.into(), ..part.clone() });
+    }
+
+    /// How many bytes of results a run may still be handed: one namespace does not take all.
+    fn room_for_results(&self, slot: u32) -> usize {
+        let handed = self.share_of(slot).handed as usize;
+        self.courses.room(slot).min(limits::HANDED_OF_NAMESPACE_BYTES_MAX.saturating_sub(handed))
     }
 
     /// What a run or a task hands on, if it has ended.

@@ -48,6 +48,10 @@ impl State {
         event: Event,
         changes: &mut Changes,
     ) {
+        // P12.10: it may weigh a hundred times what its task does.
+        if self.overflows(slot) {
+            return;
+        }
         let named = self.reference(slot);
         let Some(own) = self.profile_of(named) else { return };
         let Some(url) = own.conditions().url(event) else { return };

@@ -116,10 +116,14 @@ impl State {
         let task = self.id_of(self.reference(slot)).unwrap_or_default();
         // The name is the same in each run.
         let (id, name) = (steps::id_of(task, token, &part.name), format!("{task}~{}", part.name));
-        match self.make_task((&id, &name), work, changes) {
+        let made = match self.overflows(slot) {
+            true => Err("its namespace is full"),
+            false => self.make_task((&id, &name), work, changes).or(Err("the cluster is full")),
+        };
+        match made {
             Ok(made) => self.set_part(slot, place, Part { task: Some(made), ..part }),
-            Err(_) => {
-                self.end_part((slot, place), &Handed::bare(Fate::Failed), "the cluster is full");
+            Err(why) => {
+                self.end_part((slot, place), &Handed::bare(Fate::Failed), why);
                 self.stir(slot);
             }
         }

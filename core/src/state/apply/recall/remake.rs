@@ -71,7 +71,7 @@ impl State {
         self.ids.enter(hash, slot);
         self.live_tasks += 1;
         match &plan.schedule {
-            Some(schedule) => self.schedules.insert(slot, view.serial, (**schedule).clone()),
+            Some(schedule) => self.add_schedule(slot, view.serial, (**schedule).clone()),
             None => self.extras_mut(slot).changes = view.revision.saturating_sub(1),
         }
         // Upholds S9: the id is this creation's, and the submit that made it may come again.
@@ -104,8 +104,9 @@ impl State {
         let slot = slot.map_err(|_| FULL)?;
         if let Some(schedule) = self.schedules.at_mut(task) {
             schedule.children += 1;
-            schedule.live.insert(view.run.0, slot);
+            schedule.add_live(view.run.0, slot, view.cause);
         }
+        self.schedules.judge(task);
         if let Some(payload) = &run.payload {
             self.keep_own_payload(task, view.run, payload);
         }

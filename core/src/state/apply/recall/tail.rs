@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use crate::state::State;
 use crate::state::outbox::TaskRow;
+use crate::state::rows::record::flag;
 use crate::time::Timestamp;
 
 /// How far a state has come.
@@ -54,8 +55,8 @@ impl Tail {
         let created = self.stamp(|reached| reached.serial < view.serial);
         // A task that had ended keeps its time when it is deleted.
         let lives = || {
-            state.find(&view.id).is_some_and(|task| task.serial.0 == view.serial)
-                && !state.is_deleted(&view.id)
+            let task = state.find(&view.id).filter(|task| task.serial.0 == view.serial);
+            task.and_then(|task| state.record(task)).is_some_and(|task| !task.has(flag::DELETED))
         };
         changed.is_some_and(|at| if *deleted { lives() } else { at != view.updated_at })
             || created.is_some_and(|at| at != view.created_at)

@@ -43,6 +43,7 @@ impl State {
             if hand.parallel == 0 || hand.parallel > limits::BACKFILL_PARALLEL_MAX {
                 return Err(Refusal::Malformed);
             }
+            self.check_share_of(slot)?;
         }
         self.touch(slot);
         self.schedules.set_hand(slot, backfill.hand);
@@ -70,7 +71,7 @@ impl State {
         if schedule.revision != fire.revision
             || hand.next != fire.fire_time
             || !later
-            || !self.may_backfill(schedule)
+            || !schedule.may_backfill()
         {
             return Err(Refusal::Stale);
         }
@@ -83,23 +84,6 @@ impl State {
             ..NewRun::scheduled(fire.fire_time, None)
         };
         self.new_run(fire.target, &new, fire.open, changes)
-    }
-
-    /// Whether the second hand may go on: so many of its runs are unfinished at once as somebody said.
-    pub(in crate::state) fn may_backfill(&self, schedule: &Series) -> bool {
-        let own = schedule.live.values().filter(|run| self.is_backfilled(**run)).count();
-        let room = schedule.live.len() < limits::UNFINISHED_RUNS_MAX;
-        schedule.hand.is_some_and(|hand| room && own < hand.parallel as usize)
-    }
-
-    /// Whether no run but the second hand's is unfinished.
-    pub(super) fn is_at_rest(&self, schedule: &Series) -> bool {
-        schedule.live.values().all(|run| self.is_backfilled(*run))
-    }
-
-    fn is_backfilled(&self, run: u32) -> bool {
-        let cause = self.slab.at(run).map(|run| run.body.run_head().cause);
-        cause == Some(RunCause::Backfill)
     }
 
     /// Ends the second hand of a touched schedule.

@@ -55,7 +55,7 @@ impl State {
     pub(in crate::state::apply) fn wind(&mut self, slot: u32) {
         let stops = self.slab.at(slot).is_none_or(|task| task.has(flag::CANCEL));
         let (at, serial) = (self.meta.at, self.slab.at(slot).map_or(0, |task| task.serial));
-        if !self.schedules.at(slot).is_some_and(|it| it.rests && self.is_at_rest(it)) {
+        if !self.schedules.at(slot).is_some_and(|it| it.rests && it.is_at_rest()) {
             return;
         }
         let Some(schedule) = self.schedules.at_mut(slot) else { return };
@@ -74,7 +74,7 @@ impl State {
         let serial = self.slab.at(slot).map_or(0, |task| task.serial);
         let Some(schedule) = self.schedules.at(slot) else { return };
         let from_finish = schedule.details().is_some_and(|details| details.from_finish);
-        let rests = from_finish && schedule.next_run_at.is_none() && !self.is_at_rest(schedule);
+        let rests = from_finish && schedule.next_run_at.is_none() && !schedule.is_at_rest();
         if let Some(schedule) = self.schedules.at_mut(slot) {
             schedule.rests = rests;
         }

@@ -89,6 +89,8 @@ impl State {
             Some(skip_reason("overlap", fire.also_missed))
         } else if unfinished >= limits::UNFINISHED_RUNS_MAX {
             Some(skip_reason("too many unfinished runs", fire.also_missed))
+        } else if self.overflows(slot) {
+            Some(skip_reason("its namespace is full", fire.also_missed))
         } else {
             None
         };
@@ -164,7 +166,7 @@ impl State {
         }
     }
 
-    fn only_run(&self, slot: u32) -> Option<RecordRef> {
+    pub(in crate::state::apply) fn only_run(&self, slot: u32) -> Option<RecordRef> {
         let schedule = self.schedules.at(slot).filter(|it| it.recurrence.is_none())?;
         schedule.live.values().next().map(|&run| self.reference(run))
     }
@@ -207,7 +209,7 @@ impl State {
         })?;
         if let Some(schedule) = self.schedules.at_mut(parent) {
             schedule.children += 1;
-            schedule.live.insert(number.0, slot);
+            schedule.add_live(number.0, slot, new.cause);
         }
         self.schedules.judge(parent);
         if new.skip.is_some() {

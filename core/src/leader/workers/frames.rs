@@ -1,0 +1,45 @@
+//! What a turn has to say to a worker, in few frames.
+
+use alloc::vec::Vec;
+
+use crate::frame::{Assignment, LeaderFrame};
+use crate::id::Token;
+
+/// Attempts in one frame: some hundreds, so that its cost is spread.
+const OPENS_PER_FRAME_MAX: usize = 256;
+/// Payload bytes in one frame of attempts: well below `limits::MESSAGE_BYTES_MAX`.
+const OPEN_BYTES_PER_FRAME_MAX: usize = 2 << 20;
+
+/// Packs attempts into frames of bounded count and bytes.
+pub(super) fn open_frames(opens: Vec<Assignment>) -> Vec<LeaderFrame> {
+    let mut frames = Vec::new();
+    let mut frame = Vec::new();
+    let mut bytes = 0;
+    for assignment in opens {
+        let weight = assignment.weight();
+        let full = frame.len() >= OPENS_PER_FRAME_MAX || bytes + weight > OPEN_BYTES_PER_FRAME_MAX;
+        if full && !frame.is_empty() {
+            frames.push(LeaderFrame::Open(core::mem::take(&mut frame)));
+            bytes = 0;
+        }
+        bytes += weight;
+        frame.push(assignment);
+    }
+    if !frame.is_empty() {
+        frames.push(LeaderFrame::Open(frame));
+    }
+    frames
+}
+
+/// Joins neighbouring tokens into ranges.
+pub(super) fn ranges(mut tokens: Vec<Token>) -> Vec<(Token, Token)> {
+    tokens.sort_unstable();
+    let mut ranges: Vec<(Token, Token)> = Vec::new();
+    for token in tokens {
+        match ranges.last_mut() {
+            Some((_, last)) if token.0 <= last.0.saturating_add(1) => *last = token,
+            _ => ranges.push((token, token)),
+        }
+    }
+    ranges
+}

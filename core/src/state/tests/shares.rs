@@ -1,0 +1,94 @@
+//! What a namespace may weigh, and that the others feel nothing of it.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::{Rig, create, created, edit, profile, recurring, trigger};
+use crate::id::RecordRef;
+use crate::limits;
+use crate::spec::{DstFold, DstGap, Overlap, Profile, Rule};
+use crate::state::{Applied, Command, Create, Fire, Refusal, Start};
+
+const FULL: Applied = Applied::Refused(Refusal::NamespaceFull);
+
+fn of(queue: &str) -> Profile {
+    Profile { queue: queue.into(), ..profile(0) }
+}
+
+/// Submits tasks in a queue each, which weighs most for its bytes, until one is refused.
+fn fill(rig: &mut Rig) -> Vec<RecordRef> {
+    let mut tasks = Vec::new();
+    loop {
+        let name = format!("shop/{}", tasks.len());
+        match rig.unaudited(&of(&name), Command::Create(create(&name))) {
+            FULL => return tasks,
+            answer => tasks.push(created(answer)),
+        }
+    }
+}
+
+#[test]
+fn a_full_namespace_takes_nothing_new_until_something_has_left_and_others_do() {
+    let mut rig = Rig::new();
+    let tasks = fill(&mut rig);
+    assert!((5_000..5_250).contains(&tasks.len()), "{} fit", tasks.len());
+    rig.restart();
+    let submit = |rig: &mut Rig, id: &str| rig.run_with(&of(id), &[Command::Create(create(id))])[0];
+    assert_eq!(submit(&mut rig, "shop/more"), FULL);
+    assert!(matches!(submit(&mut rig, "shop/0"), Applied::Repeated { .. }));
+    created(submit(&mut rig, "bank/first"));
+    created(submit(&mut rig, "outside"));
+    rig.run(&[0, 1].map(|task| Command::Cancel { target: tasks[task], key: None }));
+    rig.store_all();
+    created(submit(&mut rig, "shop/more"));
+}
+
+#[test]
+fn a_schedule_weighs_by_how_often_it_may_fire() {
+    let weight = |rule: Rule| {
+        let (mut rig, mut start) = (Rig::new(), recurring(Overlap::Skip, None));
+        if let Start::Recurring { recurrence, .. } = &mut start {
+            recurrence.rule = rule;
+        }
+        let schedule = Command::Create(Create { start, ..create("shop/a") });
+        let task = created(rig.run_with(&of("shop/default"), &[schedule])[0]);
+        rig.state.share_of(task.slot.0).bytes
+    };
+    let every = |period_ms| weight(Rule::Every { period_ms, start: None });
+    let cron = |expr: &str| {
+        let (gap, fold) = (DstGap::Auto, DstFold::Auto);
+        weight(Rule::Cron { expr: expr.into(), zone: "UTC".into(), gap, fold })
+    };
+    assert_eq!([cron("* * * * *"), cron("30 * * * * *")], [every(60_000); 2]);
+    assert_eq!([cron("*/5 * * * * *"), cron("* * * * *; 7 * * * * *")], [every(59_000); 2]);
+    assert_eq!(every(59_000) - every(60_000), limits::FREQUENT_WEIGHT - limits::RECORD_WEIGHT);
+}
+
+#[test]
+fn what_grows_by_itself_stops_at_twice_the_bound_and_says_why() {
+    let mut rig = Rig::new();
+    let start = recurring(Overlap::Allow, Some(rig.at));
+    let schedule = Command::Create(Create { start, ..create("shop/report") });
+    let target = created(rig.run_with(&of("shop/default"), &[schedule])[0]);
+    let tasks = fill(&mut rig);
+    assert_eq!(rig.state.full_namespaces(), ["shop".into()]);
+    let payload = alloc::vec![0; limits::PAYLOAD_BYTES_MAX];
+    let last = Command::Create(Create { payload: &payload, ..create("shop/last") });
+    created(rig.unaudited(&of("shop/default"), last));
+    assert_eq!(rig.one(trigger(target, None)), FULL);
+    let fire = |rig: &mut Rig| {
+        let (fire_time, next) = (rig.at, Some(rig.at.plus_micros(60_000_000)));
+        let (skip, also_missed, open, again) = Default::default();
+        let fire = Fire { target, revision: 1, fire_time, next, skip, also_missed, open, again };
+        rig.one(Command::Fire(fire));
+        rig.pass(60);
+        rig.status("shop/report")
+    };
+    assert_eq!(fire(&mut rig), "ready");
+    let refused = tasks.iter().enumerate().position(|(place, task)| {
+        let grown = edit(&rig, *task, Create { payload: &payload, ..create("") });
+        rig.unaudited(&of(&format!("shop/{place}")), Command::Update(grown.into())) == FULL
+    });
+    assert!(refused.is_some_and(|edits| (510..=513).contains(&edits)), "{refused:?}");
+    assert_eq!(fire(&mut rig), "skipped its namespace is full");
+}
