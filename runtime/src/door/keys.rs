@@ -61,6 +61,11 @@ pub fn make(path: &Path) -> Result<(), String> {
     })
 }
 
+/// On the curve P-256, named here: the library's own choice is P-384, at which a handshake takes many times as long.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 impl Keys {
     /// Reads a file of keys.
     ///
@@ -76,7 +81,7 @@ impl Keys {
 
     /// A new key, as it stands in a file.
     pub(super) fn fresh() -> Result<String, rcgen::Error> {
-        KeyPair::generate().map(|key| key.serialize_pem())
+        new_key().map(|key| key.serialize_pem())
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
@@ -122,7 +127,7 @@ impl Keys {
     fn sign(&self, mut params: CertificateParams) -> Result<Signed, rcgen::Error> {
         params.distinguished_name = name("DTask node");
         params.use_authority_key_identifier_extension = true;
-        let (key, authority) = (KeyPair::generate()?, authority());
+        let (key, authority) = (new_key()?, authority());
         let certificate = params.signed_by(&key, &Issuer::from_params(&authority, &self.0[0]))?;
         let key = PrivateKeyDer::try_from(key.serialize_der());
         let key = key.map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
