@@ -1,7 +1,9 @@
 //! A database that has outlived its cluster: read for what the backup lacks (P14.4), then handed to the
 //! cluster that begins with both (P14.7).
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use dtask_core::id::{ClusterId, RunNumber};
 use dtask_core::state::outbox::{AttemptRow, RunRow, TaskRow};
@@ -23,6 +25,9 @@ const PAGE: usize = 256;
 /// Rows of `tasks` that one question looks at. No index has change numbers, and an answer must come in
 /// seconds however old most rows are.
 const WINDOW: usize = 4_096;
+
+/// How long a leader may have been frozen before it wrote its last entries, as far as tokens are concerned.
+const TAIL_MAX: Duration = Duration::from_secs(86_400);
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -228,9 +233,22 @@ impl Survivor {
     async fn acts(&self, recall: &mut Recall, since: Timestamp) -> Result<()> {
         // A deposed leader's last entries have given the same numbers to other changes, and may be the later.
         let after = recall.after();
-        let acts = self.last_acts(|act| act.change > after || act.at > since).await?;
-        for act in acts.iter().rev() {
-            if let Some((_, verb)) = Verb::ALL.into_iter().find(|(name, _)| *name == &*act.act) {
+        let is_news = |act: &ActedRow| act.change > after || act.at > since;
+        let acts = self.last_acts(|act| is_news(act) || act.at + TAIL_MAX > since).await?;
+        let verb =
+            |act: &ActedRow| Verb::ALL.into_iter().find(|it| it.0 == &*act.act).map(|it| it.1);
+        let (news, old): (Vec<_>, Vec<_>) = acts.iter().partition(|act| is_news(act));
+        // Upholds S22: a file does not tell which of its entries were agreed. To take a token back once more does
+        // no harm, unless another was given its name since.
+        let mut named = BTreeSet::new();
+        for act in old {
+            let verb = verb(act).filter(|it| matches!(it, Verb::CreateToken | Verb::RevokeToken));
+            if verb.is_some() && named.insert(&act.target) && verb == Some(Verb::RevokeToken) {
+                recall.act(Verb::RevokeToken, &act.target, &act.detail);
+            }
+        }
+        for act in news.into_iter().rev() {
+            if let Some(verb) = verb(act) {
                 recall.act(verb, &act.target, &act.detail);
             }
         }

@@ -16,7 +16,7 @@ use dtask_proto::v1;
 use dtask_runtime::api::when::now;
 use dtask_runtime::door::access::Access;
 use dtask_runtime::door::identity::Identity;
-use rustix::fs::{Mode, OFlags, XattrFlags, fgetxattr, fsetxattr, openat, renameat};
+use rustix::fs::{Mode, OFlags, XattrFlags, fgetxattr, fremovexattr, fsetxattr, openat, renameat};
 use tonic::{Code, Response, Status};
 
 use crate::calls::{Calls, Services};
@@ -195,6 +195,8 @@ async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     // Others than root cannot give a file away: it stays theirs, and theirs alone.
     if std::os::unix::fs::fchown(&file, Some(about.uid()), Some(about.gid())).is_ok() {
         file.set_permissions(Permissions::from_mode(about.mode() & 0o666)).map_err(cannot)?;
+        // Its folder may have given it one.
+        let _or_has_none = fremovexattr(&file, ACL);
         if let Some(len) = listed {
             fsetxattr(&file, ACL, &list[..len], XattrFlags::empty())
                 .map_err(|it| cannot(it.into()))?;

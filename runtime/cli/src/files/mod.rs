@@ -101,7 +101,7 @@ fn folder(path: &Path, named: &Path, found: &mut Vec<Source>) -> Result<(), Fail
             folder(&path, named, found)?;
         } else if path.extension().is_some_and(|end| ENDINGS.iter().any(|one| end == *one)) {
             // Whoever may push a branch must not have a pipeline read its own secrets.
-            if kind.is_symlink() && path.canonicalize().is_ok_and(|to| !to.starts_with(named)) {
+            if kind.is_symlink() && path.canonicalize().is_ok_and(|to| !is_within(&to, named)) {
                 let wrong = format!("{}: a link out of the folder is not followed", path.display());
                 return Err(
                     Failure::usage(wrong).hint("take it away, and name its file after -f, too")
@@ -111,6 +111,13 @@ fn folder(path: &Path, named: &Path, found: &mut Vec<Source>) -> Result<(), Fail
         }
     }
     Ok(())
+}
+
+/// Whether a file is in a folder, and not somebody else's. Kubernetes mounts files by way of `..data`.
+fn is_within(file: &Path, folder: &Path) -> bool {
+    let is_hidden = |name: &[u8]| name.starts_with(b".") && !name.starts_with(b"..");
+    file.strip_prefix(folder)
+        .is_ok_and(|rest| !rest.iter().any(|it| is_hidden(it.as_encoded_bytes())))
 }
 
 #[cfg(test)]
