@@ -14,6 +14,9 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 
 use crate::{PARTS_MAX, v1};
 
+/// A hello or a heartbeat: more than all names and tokens of a worker.
+const TOKENS_BYTES_MAX: usize = 2 << 20;
+
 /// Sends `S` and receives `R`.
 #[derive(Default)]
 pub(crate) struct Both<S, R>(PhantomData<(S, R)>);
@@ -84,7 +87,13 @@ fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
         true => &[&[]],
         false => return Ok(()),
     };
-    if paths.iter().any(|path| parts(bytes, path) > PARTS_MAX) {
+    // Their tokens are packed: a byte each on the wire, and eight once they are read.
+    let names_tokens =
+        |(number, field): (u32, &[u8])| matches!(number, 2 | 3).then_some(field.len());
+    let is_long = kind == TypeId::of::<v1::WorkerToLeader>()
+        && fields(bytes).take(2 * PARTS_MAX).filter_map(names_tokens).sum::<usize>()
+            > TOKENS_BYTES_MAX;
+    if is_long || paths.iter().any(|path| parts(bytes, path) > PARTS_MAX) {
         return Err(Status::invalid_argument(format!(
             "more than {PARTS_MAX} tasks, steps, reports and items of their lists: send them in parts"
         )));
@@ -94,18 +103,9 @@ fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
 
 /// How many fields lie along a path of their numbers, and how many beside it repeat a number, as the items
 /// of lists and maps do. What is malformed is told when it is read.
-fn parts(mut rest: &[u8], path: &[u32]) -> usize {
+fn parts(message: &[u8], path: &[u32]) -> usize {
     let (mut sum, mut seen) = (0, 0_u128);
-    while !rest.is_empty()
-        && sum <= PARTS_MAX
-        && let Ok((number, kind)) = decode_key(&mut rest)
-    {
-        let from = rest;
-        if skip_field(kind, number, &mut rest, DecodeContext::default()).is_err() {
-            // prost would read what there is of it.
-            rest = &[];
-        }
-        let mut field = &from[..from.len() - rest.len()];
+    for (number, mut field) in fields(message) {
         let bit = 1 << (number % u128::BITS);
         if path.first() == Some(&number) && decode_varint(&mut field).is_ok() {
             sum += 1 + parts(field, &path[1..]);
@@ -113,8 +113,24 @@ fn parts(mut rest: &[u8], path: &[u32]) -> usize {
             sum += usize::from(seen & bit != 0);
         }
         seen |= bit;
+        if sum > PARTS_MAX {
+            break;
+        }
     }
     sum
+}
+
+/// The fields of a message: their numbers, and what follows these.
+fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    std::iter::from_fn(move || {
+        let (number, kind) = (!rest.is_empty()).then(|| decode_key(&mut rest).ok())??;
+        let from = rest;
+        if skip_field(kind, number, &mut rest, DecodeContext::default()).is_err() {
+            // prost would read what there is of it.
+            rest = &[];
+        }
+        Some((number, &from[..from.len() - rest.len()]))
+    })
 }
 
 /// Each call has its own, and most messages are small; a stream hands on 32 KiB at a time, as tonic's do.
@@ -153,6 +169,13 @@ mod tests {
             let frame = v1::WorkerToLeader { session: 0, frame: Some(frame) };
             assert!(passes(&frame, 100) && !passes(&frame, 201));
         }
+    }
+
+    #[test]
+    fn packed_tokens_are_bounded_by_their_bytes() {
+        let beat = v1::WorkerHeartbeat { seq: 1, tokens: vec![1; 1 << 19] };
+        let frame = v1::WorkerToLeader { session: 1, frame: Some(Frame::Heartbeat(beat)) };
+        assert!(passes(&frame, 3) && !passes(&frame, 4));
     }
 
     #[test]

@@ -6,7 +6,11 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use dtask_proto::v1;
+use dtask_proto::v1::task_service_client::TaskServiceClient;
 use dtask_tests::cluster::{Cluster, dtask};
+use tonic::codegen::tokio_stream;
+use tonic::transport::Endpoint;
 
 /// Files of the node: half of what the crowd takes.
 const FILES: usize = 300;
@@ -155,5 +159,25 @@ fn requests_weigh_only_so_much_together() -> Result<()> {
     // Small ones still fit beside what is held.
     works(&cluster)?;
     drop(held);
+    Ok(())
+}
+
+/// Schedules and wrong tasks are checked one at a time, and he is never to keep the turn.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loader_who_never_reads_keeps_nobody_waiting() -> Result<()> {
+    let cluster = start("-n")?;
+    let server = cluster.address(1);
+    let endpoint = Endpoint::from_shared(format!("http://{server}"))?;
+    let mut deaf = TaskServiceClient::new(endpoint.initial_stream_window_size(0).connect().await?);
+    let spec = v1::TaskSpec { r#type: "x".into(), cron_expr: "no".into(), ..Default::default() };
+    let batch =
+        |tasks| v1::SubmitTasksRequest { tasks: vec![spec.clone(); tasks], ..Default::default() };
+    let batches = tokio_stream::iter([batch(100), batch(10_000)]);
+    let _unread = deaf.submit_stream(batches).await?;
+    for _ in 0..3 {
+        let output =
+            dtask().args(["--server", &server, "submit", "x", "--cron", "@daily"]).output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
     Ok(())
 }

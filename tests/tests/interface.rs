@@ -10,7 +10,7 @@ use dtask_tests::{files, root, text};
 type Names = BTreeSet<String>;
 
 /// What the page says of each bound, in its order.
-const LIMITS: [(&str, u64); 27] = [
+const LIMITS: [(&str, u64); 31] = [
     ("a payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("a result", limits::RESULT_BYTES_MAX as u64),
     ("the kept log of an attempt", limits::OUTPUT_TAIL_BYTES_MAX as u64),
@@ -38,6 +38,10 @@ const LIMITS: [(&str, u64); 27] = [
     ("slots of a worker", limits::WORKER_SLOTS_MAX as u64),
     ("types, and queues, that a worker names", limits::WORKER_KINDS_MAX as u64),
     ("tokens", limits::PASSES_MAX as u64),
+    ("what a namespace weighs", limits::NAMESPACE_WEIGHT_MAX),
+    ("what the calls of a token hold on one node", limits::TOKEN_HELD_BYTES_MAX as u64),
+    ("logs and events that a token follows at one node", limits::TOKEN_STREAMS_MAX as u64),
+    ("a gRPC request of a call that takes no payload", limits::PLAIN_REQUEST_BYTES_MAX as u64),
     ("tags of a task", limits::TAGS_MAX as u64),
     ("labels of a worker", limits::WORKER_LABELS_MAX as u64),
     ("types, queues and labels of a worker together", limits::WORKER_NAMES_BYTES_MAX as u64),

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dtask_core::limits;
 use dtask_core::spec::task::defaults;
 use dtask_proto::v1;
+use prost::Message as _;
 use serde_json::json;
 
 use super::fields::Fields;
@@ -20,6 +21,8 @@ const OF_EITHER: [&str; 2] = ["overlap", "postpone_max"];
 const OF_CALENDARS: [&str; 4] = ["timezone", "dst_gap", "dst_fold", "except"];
 /// More than the lists of any task hold together.
 const ITEMS_MAX: usize = 110_000;
+/// More than any task has beside its payload: steps weigh as much as one.
+const TEXT_BYTES_MAX: usize = 2 * limits::PAYLOAD_BYTES_MAX;
 
 /// The whole spec that an edit gives a task, still to be checked as any submit is.
 ///
@@ -27,6 +30,11 @@ const ITEMS_MAX: usize = 110_000;
 /// A field to be reset that has no default, or that is none.
 pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSpec, Fault> {
     edit.task.iter().try_for_each(check_lists)?;
+    let bytes = edit.encoded_len() - edit.task.as_ref().map_or(0, |task| task.payload.len());
+    if bytes > TEXT_BYTES_MAX {
+        let detail = format!("{bytes} bytes beside its payload, at most {TEXT_BYTES_MAX}");
+        return Err(Fault::invalid("task", detail, "shorten its names, lists or steps"));
+    }
     let change = edit.task.clone().unwrap_or_default();
     if edit.replace {
         return Ok(v1::TaskSpec { id: task.id, ..change });

@@ -50,6 +50,7 @@ impl Fault {
 
     /// Nothing is known by this id.
     pub fn not_found(what: &str, id: &str) -> Self {
+        let id = &id[..id.floor_char_boundary(1_000)];
         Self::new(Code::NotFound, Reason::NotFound, format!("no {what} has the id {id:?}"))
     }
 

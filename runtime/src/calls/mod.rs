@@ -30,9 +30,8 @@ use tonic::{Response, Status};
 use forward::{Kind, Leaders, Tasks, tasks};
 
 use crate::api::{Fault, Reason};
-#[cfg(not(madsim))]
-use crate::door;
-use crate::host::inbox::NodeHandle;
+use crate::door::{self, Share};
+use crate::host::inbox::{Gone, NodeHandle};
 use crate::host::status::NodeStatus;
 use crate::net::Channel;
 use crate::ports::HistoryRead;
@@ -44,6 +43,7 @@ pub use reads::events::EventReader;
 pub use reads::logs::LogReader;
 pub use writes::many::REQUEST_ID_OF_MANY_MAX;
 pub use writes::submit::fresh_id;
+pub(crate) use writes::submit::{batch_bytes, share_is_spent};
 
 pub use crate::door::FORWARDED;
 pub use boxed::Boxed;
@@ -178,10 +178,37 @@ impl Calls {
         Ok(None)
     }
 
+    /// A question of a hundred bytes may be answered with a megabyte, which the node's thread puts together.
+    async fn ask_in_turn(
+        &self,
+        share: &Share,
+        by: Option<Arc<Asker>>,
+        request: Request,
+    ) -> Result<Reply, Gone> {
+        let turn = share.turn().await;
+        if !matches!(request, Request::Wait { .. }) {
+            return self.node.ask_for(by, request).await;
+        }
+        // Its turn is over once the node has looked at the task.
+        let looked = async {
+            let _or_nobody_leads = self.node.ask(Request::Barrier).await;
+            drop(turn);
+        };
+        futures_util::future::join(self.node.ask_for(by, request), looked).await.0
+    }
+
     /// Puts a question to this node.
     async fn put(&self, call: Call, request: Request) -> Result<Reply, No> {
         let (by, reads) = (self.who(&request)?, !request.is_change());
-        let reply = self.node.ask_for(by, request).await;
+        // What a submit is answered weighs no more than it does.
+        let is_light = matches!(
+            request,
+            Request::Submit(_) | Request::Resubmit(_) | Request::Claim { .. } | Request::Cluster
+        );
+        let reply = match if is_light { None } else { door::tab() } {
+            Some(tab) => Box::pin(self.ask_in_turn(&tab.share, by, request)).await,
+            None => self.node.ask_for(by, request).await,
+        };
         if reads {
             self.still_welcome()?;
         }

@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use dtask_core::pass::{Asker, Pass, Role};
 use tonic::metadata::MetadataMap;
 
-use super::Visit;
+use super::{Tab, Visit};
 
 /// Who asks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,6 +59,16 @@ pub(super) fn now() -> Caller {
 /// In which namespace he asks.
 pub fn namespace() -> Option<Arc<str>> {
     NOW.try_with(|visit| visit.namespace.clone()).unwrap_or_default()
+}
+
+/// Where it is noted what his call holds, if he has a share.
+pub(crate) fn tab() -> Option<Arc<Tab>> {
+    NOW.try_with(|visit| visit.tab.clone()).unwrap_or_default()
+}
+
+/// Lets a task of its own go on in the name of whoever asks now.
+pub(crate) fn for_him<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    NOW.try_with(Visit::clone).unwrap_or_default().asks(work)
 }
 
 /// Who asks now, as the log names him.

@@ -25,6 +25,7 @@ mod moment;
 pub mod proof;
 #[cfg(not(madsim))]
 mod roles;
+mod share;
 #[cfg(not(madsim))]
 mod shown;
 #[cfg(not(madsim))]
@@ -50,11 +51,15 @@ use caller::Holder;
 #[cfg(not(madsim))]
 pub use caller::{Caller, asker, confined, namespace, sign};
 #[cfg(not(madsim))]
+pub(crate) use caller::{for_him, tab};
+#[cfg(not(madsim))]
 pub use gate::{COOKIE, outside, unauthenticated};
 #[cfg(not(madsim))]
 pub use locks::{Locks, Outer};
 #[cfg(not(madsim))]
 pub use roles::{Needs, needs};
+#[cfg_attr(madsim, allow(unused_imports, reason = "simulated nodes have no room"))]
+pub(crate) use share::{Share, Tab, Weight};
 #[cfg(not(madsim))]
 pub(crate) use token::{fresh_token, sha256};
 #[cfg(not(madsim))]
@@ -64,6 +69,18 @@ pub(crate) use visit::Visit;
 #[cfg(madsim)]
 pub const fn namespace() -> Option<Arc<str>> {
     None
+}
+
+/// Nor are they weighed.
+#[cfg(madsim)]
+pub(crate) const fn tab() -> Option<Arc<Tab>> {
+    None
+}
+
+/// Nor has any of them a name.
+#[cfg(madsim)]
+pub(crate) const fn for_him<F>(work: F) -> F {
+    work
 }
 
 /// The metadata that marks a call as forwarded by another node.

@@ -6,7 +6,7 @@ use dtask_core::pass::Role;
 use dtask_core::spec::home::check_namespace;
 use hyper::HeaderMap;
 
-use super::{Caller, Needs, outside};
+use super::{Caller, Needs, Tab, outside};
 use crate::api::Fault;
 use crate::api::spec::wrong_fields;
 
@@ -19,6 +19,8 @@ pub struct Visit {
     pub(crate) caller: Caller,
     /// `None`: he says and hears whole names, as a node does that passes a call on.
     pub(crate) namespace: Option<Arc<str>>,
+    /// `None`: he has no share, and may take what there is.
+    pub(crate) tab: Option<Arc<Tab>>,
 }
 
 impl Visit {
@@ -43,6 +45,6 @@ impl Visit {
             }
             namespace = (!own.is_empty()).then(|| own.into());
         }
-        Ok(Self { caller, namespace })
+        Ok(Self { caller, namespace, tab: None })
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use dtask_core::frame::{Hello, LeaderFrame, WorkerFrame};
+use dtask_core::frame::{Hello, LeaderFrame, Report, WorkerFrame};
 use dtask_core::id::SessionId;
 use dtask_core::namespace;
 use dtask_core::node::Input;
@@ -19,15 +19,28 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::door;
+use crate::door::{self, Tab, Weight};
 use crate::host::inbox::NodeHandle;
 use crate::host::session::Hearing;
 
 /// How long a session keeps its connection without a word.
 const HELLO_MAX: Duration = Duration::from_secs(10);
 
+/// So many reports take one of a token's turns, and so few take none.
+const ITEMS_OF_TURN: usize = 512;
+const ITEMS_FREE: usize = 16;
+
 /// A token's name, and what it allows.
 type Holder = (Box<str>, Pass);
+
+/// As whom a worker came in.
+struct Scope {
+    /// Its namespace.
+    home: Option<Arc<str>>,
+    token: Option<Box<str>>,
+    pass: Option<Pass>,
+    tab: Option<Arc<Tab>>,
+}
 
 /// `WorkerService` of one node.
 #[derive(Clone)]
@@ -42,7 +55,8 @@ impl WorkerService for SessionEdge {
         request: Request<Streaming<v1::WorkerToLeader>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let stopping = |_| Status::unavailable("the node is shutting down");
-        let scope = (door::namespace(), pass(&request)?);
+        let (token, pass) = pass(&request)?.unzip();
+        let scope = Scope { home: door::namespace(), token, pass, tab: door::tab() };
         let (session, frames) = self.0.open_session().await.map_err(stopping)?;
         let (refuse, refused) = oneshot::channel();
         tokio::spawn(listen(self.0.clone(), session, request.into_inner(), scope, refuse));
@@ -55,10 +69,9 @@ async fn listen(
     node: NodeHandle,
     session: SessionId,
     mut frames: Streaming<v1::WorkerToLeader>,
-    (home, holder): (Option<Arc<str>>, Option<Holder>),
+    Scope { home, token, pass, tab }: Scope,
     refuse: oneshot::Sender<LeaderFrame>,
 ) {
-    let (token, pass) = holder.unzip();
     let mut greeted = false;
     loop {
         let next = frames.message();
@@ -94,12 +107,31 @@ async fn listen(
             // A worker calls itself what it likes: after a theft this tells whose it was.
             tracing::info!(worker = &*hello.name, token = &**token, "a worker is let in");
         }
+        if let (Some(tab), items @ 1..) = (&tab, effort(&frame)) {
+            let _read = Weight::on(Some(tab), items * size_of::<Report>());
+            tab.share.pace(items.div_ceil(ITEMS_OF_TURN)).await;
+        }
         if node.tell(Input::Worker { session, frame }).await.is_err() {
             return;
         }
     }
     // The host drops the session's frames on this, which ends the other half.
     let _stopping = node.tell(Input::WorkerGone { session }).await;
+}
+
+/// What a frame costs the node, in items; none for the few that a busy worker says at a time.
+fn effort(frame: &WorkerFrame) -> usize {
+    let many = |items: usize| if items > ITEMS_FREE { items } else { 0 };
+    match frame {
+        // For each of these it looks over lines or leases.
+        WorkerFrame::Hello(Hello { tokens, .. }) | WorkerFrame::Heartbeat { tokens, .. } => {
+            1 + tokens.len() / 8
+        }
+        WorkerFrame::Reports(reports) => many(reports.len()),
+        WorkerFrame::Progress(attempts) => many(attempts.len()),
+        WorkerFrame::Started(attempts) => many(attempts.len() / 8),
+        WorkerFrame::Output { .. } | WorkerFrame::Save { .. } | WorkerFrame::Draining => 0,
+    }
 }
 
 /// The Hello comes first, once, and unnamed; every later frame names its session (P7.2).

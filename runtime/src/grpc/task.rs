@@ -9,11 +9,14 @@ use dtask_proto::v1::task_service_server::TaskService;
 use futures_util::{Stream, StreamExt, stream};
 use prost::Message as _;
 use tokio::sync::Semaphore;
+use tokio::task::{JoinError, JoinHandle};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Answer, answer};
 use crate::api::Fault;
-use crate::calls::{Call, Calls, shortened};
+use crate::calls::{Call, Calls, batch_bytes, share_is_spent, shortened};
+use crate::door::{self, Weight};
+use crate::net::WINDOW_BYTES;
 
 /// Batches of one `SubmitStream` that are under way at once: enough to keep the log busy while
 /// answers travel, few enough that one loader cannot fill the inbox.
@@ -48,6 +51,21 @@ fn done_with<T>(_: &Request<T>) -> Done {
     Arc::new(|_| {})
 }
 
+/// A batch of a stream on its way. It ends with the stream: nobody would hear what became of it.
+struct Batch<T>(JoinHandle<T>);
+
+impl<T> Batch<T> {
+    async fn answer(&mut self) -> Result<T, JoinError> {
+        (&mut self.0).await
+    }
+}
+
+impl<T> Drop for Batch<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
 #[tonic::async_trait]
 impl TaskService for TaskEdge {
     async fn submit_task(
@@ -76,28 +94,50 @@ impl TaskService for TaskEdge {
         let call = Call::from(request.metadata());
         let calls = self.0.clone();
         let done = done_with(&request);
+        // Those that are let in need room for their batches.
+        if door::tab().is_some_and(|tab| tab.share.is_half_spent()) {
+            return Err(share_is_spent().into_status());
+        }
         let room = Arc::new(Semaphore::new(STREAM_BYTES_MAX));
         let batches = request.into_inner().then(move |batch| {
             let room = room.clone();
             async move {
                 let batch = batch?;
-                let bytes = batch.encoded_len().min(STREAM_BYTES_MAX);
+                // Once they are read, small tasks weigh many times their bytes.
+                let read = batch_bytes(&batch);
+                let _while_it_waits = Weight::on(door::tab().as_ref(), read);
+                let bytes = batch.encoded_len().max(read).min(STREAM_BYTES_MAX);
                 let place = room.acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
                 let place = place.await.map_err(|_| Fault::stopping().into_status())?;
                 Ok::<_, Status>((batch, place))
             }
         });
+        // What its caller sends while it is held back lies in the connection's window.
+        let window = Weight::on(door::tab().as_ref(), WINDOW_BYTES as usize);
         let answers = batches.map(move |batch| {
+            let _as_long_as_the_stream = &window;
             let (calls, done) = (calls.clone(), done.clone());
-            async move {
+            // By itself: the stream stands still while its caller does not read, and a batch that stood
+            // still in its turn would keep everybody's from coming.
+            let mut batch = Batch(tokio::spawn(door::for_him(async move {
                 let (batch, _place) = batch?;
                 let bytes = MESSAGE_HEAD_BYTES + batch.encoded_len();
                 let answer = calls.submit_tasks(call, batch).await;
                 done(bytes);
-                answer.map(shortened).map_err(Fault::into_status)
-            }
+                let answer = answer.map(shortened).map_err(Fault::into_status)?;
+                let held = answer.results.len() * size_of::<v1::SubmitResult>();
+                let weight =
+                    door::tab().map(|tab| Weight::on(Some(&tab), held + answer.encoded_len()));
+                Ok((answer, weight))
+            })));
+            async move { batch.answer().await }
         });
-        Ok(Response::new(Box::pin(answers.buffered(STREAM_BATCHES_MAX))))
+        let answers = answers.buffered(STREAM_BATCHES_MAX).map(|answer| {
+            answer
+                .unwrap_or_else(|_| Err(Fault::stopping().into_status()))
+                .map(|(answer, _)| answer)
+        });
+        Ok(Response::new(Box::pin(answers)))
     }
 
     async fn get_task(&self, request: Request<v1::GetTaskRequest>) -> Answer<v1::Task> {

@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::future::Future;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::state::outbox::{AttemptRow, RunRow};
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
@@ -16,6 +17,7 @@ use super::rows::Columns;
 use super::spans::Words;
 use super::sql::Sql;
 use super::{claim, overviews, queries, rows};
+use crate::door;
 use crate::ports::{
     ActQuery, ActedRow, BadRunQuery, Changes, ExecutionQuery, Found, HistoryAway, HistoryRead,
     HourQuery, HourRow, Rows, RunQuery, TaskQuery,
@@ -23,6 +25,9 @@ use crate::ports::{
 
 /// Between two looks at the cursor.
 const COVERS_POLL: Duration = Duration::from_millis(10);
+
+/// How long a question waits for others of its token: while the database is away each of them takes seconds.
+const TURN_MAX: Duration = Duration::from_secs(3);
 
 /// The rows that a question found.
 pub(super) type Answer = sqlx::Result<Vec<Box<dyn Columns + Send>>>;
@@ -77,9 +82,17 @@ impl<S: Source> Reader<S> {
     }
 
     /// Not generic, so that the way to a database is compiled once and not for each question.
-    fn ask(&self, question: Sql, hear: Box<dyn FnOnce(Answer) + Send>) {
+    fn ask(&self, question: Sql, is_wanted: Weak<()>, hear: Box<dyn FnOnce(Answer) + Send>) {
         let source = self.source.clone();
-        self.on_own_threads(Box::pin(async move { hear(source.ask(question).await) }));
+        let tab = door::tab();
+        self.on_own_threads(Box::pin(async move {
+            let turn = OptionFuture::from(tab.as_ref().map(|tab| tab.share.turn_at_history()));
+            match tokio::time::timeout(TURN_MAX, turn).await {
+                Ok(_turn) if is_wanted.strong_count() > 0 => hear(source.ask(question).await),
+                Ok(_) => {}
+                Err(_) => hear(Err(sqlx::Error::PoolTimedOut)),
+            }
+        }));
     }
 
     /// Asks and decodes the rows.
@@ -90,14 +103,19 @@ impl<S: Source> Reader<S> {
     ) -> Rows<'static, Vec<T>> {
         let source = self.source.clone();
         let (tell, told) = oneshot::channel();
+        let wanted = Arc::new(());
         self.ask(
             question,
+            Arc::downgrade(&wanted),
             Box::new(move |answer| {
                 let rows = answer.and_then(|rows| rows.iter().map(|row| decode(&**row)).collect());
                 let _gone = tell.send(rows.map_err(|error| HistoryAway(source.say(&error))));
             }),
         );
-        Box::pin(async { told.await.map_err(|_| HistoryAway("its reader has ended".into()))? })
+        Box::pin(async move {
+            let _until_its_caller_leaves = wanted;
+            told.await.map_err(|_| HistoryAway("its reader has ended".into()))?
+        })
     }
 
     fn first<T: Send + 'static>(

@@ -2,35 +2,34 @@
 
 use bytes::Bytes;
 use dtask_core::ask::{Rejection, Reply};
-use tokio::sync::mpsc;
 
+use super::inbox::Reader;
 use super::peers::read_piece;
 use crate::ports::SnapshotRead;
 
 /// Sends `head` and the file, then the end; a caller that is gone ends it.
-pub(super) async fn give(
-    to: mpsc::Sender<Reply>,
-    head: Bytes,
-    file: Option<Box<dyn SnapshotRead>>,
-) {
+pub(super) async fn give(to: Reader, head: Bytes, file: Option<Box<dyn SnapshotRead>>) {
     let Some(mut file) = file else {
         // A newer one has taken its place in this very moment.
         let reason = "the snapshot has just been replaced; try again".into();
         let refused = Reply::Rejected(Rejection::Unavailable { reason });
-        return drop(to.send(refused).await);
+        to.give(refused).await;
+        return;
     };
     let mut data = head;
-    while to.send(Reply::Copy { data, end: false }).await.is_ok() {
+    while to.give(Reply::Copy { data, end: false }).await {
         match read_piece(file).await {
             Ok((rest, piece)) if !piece.is_empty() => (file, data) = (rest, piece),
             Ok(_) => {
                 let end = Reply::Copy { data: Bytes::new(), end: true };
-                return drop(to.send(end).await);
+                to.give(end).await;
+                return;
             }
             Err(error) => {
                 let reason = error.message().into();
                 let failed = Reply::Rejected(Rejection::Unavailable { reason });
-                return drop(to.send(failed).await);
+                to.give(failed).await;
+                return;
             }
         }
     }

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::session::{Hearing, Saying, session};
 
 use crate::api::Fault;
+use crate::door::{self, Tab, Weight};
 
 /// Inputs that wait for the node: some milliseconds of its work.
 pub const INBOX_MAX: usize = 8_192;
@@ -57,7 +58,27 @@ pub enum Answer {
     /// One answer.
     Once(oneshot::Sender<Reply>),
     /// Pieces of output until the end.
-    Pieces(mpsc::Sender<Reply>),
+    Pieces(Reader),
+}
+
+/// Where the pieces of an answer go.
+#[derive(Debug)]
+pub struct Reader {
+    pieces: mpsc::Sender<(Reply, Weight)>,
+    tab: Option<Arc<Tab>>,
+}
+
+impl Reader {
+    /// False when it is gone, or too far behind.
+    pub fn offer(&self, piece: Reply) -> bool {
+        let bytes = if let Reply::Output { data, .. } = &piece { data.len() } else { 0 };
+        self.pieces.try_send((piece, Weight::on(self.tab.as_ref(), bytes))).is_ok()
+    }
+
+    /// Waits for room; false when it is gone.
+    pub(super) async fn give(&self, piece: Reply) -> bool {
+        self.pieces.send((piece, Weight::default())).await.is_ok()
+    }
 }
 
 impl Answer {
@@ -65,7 +86,7 @@ impl Answer {
     pub fn is_unwanted(&self) -> bool {
         match self {
             Self::Once(sender) => sender.is_closed(),
-            Self::Pieces(sender) => sender.is_closed(),
+            Self::Pieces(reader) => reader.pieces.is_closed(),
         }
     }
 }
@@ -147,7 +168,7 @@ impl NodeHandle {
         let ticket = self.next_ticket();
         let ahead = if request == Request::Backup { COPY_PIECES_MAX } else { READER_PIECES_MAX };
         let (sender, receiver) = mpsc::channel(ahead);
-        let answer = Answer::Pieces(sender);
+        let answer = Answer::Pieces(Reader { pieces: sender, tab: door::tab() });
         let ask = Arrival::Ask { ticket, request, by: None, answer };
         self.arrivals.send(ask).await.map_err(|_| Gone)?;
         Ok(Pieces { handle: self.clone(), ticket, receiver, first: None })
@@ -166,7 +187,7 @@ impl NodeHandle {
 
     /// Registers a worker's connection; the frames that the node says to it arrive at the receiver.
     pub async fn open_session(&self) -> Result<(SessionId, Hearing), Gone> {
-        let (frames, receiver) = session();
+        let (frames, receiver) = session(door::tab());
         let session = SessionId(self.shared.session.fetch_add(1, Ordering::Relaxed) + 1);
         let opened = Arrival::SessionOpened { session, frames };
         self.arrivals.send(opened).await.map_err(|_| Gone)?;
@@ -183,7 +204,7 @@ impl NodeHandle {
 pub struct Pieces {
     handle: NodeHandle,
     ticket: Ticket,
-    receiver: mpsc::Receiver<Reply>,
+    receiver: mpsc::Receiver<(Reply, Weight)>,
     /// A piece that was looked at and put back.
     first: Option<Reply>,
 }
@@ -193,7 +214,7 @@ impl Pieces {
     pub async fn next(&mut self) -> Option<Reply> {
         match self.first.take() {
             Some(first) => Some(first),
-            None => self.receiver.recv().await,
+            None => self.receiver.recv().await.map(|(piece, _)| piece),
         }
     }
 

@@ -1,58 +1,76 @@
 //! What waits for one worker. The network takes it when the worker reads, which a hostile one never does.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 
-use dtask_core::frame::{Assignment, LeaderFrame};
+use dtask_core::frame::LeaderFrame;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
-/// Frames that wait for one worker; one further behind loses its session.
-const FRAMES_MAX: usize = 1_024;
-/// What the attempts may weigh that still wait when a session is over. Its successor gets them anyway.
-const LEFT_BYTES_MAX: usize = 1 << 20;
+use crate::door::{Tab, Weight};
+
+/// Frames that wait for one worker; one further behind loses its session. Each arrival of a turn may make three.
+const FRAMES_MAX: usize = 8_192;
+/// With more than this waiting a worker is behind. No more is left when its session is over, either: its
+/// successor gets the attempts anyway.
+const WAITING_BYTES_MAX: usize = 1 << 20;
+
+type Waiting = Receiver<(LeaderFrame, Weight)>;
 
 /// The host's end. The session ends with it.
 #[derive(Debug)]
 pub struct Saying {
-    frames: Sender<LeaderFrame>,
-    waiting: Weak<Mutex<Receiver<LeaderFrame>>>,
+    frames: Sender<(LeaderFrame, Weight)>,
+    hearing: Weak<Queue>,
+    tab: Option<Arc<Tab>>,
 }
 
 /// The network's end.
 #[derive(Debug)]
-pub struct Hearing(Arc<Mutex<Receiver<LeaderFrame>>>);
+pub struct Hearing(Arc<Queue>);
 
-/// Both ends.
-pub(super) fn session() -> (Saying, Hearing) {
-    let (frames, waiting) = mpsc::channel(FRAMES_MAX);
-    let waiting = Arc::new(Mutex::new(waiting));
-    (Saying { frames, waiting: Arc::downgrade(&waiting) }, Hearing(waiting))
+#[derive(Debug)]
+struct Queue {
+    waiting: Mutex<Waiting>,
+    bytes: AtomicUsize,
 }
 
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+/// Both ends; what waits is noted on `tab`.
+pub(super) fn session(tab: Option<Arc<Tab>>) -> (Saying, Hearing) {
+    let (frames, waiting) = mpsc::channel(FRAMES_MAX);
+    let queue = Arc::new(Queue { waiting: Mutex::new(waiting), bytes: AtomicUsize::new(0) });
+    (Saying { frames, hearing: Arc::downgrade(&queue), tab }, Hearing(queue))
+}
+
+impl Queue {
+    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Saying {
     /// False when the worker is gone, or too far behind.
     pub(super) fn say(&self, frame: LeaderFrame) -> bool {
-        self.frames.try_send(frame).is_ok()
+        let Some(queue) = self.hearing.upgrade() else { return false };
+        let bytes = frame.weight();
+        queue.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.frames.try_send((frame, Weight::on(self.tab.as_ref(), bytes))).is_ok()
+    }
+
+    /// Whether the worker is to be given no further attempts for now.
+    pub(super) fn is_behind(&self) -> bool {
+        let queue = self.hearing.upgrade();
+        queue.is_some_and(|queue| queue.bytes.load(Ordering::Relaxed) > WAITING_BYTES_MAX)
     }
 }
 
 impl Drop for Saying {
-    /// Else each Hello on a new stream would leave a copy of all payloads behind on the old one.
+    /// Else each Hello on a new stream would leave a copy of all payloads behind on the old one. All or
+    /// nothing: a worker never hears a frame without those before it.
     fn drop(&mut self) {
-        let Some(waiting) = self.waiting.upgrade() else { return };
-        let mut waiting = lock(&waiting);
-        let left: Vec<_> = std::iter::from_fn(|| waiting.try_recv().ok()).collect();
-        let attempts = left.iter().flat_map(|frame| match frame {
-            LeaderFrame::Open(attempts) => &attempts[..],
-            _ => &[],
-        });
-        // All or nothing: a worker never hears a frame without those before it.
-        if attempts.map(Assignment::weight).sum::<usize>() <= LEFT_BYTES_MAX {
-            left.into_iter().for_each(|frame| _ = self.say(frame));
+        if let Some(queue) = self.hearing.upgrade().filter(|_| self.is_behind()) {
+            let mut waiting = queue.waiting();
+            while waiting.try_recv().is_ok() {}
         }
     }
 }
@@ -60,7 +78,11 @@ impl Drop for Saying {
 impl Hearing {
     /// The next frame; `None` when the session is over.
     pub fn poll_recv(&self, context: &mut Context<'_>) -> Poll<Option<LeaderFrame>> {
-        lock(&self.0).poll_recv(context)
+        let taken = |(frame, _): (LeaderFrame, Weight)| {
+            self.0.bytes.fetch_sub(frame.weight(), Ordering::Relaxed);
+            frame
+        };
+        self.0.waiting().poll_recv(context).map(|frame| frame.map(taken))
     }
 
     /// The same, awaited.
@@ -71,19 +93,32 @@ impl Hearing {
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
+    use dtask_core::frame::Assignment;
+
     use super::*;
+
+    fn open(bytes: usize) -> LeaderFrame {
+        let payload = vec![0; bytes].into();
+        LeaderFrame::Open(vec![Assignment { payload, ..Assignment::default() }])
+    }
 
     #[tokio::test]
     async fn a_session_that_is_over_keeps_its_last_words_and_no_megabytes() {
-        for (bytes, kept) in [(LEFT_BYTES_MAX, true), (LEFT_BYTES_MAX + 1, false)] {
-            let (saying, hearing) = session();
-            let attempt = Assignment { payload: vec![0; bytes].into(), ..Assignment::default() };
-            let frames = [LeaderFrame::Open(vec![attempt]), LeaderFrame::Dismiss];
+        for (bytes, kept) in [(WAITING_BYTES_MAX / 2, true), (WAITING_BYTES_MAX, false)] {
+            let (saying, hearing) = session(None);
+            let frames = [open(bytes), LeaderFrame::Dismiss];
             assert!(frames.iter().all(|frame| saying.say(frame.clone())));
             drop(saying);
             for frame in frames {
                 assert!(hearing.recv().await == kept.then_some(frame));
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_worker_is_behind_until_the_network_has_taken_its_megabyte() {
+        let (saying, hearing) = session(None);
+        assert!(saying.say(open(WAITING_BYTES_MAX)) && saying.is_behind());
+        assert!(hearing.recv().await.is_some() && !saying.is_behind());
     }
 }

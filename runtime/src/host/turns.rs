@@ -4,7 +4,7 @@
 //! while the node was at work is fed together, so that one entry, one append per follower and one
 //! fsync serve all of it.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -81,6 +81,7 @@ where
         waiters: HashMap::new(),
         cut_off: Vec::new(),
         sessions: HashMap::new(),
+        behind: BTreeMap::new(),
         unsynced: VecDeque::new(),
         snapshot_bytes: 0,
         halted: None,
@@ -194,6 +195,7 @@ where
         for ticket in std::mem::take(&mut self.outside.cut_off) {
             self.driver.feed(now, Input::Abandon { ticket });
         }
+        self.tell_who_is_behind();
         if self.inbox.take_unheard() {
             self.forget_callers_that_left();
         }
@@ -234,6 +236,19 @@ where
         }
     }
 
+    /// Mostly the network has taken it all since the last turn. A worker that catches up says something of
+    /// what it got, which makes a turn.
+    fn tell_who_is_behind(&mut self) {
+        let Outside { behind, sessions, .. } = &mut self.outside;
+        behind.retain(|&session, told| {
+            let behind = sessions.get(&session).is_some_and(Saying::is_behind);
+            if std::mem::replace(told, behind) != behind {
+                self.driver.feed(self.clock.now(), Input::WorkerBehind { session, behind });
+            }
+            behind
+        });
+    }
+
     /// Withdraws every question whose answer nobody waits for.
     fn forget_callers_that_left(&mut self) {
         let now = self.clock.now();
@@ -261,6 +276,8 @@ struct Outside<D, H> {
     cut_off: Vec<Ticket>,
     /// Connected workers; an entry ends with its connection or by `CloseSession`.
     sessions: HashMap<SessionId, Saying>,
+    /// Those of them that were behind when something was last said to them, and whether the node knows.
+    behind: BTreeMap<SessionId, bool>,
     /// Records on their way to the disk, for the metric.
     unsynced: VecDeque<(u64, Instant)>,
     /// Of the snapshot that is being written, for the metric.
@@ -331,7 +348,7 @@ impl<D: Disk, H: History> Outside<D, H> {
         };
         // A full queue means a reader that is too slow: it is cut off here and resumes by offset
         // (P7.9). The node hears of it at the next turn.
-        let sent = sender.try_send(reply).is_ok();
+        let sent = sender.offer(reply);
         if more && sent {
             self.waiters.insert(ticket, Answer::Pieces(sender));
         } else if more {
@@ -342,10 +359,11 @@ impl<D: Disk, H: History> Outside<D, H> {
     /// A worker that is too slow to take its frames loses its session and connects again; the
     /// Hello tells both sides where they stand.
     fn say_to_worker(&mut self, session: SessionId, frame: LeaderFrame) {
-        if let Some(frames) = self.sessions.get(&session)
-            && !frames.say(frame)
-        {
+        let Some(frames) = self.sessions.get(&session) else { return };
+        if !frames.say(frame) {
             self.sessions.remove(&session);
+        } else if frames.is_behind() {
+            self.behind.entry(session).or_default();
         }
     }
 

@@ -7,27 +7,34 @@
 //! they are never quiet. Callers may keep two thirds of the connections at work; one more is told so
 //! ([`Crowded`]). What is only half said counts as quiet.
 //!
-//! No holder of a token keeps out the administrator who comes to take it back, nor has all bytes for himself.
+//! No holder of a token keeps out the administrator who comes to take it back, nor has all bytes for himself:
+//! he has a share.
 
 mod calls;
 mod guarded;
+mod messages;
+mod shares;
 mod strangers;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use dtask_core::limits::{CONNECTIONS_MAX, FILES_RESERVED, REQUESTS_BYTES_MAX};
+use dtask_core::limits::{
+    CONNECTIONS_MAX, FILES_RESERVED, REQUESTS_BYTES_MAX, TOKEN_HELD_BYTES_MAX,
+};
 use dtask_core::pass::Role;
 use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, Semaphore};
 use tonic::Code;
 
 use crate::api::{Fault, Reason};
-use crate::door::{Caller, Door, FORWARDED, Needs, Visit};
+use crate::door::{Caller, Door, FORWARDED, Needs, Share, Tab, Visit};
 
-pub use calls::{Answered, Call, Received, Watch};
+pub use calls::{Answered, Call, Kind, Received, Watch};
 pub use guarded::{accept, accept_admin, greet};
 
 /// The fewest connections with which a node is of use: its peers, a worker, a caller.
@@ -42,6 +49,8 @@ const SHARE_BYTES_MAX: usize = REQUESTS_BYTES_MAX / 2;
 
 /// How long answers may take to leave before their connection is ended.
 const LAST_WORDS: std::time::Duration = std::time::Duration::from_millis(100);
+/// How often connections are ended for what they hold, at most.
+const SHED_EVERY: std::time::Duration = std::time::Duration::from_millis(10);
 /// How often it is looked whose token has expired.
 const EXPIRY_LOOK: std::time::Duration = std::time::Duration::from_secs(1);
 
@@ -59,8 +68,9 @@ pub struct Room {
     callers: AtomicUsize,
     /// Bytes of requests that are being received or answered.
     bytes: AtomicUsize,
-    /// The same by the names of tokens.
-    shares: Mutex<BTreeMap<Box<str>, usize>>,
+    shares: shares::ByToken<Share>,
+    /// A token holds more than its share.
+    over: Arc<Notify>,
     /// Connections of anybody with a call at work.
     busy: AtomicUsize,
     /// From which second of the room's life on a refusal is logged again.
@@ -91,6 +101,7 @@ pub struct Guest {
     shows_key: AtomicBool,
     /// Whoever has shown a token there.
     callers: Mutex<Vec<Caller>>,
+    tabs: shares::ByToken<Tab>,
 }
 
 /// Why a call is refused that somebody else's calls leave no room for.
@@ -102,6 +113,10 @@ pub enum Crowded {
     Bytes,
     /// Those of this token do.
     Share,
+    /// The calls of this token hold nearly all of its share.
+    Held,
+    /// This token follows so many logs and events.
+    Streams(usize),
 }
 
 /// How many connections each of `nodes` in this process may hold; `None` when there are too few
@@ -130,6 +145,7 @@ impl Room {
             callers: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             shares: Mutex::default(),
+            over: Arc::default(),
             busy: AtomicUsize::new(0),
             tells_from: AtomicU64::new(0),
             outgoing: Arc::new(Semaphore::new(connections_max * 2 / 3)),
@@ -141,9 +157,21 @@ impl Room {
         &self.door
     }
 
-    /// Ends the connections of those whose token was taken back or has expired, for as long as it is
-    /// awaited.
+    /// Ends the connections of those whose token was taken back or has expired, or holds too much, for as
+    /// long as it is awaited.
     pub(crate) async fn send_away(&self) {
+        let shed = async {
+            loop {
+                self.over.notified().await;
+                self.shed();
+                // All connections are looked at for it.
+                tokio::time::sleep(SHED_EVERY).await;
+            }
+        };
+        tokio::join!(shed, self.turn_away());
+    }
+
+    async fn turn_away(&self) {
         let mut changes = self.door.changes();
         loop {
             // What was being answered still has to leave: whoever takes his own token back hears of it.
@@ -154,6 +182,7 @@ impl Room {
                     guest.leave();
                 }
             }
+            self.tidy_shares();
             let _or_some_expire = tokio::time::timeout(EXPIRY_LOOK, changes.changed()).await;
         }
     }
@@ -174,6 +203,7 @@ impl Room {
             reader: AtomicWaker::new(),
             shows_key: AtomicBool::new(false),
             callers: Mutex::default(),
+            tabs: Mutex::default(),
         });
         let mut guests = self.guests();
         guests.last += 1;
@@ -244,31 +274,23 @@ impl Room {
     }
 
     /// Takes `bytes` of a request in.
-    fn weigh(&self, bytes: usize, caller: &Caller) -> Result<(), Crowded> {
-        let all = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let share = self.share(caller, |held| held + bytes);
-        let most = REQUESTS_BYTES_MAX + if caller.administers() { BYTES_RESERVED } else { 0 };
-        if all <= most && share <= SHARE_BYTES_MAX {
+    fn weigh(&self, bytes: usize, visit: &Visit) -> Result<(), Crowded> {
+        let add = |to: &AtomicUsize| to.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let (all, share) =
+            (add(&self.bytes), visit.tab.as_ref().map(|tab| add(&tab.share.requests)));
+        let most = REQUESTS_BYTES_MAX + if visit.caller.administers() { BYTES_RESERVED } else { 0 };
+        if all <= most && share <= Some(SHARE_BYTES_MAX) {
             return Ok(());
         }
-        self.release(bytes, caller);
+        self.release(bytes, visit);
         Err(if all <= most { Crowded::Share } else { Crowded::Bytes })
     }
 
-    fn release(&self, bytes: usize, caller: &Caller) {
+    fn release(&self, bytes: usize, visit: &Visit) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        self.share(caller, |held| held - bytes);
-    }
-
-    /// Changes what the requests of a token weigh, and tells it.
-    fn share(&self, caller: &Caller, change: impl FnOnce(usize) -> usize) -> usize {
-        let Caller::Holder(holder) = caller else { return 0 };
-        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
-        let name = &holder.asker.name;
-        let (name, held) = shares.remove_entry(name).unwrap_or_else(|| (name.clone(), 0));
-        let share = change(held);
-        shares.extend((share > 0).then_some((name, share)));
-        share
+        if let Some(tab) = &visit.tab {
+            tab.share.requests.fetch_sub(bytes, Ordering::Relaxed);
+        }
     }
 
     /// One line a second, so that nobody fills a disk with them.
@@ -329,14 +351,15 @@ impl Guest {
         let passed_on = shows_key && headers.contains_key(FORWARDED);
         let caller = self.room.door.admit((shows_key, passed_on), needs, headers);
         let visit = caller.and_then(|caller| match passed_on {
-            true => Ok(Visit { caller, namespace: None }),
+            true => Ok(Visit { caller, ..Visit::default() }),
             false => Visit::of(caller, needs, headers),
         });
-        let visit = visit.inspect_err(|fault| {
+        let mut visit = visit.inspect_err(|fault| {
             if self.room.may_tell() {
                 tracing::warn!(%method, path, why = fault.0.detail, "a call is turned away");
             }
         })?;
+        visit.tab = self.tab(&visit.caller);
         let caller = &visit.caller;
         let grave = matches!(needs, Needs::Everything(Role::Operate | Role::Admin));
         if let Some(actor) = caller.name().filter(|_| grave && !passed_on) {
@@ -369,6 +392,15 @@ impl From<Crowded> for Fault {
                  was done: try again",
                 SHARE_BYTES_MAX >> 20
             ),
+            Crowded::Held => format!(
+                "the calls of this token, and answers that it has not read, hold nearly {} MiB, which \
+                 is its share; nothing was done: try again, or give each program a token of its own",
+                TOKEN_HELD_BYTES_MAX >> 20
+            ),
+            Crowded::Streams(count) => format!(
+                "this token follows {count} logs and events at this node, which is its share; ask \
+                 another node, or give each program a token of its own"
+            ),
             Crowded::Bytes => format!(
                 "the requests under way weigh {} MiB, which is all that this node holds; nothing was \
                  done: try again",
@@ -376,55 +408,5 @@ impl From<Crowded> for Fault {
             ),
         };
         Self::new(Code::ResourceExhausted, Reason::QueueFull, detail).retry_after_ms(1_000)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use dtask_core::pass::Pass;
-
-    use super::*;
-
-    fn holder(name: &str, role: Role) -> Caller {
-        let (door, (kinds, queues, made_at, until)) = (Door::open(), Default::default());
-        let pass = Pass { hash: [1; 32], role, kinds, queues, inside: false, made_at, until };
-        door.learn([(name.into(), pass)].into());
-        Caller::Holder(door.holder(&[1; 32]).expect("it was just learnt"))
-    }
-
-    #[test]
-    fn no_token_leaves_others_without_bytes_or_an_administrator_without_a_place() {
-        let room = Room::new(CONNECTIONS_MIN, Door::open());
-        let [thief, other] = ["thief", "other"].map(|name| holder(name, Role::Worker));
-        let admin = holder("ops", Role::Admin);
-        assert_eq!(room.weigh(SHARE_BYTES_MAX, &thief), Ok(()));
-        assert_eq!(room.weigh(1, &thief), Err(Crowded::Share));
-        assert_eq!(room.weigh(SHARE_BYTES_MAX, &other), Ok(()));
-        assert_eq!(room.weigh(100, &admin), Ok(()));
-        let held = (0..CONNECTIONS_MIN).filter(|_| room.enter().1.work(false, &thief).is_ok());
-        assert_eq!(held.count(), CONNECTIONS_MIN - CONNECTIONS_RESERVED);
-        assert_eq!(room.enter().1.work(true, &admin), Ok(()));
-    }
-
-    #[tokio::test]
-    async fn whoever_waits_for_a_place_gets_that_of_a_connection_that_falls_quiet() {
-        let room = Room::new(1, Door::open());
-        let (number, guest) = room.enter();
-        guest.work(false, &Caller::Anybody).expect("peers and workers are never too many");
-        let next = room.make_room();
-        tokio::pin!(next);
-        for leaves in [false, true] {
-            tokio::select! {
-                biased;
-                () = &mut next => panic!("the only place is taken"),
-                () = std::future::ready(()) => {}
-            }
-            assert_eq!(guest.leaves.load(Ordering::Relaxed), leaves);
-            if !leaves {
-                guest.rest(false);
-            }
-        }
-        room.leave(number);
-        next.await;
     }
 }

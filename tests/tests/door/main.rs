@@ -3,6 +3,7 @@
 
 mod certificates;
 mod namespaces;
+mod shares;
 mod socket;
 mod threats;
 mod walk;
@@ -249,8 +250,9 @@ fn worker(mut closed: Closed) -> Result<()> {
     closed.cluster.start_worker_at("narrow", 1, place(&narrow))?;
     closed.cluster.start_worker_at("wide", 1, place(&wide))?;
     closed.workers(|list| list.contains("wide") && list.contains("default"))?;
-    let said = closed.cluster.logs();
-    ensure!(said.contains("its token does not name the type"), "{said}");
+    closed.cluster.until("the narrow one is refused", Duration::from_secs(20), |cluster| {
+        Ok(cluster.logs().contains("its token does not name the type").then_some(()))
+    })?;
     let shows = closed.token("ci", &["--role", "submit", "--type", "exec"])?;
     // Root refreshes files in folders of workers, who could lead him to any other.
     let link = format!("{}.link", shows[1]);

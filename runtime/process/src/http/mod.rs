@@ -40,6 +40,8 @@ use self::origin::Names;
 #[cfg(not(madsim))]
 use axum::body::{Body, HttpBody as _};
 #[cfg(not(madsim))]
+use axum::http::header::ACCEPT_ENCODING;
+#[cfg(not(madsim))]
 use axum::response::IntoResponse as _;
 #[cfg(not(madsim))]
 use tower_http::compression::CompressionLayer;
@@ -54,6 +56,10 @@ use dtask_runtime::room;
 /// A silent HTTP/2 connection is probed this often.
 #[cfg(not(madsim))]
 const KEEP_ALIVE: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// What it takes to compress one answer.
+#[cfg(not(madsim))]
+const COMPRESSOR_BYTES: usize = 256 << 10;
 
 /// What every route has.
 #[derive(Clone)]
@@ -94,12 +100,23 @@ async fn let_in(request: Request, next: Next) -> Response {
         return next.run(request).await;
     };
     // What everybody may ask is answered in any crowd, and keeps no place in one.
-    let Some(needs) = routes::needs(&request) else { return next.run(request).await };
+    let Some((needs, rpc)) = routes::needs(&request) else { return next.run(request).await };
     let visit = match guest.admit(needs, &request) {
         Ok(visit) => visit,
         Err(fault) => return Problem(fault).into_response(),
     };
-    let call = room::Call::new(guest, request.uri().path().starts_with("/v1/"), visit.clone());
+    let kind = match rpc.map(room::Kind::from) {
+        Some(room::Kind::Stream) => room::Kind::Stream,
+        // Each route bounds its body itself.
+        _ if request.uri().path().starts_with("/v1/") => room::Kind::Laden,
+        _ => room::Kind::Machine,
+    };
+    let call = match room::Call::new(guest, kind, visit.clone()) {
+        Ok(call) => call,
+        Err(crowded) => return Problem(crowded.into()).into_response(),
+    };
+    let squeezed = kind != room::Kind::Stream && request.headers().contains_key(ACCEPT_ENCODING);
+    let beside = if squeezed { COMPRESSOR_BYTES } else { 0 };
     if request.body().is_end_stream()
         && let Err(crowded) = call.work()
     {
@@ -109,7 +126,7 @@ async fn let_in(request: Request, next: Next) -> Response {
     let answer = visit.asks(next.run(request)).await;
     match call.refused().or_else(|| call.work().err()) {
         Some(crowded) => Problem(crowded.into()).into_response(),
-        None => answer.map(|body| Body::new(room::Answered::new(body, call))),
+        None => answer.map(|body| Body::new(room::Answered::new(body, call, beside))),
     }
 }
 

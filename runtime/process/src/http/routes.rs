@@ -72,9 +72,9 @@ impl Route {
     }
 }
 
-/// What a request takes; `None` when everybody may ask.
+/// What a request takes, and the call that it makes; `None` when everybody may ask.
 #[cfg(not(madsim))]
-pub(super) fn needs(request: &Request) -> Option<Needs> {
+pub(super) fn needs(request: &Request) -> Option<(Needs, Option<Rpc>)> {
     let (mut method, path) = (request.method(), request.uri().path());
     if method == Method::HEAD {
         method = &Method::GET;
@@ -86,14 +86,15 @@ pub(super) fn needs(request: &Request) -> Option<Needs> {
     let of = |line: &str| ROUTES.iter().find(|route| route.line == line);
     let route = of(&literal).or_else(|| of(&matched));
     let call = route.and_then(|route| Rpc::named(route.call));
-    match &*matched {
+    let needs = match &*matched {
         // The page looks at everything.
         "POST /v1/login" | "GET /metrics" => Some(Needs::Everything(Role::Read)),
         "POST /v1/logout" => None,
         // Upholds P12.7: whatever was forgotten here, or is written in an odd way, is not for everybody.
         line if call.is_none() && line.contains(" /v1/") => Some(Needs::Everything(Role::Admin)),
         _ => call.map(door::needs),
-    }
+    };
+    Some((needs?, call))
 }
 
 /// All of them.

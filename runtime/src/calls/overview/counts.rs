@@ -211,12 +211,18 @@ impl Counts {
             let counts =
                 |at: &Timestamp| at.as_micros() < end && last.is_none_or(|last| *at <= last);
             let mut after = from.max(next).plus_micros(-1);
-            while let Some(at) = calendars.next_but(after, &except).filter(counts) {
-                if left == 0 {
+            loop {
+                let at = calendars.next_but(after, &except);
+                // Each day that is excluded was asked for too.
+                let days = |at: Timestamp| (at.since(after).as_secs() / 86_400) as usize;
+                let passed = at.map_or(usize::MAX, days).min(except.len());
+                let asked = 1 + passed * expr.split(';').count();
+                let Some(rest) = left.checked_sub(asked) else {
                     self.partial = true;
                     return;
-                }
-                left -= 1;
+                };
+                left = rest;
+                let Some(at) = at.filter(counts) else { break };
                 self.count(at.as_micros(), times);
                 if left.is_multiple_of(TURN) || !except.is_empty() {
                     yield_now().await;

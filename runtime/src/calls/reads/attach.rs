@@ -9,6 +9,7 @@ use dtask_core::id::Token;
 use dtask_core::tail;
 use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
+use tokio::sync::watch;
 use tonic::Streaming;
 
 use super::logs::chunk;
@@ -17,6 +18,9 @@ use crate::calls::forward::{Line, Tasks, marked};
 use crate::calls::{Call, Calls, No, names, odd};
 use crate::host::inbox::Pieces;
 
+/// How far a reader has come, by his latest word.
+type Said = watch::Receiver<u64>;
+
 /// An attached reader's stream.
 pub enum Attachment {
     /// This node leads and relays the worker's output.
@@ -24,7 +28,7 @@ pub enum Attachment {
         /// The output.
         pieces: Pieces,
         /// What the reader says; `None` once it says no more.
-        said: Option<Box<Streaming<v1::AttachLogsRequest>>>,
+        said: Option<Said>,
         /// The next byte that it wants.
         place: u64,
     },
@@ -44,6 +48,7 @@ impl Calls {
         let Ok(Some(mut first)) = said.message().await else {
             return Err(Fault::invalid("task_id", "the first message names the task", ""));
         };
+        let said = listen(said);
         names::lengthen(&mut [&mut first.task_id]);
         self.may_look_at(&first.task_id).await?;
         let (token, place) = (first.execution_id.map(Token), first.offset);
@@ -54,7 +59,11 @@ impl Calls {
         match pieces.next().await {
             Some(Reply::Rejected(rejection)) => match crate::calls::refusal(call, rejection) {
                 No::AskLeader(address) => {
-                    let said = said.filter_map(|said| ready(said.ok()));
+                    let said = stream::unfold(said, |mut said| async move {
+                        said.changed().await.ok()?;
+                        let offset = *said.borrow_and_update();
+                        Some((v1::AttachLogsRequest { offset, ..Default::default() }, said))
+                    });
                     let said = stream::once(ready(first)).chain(said);
                     let read = |mut to: Tasks| async move { to.attach_logs(marked(said)).await };
                     let stream = self.leaders.stream(&address, read).await?;
@@ -67,7 +76,7 @@ impl Calls {
                 // It may have moved while it was waited for.
                 self.may_look_at(&first.task_id).await?;
                 pieces.put_back(piece);
-                Ok(Attachment::Here { pieces, said: Some(Box::new(said)), place })
+                Ok(Attachment::Here { pieces, said: Some(said), place })
             }
             None => Err(Fault::stopping()),
         }
@@ -134,12 +143,29 @@ impl Attachment {
     }
 }
 
+/// Hears a reader at all times, also while he waits for an attempt or does not read: what was left unheard would lie
+/// in his connection, megabytes of it.
+fn listen(mut reader: Streaming<v1::AttachLogsRequest>) -> Said {
+    let (latest, said) = watch::channel(0);
+    tokio::spawn(async move {
+        loop {
+            tokio::select! {
+                biased;
+                () = latest.closed() => return,
+                progress = reader.message() => match progress {
+                    Ok(Some(progress)) => _ = latest.send_replace(progress.offset),
+                    Ok(None) | Err(_) => return,
+                },
+            }
+            // A frame may hold thousands.
+            tokio::task::coop::consume_budget().await;
+        }
+    });
+    said
+}
+
 /// The next piece, while the node is told how far the reader has come.
-async fn hear(
-    pieces: &mut Pieces,
-    said: &mut Option<Box<Streaming<v1::AttachLogsRequest>>>,
-    place: u64,
-) -> Option<Reply> {
+async fn hear(pieces: &mut Pieces, said: &mut Option<Said>, place: u64) -> Option<Reply> {
     loop {
         let Some(more) = said else {
             // It says no more, and reads on: what was handed to it counts as read.
@@ -148,9 +174,9 @@ async fn hear(
         };
         tokio::select! {
             biased;
-            progress = more.message() => match progress {
-                Ok(Some(progress)) => pieces.taken(progress.offset).await,
-                Ok(None) | Err(_) => *said = None,
+            progress = more.changed() => match progress.map(|()| *more.borrow_and_update()) {
+                Ok(offset) => pieces.taken(offset).await,
+                Err(_) => *said = None,
             },
             piece = pieces.next() => return piece,
         }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dtask_core::limits::TOKEN_EVENTS_MAX;
 use dtask_proto::v1;
 use prost::Message as _;
 use tokio::sync::OwnedSemaphorePermit;
@@ -12,6 +13,7 @@ use tonic::Code;
 
 use crate::api::{Fault, Reason};
 use crate::calls::Calls;
+use crate::door;
 
 /// Readers of events on one node: each asks the database ten times a second.
 pub(in crate::calls) const READERS_MAX: usize = 100;
@@ -26,7 +28,8 @@ pub struct EventReader {
     after: u64,
     /// It has to be told that it missed some.
     missed: bool,
-    _place: OwnedSemaphorePermit,
+    /// The node's, and its token's.
+    _places: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
 }
 
 impl Calls {
@@ -38,8 +41,12 @@ impl Calls {
         if self.history.is_none() {
             return Err(Fault::no_history());
         }
-        let Ok(place) = self.event_readers.clone().try_acquire_owned() else {
-            let detail = format!("{READERS_MAX} readers follow events on this node; ask another");
+        let own = door::tab().map(|tab| tab.share.events.clone().try_acquire_owned()).transpose();
+        let (Ok(place), Ok(own)) = (self.event_readers.clone().try_acquire_owned(), own) else {
+            let detail = format!(
+                "{READERS_MAX} readers follow events on this node, or {TOKEN_EVENTS_MAX} with this token; \
+                 ask another"
+            );
             let full = Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail);
             return Err(full.retry_after_ms(1_000));
         };
@@ -50,7 +57,7 @@ impl Calls {
             (Some(seen), Ok(_) | Err(_)) => (seen, false),
             (None, last) => (last?, false),
         };
-        Ok(EventReader { calls: self.clone(), after, missed, _place: place })
+        Ok(EventReader { calls: self.clone(), after, missed, _places: (place, own) })
     }
 }
 

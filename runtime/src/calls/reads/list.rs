@@ -35,6 +35,9 @@ pub(in crate::calls) struct Walk {
     pub(in crate::calls) fingerprint: u32,
 }
 
+/// Rows that are asked for before the page is weighed again: with their tags they may have 16 KiB each.
+const WALKED_AT_ONCE: u32 = 128;
+
 impl Calls {
     /// A page of tasks.
     pub async fn tasks(
@@ -136,7 +139,7 @@ impl Calls {
                 break;
             }
             // A page of full rows may end behind each of them.
-            let limit = if full { 1 } else { left };
+            let limit = if full { 1 } else { left.min(WALKED_AT_ONCE) };
             let question = Request::Tasks {
                 ids: None,
                 filter: Box::new(filter.clone()),

@@ -199,7 +199,12 @@ impl Calls {
         self.has_run(&request.id, request.run, false).await?;
         let id: Box<str> = request.id.as_str().into();
         let question = Request::Wait { id: id.clone(), run: request.run.map(RunNumber) };
-        match tokio::time::timeout(timeout, self.put(call, question)).await {
+        let waited = tokio::time::timeout(timeout, self.put(call, question)).await;
+        if let Some(tab) = crate::door::tab() {
+            // Thousands may be told at once, each with a megabyte.
+            tab.share.pace(1).await;
+        }
+        match waited {
             Ok(Ok(Reply::Task(view))) => {
                 Ok(v1::WaitTaskResponse { done: true, task: Some(views::task(*view)) })
             }

@@ -13,6 +13,12 @@ use crate::calls::forward::{Kind, marked};
 use crate::calls::key::{ID_MAX, Idempotency, REQUEST_ID_OF_BATCH_MAX};
 use crate::calls::turns::takes_a_turn;
 use crate::calls::{Call, Calls, No, names, odd};
+use crate::door::{self, Weight};
+
+/// Wrong tasks of a batch whose faults are all told; of further ones the first is.
+const TOLD_IN_FULL_MAX: usize = 100;
+/// In so many bytes.
+const BRIEF_BYTES_MAX: usize = 300;
 
 impl Calls {
     /// Accepts one task.
@@ -69,6 +75,7 @@ impl Calls {
         mut request: v1::SubmitTasksRequest,
     ) -> Result<v1::SubmitTasksResponse, Fault> {
         check_size(&request).map_err(|fault| self.refused(fault))?;
+        let _weight = weigh(&request).map_err(|fault| self.refused(fault))?;
         names::lengthen_tasks(&mut request.request_id, &mut request.tasks);
         let key = Idempotency::check(&request.request_id, REQUEST_ID_OF_BATCH_MAX)
             .map_err(|fault| self.refused(fault))?;
@@ -136,7 +143,20 @@ impl Calls {
                     tasks.push(task);
                     results.push(Ok(id));
                 }
-                Err(fault) => results.push(Err(self.refused(fault))),
+                Err(mut fault) => {
+                    // A task of a kilobyte may have a hundred faults, and all answers must fit one message.
+                    if results.len() - tasks.len() >= TOLD_IN_FULL_MAX {
+                        fault.0.errors.truncate(1);
+                        fault
+                            .0
+                            .detail
+                            .truncate(fault.0.detail.floor_char_boundary(BRIEF_BYTES_MAX));
+                        fault.0.detail.shrink_to_fit();
+                        fault.0.errors.shrink_to_fit();
+                    }
+                    results.push(Err(self.refused(fault)));
+                    self.turns.wait().await;
+                }
             }
         }
         Ok((tasks, results))
@@ -256,6 +276,25 @@ fn check_size(request: &v1::SubmitTasksRequest) -> Result<(), Fault> {
         return Ok(());
     };
     Err(Fault::new(Code::InvalidArgument, Reason::BatchTooLarge, detail))
+}
+
+fn weigh(request: &v1::SubmitTasksRequest) -> Result<Weight, Fault> {
+    match door::tab() {
+        Some(tab) if tab.share.is_nearly_spent() => Err(share_is_spent()),
+        Some(tab) => Ok(Weight::on(Some(&tab), batch_bytes(request))),
+        None => Ok(Weight::default()),
+    }
+}
+
+/// A task or a step of two bytes on the wire takes a kilobyte once it is read.
+pub(crate) fn batch_bytes(batch: &v1::SubmitTasksRequest) -> usize {
+    batch.tasks.iter().map(|task| size_of_val(task) + size_of_val(&*task.steps)).sum()
+}
+
+/// Why a token may send no further batch for now.
+pub(crate) fn share_is_spent() -> Fault {
+    let detail = "the batches and streams of this token that are under way fill its share; nothing was done: try again";
+    Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail).retry_after_ms(1_000)
 }
 
 fn accepted_one(accepted: v1::SubmitTaskResponse) -> v1::SubmitResult {

@@ -1,0 +1,84 @@
+//! A token in hostile hands takes its share, and no more.
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
+
+use super::Closed;
+
+#[test]
+fn nobody_takes_more_than_his_share() -> Result<()> {
+    let closed = Closed::start()?;
+    let team = |name| closed.bearer(name, &["--role", "submit", "--namespace", name]);
+    let (shop, bank) = (team("shop")?, team("bank")?);
+    reader_who_never_reads(&closed, &shop).with_context(|| closed.cluster.logs())?;
+    team_that_fills_its_namespace(&closed, &shop).with_context(|| closed.cluster.logs())?;
+    for node in closed.cluster.ids() {
+        let (status, said) = closed.http(node, &[&bank], r#"POST /v1/tasks {"type":"t"}"#)?;
+        ensure!(status == 201, "another team is told {said}");
+    }
+    Ok(())
+}
+
+/// A frame of HTTP/2.
+fn frame(kind: u8, flags: u8, stream: u32, data: &[u8]) -> Vec<u8> {
+    [&(data.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), data].concat()
+}
+
+/// A thousand calls of a hundred bytes on one connection without a window, each for a megabyte.
+fn reader_who_never_reads(closed: &Closed, bearer: &str) -> Result<()> {
+    let file = closed.cluster.folder().join("large.json");
+    std::fs::write(
+        &file,
+        json!({"id": "a", "type": "t", "payload": "x".repeat(1_000_000)}).to_string(),
+    )?;
+    let (status, said) =
+        closed.http(1, &[bearer], &format!("POST /v1/tasks @{}", file.display()))?;
+    ensure!(status == 201, "{said}");
+    let headers = [
+        (":method", "POST"),
+        (":scheme", "https"),
+        (":path", "/dtask.v1.TaskService/GetTask"),
+        ("content-type", "application/grpc"),
+        bearer.split_once(": ").context("a header")?,
+    ];
+    let literal = |word: &str| [&[word.len() as u8], word.as_bytes()].concat();
+    let headers =
+        headers.map(|(name, value)| [vec![0], literal(name), literal(value)].concat()).concat();
+    let mut said =
+        [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[0, 4, 0, 0, 0, 0])].concat();
+    for stream in (1..2_000).step_by(2) {
+        said.extend(frame(1, 4, stream, &headers));
+        said.extend(frame(0, 1, stream, b"\0\0\0\0\x03\x0a\x01a"));
+    }
+    let mut line = Command::new("openssl");
+    line.args(["s_client", "-quiet", "-alpn", "h2", "-connect", &closed.cluster.address(1)]);
+    let mut line =
+        line.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    // It may be cut off before it has said all.
+    let _ = line.stdin.as_mut().context("a pipe")?.write_all(&said);
+    let cut = closed.cluster.until("he is cut off", Duration::from_secs(20), |cluster| {
+        Ok(cluster.log_of(1).contains("holds more than its share").then_some(()))
+    });
+    line.kill()?;
+    line.wait()?;
+    cut
+}
+
+fn team_that_fills_its_namespace(closed: &Closed, bearer: &str) -> Result<()> {
+    let file = closed.cluster.folder().join("many.json");
+    let tasks: Vec<_> =
+        (0..5_400).map(|n| json!({"type": "t", "queue": format!("q{n}")})).collect();
+    std::fs::write(&file, json!({ "tasks": tasks }).to_string())?;
+    let (_, said) =
+        closed.http(2, &[bearer], &format!("POST /v1/tasks/batch @{}", file.display()))?;
+    let refused = said.matches("its namespace holds 512 MiB").count();
+    ensure!((100..400).contains(&refused), "{refused} are refused");
+    closed.cluster.until("the doctor names it", Duration::from_secs(30), |_| {
+        let said = closed.say(&closed.proof, &["cluster", "doctor"])?.stdout;
+        Ok(String::from_utf8_lossy(&said).contains("the namespace shop is full").then_some(()))
+    })
+}
