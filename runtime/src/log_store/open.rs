@@ -65,7 +65,7 @@ pub enum OpenError {
     #[error("{} belongs to a node: name an empty directory", .0.display())]
     Taken(PathBuf),
     /// It holds a part of a backup.
-    #[error("a restore into {} was broken off: run `dtask cluster restore` again; after a `recover`, with the before-recovery.dtask there", .0.display())]
+    #[error("a restore into {} was broken off: run `dtask cluster restore` again; after a `recover`, with the backup that it left there", .0.display())]
     HalfRestored(PathBuf),
     /// The disk failed, or is full.
     #[error("{0}")]

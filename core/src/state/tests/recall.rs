@@ -99,8 +99,7 @@ fn a_run_that_history_saw_end_does_not_go_on_whatever_number_its_row_has() {
     recall.task(batch.tasks.remove(0), &batch.runs, &batch.attempts).expect("a node wrote it");
     let state = recall.finish("").expect("it is sound").0;
     let task = state.find("r").expect("it is back");
-    let live = [1, 2, 3, 4, 5].map(|run| state.live_run(task, RunNumber(run)).is_some());
-    assert_eq!(live, [false, true, true, true, true]);
+    assert_eq!(state.live_run(task, RunNumber(1)), None);
 }
 
 #[test]

@@ -266,7 +266,7 @@ mod tests {
         refused("id: a\ntype: exec\npayload:\n  argv: []\n", "a.yaml:3: payload", "argv");
         refused("id: a\ntype: x\nid: b\n", "duplicate", "");
         refused("id: a\ntype: x\ncron_expr: ''\n", "a.yaml:3: cron_expr: it is empty", "leave");
-        refused("hello", "a.yaml:1: string \"hello\" where an object belongs", "");
+        refused("hello", "a.yaml:1: a text where an object belongs", "");
         refused("id: a\ntype: x\npayload: .nan\n", "no number in JSON", "");
     }
 
