@@ -158,6 +158,7 @@ fn listen(mut reader: Streaming<v1::AttachLogsRequest>) -> Said {
                 },
             }
             // A frame may hold thousands.
+            #[cfg(not(madsim))]
             tokio::task::coop::consume_budget().await;
         }
     });
