@@ -119,7 +119,7 @@ pub struct Report {
     pub token: Token,
     /// How.
     pub outcome: AttemptOutcome,
-    /// When the handler started, by the worker's clock; `None` if and only if it never did.
+    /// When the handler started, by the worker's clock; `None` if it never did, or the time is unknown.
     pub started_at: Option<Timestamp>,
     /// When it ended, by the worker's clock.
     pub finished_at: Option<Timestamp>,
@@ -137,6 +137,10 @@ pub struct Report {
     pub again_after_ms: Option<u64>,
     /// The last that the handler saved; `None` leaves the run what it has.
     pub saved: Option<Bytes>,
+    /// With `Failed` alone: the shortest wait before the retry.
+    pub retry_after_ms: Option<u64>,
+    /// The worker knows that it never invoked the handler.
+    pub not_started: bool,
 }
 
 impl Report {
@@ -171,6 +175,8 @@ impl Report {
             self.output = Bytes::new();
         }
         self.again_after_ms = asked.map(|ms| ms.min(limits::DURATION_MS_MAX));
+        let asked = self.retry_after_ms.filter(|_| self.outcome == AttemptOutcome::Failed);
+        self.retry_after_ms = asked.map(|ms| ms.min(limits::DURATION_MS_MAX));
         if self.error.len() > limits::ERROR_BYTES_MAX {
             let cut = self.error.floor_char_boundary(limits::ERROR_BYTES_MAX);
             self.error = self.error[..cut].into();
@@ -302,6 +308,8 @@ pub struct Assignment {
     pub upstreams: Bytes,
     /// What an earlier attempt of the run saved; or empty.
     pub saved: Bytes,
+    /// The IANA time zone of the task's cron schedule; empty if it has none.
+    pub timezone: Box<str>,
 }
 
 impl Assignment {

@@ -23,7 +23,7 @@ pub struct Levels {
 
 impl Levels {
     /// Those of this program.
-    pub const OWN: Self = Self { from: FIRST, to: 1 };
+    pub const OWN: Self = Self { from: FIRST, to: SECOND };
 
     /// Whether a state at `level` can be gone on from.
     pub const fn know(self, level: u32) -> bool {
@@ -34,8 +34,12 @@ impl Levels {
 /// The level at which a new cluster begins.
 pub const FIRST: u32 = 1;
 
+/// The level of release 0.2.0. docs/upgrades.md lists what it changes. Level 1 is frozen: any change to
+/// `apply` or to stored bytes must check for this level.
+pub const SECOND: u32 = 2;
+
 /// A level that no program has: tests and simulators raise a cluster to it, so that raising is
-/// exercised before there is a second one. Its one difference is that the state counts the entries
+/// exercised before the next real level exists. Its one difference is that the state counts the entries
 /// that it applied at this level.
 pub const REHEARSAL: u32 = Levels::OWN.to + 1;
 
@@ -43,6 +47,7 @@ pub const REHEARSAL: u32 = Levels::OWN.to + 1;
 pub const fn release(level: u32) -> &'static str {
     match level {
         FIRST => "0.1.0",
+        SECOND => "0.2.0",
         _ => "the next release",
     }
 }

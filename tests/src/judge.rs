@@ -314,6 +314,7 @@ fn assignment(task: &str, run: u32, token: Token) -> Assignment {
         run_timeout_ms: 0,
         step: "".into(),
         upstreams: Bytes::new(),
+        timezone: Box::default(),
         saved: Bytes::new(),
     }
 }

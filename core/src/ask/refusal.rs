@@ -34,6 +34,20 @@ pub enum Rejection {
     Begun,
     /// A backfill of the task is under way. HTTP 409.
     Backfilling,
+    /// The request needs a higher feature level than the cluster has. HTTP 409.
+    NeedsLevel {
+        /// The feature that was requested, as the subject of a sentence.
+        feature: &'static str,
+        /// The level that introduces the feature.
+        needed: u32,
+        /// The cluster's level.
+        level: u32,
+    },
+    /// The fire time or payload of the run to retry is no longer known. HTTP 409.
+    RunInputUnknown {
+        /// Which input is missing, and what to do instead.
+        detail: Box<str>,
+    },
     /// The task is running and the request did not say to stop it. HTTP 409.
     Running,
     /// A request that only the leader answers reached another node; the host forwards it there.

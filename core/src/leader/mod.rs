@@ -11,6 +11,7 @@ mod failures;
 pub mod firing;
 pub mod history;
 mod plan;
+mod reports;
 mod settle;
 pub mod stamp;
 #[cfg(test)]

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::callers::admission::{Asked, Staged};
-use super::callers::intake;
+use super::callers::{intake, replies};
 use super::dispatch::Floor;
 use super::draft::Origin;
 use super::history::projection::Projection;
@@ -69,7 +69,7 @@ impl Leader {
         Self::mark_waking(at, state, &mut floor);
         self.plan_own(now, at, state, &mut floor, out);
         self.plan_changes((at, may_edit), state, &mut floor, unknown, out);
-        self.plan_creates(at, state, &mut floor);
+        self.plan_creates(at, state, &mut floor, out);
         self.drafts.speak_for(None);
         self.floor = floor;
         self.plan_stored(at, state);
@@ -106,31 +106,6 @@ impl Leader {
             let (release, members) = (member::release(to), self.members.clone());
             let command = Command::RaiseLevel(RaiseLevel { to, release, members });
             self.push(at, &command, Origin::Raise);
-        }
-    }
-
-    fn plan_reports(&mut self, at: Timestamp, state: &State) {
-        for (token, data) in core::mem::take(&mut self.saves) {
-            self.push(at, &Command::Save { token, data: &data }, Origin::Save);
-        }
-        for (session, report) in core::mem::take(&mut self.reports) {
-            let token = report.token;
-            let Some(lease) = self.leases.lease(token) else { continue };
-            let close = Close {
-                slot: lease.target.slot,
-                token,
-                outcome: report.outcome,
-                started_at: report.started_at,
-                finished_at: report.finished_at,
-                exit_code: report.exit_code,
-                retryable: report.retryable,
-                output: &report.output,
-                error: &report.error,
-                tail: &report.tail,
-                again_after_ms: report.again_after_ms,
-            };
-            self.drafts.reaches(state.awaiting(lease.target));
-            self.push(at, &Command::Close(close), Origin::Report { session, token });
         }
     }
 
@@ -335,9 +310,21 @@ impl Leader {
         floor.take_unwanted(&profile.queue, &profile.kind)
     }
 
-    fn plan_creates(&mut self, at: Timestamp, state: &State, floor: &mut Floor) {
+    fn plan_creates(
+        &mut self,
+        at: Timestamp,
+        state: &State,
+        floor: &mut Floor,
+        out: &mut Outbox<Effect>,
+    ) {
         while let Some(staged) = self.admission.pop() {
             let Staged { call, place, task, retry, by } = staged;
+            if let Err(why) = replies::check_level(&task.profile, state) {
+                if let Some((ticket, reply)) = self.admission.answer(call, place, Err(why)) {
+                    out.push(Effect::Answer { ticket, reply });
+                }
+                continue;
+            }
             self.drafts.speak_for(by);
             let (start, status, due) = self.start(&task, at);
             let open = match status {

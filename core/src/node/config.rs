@@ -27,6 +27,9 @@ pub struct NodeConfig {
     /// The feature levels that this program knows (P15.2). Only tests and simulators say others than
     /// [`Levels::OWN`].
     pub levels: Levels,
+    /// Holds the cluster at this feature level, so that nodes can still be rolled back: the node announces
+    /// no higher one. It has no effect once the cluster is above it.
+    pub max_level: u32,
     /// gRPC addresses by `--peer`, for a leader whose own word is not replicated yet.
     pub peers: Vec<(NodeId, Box<str>)>,
     /// How often workers renew.
@@ -61,10 +64,11 @@ pub struct Addresses {
 }
 
 impl NodeConfig {
-    /// What this node says of itself.
-    pub fn member(&self) -> Member {
+    /// What this node announces to a cluster that is at `level`.
+    pub fn member(&self, level: u32) -> Member {
         let Addresses { grpc, http } = self.addresses.clone();
-        Member { grpc, http, levels: self.levels }
+        let Levels { from, to } = self.levels;
+        Member { grpc, http, levels: Levels { from, to: to.min(self.max_level.max(level)) } }
     }
 
     /// The defaults of `limits.rs`.
@@ -77,6 +81,7 @@ impl NodeConfig {
             seed,
             addresses: Addresses::default(),
             levels: Levels::OWN,
+            max_level: u32::MAX,
             peers: Vec::new(),
             lease_heartbeat: limits::LEASE_HEARTBEAT,
             snapshot_log_bytes_min: limits::SNAPSHOT_LOG_BYTES_MIN,

@@ -60,7 +60,7 @@ impl Node {
     /// P3.6, P15.2: tells the leader what there is to know of this node, until that is agreed. The
     /// leader's own word needs no message. raft's ticks wake often enough.
     fn announce(&mut self, now: Now) {
-        let own = self.config.member();
+        let own = self.config.member(self.state.level());
         let agreed = self.state.member(self.config.id) == Some(&own);
         if agreed || own.grpc.is_empty() || now.mono < self.announce_at {
             return;
@@ -256,7 +256,7 @@ impl Node {
         let terms = Terms {
             cluster,
             node: self.config.id,
-            member: self.config.member(),
+            member: self.config.member(self.state.level()),
             heartbeat: self.config.lease_heartbeat,
             inflight_bytes_max: self.config.inflight_bytes_max,
             handout_bytes_max: self.config.handout_bytes_max,

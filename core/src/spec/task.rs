@@ -61,6 +61,12 @@ impl Profile {
         self.conditions.as_deref().unwrap_or(&conditions::NONE)
     }
 
+    /// The feature of this profile that needs the highest feature level, with that level. `None` if every
+    /// release can decode the profile.
+    pub fn newest_feature(&self) -> Option<(&'static str, u32)> {
+        None
+    }
+
     /// Whether its runs consist of steps: those of its table, or one for each worker.
     pub fn has_steps(&self) -> bool {
         *self.kind == *steps::KIND || self.conditions().needs.broadcast

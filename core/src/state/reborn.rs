@@ -69,7 +69,8 @@ impl State {
         entry.push(&Command::Valve { queue: "", pause: Some(note) });
         let gone: alloc::vec::Vec<NodeId> = self.members().collect();
         for node in gone {
-            let levels = Levels::OWN;
+            // A higher level here would raise the restored cluster past `--max-level`.
+            let levels = Levels { from: self.level(), to: self.level() };
             entry.push(&Command::SetAddresses { node, grpc: "", http: "", levels });
         }
         let index = self.applied_index() + 1;

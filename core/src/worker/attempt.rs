@@ -208,6 +208,7 @@ impl Running {
 
     /// The handler has ended: what is reported.
     pub(super) fn report(&mut self, token: Token, now: Timestamp, ending: Ending) -> Report {
+        let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         let mut report = Report {
             token,
             outcome: if ending.succeeded {
@@ -224,10 +225,10 @@ impl Running {
             output: ending.output,
             error: ending.error,
             tail: self.live.tail(),
-            again_after_ms: ending
-                .again_after
-                .map(|span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX)),
+            again_after_ms: ending.again_after.map(millis),
             saved: None,
+            retry_after_ms: ending.retry_after.map(millis),
+            not_started: false,
         };
         // P7.6: what ends after the request ends by the request.
         if let Some(stop) = &self.stop {
@@ -278,6 +279,8 @@ impl Ended {
             tail: Bytes::new(),
             again_after_ms: None,
             saved: None,
+            retry_after_ms: None,
+            not_started: true,
         };
         Self { report, named_from, sent: false, written: 0 }
     }

@@ -104,6 +104,8 @@ pub struct Ending {
     pub error: Box<str>,
     /// Without a success: the handler asks to be run again after so long, at no attempt's cost.
     pub again_after: Option<Duration>,
+    /// With a retryable failure: the shortest wait before the retry. The attempt counts.
+    pub retry_after: Option<Duration>,
 }
 
 impl Ending {
@@ -121,6 +123,7 @@ impl Ending {
             output: Bytes::new(),
             error: error.into(),
             again_after: None,
+            retry_after: None,
         }
     }
 }

@@ -158,6 +158,8 @@ fn rejected(why: &Rejection) -> String {
         Rejection::Forbidden => "refused, the pass does not reach so far".to_owned(),
         Rejection::UpstreamUnknown => "refused, it comes after an unknown task".to_owned(),
         Rejection::Backfilling => "refused, a backfill is under way".to_owned(),
+        Rejection::NeedsLevel { needed, .. } => format!("refused, needs level {needed}"),
+        Rejection::RunInputUnknown { .. } => "refused, the run's input is unknown".to_owned(),
         Rejection::Running => "refused, it is running".to_owned(),
         Rejection::NotLeader { leader: Some((node, _)) } => format!("refused, node {node} leads"),
         Rejection::NotLeader { leader: None } | Rejection::NoLeader => {

@@ -364,6 +364,8 @@ impl Script {
             error: "".into(),
             tail: words.pair("tail").unwrap_or_default().as_bytes().to_vec().into(),
             again_after_ms: None,
+            retry_after_ms: None,
+            not_started: false,
             saved: None,
         };
         self.frame(words.plain(1), WorkerFrame::Reports(vec![report]));

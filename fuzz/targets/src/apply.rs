@@ -5,7 +5,7 @@
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
 use dtask_core::id::IndexKey;
-use dtask_core::member::FIRST;
+use dtask_core::member::Levels;
 use dtask_core::state::command::entry::{EntryRef, Head};
 use dtask_core::state::{Changes, Command, State};
 
@@ -79,7 +79,7 @@ impl Life {
         let parsed = EntryRef::parse(&entry).ok();
         if applied.is_err() {
             let known = Head::of(&entry)
-                .is_some_and(|head| head.version == Head::VERSION && head.level <= FIRST);
+                .is_some_and(|head| head.version == Head::VERSION && head.level <= Levels::OWN.to);
             let first = parsed.and_then(|entry| entry.commands().next());
             let raises = matches!(first, Some(Ok(Command::RaiseLevel(_))));
             assert!(!known || raises, "only an entry of a newer program halts");

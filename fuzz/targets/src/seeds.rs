@@ -283,6 +283,8 @@ fn frames() -> Vec<Seed> {
         error: "exit code 1".into(),
         tail: Bytes::from_static(b"tail"),
         again_after_ms: None,
+        retry_after_ms: None,
+        not_started: false,
         saved: None,
     };
     let data = Bytes::from_static(b"out");
@@ -306,6 +308,7 @@ fn frames() -> Vec<Seed> {
         run_timeout_ms: 60_000,
         step: "".into(),
         upstreams: Bytes::new(),
+        timezone: Box::default(),
         saved: Bytes::new(),
     };
     let leader = [

@@ -266,6 +266,8 @@ impl Bench {
             error: "e".into(),
             tail: Bytes::from_static(b"tail"),
             again_after_ms: None,
+            retry_after_ms: None,
+            not_started: false,
             saved: None,
         })
     }

@@ -325,6 +325,7 @@ impl Life {
                 run_timeout_ms: *u.choose(&[0, 1, 5_000, u64::MAX])?,
                 step: "".into(),
                 upstreams: Bytes::new(),
+                timezone: Box::default(),
                 saved: Bytes::new(),
             });
         }

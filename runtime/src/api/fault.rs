@@ -284,6 +284,18 @@ impl From<Rejection> for Fault {
                 Reason::BackfillUnderWay,
                 "another backfill of the task is under way: wait for its end, or stop it",
             ),
+            Rejection::NeedsLevel { feature, needed, level } => Self::new(
+                Code::FailedPrecondition,
+                Reason::FeatureLevelTooLow,
+                format!(
+                    "{feature} needs feature level {needed}, and the cluster is at level {level}: upgrade \
+                     every scheduler and restart any that has --max-level without it; `dtask cluster \
+                     status` shows which nodes hold the level"
+                ),
+            ),
+            Rejection::RunInputUnknown { detail } => {
+                Self::new(Code::FailedPrecondition, Reason::RunInputUnknown, detail)
+            }
             Rejection::QuorumAtRisk { detail } => {
                 Self::new(Code::FailedPrecondition, Reason::QuorumAtRisk, detail)
             }

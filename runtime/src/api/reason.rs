@@ -42,6 +42,8 @@ reasons! {
     Running = "RUNNING",
     Begun = "BEGUN",
     BackfillUnderWay = "BACKFILL_UNDER_WAY",
+    FeatureLevelTooLow = "FEATURE_LEVEL_TOO_LOW",
+    RunInputUnknown = "RUN_INPUT_UNKNOWN",
     QuorumAtRisk = "QUORUM_AT_RISK",
     RevisionMismatch = "REVISION_MISMATCH",
     IdempotencyKeyReused = "IDEMPOTENCY_KEY_REUSED",

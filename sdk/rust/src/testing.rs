@@ -106,6 +106,7 @@ impl Home {
             connections_max: limits::CONNECTIONS_MAX,
             history: HistoryChoice::Sqlite(self.folder.join("history.db")),
             outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
+            max_level: None,
             proof: None,
             own_certificate: None,
             insecure: false,

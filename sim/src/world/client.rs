@@ -365,6 +365,8 @@ impl World {
             | Rejection::Forbidden
             | Rejection::UpstreamUnknown
             | Rejection::Backfilling
+            | Rejection::NeedsLevel { .. }
+            | Rejection::RunInputUnknown { .. }
             | Rejection::QuorumAtRisk { .. }
             | Rejection::Invalid { .. } => {}
         }

@@ -179,6 +179,8 @@ fn success(given: &Assignment) -> Report {
         error: "".into(),
         tail: Bytes::new(),
         again_after_ms: None,
+        retry_after_ms: None,
+        not_started: false,
         saved: None,
     }
 }

@@ -10,11 +10,13 @@ use super::event::{Event, Fault};
 use super::trace::Probe;
 use crate::check::levels::raises_above;
 
-/// Today's program.
+/// Release 0.1.0.
 const OLD: Levels = Levels { from: FIRST, to: FIRST };
-/// The next release: it goes on from today's state.
+/// This release.
+const CURRENT: Levels = Levels::OWN;
+/// The next release, which opens the state of every earlier one.
 const NEW: Levels = Levels { from: FIRST, to: REHEARSAL };
-/// The one after it, which has forgotten today's.
+/// A release that no longer opens older state.
 const NEXT: Levels = Levels { from: REHEARSAL, to: REHEARSAL };
 
 /// Which programs the nodes run.
@@ -27,13 +29,14 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Draws them: all old, all new, or each its own.
+    /// Draws them: the same release on every node, or a mixture.
     pub(super) fn draw(rng: &mut Rng, profile: Profile, nodes: usize) -> Self {
         if profile == Profile::Calm {
-            return Self { now: vec![OLD; nodes], change_every: 0 };
+            return Self { now: vec![CURRENT; nodes], change_every: 0 };
         }
-        let all = [Some(OLD), Some(NEW), None][rng.below(3) as usize];
-        let mut one = || if rng.chance(1, 2) { OLD } else { NEW };
+        let all =
+            [Some(OLD), Some(CURRENT), Some(CURRENT), Some(NEW), None, None][rng.below(6) as usize];
+        let mut one = || [OLD, CURRENT, CURRENT, NEW][rng.below(4) as usize];
         let now = (0..nodes).map(|_| all.unwrap_or_else(&mut one)).collect();
         Self { now, change_every: maybe(rng, 2_000_000, 30_000_000) }
     }
@@ -42,7 +45,7 @@ impl Programs {
 impl World {
     /// The operator installs another program on a node, and starts it.
     pub(super) fn change_program(&mut self, who: usize) {
-        let levels = [OLD, NEW, NEW, NEXT][self.rng.operator.below(4) as usize];
+        let levels = [OLD, CURRENT, CURRENT, NEW, NEXT][self.rng.operator.below(5) as usize];
         self.install(who, levels);
     }
 

@@ -4,6 +4,7 @@
 use alloc::boxed::Box;
 
 use super::admission::{Asked, Errand};
+use super::replies::check_level;
 use crate::ask::{Rejection, Reply, Seen, Stretch};
 use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
@@ -31,6 +32,9 @@ impl Leader {
         if is_other || seen.revision.is_some_and(|revision| revision > is) {
             let reply = Reply::Rejected(Rejection::Revision { is });
             return out.push(Effect::Answer { ticket, reply });
+        }
+        if let Err(why) = check_level(&task.profile, state) {
+            return out.push(Effect::Answer { ticket, reply: Reply::Rejected(why) });
         }
         let held = state.recurrence(target);
         let recurs = matches!(task.schedule, Schedule::Recurring(_));

@@ -5,6 +5,7 @@ use alloc::format;
 use crate::ask::{Accepted, Rejection, Reply};
 use crate::id::RecordRef;
 use crate::limits;
+use crate::spec::Profile;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Refusal, State};
 use crate::time::Timestamp;
@@ -138,6 +139,24 @@ pub(in crate::leader) fn refused(
             }
         }
     })
+}
+
+/// Refuses a spec that a node at the cluster's level could not decode. Upholds S24.
+pub(in crate::leader) fn check_level(profile: &Profile, state: &State) -> Result<(), Rejection> {
+    match profile.newest_feature() {
+        Some((feature, needed)) => require_level(feature, needed, state),
+        None => Ok(()),
+    }
+}
+
+/// Refuses `feature` until the cluster has reached the level that introduces it.
+pub(in crate::leader) const fn require_level(
+    feature: &'static str,
+    needed: u32,
+    state: &State,
+) -> Result<(), Rejection> {
+    let level = state.level();
+    if level < needed { Err(Rejection::NeedsLevel { feature, needed, level }) } else { Ok(()) }
 }
 
 fn awaited() -> Rejection {

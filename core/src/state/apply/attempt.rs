@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::conditions::alarms::deadline;
 use crate::id::{InstanceId, RecordRef, Token};
 use crate::limits;
+use crate::member::SECOND;
 use crate::rng::mix;
 use crate::spec::{AttemptOutcome, Backoff, Profile, Retry};
 use crate::state::apply::Changes;
@@ -232,9 +233,10 @@ impl State {
     fn by_retries(&self, record: &Record, profile: &Profile, close: &Bounded<'_>) -> Next {
         let stopped = record.has(flag::CANCEL);
         let spent = record.failures >= profile.retry.max_retries;
-        let again = || Next::Retry {
-            wait: self.backoff(&profile.retry, record.serial, record.failures, record.attempts),
-            counts: true,
+        let again = |at_least: i64| {
+            let backoff =
+                self.backoff(&profile.retry, record.serial, record.failures, record.attempts);
+            Next::Retry { wait: backoff.max(at_least), counts: true }
         };
         match close.outcome {
             // A stopped attempt's real outcome counts if it came first.
@@ -248,7 +250,7 @@ impl State {
                 } else if stopped {
                     Next::Finish(TaskStatus::Cancelled)
                 } else {
-                    again()
+                    again(self.requested_wait(&profile.retry, close.told))
                 }
             }
             AttemptOutcome::TimedOut | AttemptOutcome::Lost => {
@@ -258,7 +260,7 @@ impl State {
                 } else if spent {
                     Next::Finish(TaskStatus::Failed)
                 } else {
-                    again()
+                    again(0)
                 }
             }
             AttemptOutcome::Interrupted if stopped => Next::Finish(TaskStatus::Cancelled),
@@ -274,6 +276,14 @@ impl State {
                 Next::Retry { wait: wait_ms as i64 * 1_000, counts: false }
             }
         }
+    }
+
+    /// The shortest wait that a failed attempt asked for, in microseconds, capped by `backoff_max`.
+    fn requested_wait(&self, retry: &Retry, close: &Close<'_>) -> i64 {
+        // The outcome that was reported: an oversized result turns any other into `Failed`.
+        let applies = self.meta.level >= SECOND && close.outcome == AttemptOutcome::Failed;
+        let millis = close.again_after_ms.filter(|_| applies).unwrap_or(0);
+        millis.min(retry.backoff_max_ms).min(limits::DURATION_MS_MAX) as i64 * 1_000
     }
 
     /// The wait before a retry, in microseconds: integers alone, jitter from a keyed hash (P2.1).

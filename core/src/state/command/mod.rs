@@ -446,7 +446,8 @@ pub struct Close<'a> {
     pub error: &'a str,
     /// The tail of the live output.
     pub tail: &'a [u8],
-    /// The handler hands it back, to be tried again after so long.
+    /// With `Interrupted`: the handler asks to run again after this delay. With `Failed`, from level 2
+    /// on: the shortest wait before the retry.
     pub again_after_ms: Option<u64>,
 }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::queues::paused;
 use crate::frame::Assignment;
 use crate::id::{InstanceId, RecordRef, RunNumber, Token};
-use crate::spec::{AttemptOutcome, steps};
+use crate::spec::{AttemptOutcome, Rule, steps};
 use crate::state::State;
 use crate::state::rows::attempts::{Attempt, Ending};
 use crate::state::rows::record::{Hold, Phase, Record, flag};
@@ -423,7 +423,21 @@ impl State {
             step: step.unwrap_or_default().into(),
             upstreams,
             saved: self.courses.at(run.slot.0).map(|it| it.head.saved.clone()).unwrap_or_default(),
+            timezone: self.zone_of(run, id).unwrap_or_default().into(),
         })
+    }
+
+    /// The time zone of the cron schedule that a run or step belongs to. `id` is its task's id.
+    fn zone_of(&self, run: RecordRef, id: &str) -> Option<&str> {
+        let step = if self.courses.is_empty() { None } else { steps::named_by(id) };
+        let task = match step {
+            Some((owner, _)) => self.find(owner)?,
+            None => self.parent_of(run.slot.0)?,
+        };
+        match &self.recurrence(task)?.rule {
+            Rule::Cron { zone, .. } => Some(zone),
+            Rule::Every { .. } => None,
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::{KEY, Rig, create};
 use crate::id::NodeId;
-use crate::member::{FIRST, Levels, REHEARSAL};
+use crate::member::{FIRST, Levels, REHEARSAL, SECOND};
 use crate::state::command::entry::EntryBuilder;
 use crate::state::snapshot::{Loader, SnapshotError};
 use crate::state::{Applied, ApplyError, Changes, Command, RaiseLevel, Refusal, State};
@@ -14,13 +14,13 @@ use crate::time::Timestamp;
 const OLD: Levels = Levels { from: FIRST, to: FIRST };
 const NEW: Levels = Levels { from: FIRST, to: REHEARSAL };
 
-fn announce(node: u64, levels: Levels) -> Command<'static> {
+pub(super) fn announce(node: u64, levels: Levels) -> Command<'static> {
     Command::SetAddresses { node: NodeId(node), grpc: "n:1", http: "", levels }
 }
 
-fn raise(members: &[u64]) -> Command<'static> {
+pub(super) fn raise(members: &[u64]) -> Command<'static> {
     let members = members.iter().copied().map(NodeId).collect();
-    Command::RaiseLevel(RaiseLevel { to: REHEARSAL, release: "9.9.9", members })
+    Command::RaiseLevel(RaiseLevel { to: SECOND, release: "9.9.9", members })
 }
 
 fn entry(level: u32, commands: &[Command<'_>]) -> bytes::Bytes {
@@ -67,7 +67,7 @@ fn the_level_rises_when_every_member_has_announced_it_and_not_before() {
     let late = rig.run(&[Command::Create(create("a")), raise(&[1, 2])]);
     assert_eq!(late[1], Applied::Refused(Refusal::Malformed), "it comes first in its entry");
     assert_eq!((rig.state.level(), rig.one(raise(&[1, 2]))), (FIRST, Applied::Done));
-    assert_eq!((rig.state.level(), rig.one(raise(&[1, 2]))), (REHEARSAL, refused));
+    assert_eq!((rig.state.level(), rig.one(raise(&[1, 2]))), (SECOND, refused));
 }
 
 /// A node goes back to the old program while the raise is on its way (P15.3).
@@ -102,7 +102,7 @@ fn a_snapshot_of_another_level_is_refused_with_the_program_to_use() {
     let data = rig.state.step_snapshot(1 << 20).expect("it is small").data;
     for (levels, words) in [(OLD, "or newer"), (Levels { from: 8, to: 9 }, "once the level")] {
         let refused = Loader::knowing(levels).push(&data).expect_err("it is another level");
-        assert!(matches!(refused, SnapshotError::Level { needed: REHEARSAL, .. }));
+        assert!(matches!(refused, SnapshotError::Level { needed: SECOND, .. }));
         assert!(alloc::format!("{refused}").contains(words), "{refused}");
     }
     let mut loader = Loader::knowing(NEW);

@@ -313,6 +313,8 @@ fn encode_report(report: Report) -> pb::AttemptReport {
         tail: report.tail,
         again_after_ms: report.again_after_ms,
         saved: report.saved,
+        retry_after_ms: report.retry_after_ms,
+        not_started: report.not_started,
     }
 }
 
@@ -338,6 +340,8 @@ fn decode_report(report: pb::AttemptReport) -> Result<Report, FrameError> {
         tail: report.tail,
         again_after_ms: report.again_after_ms,
         saved: report.saved,
+        retry_after_ms: report.retry_after_ms,
+        not_started: report.not_started,
     };
     report.bound();
     Ok(report)
@@ -363,6 +367,7 @@ fn encode_assignment(assignment: Assignment) -> pb::AttemptAssignment {
         step: assignment.step.into(),
         upstreams: assignment.upstreams,
         saved: assignment.saved,
+        timezone: assignment.timezone.into(),
     }
 }
 
@@ -383,6 +388,7 @@ fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, Fr
         step: assignment.step.into(),
         upstreams: assignment.upstreams,
         saved: assignment.saved,
+        timezone: assignment.timezone.into(),
     })
 }
 

@@ -61,6 +61,8 @@ fn report(output: Bytes) -> Report {
         error: "killed".into(),
         tail: Bytes::from_static(b"tail"),
         again_after_ms: None,
+        retry_after_ms: None,
+        not_started: false,
         saved: None,
     }
 }
@@ -88,6 +90,7 @@ fn leader_frames() -> Vec<LeaderFrame> {
             run_timeout_ms: 1_000,
             step: "load".into(),
             upstreams: Bytes::from_static(b"{\"a\":{}}"),
+            timezone: "Europe/Paris".into(),
             saved: Bytes::from_static(b"7"),
         }]),
         LeaderFrame::Renewed { seq: 7, extends: vec![] },

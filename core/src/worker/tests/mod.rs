@@ -187,6 +187,7 @@ fn assignment(token: u64) -> Assignment {
         run_timeout_ms: 3_600_000,
         step: "".into(),
         upstreams: Bytes::new(),
+        timezone: Box::default(),
         saved: Bytes::new(),
     }
 }

@@ -74,6 +74,10 @@ pub(crate) struct ServeArgs {
         value_parser = clap::value_parser!(u64).range(limits::OUTBOX_BYTES_MIN..)
     )]
     history_memory: u64,
+    /// Hold the cluster at this feature level during an upgrade, so that you can still roll back.
+    /// Restart without it to let the level rise
+    #[arg(long, env = "DTASK_MAX_LEVEL", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    max_level: Option<u32>,
     /// A certificate of your own for browsers and other programs, as PEM; renewed files are taken by
     /// themselves
     #[arg(long, env = "DTASK_TLS_CERT", value_name = "FILE", requires = "tls_key")]
@@ -140,6 +144,7 @@ impl ServeArgs {
             connections_max: serve::config::connections(1, 0).map_err(failure)?,
             history,
             outbox_bytes_max: self.history_memory,
+            max_level: self.max_level,
             proof,
             own_certificate: self.tls_cert.zip(self.tls_key),
             insecure: self.insecure,

@@ -358,11 +358,16 @@ fn level(cluster: &v1::Cluster) -> String {
     let next = cluster.level + 1;
     let (ready, older): (Vec<_>, Vec<_>) =
         cluster.nodes.iter().partition(|node| node.level_to.is_some_and(|to| to >= next));
-    if ready.is_empty() || older.is_empty() {
+    let expected = !ready.is_empty() || next <= dtask_core::member::Levels::OWN.to;
+    if !expected || older.is_empty() {
         return cluster.level.to_string();
     }
     let older: Vec<_> = older.iter().map(|node| node.id.to_string()).collect();
-    format!("{} (rises once node {} runs a newer program)", cluster.level, older.join(", "))
+    format!(
+        "{} (held by node {}: an older release, or --max-level)",
+        cluster.level,
+        older.join(", ")
+    )
 }
 
 /// A status in the word of docs/interface.md.

@@ -151,6 +151,7 @@ fn start_nodes(config: &DevConfig) -> Result<(Vec<Running>, Option<Calendar>), S
             connections_max,
             history: HistoryChoice::Sqlite(config.dir.join("history.db")),
             outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
+            max_level: None,
             proof: None,
             own_certificate: None,
             insecure: config.insecure,

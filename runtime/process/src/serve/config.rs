@@ -69,6 +69,8 @@ pub struct ServeConfig {
     pub history: HistoryChoice,
     /// What may wait in memory for it, in bytes.
     pub outbox_bytes_max: u64,
+    /// The feature level at which this node holds the cluster; `None` lets the level rise.
+    pub max_level: Option<u32>,
     /// What makes it a scheduler; `None` leaves the door open.
     pub proof: Option<Proof>,
     /// The organisation's own certificate and its key, for browsers and other programs.
@@ -400,6 +402,7 @@ mod tests {
             connections_max: 1_000,
             history: HistoryChoice::None,
             outbox_bytes_max: dtask_core::limits::OUTBOX_BYTES_MAX,
+            max_level: None,
             proof: None,
             own_certificate: None,
             insecure: false,

@@ -131,6 +131,7 @@ fn start_with(
         addresses: Addresses { grpc: own_grpc.into(), http: own_http.into() },
         peers: config.peers,
         outbox_bytes_max: config.outbox_bytes_max,
+        max_level: config.max_level,
         snapshot_log_bytes_min: config.snapshot_log_bytes_min,
         opened,
         handle,
@@ -197,6 +198,7 @@ struct Parts {
     addresses: Addresses,
     peers: Vec<(NodeId, String)>,
     outbox_bytes_max: u64,
+    max_level: Option<u32>,
     snapshot_log_bytes_min: Option<u64>,
     opened: OpenedLog,
     handle: NodeHandle,
@@ -265,6 +267,7 @@ fn node_config(parts: &Parts, incarnation: Incarnation) -> NodeConfig {
     node.addresses = parts.addresses.clone();
     node.peers = parts.peers.iter().map(|(id, at)| (*id, at.as_str().into())).collect();
     node.outbox_bytes_max = parts.outbox_bytes_max;
+    node.max_level = parts.max_level.unwrap_or(node.max_level);
     if let Some(bytes) = parts.snapshot_log_bytes_min {
         node.snapshot_log_bytes_min = bytes;
     }

@@ -408,6 +408,7 @@ fn ending(status: ExitStatus, output: Bytes, again_after: Option<Duration>) -> E
         output,
         error: error.into(),
         again_after,
+        retry_after: None,
     }
 }
 

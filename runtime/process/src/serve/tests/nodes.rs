@@ -61,6 +61,7 @@ impl Nodes {
             connections_max: 1_000,
             history: HistoryChoice::Sqlite(self.folder.path().join("history.db")),
             outbox_bytes_max: dtask_core::limits::OUTBOX_BYTES_MAX,
+            max_level: None,
             proof: None,
             own_certificate: None,
             insecure: false,

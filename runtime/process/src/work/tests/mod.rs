@@ -22,6 +22,7 @@ fn assignment(token: u64, kind: &str, payload: impl Into<Bytes>) -> Assignment {
         run_timeout_ms: 60_000,
         step: "".into(),
         upstreams: Bytes::new(),
+        timezone: Box::default(),
         saved: Bytes::new(),
     }
 }

@@ -1,0 +1,50 @@
+//! Turns workers' reports and saved data into log commands.
+
+use super::Leader;
+use super::draft::Origin;
+use crate::frame::Report;
+use crate::member::SECOND;
+use crate::spec::AttemptOutcome;
+use crate::state::{Close, Command, State};
+use crate::time::Timestamp;
+
+impl Leader {
+    pub(super) fn plan_reports(&mut self, at: Timestamp, state: &State) {
+        for (token, data) in core::mem::take(&mut self.saves) {
+            self.push(at, &Command::Save { token, data: &data }, Origin::Save);
+        }
+        for (session, report) in core::mem::take(&mut self.reports) {
+            let token = report.token;
+            let Some(lease) = self.leases.lease(token) else { continue };
+            let retry_after_ms = report.retry_after_ms.filter(|_| state.level() >= SECOND);
+            let close = Close {
+                slot: lease.target.slot,
+                token,
+                outcome: report.outcome,
+                started_at: report.started_at.or_else(|| assumed_start(&report, state)),
+                finished_at: report.finished_at,
+                exit_code: report.exit_code,
+                retryable: report.retryable,
+                output: &report.output,
+                error: &report.error,
+                tail: &report.tail,
+                again_after_ms: report.again_after_ms.or(retry_after_ms),
+            };
+            self.drafts.reaches(state.awaiting(lease.target));
+            self.push(at, &Command::Close(close), Origin::Report { session, token });
+        }
+    }
+}
+
+/// The start time to record for an interrupted at-most-once attempt whose report has none.
+///
+/// `apply` runs such a task again only if the `Close` has no start time. A report can lack one for other
+/// reasons, for example when a watchdog speaks for a dead worker. So unless the worker asserts that it never
+/// invoked the handler, the attempt counts as started when it was opened. Upholds S37.
+fn assumed_start(report: &Report, state: &State) -> Option<Timestamp> {
+    if report.outcome != AttemptOutcome::Interrupted || report.not_started {
+        return None;
+    }
+    let attempt = state.open_attempt(report.token)?;
+    state.profile_of(attempt.target)?.conditions().at_most_once.then_some(attempt.opened_at)
+}
