@@ -108,6 +108,8 @@ macro_rules! dialogues {
 
 dialogues!(
     a_task_runs_from_submit_to_result,
+    at_most_once_needs_proof_of_no_start,
+    retry_after_lengthens_the_backoff,
     attached_reader_goes_on_at_the_next_leader,
     attempts_wait_for_a_worker_that_is_behind,
     attempt_sent_again_has_a_full_lease,

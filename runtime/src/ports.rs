@@ -262,6 +262,13 @@ pub trait HistoryRead: Send + Sync + 'static {
     ) -> Rows<'a, Vec<(Box<str>, TaskView)>>;
     /// A page of runs.
     fn runs(&self, query: RunQuery) -> Rows<'_, Vec<RunRow>>;
+    /// One run, with its own payload.
+    fn run<'a>(
+        &'a self,
+        task_id: &'a str,
+        incarnation: u64,
+        run: RunNumber,
+    ) -> Rows<'a, Option<RunRow>>;
     /// The latest runs of each of these tasks, up to `latest` of each, in no order.
     fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> Rows<'_, Vec<RunRow>>;
     /// A page of runs that ended badly.

@@ -32,7 +32,7 @@ export const trigger = (id) => ({
 /** @param {string} id @param {number} [run] @returns {Act} */
 export const retry = (id, run) => ({
   title: run ? `Repeat run ${run} of ${id}?` : `Repeat the latest run of ${id}?`,
-  explains: 'A new run does the same again; the old one stays as it ended.',
+  explains: 'A new run has the same fire time, and the same payload if the run had its own.',
   button: 'Retry',
   wish: {
     method: 'POST',
@@ -46,8 +46,8 @@ export const retry = (id, run) => ({
 export const cancel = (id, run) => ({
   title: run ? `Cancel run ${run} of ${id}?` : `Cancel ${id}?`,
   explains: run
-    ? 'Its command is asked to end, and killed 5 s later.'
-    : 'What runs is stopped, and its schedule ends for good.',
+    ? 'Its command is asked to end, and killed after the grace period.'
+    : 'Unfinished runs are stopped. A schedule does not fire again unless you revive it.',
   button: run ? 'Cancel the run' : 'Cancel the task',
   grave: true,
   wish: {

@@ -12,7 +12,7 @@ use crate::pass::Pass;
 use crate::spec::NewTask;
 use crate::spec::Recalled;
 use crate::state::view::{TaskGlance, TaskStatus, TaskView};
-use crate::state::{Missed, Moment, NewLimits, Wish};
+use crate::state::{Missed, Moment, NewLimits, RunInput, Wish};
 use crate::time::Timestamp;
 
 /// A caller's question.
@@ -117,6 +117,8 @@ pub enum Request {
         retry: bool,
         /// What history tells of it.
         past: Option<Box<StoredTask>>,
+        /// The run to retry as history has it. The shell reads it after `Rejection::RunInputUnknown`.
+        stored_run: Option<Box<RunInput>>,
     },
     /// Remove it: answered `Reply::Task` (as it was), or `Reply::NotLive` as a trigger is.
     Delete {
@@ -142,12 +144,14 @@ pub enum Request {
         /// For people: why.
         note: Box<str>,
     },
-    /// Let a task go on. Answered as an update is.
+    /// Resume a paused task, or revive a cancelled schedule. Answered as a trigger is.
     Resume {
         /// The task's id.
         id: Box<str>,
         /// What becomes of the fire times that have passed.
         missed: Missed,
+        /// The task's row in history, if the task has left memory.
+        past: Option<Box<StoredTask>>,
     },
     /// Make up for fire times of the past, or stop that. Answered as a cancel is.
     Backfill {

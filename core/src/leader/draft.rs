@@ -316,7 +316,10 @@ impl Drafts {
         origin: Origin,
     ) {
         let (builder, origins) = self.room(at, weight(&command));
-        if let Command::Again { past, .. } | Command::DeletePast { past, .. } = &mut command {
+        if let Command::Again { past, .. }
+        | Command::DeletePast { past, .. }
+        | Command::Revive { past, .. } = &mut command
+        {
             past.profile = builder.intern(profile);
         }
         builder.push(&command);
@@ -402,7 +405,7 @@ fn weight(command: &Command<'_>) -> usize {
     match command {
         Command::Create(create) => create_weight(create),
         Command::Again { past, rerun } => past_weight(past) + rerun_weight(rerun),
-        Command::DeletePast { past, .. } => past_weight(past),
+        Command::DeletePast { past, .. } | Command::Revive { past, .. } => past_weight(past),
         Command::Close(close) => {
             NUMBERS + close.output.len() + close.error.len() + close.tail.len()
         }
@@ -441,7 +444,7 @@ fn weight(command: &Command<'_>) -> usize {
 
 fn rerun_weight(rerun: &Rerun<'_>) -> usize {
     rerun.key.map_or(0, |key| key.request.len())
-        + rerun.payload.map_or(0, <[u8]>::len)
+        + rerun.own_payload().map_or(0, <[u8]>::len)
         + rerun.recalled.len()
 }
 

@@ -210,6 +210,11 @@ impl State {
             let Some(schedule) = self.schedules.at(slot) else { continue };
             let children = counts.children.get(&slot).copied().unwrap_or(0);
             demand!(schedule.children == children, "slot {slot} counts {} runs", schedule.children);
+            for (&number, &run) in &schedule.recorded {
+                let head = self.slab.at(run).map(|run| run.body.run_head());
+                let fits = head.is_some_and(|it| it.parent.slot.0 == slot && it.number.0 == number);
+                demand!(fits, "slot {slot} has lost its recorded run {number}");
+            }
             let runs = schedule.live.values().filter_map(|run| self.slab.at(*run));
             let again = runs.filter(|run| run.body.run_head().cause == RunCause::Backfill).count();
             demand!(schedule.backfilling as usize == again, "slot {slot} backfills {again} runs");

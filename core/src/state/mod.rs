@@ -36,8 +36,8 @@ pub use apply::{
     Applied, ApplyError, Changes, Finished, Recall, Recalled, Refusal, Survivor, Tail,
 };
 pub use command::{
-    Backfill, Becomes, By, Close, Command, Create, Fire, Missed, NewLimits, Onward, Open, Passed,
-    Past, RaiseLevel, RequestId, Rerun, Start, Update, Wish,
+    Backfill, Becomes, By, Close, Command, Create, Fire, Missed, NewLimits, Onward, Open, Original,
+    Passed, Past, RaiseLevel, RequestId, Rerun, Start, Update, Wish,
 };
 pub use index::keys::{Behind, KeyId};
 pub use index::queues::QueueId;
@@ -45,6 +45,7 @@ pub use index::ready::{ClassId, ReadyClass, ReadyRun};
 pub use read::due::{DueHand, DueSchedule, OpenAttempt};
 pub use read::lines::{Line, Rest};
 pub use read::queues::{QueueView, TypeView};
+pub use read::retries::{OwnPayload, RunInput};
 pub use read::troubles::{BusySchedule, FailingSchedule};
 pub use read::upcoming::Moment;
 pub use reborn::RebornError;

@@ -250,6 +250,7 @@ impl Script {
                 request,
                 retry: false,
                 past,
+                stored_run: None,
                 recalled: Vec::new(),
             }
         };
@@ -275,7 +276,11 @@ impl Script {
             "rest" => Request::Pause { id, note: "".into() },
             "rouse" => {
                 let run = words.plain.contains(&"missed");
-                Request::Resume { id, missed: if run { Missed::Run } else { Missed::Skip } }
+                Request::Resume {
+                    id,
+                    missed: if run { Missed::Run } else { Missed::Skip },
+                    past: None,
+                }
             }
             // Of a queue; "-" is the whole cluster.
             "hold" | "release" => {
@@ -356,7 +361,7 @@ impl Script {
         let report = Report {
             token: Token(words.plain(2).parse().expect("a token")),
             outcome,
-            started_at: Some(now),
+            started_at: words.pair("started").is_none().then_some(now),
             finished_at: Some(now),
             exit_code: None,
             retryable: true,
@@ -364,8 +369,8 @@ impl Script {
             error: "".into(),
             tail: words.pair("tail").unwrap_or_default().as_bytes().to_vec().into(),
             again_after_ms: None,
-            retry_after_ms: None,
-            not_started: false,
+            retry_after_ms: words.millis("retry_after"),
+            not_started: words.pair("started") == Some("no"),
             saved: None,
         };
         self.frame(words.plain(1), WorkerFrame::Reports(vec![report]));

@@ -128,7 +128,11 @@ impl<'a> Words<'a> {
                 key: "".into(),
                 debounce: None,
                 about: About::default(),
-                conditions: None,
+                conditions: dtask_core::spec::Conditions {
+                    at_most_once: self.pair("delivery").is_some(),
+                    ..Default::default()
+                }
+                .boxed(),
             },
             recalled: Vec::new(),
         }

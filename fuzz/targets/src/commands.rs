@@ -355,7 +355,7 @@ fn rerun(u: &mut Unstructured<'_>) -> Result<Rerun<'static>> {
     };
     let (key, open) = (key(u)?, maybe_instance(u)?);
     let payload = u.ratio(1, 8)?.then_some(&b"its own"[..]);
-    Ok(Rerun { wish, key, open, beside: u.ratio(1, 8)?, payload, recalled: &[] })
+    Ok(Rerun { wish, key, open, beside: u.ratio(1, 8)?, payload, recalled: &[], original: None })
 }
 
 fn key(u: &mut Unstructured<'_>) -> Result<Option<RequestId<'static>>> {

@@ -141,6 +141,7 @@ impl Bench {
                             request: None,
                             retry: false,
                             past: None,
+                            stored_run: None,
                             recalled: Vec::new(),
                         }
                     }

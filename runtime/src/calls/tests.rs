@@ -160,6 +160,15 @@ impl HistoryRead for Moving {
         self.now(Vec::new(), Vec::new())
     }
 
+    fn run<'a>(
+        &'a self,
+        _: &'a str,
+        _: u64,
+        _: dtask_core::id::RunNumber,
+    ) -> Rows<'a, Option<RunRow>> {
+        self.now(None, None)
+    }
+
     fn latest_runs(&self, _: Vec<Box<str>>, _: u32) -> Rows<'_, Vec<RunRow>> {
         self.now(Vec::new(), Vec::new())
     }

@@ -42,13 +42,14 @@ pub(super) fn of(batch: &HistoryBatch) -> BTreeMap<Alike<'_>, Sums> {
     let mut hours: BTreeMap<Alike<'_>, Sums> = BTreeMap::new();
     let millis =
         |from: Timestamp, to: Timestamp| to.since(from).as_millis().min(COUNTED_MS_MAX) as i64;
+    let repeated = batch.repeated_runs();
     for row in batch.attempts.iter().filter(|row| row.view.outcome.is_some()) {
         let view = &row.view;
         let status = word(&OUTCOMES, &view.outcome);
         let key = Alike { at: hour(view.opened_at), status, queue: &row.queue };
         let sums = hours.entry(key).or_default();
         sums.count += 1;
-        if view.attempt == 1 {
+        if view.attempt == 1 && !repeated.contains(&(&*row.task_id, row.run)) {
             sums.wait = sums.wait.saturating_add(millis(view.scheduled_for, view.opened_at));
         }
         let run = view

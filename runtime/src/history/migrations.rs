@@ -28,6 +28,7 @@ const POSTGRES_FILES: &[File] = files!("postgres":
     "0008_tags"
     "0009_audit"
     "0010_retain"
+    "0011_payloads_of_runs"
 );
 
 const SQLITE_FILES: &[File] = files!("sqlite":
@@ -46,6 +47,7 @@ const SQLITE_FILES: &[File] = files!("sqlite":
     "0013_tags"
     "0014_audit"
     "0015_retain"
+    "0016_payloads_of_runs"
 );
 
 /// PostgreSQL's tables.

@@ -19,7 +19,10 @@ pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32) -> Sql {
     let mut sql = Sql::new(String::new());
     for (number, task_id) in task_ids.iter().enumerate() {
         let and = if number == 0 { "" } else { " UNION ALL " };
-        sql.push(format_args!("{and}SELECT * FROM (SELECT {RUNS} FROM runs WHERE task_id = "));
+        sql.push(format_args!(
+            "{and}SELECT * FROM (SELECT {} FROM runs WHERE task_id = ",
+            RUNS.common()
+        ));
         sql.text(task_id.clone()).push(" ORDER BY incarnation DESC, run DESC LIMIT ").push(latest);
         sql.push(format_args!(") AS task{number} WHERE incarnation = coalesce(("));
         sql.push("SELECT newest.incarnation FROM tasks newest WHERE newest.id = ");
@@ -31,7 +34,7 @@ pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32) -> Sql {
 /// A page of runs that ended badly, the latest first.
 pub(super) fn bad_runs(query: &BadRunQuery) -> Sql {
     union(LATEST, query.limit, &query.statuses, |sql, status| {
-        sql.push(format_args!("SELECT {RUNS} FROM runs WHERE {BADLY} AND status = "));
+        sql.push(format_args!("SELECT {} FROM runs WHERE {BADLY} AND status = ", RUNS.common()));
         sql.text(word(&STATUSES, status));
         if let Some(from) = query.from {
             sql.push(" AND scheduled_for >= ").bind(Value::Time(from));

@@ -84,7 +84,7 @@ pub(super) fn opened(token: Token) -> Sql {
 
 /// A page of a task's runs.
 pub(super) fn runs(query: RunQuery) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {RUNS} FROM runs WHERE "));
+    let mut sql = Sql::new(format!("SELECT {} FROM runs WHERE ", RUNS.common()));
     of_task(&mut sql, &query.task_id);
     let (beyond, direction) = sense(query.newest_first);
     if let Some((incarnation, run)) = query.after {
@@ -94,6 +94,17 @@ pub(super) fn runs(query: RunQuery) -> Sql {
     }
     let order = format_args!(" ORDER BY incarnation {direction}, run {direction} LIMIT ");
     sql.push(order).push(query.limit);
+    sql
+}
+
+/// One run with its own payload.
+pub(super) fn run(task_id: &str, incarnation: u64, run: RunNumber) -> Sql {
+    let mut sql = Sql::new(format!(
+        "SELECT {RUNS}, length(payload) AS payload_bytes FROM runs WHERE task_id = "
+    ));
+    sql.bind(Value::Text(task_id.into()));
+    sql.push(" AND incarnation = ").bind(Value::Number(signed(incarnation)));
+    sql.push(" AND run = ").bind(Value::Number(run.0.into()));
     sql
 }
 

@@ -191,6 +191,15 @@ impl<S: Source> HistoryRead for Reader<S> {
         self.all(queries::runs(query), rows::run)
     }
 
+    fn run<'a>(
+        &'a self,
+        task_id: &'a str,
+        incarnation: u64,
+        run: RunNumber,
+    ) -> Rows<'a, Option<RunRow>> {
+        self.first(queries::run(task_id, incarnation, run), rows::run_with_payload)
+    }
+
     fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> Rows<'_, Vec<RunRow>> {
         self.all(overviews::latest_runs(&task_ids, latest), rows::run)
     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::spec::draft::words;
 use dtask_core::spec::{Profile, Recurrence, Retry, Rule};
+use dtask_core::state::OwnPayload;
 use dtask_core::state::outbox::{AttemptRow, RunRow};
 use dtask_core::state::view::{AttemptView, RunView, TaskView, WaitView};
 use dtask_core::time::Timestamp;
@@ -68,6 +69,7 @@ pub(super) fn run(row: &dyn Columns) -> Result<RunRow> {
         task_id: text(row, "task_id")?,
         incarnation: number(row, "incarnation")?,
         queue: Box::default(),
+        payload: OwnPayload::Unrecorded,
         view: RunView {
             run: RunNumber(number(row, "run")?),
             cause: choice(row, "cause", &CAUSES)?,
@@ -81,6 +83,20 @@ pub(super) fn run(row: &dyn Columns) -> Result<RunRow> {
             finished_at: row.time("finished_at")?,
         },
     })
+}
+
+/// A row of `runs` with the run's own payload.
+pub(super) fn run_with_payload(row: &dyn Columns) -> Result<RunRow> {
+    let payload = match row.number("payload_bytes")? {
+        None => OwnPayload::Unrecorded,
+        Some(0) => OwnPayload::Absent,
+        Some(_) => OwnPayload::Given {
+            bytes: bytes(row, "payload")?,
+            kind: text(row, "payload_type")?,
+            queue: text(row, "payload_queue")?,
+        },
+    };
+    Ok(RunRow { payload, ..run(row)? })
 }
 
 /// A row of `execution_logs`.

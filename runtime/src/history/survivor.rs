@@ -212,7 +212,7 @@ impl Survivor {
         let (mut runs, mut from) = (Vec::new(), Some(u64::from(first.0)));
         while let Some(run) = from {
             let rest = format!(" AND run >= {run} ORDER BY run LIMIT {WINDOW}");
-            let page = self.ask(own(&RUNS.to_string(), "runs", rest), rows::run).await?;
+            let page = self.ask(own(&RUNS.common(), "runs", rest), rows::run).await?;
             from = page.get(WINDOW - 1).map(|last| u64::from(last.view.run.0) + 1);
             runs.extend(page);
         }

@@ -5,6 +5,7 @@ use std::fmt;
 
 use dtask_core::spec::draft::words;
 use dtask_core::spec::{Recurrence, Rule};
+use dtask_core::state::OwnPayload;
 use dtask_core::state::outbox::{ActRow, AttemptRow, RunRow, TaskRow};
 use dtask_core::time::Timestamp;
 
@@ -26,7 +27,7 @@ pub(super) struct Table {
 pub(super) struct Column {
     pub name: &'static str,
     pub kind: Kind,
-    /// It stays NULL in a one-shot task that runs at once and was never delayed.
+    /// It stays NULL in a one-shot task that runs at once and was never delayed, or in a scheduled run.
     pub rare: bool,
 }
 
@@ -123,6 +124,9 @@ pub(super) static RUNS: Table = Table {
         column("execution_id", Number),
         column("started_at", Time),
         column("finished_at", Time),
+        rare("payload_type", Text),
+        rare("payload_queue", Text),
+        rare("payload", Bytes),
     ],
     newer: "excluded.change >= runs.change",
 };
@@ -178,6 +182,12 @@ impl Table {
     /// Lists leave the large columns out, so that the databases do not even read them.
     pub(super) fn brief(&self) -> String {
         self.names(|column| column.kind != Bytes)
+    }
+
+    /// The columns that are not rare. Lists of runs select these, so they also work before the leader has
+    /// migrated the database.
+    pub(super) fn common(&self) -> String {
+        self.names(|column| !column.rare)
     }
 
     /// How an insert ends that meets a row which is there.
@@ -335,6 +345,11 @@ pub(super) fn run<'r>(row: &mut impl Values<'r>, run: &'r RunRow) {
     row.maybe(view.retry_of.map(|run| run.0.into()));
     row.maybe(view.token.map(|token| signed(token.0)));
     row.maybe_time(view.started_at).maybe_time(view.finished_at);
+    match &run.payload {
+        OwnPayload::Unrecorded => row.nulls(3),
+        OwnPayload::Absent => row.nulls(2).bytes(&[]),
+        OwnPayload::Given { bytes, kind, queue } => row.text(kind).text(queue).bytes(bytes),
+    };
 }
 
 /// A row of [`ATTEMPTS`].

@@ -13,6 +13,7 @@ use dtask_core::ask::TaskFilter;
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::spec::{AttemptOutcome, Rule};
 use dtask_core::state::Dropped;
+use dtask_core::state::OwnPayload;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
@@ -107,6 +108,7 @@ pub(crate) async fn what_was_stored_is_read_back_whole<B: Backend>() {
         row
     };
     let run = RunRow {
+        payload: OwnPayload::Given { bytes: "own".into(), kind: "exec".into(), queue: "q".into() },
         number: 3,
         task_id: "task-000001".into(),
         incarnation: 1,
@@ -140,8 +142,10 @@ pub(crate) async fn what_was_stored_is_read_back_whole<B: Backend>() {
     for newest_first in [false, true] {
         let query =
             RunQuery { task_id: "task-000001".into(), newest_first, limit: 10, after: None };
-        assert_eq!(reader.runs(query).await, Ok(vec![run.clone()]));
+        let brief = RunRow { payload: OwnPayload::Unrecorded, ..run.clone() };
+        assert_eq!(reader.runs(query).await, Ok(vec![brief]));
     }
+    assert_eq!(reader.run("task-000001", 1, RunNumber(4)).await, Ok(Some(run)));
     // Lists are brief.
     let tasks = reader.tasks(TaskQuery { limit: 10, ..TaskQuery::default() }).await;
     let payloads: Vec<_> = tasks.expect("readable").iter().map(|it| it.payload.len()).collect();

@@ -17,6 +17,7 @@ pub(crate) async fn what_a_deleted_task_did_is_not_shown_of_the_next_with_its_id
     let mut new = one_shot(2);
     new.view.id = old.view.id.clone();
     let run = |incarnation| RunRow {
+        payload: dtask_core::state::OwnPayload::Unrecorded,
         number: incarnation,
         task_id: old.view.id.clone(),
         incarnation,

@@ -281,7 +281,14 @@ fn run_of(task: &TaskRow) -> RunRow {
     let view = task.view.last_run.clone().expect("it ran");
     let (number, incarnation) = (task.number, task.view.serial);
     let (task_id, queue) = (task.view.id.clone(), "".into());
-    RunRow { number, task_id, incarnation, queue, view }
+    RunRow {
+        number,
+        task_id,
+        incarnation,
+        queue,
+        view,
+        payload: dtask_core::state::OwnPayload::Unrecorded,
+    }
 }
 
 /// Every page of the API, with the index that must find it.

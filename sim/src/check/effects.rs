@@ -61,6 +61,14 @@ impl Outside {
             self.started.insert((instance, token)),
             "instance {instance} started token {token} twice"
         );
+        let repeated = ledger.record(attempt.serial).filter(|run| run.repeats);
+        let fire_time = repeated.and_then(|run| run.fire_time);
+        hold!(
+            "S60",
+            fire_time.is_none_or(|time| time == assignment.scheduled_for),
+            "token {token} retries a run of {fire_time:?} with the fire time {}",
+            assignment.scheduled_for
+        );
         self.s17_nothing_starts_after_an_acknowledged_cancel(attempt.serial, assignment)?;
         let key = (assignment.task_id.clone(), assignment.run.0);
         let live = self.live.entry(key).or_default();

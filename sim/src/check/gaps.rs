@@ -51,7 +51,10 @@ impl Departed {
             for row in batch.tasks.iter().filter(|row| row.number <= through) {
                 self.tasks.insert(row.view.serial, row.number);
             }
-            for row in batch.runs.iter().filter(|row| row.number <= through) {
+            // A retry has the fire time of the run that it repeats.
+            for row in
+                batch.runs.iter().filter(|row| row.number <= through && row.view.retry_of.is_none())
+            {
                 self.runs.insert((row.incarnation, row.view.scheduled_for), row.number);
             }
             after = batch.through;
@@ -84,6 +87,7 @@ pub(super) fn trims(entry: &[u8]) -> Vec<Trim> {
         | Command::Trigger { .. }
         | Command::Again { .. }
         | Command::DeletePast { .. }
+        | Command::Revive { .. }
         | Command::Delete { .. }
         | Command::Update(_)
         | Command::Pause { .. }
@@ -153,7 +157,10 @@ impl<'a> Excuses<'a> {
 
     /// The last change of a task's run at a fire time lies in a gap.
     pub fn run(&self, serial: u64, fire_time: Timestamp) -> bool {
-        let is_it = |row: &RunRow| (row.incarnation, row.view.scheduled_for) == (serial, fire_time);
+        let is_it = |row: &RunRow| {
+            (row.incarnation, row.view.scheduled_for) == (serial, fire_time)
+                && row.view.retry_of.is_none()
+        };
         self.covers(self.departed.runs.get(&(serial, fire_time)))
             && !self.held().flat_map(|held| &held.runs).any(is_it)
     }

@@ -290,6 +290,7 @@ impl Books {
                 | Meaning::Edited { .. }
                 | Meaning::EditOvertaken
                 | Meaning::Resumed { .. }
+                | Meaning::Revived
                 | Meaning::PauseMet
                 | Meaning::SkippedAhead
                 | Meaning::Waits(_)

@@ -126,6 +126,16 @@ impl HistoryRead for SimReader {
         })
     }
 
+    fn run<'a>(
+        &'a self,
+        task_id: &'a str,
+        incarnation: u64,
+        run: RunNumber,
+    ) -> Rows<'a, Option<RunRow>> {
+        let task_id: Box<str> = task_id.into();
+        self.read(move |db| db.run((&task_id, incarnation, run)).cloned())
+    }
+
     fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> Rows<'_, Vec<RunRow>> {
         self.read(move |db| {
             let of = |id: Box<str>| {

@@ -177,6 +177,11 @@ impl World {
                     None => return,
                 }
             }
+            Reply::Rejected(Rejection::RunInputUnknown { .. })
+                if self.edge_looks_for_run(node, ticket) =>
+            {
+                return;
+            }
             reply => reply,
         };
         let Some(call) = self.calls.open.get(&ticket) else { return };

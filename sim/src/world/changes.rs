@@ -221,11 +221,16 @@ impl World {
         match change {
             Change::Edit => self.somebody_edits(),
             Change::Pause => {
-                let Some(NewTask { id, .. }) = self.draw_known() else { return };
+                let Some(NewTask { id, schedule, .. }) = self.draw_known() else { return };
                 let rng = &mut self.editors.rng;
                 let missed = if rng.chance(1, 2) { Missed::Skip } else { Missed::Run };
-                let resume = Request::Resume { id: id.clone(), missed };
-                self.for_a_while(Request::Pause { id, note: "to look at it".into() }, resume);
+                let resume = Request::Resume { id: id.clone(), missed, past: None };
+                // A resume also revives a schedule that was cancelled by mistake.
+                let stop = match matches!(schedule, Schedule::Recurring(_)) && rng.chance(1, 3) {
+                    true => Request::Cancel { id, run: None, request: None, retry: false },
+                    false => Request::Pause { id, note: "to look at it".into() },
+                };
+                self.for_a_while(stop, resume);
             }
             Change::Valve => {
                 let place = self.editors.rng.below(3) as usize;
@@ -358,7 +363,7 @@ impl World {
             ledger.valves().map(|queue| Request::Valve { queue: queue.into(), pause: None });
         let tasks = ledger.paused().filter(|task| !self.editors.leaves_tasks && !task.deleted);
         let missed = if self.core.len() == 1 { Missed::Run } else { Missed::Skip };
-        let tasks = tasks.map(|task| Request::Resume { id: task.id.clone(), missed });
+        let tasks = tasks.map(|task| Request::Resume { id: task.id.clone(), missed, past: None });
         let limits = ledger.limited();
         let limits = limits.map(|queue| Request::Limit { queue: queue.into(), new: LIFTED });
         let requests: Vec<Request> =

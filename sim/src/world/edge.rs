@@ -2,7 +2,8 @@
 //! again with what it found (P8.5).
 
 use dtask_core::ask::{Rejection, Reply, Request, StoredTask};
-use dtask_core::id::Ticket;
+use dtask_core::id::{RunNumber, Ticket};
+use dtask_core::state::{RunInput, Wish};
 
 use super::World;
 use super::config::around;
@@ -25,7 +26,9 @@ impl World {
     ) -> Option<Reply> {
         let Some(call) = self.calls.get_mut(ticket) else { return Some(away()) };
         let mut request = call.request.clone();
-        let (Request::Trigger { id, past, .. } | Request::Delete { id, past, .. }) = &mut request
+        let (Request::Trigger { id, past, .. }
+        | Request::Delete { id, past, .. }
+        | Request::Resume { id, past, .. }) = &mut request
         else {
             return Some(Reply::NotLive { stored, ended });
         };
@@ -53,6 +56,31 @@ impl World {
         self.note(node as u32 + 1, "edge reads history", [ticket.0, stored, ended]);
         self.agenda.push(at, Event::Ask(node, ticket, Box::new(request), forwarded));
         None
+    }
+
+    /// The leader does not know the run that `ticket` retries. Asks again if history has it, and tells
+    /// whether it did.
+    pub(super) fn edge_looks_for_run(&mut self, node: usize, ticket: Ticket) -> bool {
+        let Some(call) = self.calls.get_mut(ticket) else { return false };
+        let mut request = call.request.clone();
+        let Request::Trigger { id, wish, stored_run, .. } = &mut request else { return false };
+        let Some(task) = self.history.task(id).map(|row| &row.view) else { return false };
+        let run = match *wish {
+            Wish::Retry(run) => run,
+            Wish::RetryLatest | Wish::Trigger => RunNumber(task.runs_count),
+        };
+        let row = self.history.run((id, task.serial, run));
+        let found =
+            row.map(|row| Box::new(RunInput::of(task.serial, &row.view, row.payload.clone())));
+        if found == *stored_run || call.looks == LOOKS_MAX {
+            return false;
+        }
+        *stored_run = found;
+        call.looks += 1;
+        call.request = request.clone();
+        let at = self.at + 1 + around(&mut self.rng.history, LOOK_MICROS);
+        self.agenda.push(at, Event::Ask(node, ticket, Box::new(request), call.via.is_some()));
+        true
     }
 }
 

@@ -229,6 +229,7 @@ impl World {
             Meaning::Backfilled => Probe::Backfilled,
             Meaning::Rerun { from_history: false } => Probe::RanAgain,
             Meaning::Rerun { from_history: true } => Probe::RanAgainFromHistory,
+            Meaning::Revived => Probe::Revived,
             Meaning::StaleRow => Probe::StaleRow,
             Meaning::CancelledWaiting => Probe::CancelledWaiting,
             Meaning::CancelledRunning => Probe::CancelledRunning,

@@ -32,6 +32,7 @@ impl Client {
             retry: false,
             past,
             recalled: Vec::new(),
+            stored_run: None,
         })
     }
 
@@ -76,9 +77,27 @@ pub(super) fn marked(call: Call) -> Call {
 fn marked_request(request: Request) -> Request {
     match request {
         Request::Submit(tasks) => Request::Resubmit(tasks),
-        Request::Trigger { id, wish, beside, payload, recalled, request, retry: _, past } => {
-            Request::Trigger { id, wish, beside, payload, request, retry: true, past, recalled }
-        }
+        Request::Trigger {
+            id,
+            wish,
+            beside,
+            payload,
+            recalled,
+            request,
+            retry: _,
+            past,
+            stored_run,
+        } => Request::Trigger {
+            id,
+            wish,
+            beside,
+            payload,
+            request,
+            retry: true,
+            past,
+            recalled,
+            stored_run,
+        },
         Request::Cancel { id, run, request, retry: _ } => {
             Request::Cancel { id, run, request, retry: true }
         }

@@ -72,7 +72,13 @@ impl World {
         let ending = if fails {
             let exit_code = Some(1 + rng.below(3) as i32);
             let again_after = polls.then(|| Duration::from_micros(length));
-            Ending { exit_code, again_after, ..Ending::failure("scripted", rng.chance(7, 8)) }
+            let retry_after = (token.0 % 4 == 1).then(|| Duration::from_micros(length * 10));
+            Ending {
+                exit_code,
+                again_after,
+                retry_after,
+                ..Ending::failure("scripted", rng.chance(7, 8))
+            }
         } else {
             Ending::success(Bytes::from(format!("done {token}")))
         };

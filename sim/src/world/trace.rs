@@ -290,6 +290,7 @@ probes! {
     RanAgain = "ended task ran again",
     /// A task that history alone had ran again.
     RanAgainFromHistory = "ended task ran again from history",
+    Revived = "cancelled schedule was revived",
     /// A row of history was older than the log by the time its command was applied.
     StaleRow = "history row was stale",
     /// A caller's node read history to act on an ended task.

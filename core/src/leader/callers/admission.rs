@@ -15,7 +15,7 @@ use crate::limits;
 use crate::pass::{Asker, Pass};
 use crate::spec::upstream::recalled_bytes;
 use crate::spec::{NewTask, Profile, Recalled, Recurrence, Schedule, schedule, steps};
-use crate::state::{Missed, NewLimits, Wish};
+use crate::state::{Missed, NewLimits, RunInput, Wish};
 
 /// When a refused caller should try again: a commit takes less, a full share some of them.
 const FULL_RETRY_MS: u64 = 100;
@@ -66,6 +66,8 @@ pub enum Errand {
         request: Option<Box<str>>,
         /// It was sent before (P8.2).
         retry: bool,
+        /// The run to retry as history has it.
+        stored_run: Option<Box<RunInput>>,
     },
     /// Give it another spec.
     Update {
@@ -368,8 +370,10 @@ fn weight_of(asked: &Asked) -> usize {
     let said = match &asked.change {
         Errand::Update { task, .. } => weight(task),
         Errand::Pause { note } | Errand::Valve { pause: Some(note) } => note.len(),
-        Errand::Rerun { payload, recalled, .. } => {
-            recalled_bytes(recalled) + payload.as_ref().map_or(0, Bytes::len)
+        Errand::Rerun { payload, recalled, stored_run, .. } => {
+            recalled_bytes(recalled)
+                + payload.as_ref().map_or(0, Bytes::len)
+                + stored_run.as_ref().map_or(0, |run| run.bytes())
         }
         Errand::Valve { pause: None }
         | Errand::SkipAhead
@@ -406,6 +410,7 @@ mod tests {
         request: None,
         retry: false,
         recalled: Vec::new(),
+        stored_run: None,
     };
 
     const CANCEL: Errand = Errand::Cancel { run: None, request: None, retry: false };

@@ -8,10 +8,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::admission::{Asked, Errand, recurrence_of, tables_to_judge};
 use super::replies::refused;
+use super::retry::{inputs_to_keep, original};
 use crate::ask::{Rejection, Reply, StoredTask};
 use crate::cursor::Put;
 use crate::effect::Effect;
-use crate::id::RecordRef;
+use crate::id::{RecordRef, Ticket};
 use crate::leader::Leader;
 use crate::leader::dispatch::Floor;
 use crate::leader::draft::Origin;
@@ -21,7 +22,7 @@ use crate::spec::upstream::put_recalled;
 use crate::spec::{schedule, steps};
 use crate::state::command::codec::put_wish;
 use crate::state::view::TaskView;
-use crate::state::{Applied, Backfill, Command, Missed, Past, Refusal, RequestId, Rerun, State};
+use crate::state::{Applied, Backfill, Command, Past, Refusal, RequestId, Rerun, State, Wish};
 use crate::time::Timestamp;
 
 impl Leader {
@@ -136,6 +137,25 @@ impl Leader {
                 self.push(at, &Command::Pause { target, note }, origin);
             }
             Errand::Resume { missed } => {
+                let stopped = state.has_stopped_firing(target).then(|| state.task_view(target));
+                if let Some(view) = stopped.flatten() {
+                    match self.revival(&view, at, state) {
+                        Ok(Some(next)) => {
+                            let past = Box::new(Past::of(&view, state.ended_end()));
+                            let origin =
+                                Origin::Change { ticket, id, was: None, open: None, loose: false };
+                            self.count(&origin);
+                            return self.drafts.past(
+                                at,
+                                &view.profile,
+                                Command::Revive { past, next },
+                                origin,
+                            );
+                        }
+                        Ok(None) => {}
+                        Err(why) => return reject(ticket, why, out),
+                    }
+                }
                 let onward = self.resumed(*missed, target, at, state);
                 let origin = Origin::Change { ticket, id, was: None, open: None, loose: true };
                 self.push(at, &Command::Resume { target, onward }, origin);
@@ -167,6 +187,14 @@ impl Leader {
                 self.push(at, &Command::Backfill(backfill), origin);
             }
             Errand::Rerun { wish, beside, payload, recalled, .. } => {
+                let retried = (*wish != Wish::Trigger).then(|| state.task_brief(target)).flatten();
+                let input = retried.as_ref().map(|task| inputs_to_keep(&change, key, task, state));
+                let input = match input.transpose() {
+                    Ok(input) => input.flatten(),
+                    Err(why) => return reject(ticket, why, out),
+                };
+                let original =
+                    input.as_ref().zip(retried.as_ref()).map(|(input, task)| original(input, task));
                 let mut told = Vec::new();
                 put_recalled(&mut told, recalled);
                 let starts = *beside || state.would_start(target);
@@ -175,8 +203,15 @@ impl Leader {
                 let loose = open.is_none();
                 let origin = Origin::Change { ticket, id, was: None, open, loose };
                 let payload = payload.as_deref();
-                let rerun =
-                    Rerun { wish: *wish, key, open, beside: *beside, payload, recalled: &told };
+                let rerun = Rerun {
+                    wish: *wish,
+                    key,
+                    open,
+                    beside: *beside,
+                    payload,
+                    recalled: &told,
+                    original,
+                };
                 self.push(at, &Command::Trigger { target, rerun }, origin);
             }
             Errand::Delete { cancel } => {
@@ -222,24 +257,42 @@ impl Leader {
         if before_gap && !state.remembers_end(&id, view.serial, past.ended_at) {
             return out.push(Effect::Answer { ticket, reply: Reply::Rejected(Rejection::InGap) });
         }
+        let input = match inputs_to_keep(&change, key(&id, &change), &view, state) {
+            Ok(input) => input,
+            Err(why) => return reject(ticket, why, out),
+        };
+        let original = input.as_ref().map(|input| original(input, &view));
         let (mut open, mut told) = (None, Vec::new());
         let command = match &change {
             Errand::Rerun { wish, beside, payload, recalled, .. } => {
                 put_recalled(&mut told, recalled);
                 open = self.slot_for_new(&view.profile, state, floor);
                 let (key, payload) = (key(&id, &change), payload.as_deref());
-                let rerun =
-                    Rerun { wish: *wish, key, open, beside: *beside, payload, recalled: &told };
+                let rerun = Rerun {
+                    wish: *wish,
+                    key,
+                    open,
+                    beside: *beside,
+                    payload,
+                    recalled: &told,
+                    original,
+                };
                 Command::Again { past, rerun }
             }
             Errand::Delete { cancel } => Command::DeletePast { past, cancel: *cancel },
+            Errand::Resume { .. } => match self.revival(&view, at, state) {
+                Ok(Some(next)) => Command::Revive { past, next },
+                Ok(None) => {
+                    return reject(ticket, Rejection::Terminal { status: view.status }, out);
+                }
+                Err(why) => return reject(ticket, why, out),
+            },
             // What has ended cannot be changed, whatever history tells; a claim has no task.
             Errand::Cancel { .. }
             | Errand::Claim { .. }
             | Errand::Update { .. }
             | Errand::Pause { .. }
             | Errand::Backfill { .. }
-            | Errand::Resume { .. }
             | Errand::Valve { .. }
             | Errand::SkipAhead
             | Errand::Limit { .. }
@@ -319,17 +372,24 @@ impl Leader {
     }
 }
 
+fn reject(ticket: Ticket, why: Rejection, out: &mut Outbox<Effect>) {
+    out.push(Effect::Answer { ticket, reply: Reply::Rejected(why) });
+}
+
 /// What a change takes beyond its bytes: calendars that are asked, and tables by which it is judged.
 fn effort(asked: &Asked, target: Option<RecordRef>, state: &State) -> u32 {
     let new = if let Errand::Update { task, .. } = &asked.change { Some(&**task) } else { None };
     let asks = matches!(
         asked.change,
-        Errand::Update { .. }
-            | Errand::Backfill { range: Some(_), .. }
-            | Errand::Resume { missed: Missed::Skip }
+        Errand::Update { .. } | Errand::Backfill { range: Some(_), .. } | Errand::Resume { .. }
     );
     let held = target.filter(|_| asks).and_then(|task| state.recurrence(task));
     // Its first fire time, and those that have passed.
+    let held = held.or(asked
+        .past
+        .as_ref()
+        .filter(|_| asks)
+        .and_then(|past| past.view.recurrence.as_ref()));
     let calendars = held.into_iter().chain(new.and_then(recurrence_of));
     let calendars = 4 * calendars.map(schedule::cost).sum::<u32>();
     let past = asked.past.as_ref().map(|past| &*past.view.profile);
@@ -349,7 +409,7 @@ fn key<'a>(id: &str, change: &'a Errand) -> Option<RequestId<'a>> {
             said.put_option(*run, |said, run| said.put_u32(run.0));
             (request, *retry)
         }
-        Errand::Rerun { wish, beside, payload, request, retry, recalled: _ } => {
+        Errand::Rerun { wish, beside, payload, request, retry, recalled: _, stored_run: _ } => {
             said.put_u8(2);
             put_wish(&mut said, *wish);
             // Which steps a retry takes over is not its caller's word, and differs when he asks again.

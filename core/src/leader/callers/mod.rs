@@ -7,6 +7,8 @@ pub mod follow;
 pub mod intake;
 mod later;
 pub(super) mod replies;
+mod retry;
+mod revive;
 #[cfg(test)]
 mod tests;
 mod troubles;

@@ -8,6 +8,7 @@ use super::edit::check_payload;
 use super::schedules::recurring::NewRun;
 use crate::id::{RecordRef, RunNumber};
 use crate::limits;
+use crate::member::SECOND;
 use crate::spec::steps;
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
@@ -117,11 +118,12 @@ impl State {
         let Some(rerun) = rerun else { return Ok(()) };
         check_own(past.id)?;
         self.check_live()?;
-        check_payload(rerun.payload)?;
-        repeated_run(rerun.wish, past.runs, |_| false).map(|_| ())
+        check_payload(rerun.own_payload())?;
+        let retry_of = repeated_run(rerun.wish, past.runs, |_| false)?;
+        self.check_original(rerun, retry_of, past.revision)
     }
 
-    fn check_live(&self) -> Result<(), Refusal> {
+    pub(super) fn check_live(&self) -> Result<(), Refusal> {
         if self.live_tasks < limits::LIVE_TASKS_MAX { Ok(()) } else { Err(Refusal::Full) }
     }
 
@@ -185,10 +187,10 @@ impl State {
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
         check_own(self.slab.at(slot).map_or("", |task| task.body.id()))?;
-        let retry_of = self.retried_run(slot, rerun.wish)?;
+        let retry_of = self.retried_run(slot, rerun)?;
         self.check_room()?;
         self.check_live()?;
-        self.check_own_payload(slot, rerun.payload)?;
+        self.check_own_payload(slot, rerun.own_payload())?;
         self.touch(slot);
         self.split_first_run(slot)?;
         let at = self.meta.at;
@@ -203,13 +205,32 @@ impl State {
     }
 
     /// Which ended run a wish repeats.
-    pub(super) fn retried_run(&self, slot: u32, wish: Wish) -> Result<Option<RunNumber>, Refusal> {
-        match self.schedules.at(slot) {
+    pub(super) fn retried_run(
+        &self,
+        slot: u32,
+        rerun: &Rerun<'_>,
+    ) -> Result<Option<RunNumber>, Refusal> {
+        let retry_of = match self.schedules.at(slot) {
             Some(schedule) => {
-                repeated_run(wish, schedule.runs, |run| schedule.live.contains_key(&run))
+                repeated_run(rerun.wish, schedule.runs, |run| schedule.live.contains_key(&run))?
             }
-            None => repeated_run(wish, 1, |_| false),
-        }
+            None => repeated_run(rerun.wish, 1, |_| false)?,
+        };
+        self.check_original(rerun, retry_of, self.revision(slot))?;
+        Ok(retry_of)
+    }
+
+    /// Upholds S60: from level 2 on, a retry carries the fire time and payload of the very run that it repeats.
+    fn check_original(
+        &self,
+        rerun: &Rerun<'_>,
+        retry_of: Option<RunNumber>,
+        revision: u32,
+    ) -> Result<(), Refusal> {
+        let same_run = rerun.original.map(|original| original.run) == retry_of;
+        let edited =
+            rerun.original.is_some_and(|it| it.payload.is_some() && it.revision != revision);
+        if self.meta.level < SECOND || same_run && !edited { Ok(()) } else { Err(Refusal::Stale) }
     }
 
     /// A one-shot is its own run. Before it gets a second one its first becomes a record of its

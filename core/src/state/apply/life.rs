@@ -209,12 +209,14 @@ impl State {
         {
             return;
         }
+        let number = record.has(flag::RUN).then(|| record.body.run_head().number.0);
         self.drop_attempt(record.last_token);
         let parent = self.parent_of(slot);
         self.free(slot);
-        if let Some(parent) = parent {
+        if let Some((parent, number)) = parent.zip(number) {
             if let Some(schedule) = self.schedules.at_mut(parent.slot.0) {
                 schedule.children -= 1;
+                schedule.recorded.remove(&number);
             }
             self.free_if_stored(parent.slot.0, parent.serial.0, through);
         }

@@ -14,6 +14,7 @@ mod life;
 mod parties;
 mod recall;
 mod requests;
+mod revive;
 mod schedules;
 mod stop;
 mod stored;
@@ -67,6 +68,10 @@ impl State {
                     (Ok(Command::RaiseLevel(_)), _) if place > 0 => {
                         Applied::Refused(Refusal::Malformed)
                     }
+                    // Upholds S24: a node of the older release cannot decode it, and refuses it too.
+                    (Ok(command), _) if command.level() > self.meta.level => {
+                        Applied::Refused(Refusal::Malformed)
+                    }
                     (Ok(Command::By(by)), _) => {
                         caller = by;
                         Applied::Done
@@ -112,6 +117,7 @@ impl State {
             Command::DeletePast { past, cancel } => self
                 .come_back(past, None, table)
                 .and_then(|target| self.delete(target, *cancel, changes)),
+            Command::Revive { past, next } => self.revive(past, *next, table),
             Command::Delete { target, cancel } => self.delete(*target, *cancel, changes),
             Command::RegisterInstance { instance, name, lease_ms } => {
                 self.register(*instance, name, *lease_ms)

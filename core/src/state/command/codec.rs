@@ -48,6 +48,7 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
         }
         Command::Again { past, rerun } => put_past(out, past, 1, |out| put_rerun(out, *rerun)),
         Command::DeletePast { past, cancel } => put_past(out, past, 2, |out| out.put_flag(*cancel)),
+        Command::Revive { past, next } => put_past(out, past, 3, |out| out.put_time(*next)),
         Command::Claim { request, content } => {
             out.put_u8(15);
             out.put_text(request);
@@ -231,7 +232,17 @@ pub(super) const OWN: u8 = 9;
 /// The same, before what history tells of those that a run comes after.
 pub(super) const RECALLED: u8 = 0x7f;
 
+/// Precedes all other parts of a rerun: the run that a retry repeats.
+pub(super) const ORIGINAL: u8 = 0x7e;
+
 fn put_rerun(out: &mut Vec<u8>, rerun: Rerun<'_>) {
+    if let Some(original) = rerun.original {
+        out.put_u8(ORIGINAL);
+        out.put_u32(original.run.0);
+        out.put_time(original.scheduled_for);
+        out.put_option(original.payload, Vec::put_bytes);
+        out.put_u32(original.revision);
+    }
     if !rerun.recalled.is_empty() {
         out.put_u8(RECALLED);
         out.put_bytes(rerun.recalled);

@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use super::codec::{OWN, RECALLED, RETRY};
+use super::codec::{ORIGINAL, OWN, RECALLED, RETRY};
 use super::limits::read_limits;
 use crate::cursor::{Cursor, DecodeError};
 use crate::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
@@ -13,8 +13,8 @@ use crate::spec::upstream::read_recalled;
 use crate::state::rows::codec::{read_hand, read_lease, read_run, read_status};
 use crate::state::rows::passes::read_pass;
 use crate::state::{
-    Backfill, By, Close, Command, Create, Fire, Onward, Open, Passed, Past, RaiseLevel, RequestId,
-    Rerun, Start, Update, Wish,
+    Backfill, By, Close, Command, Create, Fire, Onward, Open, Original, Passed, Past, RaiseLevel,
+    RequestId, Rerun, Start, Update, Wish,
 };
 
 /// Reads a command that fills `bytes`.
@@ -150,6 +150,7 @@ fn read_again<'a>(from: &mut Cursor<'a>) -> Result<Command<'a>, DecodeError> {
     Ok(match from.u8()? {
         1 => Command::Again { rerun: read_rerun(from)?, past: past(from)? },
         2 => Command::DeletePast { cancel: from.flag()?, past: past(from)? },
+        3 => Command::Revive { next: from.time()?, past: past(from)? },
         other => return Err(DecodeError::Tag("a deed", other)),
     })
 }
@@ -184,6 +185,16 @@ fn read_past<'a>(
 fn read_rerun<'a>(from: &mut Cursor<'a>) -> Result<Rerun<'a>, DecodeError> {
     let (mut tag, mut beside, mut payload) = (from.u8()?, false, None);
     let mut recalled: &[u8] = &[];
+    let mut original = None;
+    if tag == ORIGINAL {
+        original = Some(Original {
+            run: RunNumber(from.u32()?),
+            scheduled_for: from.time()?,
+            payload: from.option(Cursor::bytes)?,
+            revision: from.u32()?,
+        });
+        tag = from.u8()?;
+    }
     if tag == RECALLED {
         (recalled, tag) = (from.bytes()?, from.u8()?);
         if recalled.is_empty() {
@@ -201,7 +212,7 @@ fn read_rerun<'a>(from: &mut Cursor<'a>) -> Result<Rerun<'a>, DecodeError> {
         other => return Err(DecodeError::Tag("a wish", other)),
     };
     let (key, open) = (from.option(read_key)?, read_instance(from)?);
-    Ok(Rerun { wish, key, open, beside, payload, recalled })
+    Ok(Rerun { wish, key, open, beside, payload, recalled, original })
 }
 
 fn read_close<'a>(from: &mut Cursor<'a>) -> Result<Close<'a>, DecodeError> {

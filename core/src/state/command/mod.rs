@@ -7,14 +7,15 @@ pub mod codec;
 mod decode;
 pub mod entry;
 pub mod limits;
+mod rerun;
 #[cfg(test)]
 mod tests;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
-use crate::member::Levels;
+use crate::id::{InstanceId, NodeId, RecordRef, Serial, Slot, Token};
+use crate::member::{FIRST, Levels, SECOND};
 use crate::pass::Pass;
 use crate::spec::Recalled;
 use crate::spec::{AttemptOutcome, Recurrence};
@@ -22,6 +23,7 @@ use crate::state::view::{BackfillView, RunView, TaskStatus, TaskView};
 use crate::time::Timestamp;
 
 pub use limits::{Becomes, NewLimits};
+pub use rerun::{Original, Rerun, Wish};
 
 /// The id of a request: a second command that carries it changes nothing (P8.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +93,13 @@ pub enum Command<'a> {
         past: Box<Past<'a>>,
         /// Also when it runs again by now.
         cancel: bool,
+    },
+    /// Let a cancelled schedule fire again, with its history. Level 2.
+    Revive {
+        /// The task, which may have left memory.
+        past: Box<Past<'a>>,
+        /// Its next fire time.
+        next: Timestamp,
     },
     /// Give a task another spec.
     Update(Box<Update<'a>>),
@@ -199,6 +208,19 @@ pub enum Command<'a> {
     },
 }
 
+impl Command<'_> {
+    /// The lowest feature level at which every node can decode this command.
+    pub const fn level(&self) -> u32 {
+        let is_new = matches!(
+            self,
+            Self::Revive { .. }
+                | Self::Trigger { rerun: Rerun { original: Some(_), .. }, .. }
+                | Self::Again { rerun: Rerun { original: Some(_), .. }, .. }
+        );
+        if is_new { SECOND } else { FIRST }
+    }
+}
+
 /// A caller whom the commands of an entry name (P12.4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct By<'a> {
@@ -302,35 +324,6 @@ pub enum Start {
         /// The first fire time; `None` when the rule names none.
         next: Option<Timestamp>,
     },
-}
-
-/// A wish for one more run, by hand.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rerun<'a> {
-    /// Of what.
-    pub wish: Wish,
-    /// The caller's request id: a second command that carries it makes no second run (P8.3).
-    pub key: Option<RequestId<'a>>,
-    /// Open at once on this worker if the run becomes ready.
-    pub open: Option<InstanceId>,
-    /// It runs beside the task's other runs, whatever the policy says.
-    pub beside: bool,
-    /// What it carries instead of the task's payload.
-    pub payload: Option<&'a [u8]>,
-    /// As in [`Create`], and as its bytes; empty for nearly all.
-    pub recalled: &'a [u8],
-}
-
-/// What a further run stands for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Wish {
-    /// Itself; a task that only waits for its moment runs now instead.
-    #[default]
-    Trigger,
-    /// The latest run, which has ended.
-    RetryLatest,
-    /// This run, which has ended.
-    Retry(RunNumber),
 }
 
 /// What becomes of the fire times that passed during a pause.

@@ -297,6 +297,12 @@ fn rerun(m: &Material, open: Option<InstanceId>) -> Rerun<'_> {
         beside: m.small[0].is_multiple_of(2),
         payload: own,
         recalled: &[],
+        original: m.small[0].is_multiple_of(3).then_some(crate::state::Original {
+            run: RunNumber(m.small[1]),
+            scheduled_for: Timestamp::from_seconds(m.small[0].into()),
+            payload: m.flag.then_some(m.text.as_bytes()),
+            revision: m.small[0],
+        }),
     }
 }
 
@@ -337,6 +343,9 @@ fn again(m: &Material, profile: u16, open: Option<InstanceId>) -> Command<'_> {
     };
     match m.small[1] % 2 {
         0 => Command::Again { past: Box::new(past), rerun: rerun(m, open) },
+        _ if m.small[0].is_multiple_of(2) => {
+            Command::Revive { next: past.ended_at, past: Box::new(past) }
+        }
         _ => Command::DeletePast { past: Box::new(past), cancel: m.flag },
     }
 }

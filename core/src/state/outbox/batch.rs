@@ -194,8 +194,10 @@ impl State {
         let view = self.run_view(slot)?;
         let (task_id, incarnation) = (task.body.id().into(), task.serial);
         let queue = self.profiles.at(record.profile)?.profile.queue.clone();
-        batch.runs.push(RunRow { number, task_id, incarnation, queue, view });
-        Some(task.body.bytes().len())
+        let payload = self.own_payload(record);
+        let weight = task.body.bytes().len() + payload.bytes();
+        batch.runs.push(RunRow { number, task_id, incarnation, queue, view, payload });
+        Some(weight)
     }
 
     /// An attempt as it is counted by. Only that of a task with several runs names its task: its run's

@@ -1,12 +1,14 @@
 //! Rows for the history database: what a batch of the outbox stands for (P9.1).
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::id::{ClusterId, RunNumber};
+use crate::state::OwnPayload;
 use crate::state::rows::acts::Act;
 use crate::state::rows::meta::Dropped;
-use crate::state::view::{AttemptView, RunView, TaskView};
+use crate::state::view::{AttemptView, RunCause, RunView, TaskView};
 
 /// Rows to be stored in one transaction that also moves the cursor from `after` to `through`.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,6 +31,16 @@ pub struct HistoryBatch {
     pub attempts: Vec<AttemptRow>,
     /// Inserted unless they are there.
     pub acts: Vec<ActRow>,
+}
+
+impl HistoryBatch {
+    /// The runs in this batch that repeat a past fire time: backfills and manual retries. The time since
+    /// their fire time is not a wait.
+    pub fn repeated_runs(&self) -> BTreeSet<(&str, RunNumber)> {
+        let repeats =
+            |row: &&RunRow| matches!(row.view.cause, RunCause::Backfill | RunCause::Retry);
+        self.runs.iter().filter(repeats).map(|row| (&*row.task_id, row.view.run)).collect()
+    }
 }
 
 /// Changes that history will never hold (P9.3, P9.5).
@@ -67,6 +79,8 @@ pub struct RunRow {
     pub queue: Box<str>,
     /// The columns.
     pub view: RunView,
+    /// The payload of a manual run. Lists leave it out.
+    pub payload: OwnPayload,
 }
 
 /// A row of `dtask_audit`.

@@ -3,6 +3,7 @@
 pub(super) mod due;
 pub(super) mod lines;
 pub(super) mod queues;
+pub(super) mod retries;
 mod steps;
 pub(super) mod tasks;
 pub(super) mod troubles;

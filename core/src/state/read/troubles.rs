@@ -76,11 +76,11 @@ impl State {
                 let run = run.filter(|run| !run.body.run_head().beside)?;
                 Some((number, run))
             })?;
-            let passed = schedule.last_fire_time > Some(run.scheduled_for);
+            let passed = schedule.last_fire_time > Some(run.due_since());
             let last = schedule.last_run.as_ref();
             passed.then(|| BusySchedule {
                 id: record.body.id(),
-                since: run.scheduled_for,
+                since: run.due_since(),
                 running: matches!(run.phase, Phase::Running),
                 later: schedule.runs.saturating_sub(number),
                 skips: last.is_some_and(|last| last.status == TaskStatus::Skipped),

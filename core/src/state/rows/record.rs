@@ -109,6 +109,14 @@ impl Record {
         matches!(self.phase, Phase::Ready { .. } | Phase::Behind)
     }
 
+    /// The time from which the run's deadline and lateness count. A manual retry keeps the fire time of the
+    /// run that it repeats, but is due when it is requested.
+    pub(crate) fn due_since(&self) -> Timestamp {
+        let head = self.has(flag::RUN).then(|| self.body.run_head());
+        let repeats = head.is_some_and(|it| it.retry_of.is_some() && it.own_payload.is_some());
+        if repeats { self.created_at } else { self.scheduled_for }
+    }
+
     /// The reference to this record when it lies in `slot`.
     pub(crate) const fn named(&self, slot: u32) -> RecordRef {
         RecordRef { slot: Slot(slot), serial: Serial(self.serial) }
@@ -119,7 +127,8 @@ impl Record {
 ///
 /// A task: id length u16, name length u16, id, name, payload. A run: parent slot u32, parent
 /// serial u64, number u32, cause u8 (with [`BESIDE`]), the run that it repeats u32 (zero for none),
-/// the reason for which it was skipped or, of one that came back from history, why it failed.
+/// with [`RECORDED`] its own payload (length u32, bytes), and the reason for which it was skipped or, of
+/// one that came back from history, why it failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Body(Box<[u8]>);
 
@@ -129,6 +138,9 @@ const RUN_HEAD: usize = 21;
 const CAUSE: usize = 16;
 /// Beside the cause: it neither waits for the task's other runs nor keeps them waiting.
 const BESIDE: u8 = 0x80;
+/// Beside the cause, from level 2 on: a manual run records its own payload, which is empty if it has none.
+/// A retry of the run needs it after the run has ended.
+const RECORDED: u8 = 0x40;
 
 impl Body {
     /// A task's body. Texts are within `limits::NAME_CHARS_MAX`.
@@ -167,13 +179,26 @@ impl Body {
         self
     }
 
+    /// The same run, with a record of its own payload.
+    pub(crate) fn recording(self, payload: &[u8]) -> Self {
+        let (head, reason) = self.0.split_at(RUN_HEAD.min(self.0.len()));
+        let mut out = Vec::with_capacity(self.0.len() + 4 + payload.len());
+        out.raw(head);
+        out.put_bytes(payload);
+        out.raw(reason);
+        if let Some(cause) = out.get_mut(CAUSE) {
+            *cause |= RECORDED;
+        }
+        Self(out.into_boxed_slice())
+    }
+
     /// Takes stored bytes over.
     pub(crate) fn read(bytes: &[u8], run: bool) -> Result<Self, DecodeError> {
         let body = Self(bytes.into());
         let fits = if run {
             bytes.len() >= RUN_HEAD
-                && matches!(bytes[CAUSE] & !BESIDE, 1..=5)
-                && core::str::from_utf8(&bytes[RUN_HEAD..]).is_ok()
+                && matches!(bytes[CAUSE] & !(BESIDE | RECORDED), 1..=5)
+                && core::str::from_utf8(run_tail(bytes)?.1).is_ok()
         } else {
             let mut from = Cursor::new(bytes);
             let (id, name) = (usize::from(from.u16()?), usize::from(from.u16()?));
@@ -232,7 +257,7 @@ impl Body {
         let serial = Serial(from.u64().unwrap_or(0));
         let number = RunNumber(from.u32().unwrap_or(0));
         let byte = from.u8().unwrap_or(0);
-        let cause = match byte & !BESIDE {
+        let cause = match byte & !(BESIDE | RECORDED) {
             1 => RunCause::Submit,
             3 => RunCause::Trigger,
             4 => RunCause::Retry,
@@ -240,16 +265,26 @@ impl Body {
             _ => RunCause::Schedule,
         };
         let retry_of = from.u32().ok().filter(|&run| run > 0).map(RunNumber);
-        let reason = core::str::from_utf8(self.0.get(RUN_HEAD..).unwrap_or(&[])).unwrap_or("");
+        let (own_payload, reason) = run_tail(&self.0).unwrap_or_default();
+        let reason = core::str::from_utf8(reason).unwrap_or("");
         RunHead {
             parent: RecordRef { slot, serial },
             number,
             cause,
             beside: byte & BESIDE != 0,
             retry_of,
+            own_payload,
             reason,
         }
     }
+}
+
+/// The variable part of a child run's body: its recorded payload and its reason.
+fn run_tail(body: &[u8]) -> Result<(Option<&[u8]>, &[u8]), DecodeError> {
+    let mut from = Cursor::new(body);
+    let is_recorded = from.take(RUN_HEAD)?[CAUSE] & RECORDED != 0;
+    let payload = if is_recorded { Some(from.bytes()?) } else { None };
+    Ok((payload, from.take(from.remaining())?))
 }
 
 /// What a child run's body says.
@@ -261,5 +296,8 @@ pub(crate) struct RunHead<'a> {
     /// It neither waits for the task's other runs nor keeps them waiting.
     pub(crate) beside: bool,
     pub(crate) retry_of: Option<RunNumber>,
+    /// The payload that a manual run was given, empty if none. `None` for scheduled runs, and for manual
+    /// runs made at level 1.
+    pub(crate) own_payload: Option<&'a [u8]>,
     pub(crate) reason: &'a str,
 }

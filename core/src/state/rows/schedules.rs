@@ -42,6 +42,8 @@ pub(crate) struct Series {
     pub(crate) backfilling: u32,
     /// Child records in memory, finished ones too. Derived.
     pub(crate) children: u32,
+    /// Slots of the child records that record their payload, by run number. Derived.
+    pub(crate) recorded: BTreeMap<u32, u32>,
 }
 
 impl Series {
@@ -97,6 +99,7 @@ impl Series {
             live: BTreeMap::new(),
             backfilling: 0,
             children: 0,
+            recorded: BTreeMap::new(),
         }
     }
 }

@@ -340,6 +340,9 @@ fn link_runs(state: &mut State, runs: &[u32]) -> Result<(), SnapshotError> {
         match state.schedules.at_mut(parent.slot.0) {
             Some(schedule) if held => {
                 schedule.children += 1;
+                if head.own_payload.is_some() {
+                    schedule.recorded.insert(number, slot);
+                }
                 if !done {
                     schedule.add_live(number, slot, head.cause);
                 }

@@ -156,6 +156,8 @@ impl Model {
             Command::DeletePast { past, cancel } => {
                 self.come_back(past, None).and_then(|target| self.delete(target, *cancel))
             }
+            // The model is at level 1.
+            Command::Revive { .. } => Err(Refusal::Malformed),
             Command::Delete { target, cancel } => self.delete(*target, *cancel),
             Command::RegisterInstance { instance, .. } => {
                 self.instances.insert(*instance, false);

@@ -61,6 +61,11 @@ impl ManyArgs {
         }
     }
 
+    /// The ids on the command line, unless `--yes` or `--dry-run` makes a confirmation needless.
+    pub(super) fn unconfirmed_ids(&self) -> &[String] {
+        if self.yes || self.dry_run { &[] } else { &self.ids }
+    }
+
     /// Acts on all of them.
     ///
     /// # Errors
@@ -90,7 +95,7 @@ impl ManyArgs {
             }
             out::note(&format!("{} to be {}", told(&seen), words.1));
             if !self.yes {
-                confirm(words.0)?;
+                confirm(&format!("{} them?", words.0))?;
             }
             request.dry_run = false;
             request.as_of = Some(seen.as_of);
@@ -159,12 +164,12 @@ fn add(sum: &mut v1::ActOnTasksResponse, some: v1::ActOnTasksResponse) {
 }
 
 /// Asks a person. A script says beforehand that it means it.
-fn confirm(verb: &str) -> Result<(), Failure> {
+pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     let nothing = || Failure::usage("nothing was done");
     if !io::stdin().is_terminal() {
         return Err(nothing().hint("--yes does it without asking"));
     }
-    out::note(&format!("{verb} them? Type yes:"));
+    out::note(&format!("{question} Type yes:"));
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(|_| nothing())?;
     match answer.trim() {

@@ -1,6 +1,7 @@
 //! `dtask task …`
 
 mod attach;
+mod cancelling;
 mod conditions;
 pub(super) mod filter;
 mod logs;
@@ -111,7 +112,7 @@ pub(crate) enum TaskCommand {
         #[arg(long, value_name = "TEXT", default_value = "")]
         note: String,
     },
-    /// Let a paused task go on
+    /// Resume a paused task, or revive a cancelled schedule with its history
     #[command(
         after_help = "Examples:\n  dtask task resume report --missed run\n  dtask task resume --queue mail --yes"
     )]
@@ -123,7 +124,7 @@ pub(crate) enum TaskCommand {
         #[arg(long, value_name = "RULE", default_value = "skip")]
         missed: String,
     },
-    /// End a task, or one run of a recurring task
+    /// Cancel a task, a whole schedule, or one run of it. On a terminal it asks before it ends a schedule
     #[command(
         after_help = "Examples:\n  dtask task cancel report --run 3\n  dtask task cancel --status pending --queue mail"
     )]
@@ -149,7 +150,7 @@ pub(crate) enum TaskCommand {
         #[arg(long, value_name = "RULE")]
         overlap: Option<String>,
     },
-    /// Repeat a run that has ended: the latest one, or a certain one
+    /// Repeat a run that has ended, with its fire time and its own payload: the latest run, or --run
     #[command(
         after_help = "Examples:\n  dtask task retry report --run 3\n  dtask task retry --status failed --queue mail --dry-run"
     )]
@@ -160,8 +161,7 @@ pub(crate) enum TaskCommand {
         /// This run
         #[arg(long, value_name = "N")]
         run: Option<u32>,
-        /// What the new run gets instead of the task's payload: TEXT, @FILE, or - for standard input. One that
-        /// the failed run had of its own was not kept: give it again
+        /// Use this payload instead of the repeated run's: TEXT, @FILE, or - for standard input
         #[arg(long, value_name = "TEXT|@FILE|-")]
         payload: Option<String>,
         /// Run those steps again too that had succeeded
@@ -285,19 +285,7 @@ impl TaskCommand {
                 let task = resume(calls, id, missed).await?;
                 out.show(&task, |task| tables::goes_on(task, super::now()))
             }
-            Self::Cancel { many, run } => {
-                let Some(id) = many.one(run.map(|_| "--run"))? else {
-                    return many.act(calls, out, deed(Act::Cancel)).await;
-                };
-                let task = cancel(calls, id, *run).await?;
-                if run.is_none() && (task.every.is_some() || task.cron_expr.is_some()) {
-                    super::show::out::note(&format!(
-                        "the schedule {id} has ended: it fires no more. --run N stops one run alone, \
-                         and `dtask task pause {id}` lets a schedule rest"
-                    ));
-                }
-                out.show(&task, brief)
-            }
+            Self::Cancel { many, run } => cancelling::run(calls, out, many, *run).await,
             Self::Trigger { id, payload, overlap } => {
                 let payload = own_payload(payload.as_ref())?;
                 let overlap = options::word::<v1::Overlap>("overlap", overlap.as_ref())?;

@@ -9,8 +9,8 @@ use dtask_core::id::RunNumber;
 use dtask_core::limits;
 use dtask_core::spec::home::check_whole_id;
 use dtask_core::spec::steps;
-use dtask_core::state::Wish;
 use dtask_core::state::view::TaskView;
+use dtask_core::state::{RunInput, Wish};
 use dtask_proto::v1;
 use tonic::Code;
 
@@ -105,7 +105,7 @@ impl Calls {
         }
         let (table, recalled) = Box::pin(self.for_further_run(id, wish, own.all_steps)).await?;
         let payload = payload.or(table);
-        let question = |past| Request::Trigger {
+        let question = |past, stored_run| Request::Trigger {
             id: id.into(),
             wish,
             beside,
@@ -114,9 +114,39 @@ impl Calls {
             request: request.clone(),
             retry,
             past,
+            stored_run,
         };
         let remedy = "it runs again on request once that run has ended; wait for it, or cancel it";
-        self.act(call, id, question).await.map_err(|no| no.with(Reason::Running, remedy))
+        // The leader knows recent runs. For an older one it refuses, and is asked again with the stored run.
+        let mut stored_run = None;
+        for _ in 0..=LOOKS_MAX {
+            match self.act(call, id, |past| question(past, stored_run.clone())).await {
+                Err(No::Refused(fault)) if fault.is(Reason::RunInputUnknown) => {
+                    match Box::pin(self.stored_run(id, wish)).await? {
+                        found if found == stored_run => return Err(fault.into()),
+                        found => stored_run = found,
+                    }
+                }
+                done => return done.map_err(|no| no.with(Reason::Running, remedy)),
+            }
+        }
+        Err(Fault::busy("the task kept making new runs; name the run to retry").into())
+    }
+
+    /// The inputs of the run that `wish` repeats, from the history database.
+    async fn stored_run(&self, id: &str, wish: Wish) -> Result<Option<Box<RunInput>>, Fault> {
+        let Some(history) = self.history().await? else { return Ok(None) };
+        let task = self.view(id, false).await?;
+        let run = match wish {
+            Wish::Retry(run) => run,
+            Wish::RetryLatest | Wish::Trigger => RunNumber(task.runs_count),
+        };
+        let is_current = self.level(history, false).await?;
+        match history.run(id, task.serial, run).await.map_err(|away| self.away(&away))? {
+            Some(row) => Ok(Some(Box::new(RunInput::of(task.serial, &row.view, row.payload)))),
+            None if is_current => Ok(None),
+            None => Err(Fault::history_unavailable()),
+        }
     }
 
     /// A run's own payload is checked as the task's was: its type says how. Who acts on the task says
@@ -150,7 +180,7 @@ impl Calls {
     }
 
     /// Asks, and when the task has left memory asks again with what history tells (P8.5).
-    async fn act(
+    pub(super) async fn act(
         &self,
         call: Call,
         id: &str,

@@ -25,7 +25,7 @@ impl Calls {
         mut request: v1::UpdateTaskRequest,
     ) -> Result<v1::Task, Fault> {
         names::lengthen_tasks(&mut String::new(), request.task.as_mut_slice());
-        let remedy = "it stays as it ended; submit a new one";
+        let remedy = "submit a new task, or revive a cancelled schedule with `dtask task resume`";
         let updated =
             self.update(call, &request).await.map_err(|no| no.with(Reason::Terminal, remedy));
         let forward = |mut client: Tasks| async move { client.update_task(marked(request)).await };
@@ -74,7 +74,7 @@ impl Calls {
         self.or_leader(paused, forward).await
     }
 
-    /// Lets a task go on.
+    /// Resumes a paused task, or revives a cancelled schedule.
     pub async fn resume_task(
         &self,
         call: Call,
@@ -82,9 +82,10 @@ impl Calls {
     ) -> Result<v1::Task, Fault> {
         names::lengthen(&mut [&mut request.id]);
         let id = &*request.id;
-        let question = |missed| Request::Resume { id: id.into(), missed };
         let resumed = match missed(request.missed, Missed::Skip) {
-            Ok(missed) => self.act_on_live(call, id, question(missed)).await,
+            Ok(missed) => {
+                self.act(call, id, |past| Request::Resume { id: id.into(), missed, past }).await
+            }
             Err(wrong) => Err(wrong.into()),
         };
         let forward = |mut client: Tasks| async move { client.resume_task(marked(request)).await };

@@ -26,6 +26,7 @@ const ENDS: [TaskStatus; 5] = [
 /// Run `run` of a task, due in that second and ended in its own way.
 fn run(task: &TaskRow, run: u32) -> RunRow {
     RunRow {
+        payload: dtask_core::state::OwnPayload::Unrecorded,
         number: task.number + u64::from(run),
         task_id: task.view.id.clone(),
         incarnation: task.view.serial,

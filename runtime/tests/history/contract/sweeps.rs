@@ -30,6 +30,7 @@ pub(crate) async fn what_has_outlived_its_retain_is_forgotten_and_nothing_else<B
             ..third.last_run.clone().expect("it has run")
         };
         batch.runs.push(RunRow {
+            payload: dtask_core::state::OwnPayload::Unrecorded,
             number: 3,
             task_id: third.id.clone(),
             incarnation: 3,

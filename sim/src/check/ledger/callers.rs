@@ -132,7 +132,9 @@ impl Ledger {
         let tables = match command {
             Command::Create(create) => vec![Some(xxh3_64(create.payload))],
             Command::Again { rerun: Rerun { payload: Some(_), .. }, .. } => Vec::new(),
-            Command::Again { past, .. } | Command::DeletePast { past, .. } => {
+            Command::Again { past, .. }
+            | Command::DeletePast { past, .. }
+            | Command::Revive { past, .. } => {
                 vec![Some(xxh3_64(past.payload))]
             }
             Command::Update(update) => vec![held(&update.target), Some(xxh3_64(update.payload))],
@@ -203,7 +205,9 @@ impl Ledger {
                 let recurs = matches!(create.start, Start::Recurring { .. });
                 new(create.profile, recurs.then(|| create.id.into()))
             }
-            Command::Again { past, .. } | Command::DeletePast { past, .. } => {
+            Command::Again { past, .. }
+            | Command::DeletePast { past, .. }
+            | Command::Revive { past, .. } => {
                 let perhaps = self.find(past.id).map(|(_, task)| task.profile.clone());
                 Wish { perhaps, ..new(past.profile, Some(past.id.into())) }
             }

@@ -56,7 +56,7 @@ pub(super) struct Flows {
 impl Record {
     /// By when it must have ended.
     pub(super) fn deadline(&self) -> Option<Timestamp> {
-        let from = if self.backfilled { self.flow.born } else { self.flow.due };
+        let from = if self.backfilled || self.repeats { self.flow.born } else { self.flow.due };
         Some(from + Duration::from_millis(self.profile.conditions().deadline_ms?))
     }
 
@@ -146,6 +146,9 @@ impl Ledger {
             // That a fire time is the right one is S15's.
             let view = state.run_of(RecordRef { slot: run.slot, serial: Serial(serial) });
             run.flow.due = view.map_or(run.flow.due, |(_, view)| view.scheduled_for);
+            if run.repeats {
+                run.flow.due = run.flow.born;
+            }
             let late = conditions
                 .late_after_ms
                 .is_some_and(|it| run.flow.due + Duration::from_millis(it) <= at);

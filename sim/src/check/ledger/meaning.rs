@@ -70,6 +70,8 @@ pub enum Meaning {
     Repeated,
     /// So was one of a submit whose task has another spec since.
     RepeatedAfterEdit,
+    /// A cancelled schedule fires again.
+    Revived,
     /// A task was given another spec.
     Edited {
         /// One of its runs had begun, and goes on.

@@ -22,6 +22,7 @@ mod reasons;
 mod record;
 mod requests;
 mod reruns;
+mod revivals;
 mod runs;
 mod steps;
 mod stops;
@@ -175,6 +176,9 @@ impl Ledger {
             Command::DeletePast { past, cancel } => {
                 self.of_past(past, answer, |it| it.delete(entry, past.serial.0, *cancel, answer))
             }
+            Command::Revive { past, next } => {
+                self.of_past(past, answer, |it| it.revive(entry, past.serial.0, *next, answer))
+            }
             Command::Delete { target, cancel } => {
                 self.delete(entry, target.serial.0, *cancel, answer)
             }
@@ -309,6 +313,8 @@ impl Ledger {
             Kind::OneShot | Kind::Recurring { .. } | Kind::Again { .. } => None,
         };
         let priority = parent.map_or(0, |task| task.priority);
+        let fire_time =
+            Some(not_before).filter(|at| ![Timestamp::default(), Timestamp::MAX].contains(at));
         let record = Record {
             slot: named.slot,
             id,
@@ -335,6 +341,8 @@ impl Ledger {
             beside: false,
             backfilled: false,
             own: None,
+            fire_time,
+            repeats: false,
             fired_at: Timestamp::default(),
             failures: 0,
             paused: None,

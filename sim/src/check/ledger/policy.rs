@@ -68,7 +68,9 @@ pub(super) fn waits(record: &Record, close: &Close<'_>) -> (i64, i64) {
         }
     };
     let micros = |wait: u64| i64::try_from(wait).unwrap_or(i64::MAX);
-    (micros(least), micros(most))
+    // A failed attempt may ask for a longer wait, up to `backoff_max`.
+    let asked = close.again_after_ms.unwrap_or(0).min(retry.backoff_max_ms) * 1_000;
+    (micros(least.max(asked)), micros(most.max(asked)))
 }
 
 /// S15: a fire time that is on time runs; of the missed ones `skip` runs none, and `fire_once` the

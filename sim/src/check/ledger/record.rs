@@ -116,6 +116,10 @@ pub struct Record {
     pub backfilled: bool,
     /// A hash of the payload that a run has for itself.
     pub own: Option<u64>,
+    /// The time that a user or a schedule named for this run; `None` if it is only when the run was requested.
+    pub fire_time: Option<Timestamp>,
+    /// It is a manual retry, and is due when it is requested.
+    pub repeats: bool,
     /// When it fired last.
     pub fired_at: Timestamp,
     /// Runs of a task that have failed since the last that succeeded.

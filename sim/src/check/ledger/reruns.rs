@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::RecordRef;
-use dtask_core::state::{Applied, Past, Refusal, Rerun};
+use dtask_core::state::{Applied, Past, Refusal, Rerun, Wish};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -63,6 +63,22 @@ impl Ledger {
         Ok(if ended { Meaning::Rerun { from_history: false } } else { Meaning::Triggered })
     }
 
+    /// The fire time and the hash of the own payload that a retry must keep, from the ledger's own record of
+    /// the repeated run. They are compared with what the handler is given (S60, S33).
+    fn inputs_of_repeated_run(&self, serial: u64, wish: Wish) -> (Option<Timestamp>, Option<u64>) {
+        let run = match wish {
+            Wish::Trigger => return (None, None),
+            Wish::RetryLatest => self.runs_of(serial),
+            Wish::Retry(run) => run.0,
+        };
+        let Some(task) = self.records.get(&serial) else { return (None, None) };
+        match task.runs.get((run as usize).wrapping_sub(1)).copied().flatten() {
+            Some(run) => (self.records[&run].fire_time, self.records[&run].own),
+            // The first run of a one-shot is the task itself. An edit may have moved it.
+            None => (task.fire_time.filter(|_| run == 1 && task.revision == 1), None),
+        }
+    }
+
     /// A run that waited for its moment runs now, as the only one.
     fn brought_forward(&mut self, serial: u64, run: RecordRef) -> Verdict {
         let Some(record) = self.records.get_mut(&run.serial.0) else { return Ok(()) };
@@ -90,6 +106,7 @@ impl Ledger {
         run: RecordRef,
         rerun: Rerun<'_>,
     ) -> Verdict {
+        let (fire_time, own) = self.inputs_of_repeated_run(serial, rerun.wish);
         let Some(task) = self.records.get_mut(&serial) else {
             return Err(Violation::new("S8", format!("unknown {serial} is triggered")));
         };
@@ -123,7 +140,8 @@ impl Ledger {
         self.add(run, id, kind, profile, Timestamp::default())?;
         if let Some(run) = self.records.get_mut(&run.serial.0) {
             run.by_hand = true;
-            (run.beside, run.own) = (rerun.beside, rerun.payload.map(xxh3_64));
+            (run.beside, run.own) = (rerun.beside, rerun.payload.map(xxh3_64).or(own));
+            (run.fire_time, run.repeats) = (fire_time, rerun.wish != Wish::Trigger);
         }
         self.number(serial, Some(run.serial.0));
         Ok(())

@@ -140,7 +140,7 @@ impl State {
             late: conditions
                 .url(Event::Late)
                 .filter(|_| untold && unstarted())
-                .map(|_| run.scheduled_for + late_after),
+                .map(|_| run.due_since() + late_after),
         })
     }
 
@@ -174,5 +174,5 @@ impl State {
 pub(in crate::state::apply) fn deadline(run: &Record, profile: &Profile) -> Option<Timestamp> {
     let span = Duration::from_millis(profile.conditions().deadline_ms?);
     let made_up = run.has(flag::RUN) && run.body.run_head().cause == RunCause::Backfill;
-    Some(if made_up { run.created_at } else { run.scheduled_for } + span)
+    Some(if made_up { run.created_at } else { run.due_since() } + span)
 }

@@ -130,7 +130,9 @@ impl State {
                 let profile = table.resolve(self, update.profile)?;
                 (Role::Submit, Reach::Starts(Some(update.target), Some((profile, update.payload))))
             }
-            Command::Again { past, .. } | Command::DeletePast { past, .. } => {
+            Command::Again { past, .. }
+            | Command::DeletePast { past, .. }
+            | Command::Revive { past, .. } => {
                 // It may be back since history told of it, and have moved.
                 let back = self.find(past.id);
                 let profile = table.resolve(self, past.profile)?;
@@ -202,6 +204,7 @@ impl State {
                 let (verb, detail) = wish(rerun);
                 (verb, past.id.into(), detail)
             }
+            Command::Revive { past, .. } => (Verb::Resume, past.id.into(), "after a cancel".into()),
             Command::DeletePast { past, .. } => (Verb::Delete, past.id.into(), nothing()),
             Command::Backfill(backfill) => {
                 let detail = match &backfill.hand {
@@ -260,7 +263,7 @@ fn ids_of<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
         Command::Claim { request, .. } => return [None, Some(request)],
         Command::Create(create) => (Some(create.id), None),
         Command::Again { past, rerun } => (Some(past.id), rerun.key),
-        Command::DeletePast { past, .. } => (Some(past.id), None),
+        Command::DeletePast { past, .. } | Command::Revive { past, .. } => (Some(past.id), None),
         Command::Cancel { key, .. } | Command::Backfill(Backfill { key, .. }) => (None, *key),
         Command::Trigger { rerun, .. } => (None, rerun.key),
         Command::Update(_)
@@ -295,7 +298,7 @@ fn wish(rerun: &Rerun<'_>) -> (Verb, String) {
         Wish::Retry(run) => (Verb::Retry, Some(format!("run {run}"))),
     };
     // Else any command would pass for a run of a task that somebody has reviewed. A table is a node's work.
-    let own = rerun.payload.filter(|own| !steps::is_table(own));
+    let own = rerun.own_payload().filter(|own| !steps::is_table(own));
     let own = own.map(|own| format!("with a payload of its own, of {} bytes", own.len()));
     (verb, run.into_iter().chain(own).collect::<alloc::vec::Vec<_>>().join(", "))
 }

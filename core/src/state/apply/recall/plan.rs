@@ -38,6 +38,8 @@ pub(super) struct Run {
     pub(super) payload: Option<Box<[u8]>>,
     /// Nobody knows what it was to carry, or that was meant for another type or queue: it starts no attempt.
     pub(super) void: bool,
+    /// The payload that a manual run has on record for a later retry.
+    pub(super) recorded: Option<Box<[u8]>>,
 }
 
 /// Whether its runs are records of their own.
@@ -150,6 +152,10 @@ impl Run {
             open: open.cloned().map(Box::new),
             beside: held.is_some_and(|run| run.body.run_head().beside),
             payload: payload.filter(|_| !moved).map(Box::from),
+            recorded: held
+                .and_then(|run| run.body.run_head().own_payload)
+                .filter(|own| own.is_empty() || !moved)
+                .map(Box::from),
             void: unknown || moved && payload.is_some(),
         }
     }

@@ -94,6 +94,10 @@ impl State {
         let (view, parent) = (&run.view, self.slab.at(task).ok_or(FULL)?);
         let why = if run.void { VOID } else { "" };
         let body = Body::run(parent.named(task), view.run, (view.cause, view.retry_of), why);
+        let body = match &run.recorded {
+            Some(own) => body.recording(own),
+            None => body,
+        };
         let slot = self.insert_record(Record {
             created_at: self.meta.at,
             scheduled_for: view.scheduled_for,
@@ -105,6 +109,9 @@ impl State {
         if let Some(schedule) = self.schedules.at_mut(task) {
             schedule.children += 1;
             schedule.add_live(view.run.0, slot, view.cause);
+            if run.recorded.is_some() {
+                schedule.recorded.insert(view.run.0, slot);
+            }
         }
         self.schedules.judge(task);
         if let Some(payload) = &run.payload {

@@ -2,6 +2,8 @@
 
 use crate::id::{InstanceId, RecordRef, RunNumber};
 use crate::limits;
+use crate::member::SECOND;
+use crate::spec::steps;
 use crate::state::apply::Changes;
 use crate::state::apply::attempt::skip_reason;
 use crate::state::rows::record::{Body, Phase, Record, flag};
@@ -25,7 +27,7 @@ pub(in crate::state::apply) struct NewRun<'a> {
 
 impl<'a> NewRun<'a> {
     /// One that somebody asked for.
-    pub(in crate::state::apply) const fn by_hand(
+    pub(in crate::state::apply) fn by_hand(
         rerun: &Rerun<'a>,
         retry_of: Option<RunNumber>,
         at: Timestamp,
@@ -34,8 +36,10 @@ impl<'a> NewRun<'a> {
             Some(_) => RunCause::Retry,
             None => RunCause::Trigger,
         };
-        let Rerun { beside, payload, recalled, .. } = *rerun;
-        Self { cause, retry_of, scheduled_for: at, skip: None, beside, payload, recalled }
+        let Rerun { beside, recalled, original, .. } = *rerun;
+        let scheduled_for = original.map_or(at, |original| original.scheduled_for);
+        let payload = rerun.own_payload();
+        Self { cause, retry_of, scheduled_for, skip: None, beside, payload, recalled }
     }
 
     /// One of a fire time; `skip` says why it does not run.
@@ -152,13 +156,13 @@ impl State {
                 if let Some(only) = self.only_run(slot) {
                     return self.trigger(only, rerun, changes);
                 }
-                let retry_of = self.retried_run(slot, wish)?;
+                let retry_of = self.retried_run(slot, rerun)?;
                 let unfinished = self.schedules.at(slot).map_or(0, |it| it.live.len());
                 if unfinished >= limits::UNFINISHED_RUNS_MAX {
                     return Err(Refusal::Full);
                 }
                 self.check_room()?;
-                self.check_own_payload(slot, payload)?;
+                self.check_own_payload(slot, rerun.own_payload())?;
                 self.touch(slot);
                 let new = NewRun::by_hand(rerun, retry_of, self.meta.at);
                 self.new_run(target, &new, open, changes)
@@ -192,6 +196,11 @@ impl State {
         let number = RunNumber(schedule.runs);
         let at = self.meta.at;
         let body = Body::run(task, number, (new.cause, new.retry_of), new.skip.unwrap_or(""));
+        let is_manual = matches!(new.cause, RunCause::Trigger | RunCause::Retry);
+        let records = is_manual && self.meta.level >= SECOND;
+        // A table of steps is computed again for each retry.
+        let own = new.payload.filter(|payload| !steps::is_table(payload)).unwrap_or_default();
+        let body = if records { body.recording(own) } else { body };
         let slot = self.insert_record(Record {
             serial: 0,
             change: 0,
@@ -210,6 +219,9 @@ impl State {
         if let Some(schedule) = self.schedules.at_mut(parent) {
             schedule.children += 1;
             schedule.add_live(number.0, slot, new.cause);
+            if records {
+                schedule.recorded.insert(number.0, slot);
+            }
         }
         self.schedules.judge(parent);
         if new.skip.is_some() {

@@ -356,6 +356,7 @@ fn rerun((number, request): (u8, u8), open: Option<InstanceId>, ids: &[String]) 
         beside: request == 3,
         payload: own,
         recalled: &[],
+        original: None,
     }
 }
 

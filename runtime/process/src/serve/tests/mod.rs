@@ -12,6 +12,7 @@ mod many;
 mod nodes;
 mod overview;
 mod reruns;
+mod retries;
 mod schedules;
 mod surface;
 mod workers;

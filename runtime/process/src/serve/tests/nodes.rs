@@ -27,18 +27,29 @@ pub(super) struct Nodes {
     addresses: Vec<(SocketAddr, SocketAddr)>,
     nodes: Vec<Option<Running>>,
     snapshot_log_bytes_min: Option<u64>,
+    /// `--max-level` of the nodes that start from now on.
+    pub(super) max_level: Option<u32>,
 }
 
 impl Nodes {
     /// `count` nodes that know each other.
     pub(super) fn start(count: usize, snapshot_log_bytes_min: Option<u64>) -> Self {
+        Self::start_held(count, snapshot_log_bytes_min, None)
+    }
+
+    /// The same, held at a feature level.
+    pub(super) fn start_held(
+        count: usize,
+        snapshot_log_bytes_min: Option<u64>,
+        max_level: Option<u32>,
+    ) -> Self {
         let socket = || TcpListener::bind("127.0.0.1:0").expect("a free port");
         let sockets: Vec<_> = (0..count).map(|_| (socket(), socket())).collect();
         let address = |socket: &TcpListener| socket.local_addr().expect("it is bound");
         let addresses = sockets.iter().map(|(grpc, http)| (address(grpc), address(http))).collect();
         let folder = tempfile::tempdir().expect("a temporary directory");
         let nodes = (0..count).map(|_| None).collect();
-        let mut cluster = Self { folder, addresses, nodes, snapshot_log_bytes_min };
+        let mut cluster = Self { folder, addresses, nodes, snapshot_log_bytes_min, max_level };
         for (at, (grpc, http)) in sockets.into_iter().enumerate() {
             cluster.begin(at, Listen::Bound(grpc), Listen::Bound(http));
         }
@@ -61,7 +72,7 @@ impl Nodes {
             connections_max: 1_000,
             history: HistoryChoice::Sqlite(self.folder.path().join("history.db")),
             outbox_bytes_max: dtask_core::limits::OUTBOX_BYTES_MAX,
-            max_level: None,
+            max_level: self.max_level,
             proof: None,
             own_certificate: None,
             insecure: false,
@@ -174,7 +185,8 @@ impl Nodes {
         tokio::time::timeout(PATIENCE, asking).await.unwrap_or_else(|_| panic!("never: {what}"))
     }
 
-    /// A worker of type `noop`, of `hello`, which writes to its log, of `fails`, and of `stays`, which
+    /// A worker of type `noop`, of `hello`, which writes to its log, of `fails`, of `echo`, which returns
+    /// its payload and time zone, and of `stays`, which
     /// runs until it is stopped. It ends with the sender.
     pub(super) fn worker(&self) -> oneshot::Sender<()> {
         let (stop, stopping) = oneshot::channel::<()>();
@@ -187,6 +199,12 @@ impl Nodes {
         let handlers = handlers
             .and_then(|all| {
                 all.function("fails", async |_| Err(work::TaskError::fatal("disk full")))
+            })
+            .and_then(|all| {
+                all.function("echo", async |task: work::TaskHandle| {
+                    let dtask_core::frame::Assignment { payload, timezone, .. } = &*task.assignment;
+                    Ok(format!("{} {timezone}", String::from_utf8_lossy(payload)).into())
+                })
             })
             .and_then(|all| {
                 all.function("stays", async |mut task: work::TaskHandle| {

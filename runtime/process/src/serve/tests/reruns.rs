@@ -12,7 +12,7 @@ use super::nodes::{Nodes, answered, submit, task};
 type Tasks = TaskServiceClient<Channel>;
 
 /// Until history has everything, so that what has ended is in memory no more.
-async fn stored(cluster: &Nodes) {
+pub(super) async fn stored(cluster: &Nodes) {
     cluster
         .until("history comes level", async || {
             (cluster.view(0).await.history_lag == 0).then_some(())
@@ -20,7 +20,7 @@ async fn stored(cluster: &Nodes) {
         .await;
 }
 
-async fn ended(cluster: &Nodes, client: &mut Tasks, id: &str) -> v1::Task {
+pub(super) async fn ended(cluster: &Nodes, client: &mut Tasks, id: &str) -> v1::Task {
     let wait = v1::WaitTaskRequest { id: id.to_owned(), run: None, timeout: Some(60_000) };
     let waited = answered(async || client.wait_task(wait.clone()).await).await;
     let waited = waited.expect("it is known");
@@ -29,12 +29,12 @@ async fn ended(cluster: &Nodes, client: &mut Tasks, id: &str) -> v1::Task {
     waited.task.expect("a task")
 }
 
-fn retry(id: &str, run: Option<u32>, request_id: &str) -> v1::RetryTaskRequest {
+pub(super) fn retry(id: &str, run: Option<u32>, request_id: &str) -> v1::RetryTaskRequest {
     let (id, request_id) = (id.to_owned(), request_id.to_owned());
     v1::RetryTaskRequest { id, run, request_id, ..Default::default() }
 }
 
-fn reason(status: &tonic::Status) -> String {
+pub(super) fn reason(status: &tonic::Status) -> String {
     Fault::from_status(status).map_or_else(String::new, |fault| fault.0.reason)
 }
 

@@ -1,0 +1,105 @@
+//! Finds the fire time and payload that a manual retry must keep, or the reason to refuse it. Upholds S60.
+
+use alloc::format;
+
+use super::admission::Errand;
+use super::replies::require_level;
+use crate::ask::Rejection;
+use crate::id::RunNumber;
+use crate::limits;
+use crate::member::SECOND;
+use crate::spec::steps;
+use crate::state::view::TaskView;
+use crate::state::{Original, OwnPayload, RequestId, RunInput, State, Wish};
+
+/// The inputs that the retry in `errand` takes over. `None` for a trigger, and wherever `apply` answers
+/// without making a run.
+///
+/// # Errors
+/// When the retry could not do the same work as the run that it repeats.
+pub(super) fn inputs_to_keep(
+    errand: &Errand,
+    key: Option<RequestId<'_>>,
+    task: &TaskView,
+    state: &State,
+) -> Result<Option<RunInput>, Rejection> {
+    let Errand::Rerun { wish, payload, stored_run, .. } = errand else { return Ok(None) };
+    let run = match wish {
+        Wish::Trigger => return Ok(None),
+        Wish::RetryLatest => RunNumber(task.runs_count),
+        Wish::Retry(run) => *run,
+    };
+    if state.asked_before(key).is_some() || steps::named_by(&task.id).is_some() {
+        return Ok(None);
+    }
+    // At level 1 a retry gets the current time. That is wrong only where the user has named the time.
+    if task.recurrence.is_some() || task.at.is_some() {
+        require_level("a retry that keeps the run's fire time", SECOND, state)?;
+    }
+    if run.0 == 0 || run.0 > task.runs_count {
+        return Ok(None);
+    }
+    let live = state.find(&task.id);
+    let is_unfinished = live.and_then(|live| state.live_run(live, run)).is_some();
+    let last = task.last_run.as_ref().filter(|last| last.run == run);
+    let known = [
+        live.and_then(|live| state.run_input(live, run)),
+        stored_run.as_deref().cloned(),
+        last.map(|last| RunInput::of(task.serial, last, OwnPayload::Unrecorded)),
+    ];
+    let known = known.into_iter().flatten().filter(|it| (it.serial, it.run) == (task.serial, run));
+    let Some(mut input) = known.min_by_key(|it| it.payload == OwnPayload::Unrecorded) else {
+        return Err(unknown(format!(
+            "run {run} is no longer in the history, so its fire time is unknown: use `dtask task \
+             backfill` to run a past fire time, or `dtask task trigger` to run the task now"
+        )));
+    };
+    // The caller's payload wins, and the steps of a task take none.
+    if payload.is_some() || *task.profile.kind == *steps::KIND {
+        input.payload = OwnPayload::Absent;
+    }
+    match &input.payload {
+        // `apply` refuses to retry a run that has not ended, with a better reason.
+        OwnPayload::Unrecorded if is_unfinished && state.level() >= SECOND => return Ok(None),
+        OwnPayload::Unrecorded => {
+            return Err(unknown(format!(
+                "run {run} was started by hand, and whether it had a payload of its own is not on record \
+                 (it is from feature level 2 on): pass --payload, retry an earlier run with --run, or \
+                 use `dtask task trigger` to run the task's payload"
+            )));
+        }
+        // The payload was meant, and authorized, for that type and queue only (S22).
+        OwnPayload::Given { kind, queue, .. }
+            if *kind != task.profile.kind || *queue != task.profile.queue =>
+        {
+            return Err(unknown(format!(
+                "run {run} had a payload of its own for type {kind} in queue {queue}, and the task has \
+                 another type or queue now: pass --payload"
+            )));
+        }
+        // Only an edited database holds these.
+        OwnPayload::Given { bytes, .. }
+            if bytes.len() > limits::PAYLOAD_BYTES_MAX || steps::is_table(bytes) =>
+        {
+            return Err(unknown(format!(
+                "the stored payload of run {run} is invalid: pass --payload"
+            )));
+        }
+        OwnPayload::Given { .. } | OwnPayload::Absent => {}
+    }
+    Ok(Some(input).filter(|_| state.level() >= SECOND))
+}
+
+/// The form of `input` in a log command.
+pub(super) fn original<'a>(input: &'a RunInput, task: &TaskView) -> Original<'a> {
+    let payload = match &input.payload {
+        OwnPayload::Given { bytes, .. } => Some(&**bytes),
+        OwnPayload::Unrecorded | OwnPayload::Absent => None,
+    };
+    let scheduled_for = input.scheduled_for.in_calendar();
+    Original { run: input.run, scheduled_for, payload, revision: task.revision }
+}
+
+fn unknown(detail: alloc::string::String) -> Rejection {
+    Rejection::RunInputUnknown { detail: detail.into() }
+}

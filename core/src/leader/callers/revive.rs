@@ -1,0 +1,49 @@
+//! Decides whether a resume revives a cancelled schedule, and when that schedule fires next.
+
+use super::replies::require_level;
+use crate::ask::Rejection;
+use crate::leader::Leader;
+use crate::member::SECOND;
+use crate::spec::Rule;
+use crate::state::State;
+use crate::state::view::{RunCause, TaskStatus, TaskView};
+use crate::time::Timestamp;
+
+impl Leader {
+    /// The next fire time of a schedule that has stopped firing. `None` if `task` has no schedule, or its
+    /// schedule has no fire time left.
+    ///
+    /// # Errors
+    /// When a cancelled schedule cannot be revived.
+    pub(super) fn revival(
+        &mut self,
+        task: &TaskView,
+        at: Timestamp,
+        state: &State,
+    ) -> Result<Option<Timestamp>, Rejection> {
+        let Some(recurrence) = &task.recurrence else { return Ok(None) };
+        if recurrence.details.max_runs.is_some() {
+            if task.status != TaskStatus::Cancelled {
+                return Ok(None);
+            }
+            let detail = "a cancelled schedule with max_runs cannot be revived, because its count of runs is \
+                          not kept: submit it again under a new id";
+            return Err(Rejection::Invalid { field: "id".into(), detail: detail.into() });
+        }
+        let next = match recurrence.rule {
+            // A period without a start keeps its phase.
+            Rule::Every { start: None, .. } if !recurrence.details.from_finish => {
+                let fired = task.last_run.as_ref().filter(|run| run.cause == RunCause::Schedule);
+                let known = fired.map_or(task.created_at, |run| run.scheduled_for);
+                self.firing.from(recurrence, known, at.plus_micros(1))
+            }
+            Rule::Every { .. } | Rule::Cron { .. } => {
+                self.firing.first(recurrence, at.plus_micros(1))
+            }
+        };
+        if next.is_some() {
+            require_level("reviving a cancelled schedule", SECOND, state)?;
+        }
+        Ok(next)
+    }
+}

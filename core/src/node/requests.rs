@@ -1,0 +1,205 @@
+//! Routes a request: answers it locally, queues it for a ReadIndex round, or passes it to the leader.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+
+use super::Node;
+use super::reads::Question;
+use crate::ask::{MemberWish, Rejection, Reply, Request};
+use crate::effect::Effect;
+use crate::id::Ticket;
+use crate::leader::callers::admission::{Asked, Errand};
+use crate::machine::Outbox;
+use crate::pass::Asker;
+use crate::time::Now;
+
+impl Node {
+    pub(super) fn ask(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        (request, by): (Request, Option<Arc<Asker>>),
+        out: &mut Outbox<Effect>,
+    ) {
+        if self.diverged.is_some() && request != Request::Cluster {
+            let reply = Reply::Rejected(self.not_leader());
+            return out.push(Effect::Answer { ticket, reply });
+        }
+        match request {
+            Request::Cluster => {
+                let reply = Reply::Cluster(Box::new(self.cluster_view()));
+                out.push(Effect::Answer { ticket, reply });
+            }
+            Request::Task { stale: true, .. }
+            | Request::Tasks { stale: true, .. }
+            | Request::Upcoming { stale: true, .. }
+            | Request::Attempts { stale: true, .. }
+            | Request::Queues { stale: true } => self.answer(now, ticket, request, out),
+            Request::Task { .. }
+            | Request::Tasks { .. }
+            | Request::Upcoming { .. }
+            | Request::Attempts { .. }
+            | Request::Wait { .. }
+            | Request::Queues { .. }
+            | Request::Backup
+            | Request::Barrier => self.reads.ask(now.mono, Question::Ask(ticket, request)),
+            Request::Submit(_)
+            | Request::Resubmit(_)
+            | Request::Cancel { .. }
+            | Request::Claim { .. }
+            | Request::Trigger { .. }
+            | Request::Delete { .. }
+            | Request::Update { .. }
+            | Request::Pause { .. }
+            | Request::Resume { .. }
+            | Request::Backfill { .. }
+            | Request::Valve { .. }
+            | Request::SkipAhead
+            | Request::Limit { .. }
+            | Request::Pass { .. }
+            | Request::Follow { .. }
+            | Request::Dismiss { .. }
+            | Request::Members(_)
+            | Request::Transfer { .. }
+            | Request::Troubles
+            | Request::Workers => self.ask_leader(now, ticket, (request, by), out),
+        }
+    }
+
+    fn ask_leader(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        (request, by): (Request, Option<Arc<Asker>>),
+        out: &mut Outbox<Effect>,
+    ) {
+        if self.leader.is_none() {
+            let reply = match (&request, self.not_leader()) {
+                // P13.5: a founder that was stopped while the others formed the cluster may be the one whose
+                // vote is missing.
+                (Request::Members(MemberWish::Join { incarnation, .. }), Rejection::NoLeader) => {
+                    self.place_of(*incarnation).unwrap_or(Reply::Rejected(Rejection::NoLeader))
+                }
+                (_, why) => Reply::Rejected(why),
+            };
+            return out.push(Effect::Answer { ticket, reply });
+        }
+        if self.stopping {
+            let reason = "this node is shutting down".into();
+            let reply = Reply::Rejected(Rejection::Unavailable { reason });
+            return out.push(Effect::Answer { ticket, reply });
+        }
+        // A claim too: a request id that was taken for a submit that is then refused would make its
+        // repeat look like one that was sent before.
+        let makes = matches!(
+            request,
+            Request::Submit(_)
+                | Request::Resubmit(_)
+                | Request::Claim { .. }
+                | Request::Trigger { .. }
+                | Request::Backfill { range: Some(_), .. }
+        );
+        if makes && let Some(full) = self.pressure() {
+            return out.push(Effect::Answer { ticket, reply: Reply::Rejected(full) });
+        }
+        // P12.1: a leader that has not woken may not have heard yet whose pass was taken back.
+        let deaf = self.leader.as_ref().is_some_and(|leader| !leader.is_awake());
+        if deaf && !self.state.passes().is_empty() {
+            return out
+                .push(Effect::Answer { ticket, reply: Reply::Rejected(Rejection::NoLeader) });
+        }
+        let request = match request {
+            Request::Members(wish) => return self.wish(now, ticket, wish, out),
+            Request::Transfer { to } => return self.hand_over(now, ticket, to, out),
+            request => request,
+        };
+        let Some(leader) = &mut self.leader else { return };
+        let asked = |id, change, past| {
+            let by = by.clone();
+            Asked { ticket, id, change, past, confirmed: false, by }
+        };
+        match request {
+            Request::Submit(tasks) => {
+                leader.submit(ticket, (tasks, false), by.as_ref(), &self.state, out);
+            }
+            Request::Resubmit(tasks) => {
+                leader.submit(ticket, (tasks, true), by.as_ref(), &self.state, out);
+            }
+            Request::Cancel { id, run, request, retry } => {
+                let change = Errand::Cancel { run, request, retry };
+                leader.change(asked(id, change, None), &self.state, out);
+            }
+            Request::Claim { request, content } => {
+                leader.change(asked(request, Errand::Claim { content }, None), &self.state, out);
+            }
+            Request::Trigger {
+                id,
+                wish,
+                beside,
+                payload,
+                recalled,
+                request,
+                retry,
+                past,
+                stored_run,
+            } => {
+                let change =
+                    Errand::Rerun { wish, beside, payload, recalled, request, retry, stored_run };
+                leader.change(asked(id, change, past), &self.state, out);
+            }
+            Request::Delete { id, cancel, past } => {
+                leader.change(asked(id, Errand::Delete { cancel }, past), &self.state, out);
+            }
+            Request::Update { task, seen } => {
+                let (id, change) = (task.id.clone(), Errand::Update { task, seen });
+                leader.change(asked(id, change, None), &self.state, out);
+            }
+            Request::Pause { id, note } => {
+                leader.change(asked(id, Errand::Pause { note }, None), &self.state, out);
+            }
+            Request::Resume { id, missed, past } => {
+                leader.change(asked(id, Errand::Resume { missed }, past), &self.state, out);
+            }
+            Request::Backfill { id, range, request, retry } => {
+                let change = Errand::Backfill { range, request, retry };
+                leader.change(asked(id, change, None), &self.state, out);
+            }
+            Request::SkipAhead => {
+                leader.change(asked("".into(), Errand::SkipAhead, None), &self.state, out);
+            }
+            Request::Valve { queue, pause } => {
+                leader.change(asked(queue, Errand::Valve { pause }, None), &self.state, out);
+            }
+            Request::Limit { queue, new } => {
+                leader.change(asked(queue, Errand::Limit { new }, None), &self.state, out);
+            }
+            Request::Pass { name, pass } => {
+                leader.change(asked(name, Errand::Pass { pass }, None), &self.state, out);
+            }
+            Request::Dismiss { worker } => {
+                let reply = leader.dismiss(now, &worker);
+                out.push(Effect::Answer { ticket, reply });
+            }
+            Request::Workers => {
+                let reply = leader.workers(now);
+                out.push(Effect::Answer { ticket, reply });
+            }
+            Request::Troubles => {
+                let reply = leader.troubles(now, &self.state);
+                out.push(Effect::Answer { ticket, reply });
+            }
+            Request::Follow { .. }
+            | Request::Members(_)
+            | Request::Transfer { .. }
+            | Request::Task { .. }
+            | Request::Tasks { .. }
+            | Request::Upcoming { .. }
+            | Request::Attempts { .. }
+            | Request::Wait { .. }
+            | Request::Queues { .. }
+            | Request::Cluster
+            | Request::Backup
+            | Request::Barrier => self.reads.ask(now.mono, Question::Ask(ticket, request)),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! What a manual retry needs to know about the run that it repeats, and which schedules can be revived.
+
+use alloc::boxed::Box;
+
+use bytes::Bytes;
+
+use crate::id::{RecordRef, RunNumber};
+use crate::state::State;
+use crate::state::rows::record::{Record, flag};
+use crate::state::view::{RunCause, RunView};
+use crate::time::Timestamp;
+
+/// The inputs of a run that a retry must keep.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunInput {
+    /// The incarnation of the run's task.
+    pub serial: u64,
+    /// The run's number.
+    pub run: RunNumber,
+    /// The run's fire time.
+    pub scheduled_for: Timestamp,
+    /// The payload that replaced the task's in this run.
+    pub payload: OwnPayload,
+}
+
+/// Whether a run had a payload of its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum OwnPayload {
+    /// Nothing is on record: the run is a scheduled one, or a manual one from feature level 1.
+    #[default]
+    Unrecorded,
+    /// The run used the task's payload.
+    Absent,
+    /// The run had this payload.
+    Given {
+        /// The payload; never empty.
+        bytes: Bytes,
+        /// The task type for which it was accepted.
+        kind: Box<str>,
+        /// The queue for which it was accepted.
+        queue: Box<str>,
+    },
+}
+
+impl RunInput {
+    /// The inputs of `run`. Only a manual run can have a payload of its own, so `recorded` counts for no other.
+    pub fn of(serial: u64, run: &RunView, recorded: OwnPayload) -> Self {
+        let payload = match run.cause {
+            RunCause::Trigger | RunCause::Retry => recorded,
+            RunCause::Submit | RunCause::Schedule | RunCause::Backfill => OwnPayload::Absent,
+        };
+        Self { serial, run: run.run, scheduled_for: run.scheduled_for, payload }
+    }
+
+    /// The size of the payload in bytes.
+    pub const fn bytes(&self) -> usize {
+        self.payload.bytes()
+    }
+}
+
+impl OwnPayload {
+    /// The size of the payload in bytes.
+    pub const fn bytes(&self) -> usize {
+        match self {
+            Self::Given { bytes, .. } => bytes.len(),
+            Self::Unrecorded | Self::Absent => 0,
+        }
+    }
+}
+
+impl State {
+    /// The inputs of one run of a task, as far as memory has them.
+    pub fn run_input(&self, task: RecordRef, run: RunNumber) -> Option<RunInput> {
+        self.record(task)?;
+        let slot = match self.schedules.at(task.slot.0) {
+            None => (run.0 == 1).then_some(task.slot.0)?,
+            Some(series) => match series.recorded.get(&run.0).or(series.live.get(&run.0)) {
+                Some(&slot) => slot,
+                None => {
+                    let last = series.last_run.as_ref().filter(|last| last.run == run)?;
+                    return Some(RunInput::of(task.serial.0, last, OwnPayload::Unrecorded));
+                }
+            },
+        };
+        let payload = self.own_payload(self.slab.at(slot)?);
+        Some(RunInput::of(task.serial.0, &self.run_view(slot)?, payload))
+    }
+
+    /// What a run's record says about its own payload.
+    pub(in crate::state) fn own_payload(&self, run: &Record) -> OwnPayload {
+        let recorded = run.has(flag::RUN).then(|| run.body.run_head().own_payload).flatten();
+        match recorded.zip(self.profiles.at(run.profile)) {
+            None => OwnPayload::Unrecorded,
+            Some(([], _)) => OwnPayload::Absent,
+            Some((bytes, held)) => OwnPayload::Given {
+                bytes: Bytes::copy_from_slice(bytes),
+                kind: held.profile.kind.clone(),
+                queue: held.profile.queue.clone(),
+            },
+        }
+    }
+
+    /// Whether a task has a schedule that will not fire again: it was cancelled, or has no fire time left.
+    pub fn has_stopped_firing(&self, task: RecordRef) -> bool {
+        let cancelled = self.record(task).is_some_and(|record| record.has(flag::CANCEL));
+        self.schedules.at(task.slot.0).is_some_and(|series| {
+            series.recurrence.is_some()
+                && series.next_run_at.is_none()
+                && (cancelled || !series.rests)
+        })
+    }
+}

@@ -1,0 +1,61 @@
+//! `dtask task cancel`, which asks on a terminal before it ends a schedule.
+
+use std::io::{self, IsTerminal as _};
+
+use dtask_core::client::Repeat;
+use dtask_proto::v1::{self, Act};
+
+use super::many::{ManyArgs, confirm};
+use super::{brief, cancel, deed};
+use crate::calls::Calls;
+use crate::fail::Failure;
+use crate::show::out::{self, Out};
+
+pub(super) async fn run(
+    calls: &Calls,
+    out: &Out,
+    many: &ManyArgs,
+    run: Option<u32>,
+) -> Result<(), Failure> {
+    let one = many.one(run.map(|_| "--run"))?;
+    // Scripts have no terminal, and are not asked.
+    if run.is_none() && io::stdin().is_terminal() && io::stderr().is_terminal() {
+        confirm_schedules(calls, many.unconfirmed_ids()).await?;
+    }
+    let Some(id) = one else { return many.act(calls, out, deed(Act::Cancel)).await };
+    let task = cancel(calls, id, run).await?;
+    if run.is_none() && is_schedule(&task) {
+        out::note(&format!(
+            "the schedule {id} is cancelled and will not fire again; `dtask task resume {id}` revives it"
+        ));
+    }
+    out.show(&task, brief)
+}
+
+/// Asks for confirmation if any of `ids` names a schedule that has not ended.
+async fn confirm_schedules(calls: &Calls, ids: &[String]) -> Result<(), Failure> {
+    let mut any = false;
+    for id in ids {
+        let request = v1::GetTaskRequest { id: id.clone(), stale: false };
+        let task =
+            calls.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await;
+        let task = match task {
+            Ok(task) => task,
+            // The cancel itself reports it.
+            Err(failure) if failure.code == crate::fail::code::NOT_FOUND => continue,
+            Err(failure) => return Err(failure),
+        };
+        if is_schedule(&task) && task.finished_at.is_none() {
+            any = true;
+            out::note(&format!(
+                "{id} is a schedule: this cancels all its future runs. To stop one run, pass --run N; to \
+                 stop it for a while, use `dtask task pause {id}`"
+            ));
+        }
+    }
+    if any { confirm("cancel the whole schedule?") } else { Ok(()) }
+}
+
+const fn is_schedule(task: &v1::Task) -> bool {
+    task.every.is_some() || task.cron_expr.is_some()
+}
