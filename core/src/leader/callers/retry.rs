@@ -46,6 +46,13 @@ pub(super) fn inputs_to_keep(
         live.and_then(|live| state.run_input(live, run)),
         stored_run.as_deref().cloned(),
         last.map(|last| RunInput::of(task.serial, last, OwnPayload::Unrecorded)),
+        // The first run of a task without a schedule is the task itself.
+        task.recurrence.is_none().then(|| RunInput {
+            serial: task.serial,
+            run: RunNumber(1),
+            scheduled_for: task.at.unwrap_or(task.created_at),
+            payload: OwnPayload::Absent,
+        }),
     ];
     let known = known.into_iter().flatten().filter(|it| (it.serial, it.run) == (task.serial, run));
     let Some(mut input) = known.min_by_key(|it| it.payload == OwnPayload::Unrecorded) else {
