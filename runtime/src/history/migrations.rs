@@ -29,6 +29,7 @@ const POSTGRES_FILES: &[File] = files!("postgres":
     "0009_audit"
     "0010_retain"
     "0011_payloads_of_runs"
+    "0012_rejected_rows"
 );
 
 const SQLITE_FILES: &[File] = files!("sqlite":
@@ -48,6 +49,7 @@ const SQLITE_FILES: &[File] = files!("sqlite":
     "0014_audit"
     "0015_retain"
     "0016_payloads_of_runs"
+    "0017_rejected_rows"
 );
 
 /// PostgreSQL's tables.
