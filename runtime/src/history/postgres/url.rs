@@ -1,11 +1,15 @@
 //! `postgres://…`: how to reach the server, and what must never be shown of it.
 
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use sqlx::ConnectOptions as _;
 use sqlx::postgres::PgConnectOptions;
+use url::Url;
 
+use super::parameters;
 use crate::percent::decode;
 
 /// What replaces a password.
@@ -15,7 +19,7 @@ const LONG_CHARS: usize = 8;
 
 /// Why a URL is none. Never repeats it: it may hold a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a PostgreSQL URL: {0}")]
+#[error("invalid PostgreSQL URL: {0}")]
 pub struct UrlError(String);
 
 /// How to reach a database. Its password shows nowhere: not in `Debug`, not in `Display`, not in
@@ -26,12 +30,19 @@ pub struct PostgresUrl {
     shown: Box<str>,
     /// The password as it is, and as the URL writes it.
     secrets: Vec<Box<str>>,
+    /// Messages about parameters that have no effect.
+    warnings: Vec<String>,
 }
 
 impl PostgresUrl {
     /// Whether a text is meant to be one.
     pub fn is_one(text: &str) -> bool {
         text.starts_with("postgres://") || text.starts_with("postgresql://")
+    }
+
+    /// Messages for the log about parameters that have no effect.
+    pub(super) fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// How to connect.
@@ -53,10 +64,13 @@ impl FromStr for PostgresUrl {
         if !Self::is_one(text) {
             return Err(UrlError("write postgres://USER@HOST:PORT/DATABASE".to_owned()));
         }
-        let options: PgConnectOptions = text
-            .parse()
-            .map_err(|error: sqlx::Error| UrlError(hide(&error.to_string(), &secrets)))?;
-        let options = options.application_name("dtask");
+        let mut url = Url::parse(text).map_err(|error| UrlError(error.to_string()))?;
+        let default_mode = std::env::var("PGSSLMODE").ok();
+        let warnings = parameters::check(&mut url, default_mode.as_deref()).map_err(UrlError)?;
+        let options = PgConnectOptions::from_url(&url)
+            .map_err(|error| UrlError(hide(&error.to_string(), &secrets)))?;
+        // PgBouncer refuses the startup parameter `extra_float_digits`, and no column is a float.
+        let options = options.application_name("dtask").extra_float_digits(None);
         // As it is once its escapes are undone.
         let plain = |secret: &str| String::from_utf8_lossy(&decode(secret).0).into();
         let plain: Vec<Box<str>> = secrets.iter().map(|secret| plain(secret)).collect();
@@ -65,7 +79,7 @@ impl FromStr for PostgresUrl {
         secrets.dedup();
         // The longest first: a short one may be part of it.
         secrets.sort_by_key(|secret| core::cmp::Reverse(secret.len()));
-        Ok(Self { options: Arc::new(options), shown: shown.into(), secrets })
+        Ok(Self { options: Arc::new(options), shown: shown.into(), secrets, warnings })
     }
 }
 
@@ -100,38 +114,64 @@ fn hide(text: &str, secrets: &[Box<str>]) -> String {
 
 /// A URL as it may be shown, whatever it is a URL of, and the passwords that were in it.
 pub fn redact(url: &str) -> (String, Vec<Box<str>>) {
-    let mut secrets = Vec::new();
-    let mut shown = url.to_owned();
-    // scheme://user:PASSWORD@host: a password may hold an `@` that somebody forgot to escape.
+    let mut ranges = assigned_passwords(url);
     if let Some((scheme, rest)) = url.split_once("://") {
-        let authority = rest.split(['/', '?']).next().unwrap_or_default();
-        // An unescaped `/` in the password ends the authority early: then up to the last `@`.
-        let user = match authority.rsplit_once('@') {
-            Some((user, _)) => Some(user),
-            None => rest.rsplit_once('@').map(|(user, _)| user),
-        };
-        if let Some((name, password)) = user.and_then(|user| user.split_once(':'))
-            && !password.is_empty()
-        {
-            secrets.push(password.into());
-            let rest = &rest[name.len() + 1 + password.len()..];
-            shown = format!("{scheme}://{name}:{HIDDEN}{rest}");
-        }
+        let offset = scheme.len() + "://".len();
+        let found = password_of_user(rest).into_iter().chain(secret_parameters(rest));
+        ranges.extend(found.map(|range| offset + range.start..offset + range.end));
     }
-    // ?password=PASSWORD
-    for key in ["password=", "sslpassword="] {
-        let found = |at: &(usize, &str)| shown[..at.0].ends_with(['?', '&']);
-        if let Some((at, _)) = shown.match_indices(key).find(found) {
-            let value = &shown[at + key.len()..];
-            let value = value.split('&').next().unwrap_or_default().to_owned();
-            if !value.is_empty() {
-                let (from, to) = (at + key.len(), at + key.len() + value.len());
-                shown.replace_range(from..to, HIDDEN);
-                secrets.push(value.into());
+    ranges.retain(|range| !range.is_empty());
+    ranges.sort_unstable_by_key(|range| (range.start, range.end));
+    ranges.dedup();
+    // In a malformed URL the ranges can overlap.
+    let (mut shown, mut end) = (String::new(), 0);
+    for range in &ranges {
+        if range.start > end {
+            shown.push_str(&url[end..range.start]);
+            shown.push_str(HIDDEN);
+        }
+        end = end.max(range.end);
+    }
+    shown.push_str(&url[end..]);
+    (shown, ranges.into_iter().map(|range| url[range].into()).collect())
+}
+
+/// The password in `user:PASSWORD@host`. It may contain an unescaped `@`, `/` or `?`.
+fn password_of_user(rest: &str) -> Option<Range<usize>> {
+    let before_query = rest.split('?').next().unwrap_or_default();
+    let end = before_query.rfind('@').or_else(|| rest.rfind('@'))?;
+    Some(rest[..end].find(':')? + 1..end)
+}
+
+/// The values of all parameters that are not known to be harmless, because the name of a password
+/// may be misspelt.
+fn secret_parameters(rest: &str) -> Vec<Range<usize>> {
+    let Some(query) = rest.find('?') else { return Vec::new() };
+    let (mut ranges, mut start) = (Vec::new(), query + 1);
+    for part in rest[start..].split('&') {
+        let end = start + part.len();
+        match part.split_once('=') {
+            Some((name, value))
+                if parameters::is_public(name) && (name == "options" || !value.contains('=')) => {}
+            Some((name, _)) if parameters::is_word(name) => {
+                ranges.push(start + name.len() + 1..end)
             }
+            Some(_) | None => ranges.push(start..end),
         }
+        start = end + 1;
     }
-    (shown, secrets)
+    ranges
+}
+
+/// Whatever follows `password=` up to the next `&`, also outside a query and in libpq's
+/// `host=... password=...` form.
+fn assigned_passwords(text: &str) -> Vec<Range<usize>> {
+    let lower = text.to_ascii_lowercase();
+    let values = lower.match_indices("password=").map(|(at, name)| {
+        let start = at + name.len();
+        start..text[start..].find('&').map_or(text.len(), |length| start + length)
+    });
+    values.collect()
 }
 
 #[cfg(test)]
@@ -167,6 +207,31 @@ mod tests {
                 Err(error) => assert!(!error.to_string().contains("s3cret"), "{error}"),
             }
         }
+    }
+
+    #[test]
+    fn password_is_hidden_under_any_name_and_in_a_malformed_url() {
+        for text in [
+            "postgres://db/history?pasword=s3cretword",
+            "postgres://db/history?PWD=s3cretword&sslmode=require",
+            "postgres://db/history?pass%77ord=s3cretword",
+            "postgres://db/history?password=first&password=s3cretword",
+            "postgres://db/history?password=first&s3cretword",
+            "postgres://db/history?password:s3cretword",
+            "postgres://db/history?user=me;pwd=s3cretword",
+            "postgres://db/history&password=s3cretword",
+            "postgres://db:5432/history?password=first@s3cretword",
+            "postgres://me:s3cret?s3cret@db/history",
+            "postgres://me:first@second/s3cret@db/history",
+            "host=db password=s3cretword",
+        ] {
+            let (shown, _) = redact(text);
+            assert!(!shown.contains("s3cret"), "{shown}");
+            let parsed = text.parse::<PostgresUrl>().map(|url| (url.to_string(), url.warnings));
+            assert!(!format!("{parsed:?}").contains("s3cret"), "{parsed:?}");
+        }
+        let plain = "postgres://me@db/history?sslmode=verify-full&sslrootcert=ca.pem";
+        assert_eq!(redact(plain).0, plain);
     }
 
     #[test]
