@@ -47,7 +47,12 @@ pub trait History: Send + 'static {
     fn store(&mut self, batch: Box<HistoryBatch>);
     /// Lets go of the database.
     fn close(&mut self);
+    /// Sets the callback for problems that do not stop the writer.
+    fn report_to(&mut self, _report: Report) {}
 }
+
+/// Shows a problem to the operator. It is called every few seconds while the problem lasts.
+pub type Report = Box<dyn Fn(&str) + Send + Sync>;
 
 impl<H: History + ?Sized> History for Box<H> {
     fn open(&mut self, cluster: ClusterId) {
@@ -60,6 +65,10 @@ impl<H: History + ?Sized> History for Box<H> {
 
     fn close(&mut self) {
         (**self).close();
+    }
+
+    fn report_to(&mut self, report: Report) {
+        (**self).report_to(report);
     }
 }
 
@@ -238,6 +247,53 @@ pub struct Changes {
     pub events: Bytes,
 }
 
+/// Selects rejected rows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LossQuery {
+    /// Rows of `tasks`, of any task.
+    Tasks,
+    /// A task's own row, and the rows of its runs and executions.
+    OfTask {
+        /// The task's id.
+        id: Box<str>,
+        /// Leaves out the rows of all other runs.
+        run: Option<RunNumber>,
+    },
+    /// The rows of these executions.
+    Executions(Vec<Token>),
+}
+
+/// A row that the database rejected and that no later row has replaced. The database has no
+/// version of it, or an outdated one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Loss {
+    /// The task that the row belongs to.
+    pub task_id: Box<str>,
+    /// The task's incarnation.
+    pub incarnation: u64,
+    /// What the row describes.
+    pub lost: Lost,
+}
+
+/// What a rejected row describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lost {
+    /// The task itself.
+    Task {
+        /// The row would have marked the task as deleted.
+        deleted: bool,
+    },
+    /// One run.
+    Run(RunNumber),
+    /// One execution.
+    Execution {
+        /// The run that it belongs to.
+        run: RunNumber,
+        /// The execution's id.
+        token: Token,
+    },
+}
+
 /// The reader of the history database; any node reads. Called from the second runtime and from
 /// the node's own, so it does its work on threads of its own.
 pub trait HistoryRead: Send + Sync + 'static {
@@ -250,6 +306,10 @@ pub trait HistoryRead: Send + Sync + 'static {
     /// Tells whether the database names a gap behind the row of that task (P9.5). Asked after the
     /// row was read: a gap that was named meanwhile counts.
     fn is_before_gap<'a>(&'a self, id: &'a str) -> Rows<'a, bool>;
+    /// Up to 1,000 rejected rows: those of `tasks` first, then the newest first.
+    fn losses(&self, _query: LossQuery) -> Rows<'_, Vec<Loss>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
     /// A page of tasks, without payloads.
     fn tasks(&self, query: TaskQuery) -> Rows<'_, Vec<TaskView>>;
     /// A page of tasks whose id or name begins with `prefix`, by that word, without payloads. One

@@ -16,6 +16,8 @@ mod conditions;
 #[cfg(not(madsim))]
 mod hours;
 #[cfg(not(madsim))]
+mod losses;
+#[cfg(not(madsim))]
 pub mod migrations;
 #[cfg(not(madsim))]
 mod more;
@@ -28,6 +30,8 @@ pub mod postgres;
 mod queries;
 #[cfg(not(madsim))]
 mod reader;
+#[cfg(not(madsim))]
+mod rejected;
 #[cfg(not(madsim))]
 mod rows;
 #[cfg(not(madsim))]

@@ -10,6 +10,7 @@ use dtask_core::namespace;
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
+use super::rejected::IS_REJECTED_ROW;
 use super::spans::{List, Spans, Words};
 use super::tables::{ATTEMPTS, RUNS, TASKS, Table};
 use super::words::{OUTCOMES, STATUSES, word};
@@ -32,13 +33,18 @@ pub(super) fn task(id: &str) -> Sql {
     sql
 }
 
-/// A gap behind the row of [`task`].
-pub(super) fn gap_behind(id: &str) -> Sql {
+/// A gap behind the row of [`task`]. Gaps for rejected rows do not count, because `dtask_rejected`
+/// says which task each of them affects.
+pub(super) fn gap_behind(id: &str, has_rejected: bool) -> Sql {
     let mut sql = Sql::new(
         "SELECT gaps.first FROM tasks JOIN dtask_gaps gaps ON gaps.last > tasks.change \
          WHERE NOT deleted AND id = ",
     );
-    sql.text(id).push(" LIMIT 1");
+    sql.text(id);
+    if has_rejected {
+        sql.push(" AND NOT ").push(IS_REJECTED_ROW);
+    }
+    sql.push(" LIMIT 1");
     sql
 }
 
@@ -114,13 +120,22 @@ const fn sense(newest_first: bool) -> (&'static str, &'static str) {
 }
 
 /// A page of tasks whose id or name begins like this, by that word.
-pub(super) fn found(prefix: &str, after: Option<&Found>, limit: u32) -> Sql {
+pub(super) fn found(prefix: &str, after: Option<&Found>, limit: u32, words: Words) -> Sql {
     // The index of names has the second; a task without one is found by its id.
     let arms = [("id", ""), ("name", " AND name <> id")];
     union("found, created_at, id", limit, &arms, |sql, (word, named)| {
         sql.push(format_args!("SELECT {}, {word} AS found FROM tasks", TASKS.brief()));
         sql.push(format_args!(" WHERE NOT deleted{named} AND {word} >= ")).text(prefix);
-        sql.push(format_args!(" AND {word} < ")).text(format!("{prefix}{}", char::MAX));
+        match words {
+            // PostgreSQL derives the end of the index range itself, in the database's encoding.
+            Words::InIndexes => {
+                let escaped = prefix.replace('!', "!!").replace('%', "!%").replace('_', "!_");
+                sql.push(format_args!(" AND {word} LIKE ")).text(escaped + "%").push(" ESCAPE '!'")
+            }
+            Words::InSpans => {
+                sql.push(format_args!(" AND {word} < ")).text(format!("{prefix}{}", char::MAX))
+            }
+        };
         if let Some(Found { word: last, created_at, id }) = after {
             // The first comparison is implied by the second, and lets SQLite start there.
             sql.push(format_args!(" AND {word} >= ")).text(last.clone());

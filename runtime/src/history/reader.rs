@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,15 +17,17 @@ use tokio::sync::oneshot;
 use super::rows::Columns;
 use super::spans::Words;
 use super::sql::Sql;
-use super::{claim, overviews, queries, rows};
+use super::{claim, losses, overviews, queries, rows};
 use crate::door;
 use crate::ports::{
     ActQuery, ActedRow, BadRunQuery, Changes, ExecutionQuery, Found, HistoryAway, HistoryRead,
-    HourQuery, HourRow, Rows, RunQuery, TaskQuery,
+    HourQuery, HourRow, Loss, LossQuery, Rows, RunQuery, TaskQuery,
 };
 
 /// Between two looks at the cursor.
 const COVERS_POLL: Duration = Duration::from_millis(10);
+/// The pause grows up to this, so that waiting readers do not load a database that is behind.
+const COVERS_POLL_MAX: Duration = Duration::from_millis(100);
 
 /// How long a question waits for others of its token: while the database is away each of them takes seconds.
 const TURN_MAX: Duration = Duration::from_secs(3);
@@ -54,6 +57,8 @@ pub struct Reader<S> {
     /// Sleeps and connections live here, whichever runtime asks. Ended without waiting, since a
     /// runtime may not be dropped inside another.
     runtime: Option<Runtime>,
+    /// The table `dtask_rejected` is known to exist.
+    has_rejected: AtomicBool,
 }
 
 impl<S: Source> Reader<S> {
@@ -71,7 +76,7 @@ impl<S: Source> Reader<S> {
             let _inside = runtime.enter();
             source()
         };
-        Ok(Self { source, runtime: Some(runtime) })
+        Ok(Self { source, runtime: Some(runtime), has_rejected: AtomicBool::new(false) })
     }
 
     /// Runs a read on the reader's own threads.
@@ -118,6 +123,16 @@ impl<S: Source> Reader<S> {
         })
     }
 
+    /// Whether `dtask_rejected` exists. It does not until a leader has migrated the database.
+    async fn has_rejected(&self) -> Result<bool, HistoryAway> {
+        if !self.has_rejected.load(Ordering::Relaxed)
+            && self.first(losses::has_table(S::WORDS), |_| Ok(())).await?.is_some()
+        {
+            self.has_rejected.store(true, Ordering::Relaxed);
+        }
+        Ok(self.has_rejected.load(Ordering::Relaxed))
+    }
+
     fn first<T: Send + 'static>(
         &self,
         question: Sql,
@@ -142,13 +157,15 @@ impl<S: Source> HistoryRead for Reader<S> {
         let (tell, covered) = oneshot::channel();
         self.on_own_threads(Box::pin(async move {
             let wait = tokio::time::timeout(within, async {
+                let mut pause = COVERS_POLL;
                 loop {
                     // A database that is not there yet may come within the time.
                     let through = source.through().await;
                     if through.is_ok_and(|through| through.unsigned_abs() >= number) {
                         return;
                     }
-                    tokio::time::sleep(COVERS_POLL).await;
+                    tokio::time::sleep(pause).await;
+                    pause = (pause + pause / 10).min(COVERS_POLL_MAX);
                 }
             });
             let _gone = tell.send(wait.await.is_ok());
@@ -170,8 +187,19 @@ impl<S: Source> HistoryRead for Reader<S> {
     }
 
     fn is_before_gap<'a>(&'a self, id: &'a str) -> Rows<'a, bool> {
-        let gap = self.first(queries::gap_behind(id), |row| row.number("first"));
-        Box::pin(async move { Ok(gap.await?.is_some()) })
+        Box::pin(async move {
+            let gap = queries::gap_behind(id, self.has_rejected().await?);
+            Ok(self.first(gap, |row| row.number("first")).await?.is_some())
+        })
+    }
+
+    fn losses(&self, query: LossQuery) -> Rows<'_, Vec<Loss>> {
+        Box::pin(async move {
+            if !self.has_rejected().await? {
+                return Ok(Vec::new());
+            }
+            self.all(losses::losses(&query), rows::loss).await
+        })
     }
 
     fn tasks(&self, query: TaskQuery) -> Rows<'_, Vec<TaskView>> {
@@ -184,7 +212,7 @@ impl<S: Source> HistoryRead for Reader<S> {
         after: Option<Found>,
         limit: u32,
     ) -> Rows<'a, Vec<(Box<str>, TaskView)>> {
-        self.all(queries::found(prefix, after.as_ref(), limit), rows::found)
+        self.all(queries::found(prefix, after.as_ref(), limit, S::WORDS), rows::found)
     }
 
     fn runs(&self, query: RunQuery) -> Rows<'_, Vec<RunRow>> {

@@ -12,7 +12,7 @@ use sqlx::{Error, Result};
 
 use super::more::More;
 use super::words::{CAUSES, OUTCOMES, STATUSES, WAITS, value};
-use crate::ports::{ActedRow, Changes, HourQuery, HourRow};
+use crate::ports::{ActedRow, Changes, HourQuery, HourRow, Loss, Lost};
 
 /// A row as its columns: what differs between databases. Every column may be NULL here; a value
 /// that must be there is asked for with `there`.
@@ -156,6 +156,17 @@ pub(super) fn found(row: &dyn Columns) -> Result<(Box<str>, TaskView)> {
 /// A task's id and its type.
 pub(super) fn kind(row: &dyn Columns) -> Result<(Box<str>, Box<str>)> {
     Ok((text(row, "id")?, text(row, "type")?))
+}
+
+/// A row of `dtask_rejected`.
+pub(super) fn loss(row: &dyn Columns) -> Result<Loss> {
+    let execution = row.number("execution_id")?.map(|id| Token(id.unsigned_abs()));
+    let lost = match (maybe_run(row, "run")?, execution) {
+        (Some(run), Some(token)) => Lost::Execution { run, token },
+        (Some(run), None) => Lost::Run(run),
+        (None, _) => Lost::Task { deleted: row.flag("deleted")? },
+    };
+    Ok(Loss { task_id: text(row, "task_id")?, incarnation: number(row, "incarnation")?, lost })
 }
 
 /// Sums of an hour; the columns by which they are apart are there only then.

@@ -2,6 +2,7 @@
 //! through the node's inbox. A database that is away is tried again with growing pauses; the node
 //! hears of each failed try and offers its batch again after the next `HistoryReady`.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dtask_core::id::ClusterId;
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 
 use super::writer::{Cursor, WriteError, Writer};
 use crate::host::inbox::NodeHandle;
-use crate::ports::History;
+use crate::ports::{History, Report};
 
 /// Orders on their way to the thread. A node has one batch in flight and opens and closes rarely;
 /// when more wait, a batch is refused as if the database were away.
@@ -29,6 +30,11 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Between two searches for what history is to forget. By then a leader with a wrong clock has handed on.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
+/// How long the node reports a rejected row, so that one rejected at night is seen the next day.
+const REPORT_REJECTED_FOR: Duration = Duration::from_secs(24 * 3_600);
+/// What `dtask troubles` and `dtask cluster doctor` show during that time.
+const REJECTED: &str = "the history database rejected rows within the last 24 hours, and they are \
+                        missing from history; the table dtask_rejected lists them with the reason";
 
 enum Order {
     Open(ClusterId),
@@ -37,9 +43,15 @@ enum Order {
 }
 
 /// The node's end. Dropping it ends the thread after the order at hand.
-#[derive(Debug)]
 pub struct HistoryHandle {
     orders: mpsc::Sender<Order>,
+    report: Arc<OnceLock<Report>>,
+}
+
+impl std::fmt::Debug for HistoryHandle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("HistoryHandle").finish_non_exhaustive()
+    }
 }
 
 impl HistoryHandle {
@@ -49,8 +61,17 @@ impl HistoryHandle {
     /// The operating system refuses a thread.
     pub fn start<W: Writer>(writer: W, node: NodeHandle) -> std::io::Result<Self> {
         let (orders, receiver) = mpsc::channel(ORDERS_MAX);
-        spawn(Tender { writer, node, orders: receiver, last_error: None, opened: None }.run())?;
-        Ok(Self { orders })
+        let report = Arc::<OnceLock<Report>>::default();
+        let tender = Tender {
+            writer,
+            node,
+            report: report.clone(),
+            orders: receiver,
+            last_error: None,
+            opened: None,
+        };
+        spawn(tender.run())?;
+        Ok(Self { orders, report })
     }
 
     fn order(&self, order: Order) {
@@ -73,6 +94,10 @@ impl History for HistoryHandle {
 
     fn close(&mut self) {
         self.order(Order::Close);
+    }
+
+    fn report_to(&mut self, report: Report) {
+        self.report.get_or_init(|| report);
     }
 }
 
@@ -112,6 +137,7 @@ fn spawn(work: impl Future<Output = ()> + Send + 'static) -> std::io::Result<()>
 struct Tender<W> {
     writer: W,
     node: NodeHandle,
+    report: Arc<OnceLock<Report>>,
     orders: mpsc::Receiver<Order>,
     /// The latest complaint: the same one is not logged again at every try.
     last_error: Option<String>,
@@ -162,6 +188,7 @@ impl<W: Writer> Tender<W> {
             }
             let mut sweep_at = Instant::now() + SWEEP_EVERY;
             loop {
+                self.report_rejected();
                 if sweep_at <= Instant::now() && !self.sweep().await {
                     sweep_at = Instant::now() + SWEEP_EVERY;
                 }
@@ -196,6 +223,15 @@ impl<W: Writer> Tender<W> {
                     other @ (Some(Order::Open(_)) | None) => return other,
                 }
             }
+        }
+    }
+
+    /// A trouble expires unless it is reported again, so this runs at least every [`LOOK_EVERY`].
+    fn report_rejected(&self) {
+        if let (Some(report), Some(at)) = (self.report.get(), self.writer.rejected_at())
+            && crate::api::when::now().since(at) < REPORT_REJECTED_FOR
+        {
+            report(REJECTED);
         }
     }
 

@@ -78,6 +78,7 @@ pub trait Writer: Send + 'static {
 
     /// Stores a batch and moves the cursor in one transaction, and returns where the cursor
     /// stands: at the batch's `through`, or beyond if an earlier try had been stored already.
+    /// A row whose data the database rejects is recorded as lost, and the other rows are stored.
     ///
     /// # Errors
     /// Nothing of the batch is stored then. The writer must be opened again.
@@ -101,6 +102,11 @@ pub trait Writer: Send + 'static {
     /// It was not; batches may be stored all the same.
     fn sweep(&mut self, _now: Timestamp) -> impl Future<Output = Result<bool, WriteError>> + Send {
         async { Ok(false) }
+    }
+
+    /// When the open database last rejected a row, if it ever did.
+    fn rejected_at(&self) -> Option<Timestamp> {
+        None
     }
 
     /// Lets go of the connection.

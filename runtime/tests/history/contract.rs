@@ -5,6 +5,7 @@ mod beside;
 mod changes;
 mod claims;
 mod overviews;
+mod rejected;
 mod sweeps;
 
 use std::time::Duration;
@@ -28,6 +29,7 @@ pub(crate) use beside::*;
 pub(crate) use changes::*;
 pub(crate) use claims::*;
 pub(crate) use overviews::*;
+pub(crate) use rejected::*;
 pub(crate) use sweeps::*;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xfeed);
@@ -36,6 +38,9 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(0xfeed);
 pub(crate) trait Backend: Sized + Send + 'static {
     type Writer: Writer;
     type Reader: HistoryRead;
+
+    /// Statements that make it reject tasks named `bad` and executions whose error is `bad`.
+    const REJECT_BAD: [&'static str; 2];
 
     /// An empty one.
     fn empty() -> Self;

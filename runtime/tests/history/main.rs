@@ -2,6 +2,8 @@
 //! only with the feature `real`: plain unit tests need none.
 
 mod contract;
+#[cfg(feature = "real")]
+mod encodings;
 mod lives;
 #[cfg(feature = "real")]
 mod postgres;
@@ -36,6 +38,9 @@ macro_rules! every_fact {
             a_batch_that_does_not_continue_the_cursor_is_refused_and_stores_nothing
             of_two_leaders_one_moves_the_cursor_and_the_other_learns_where_it_stands
             a_failed_statement_leaves_nothing_of_its_batch
+            rejected_rows_are_recorded_and_all_other_rows_are_stored
+            rejected_row_is_no_longer_lost_once_a_later_row_is_stored
+            database_without_the_table_of_rejected_rows_is_readable
             a_later_change_replaces_a_row_and_an_earlier_one_does_not
             pages_lead_through_all_tasks_in_both_orders
             pages_by_words_lead_through_all_tasks_that_have_them

@@ -55,6 +55,11 @@ impl Backend for Schema {
     type Writer = PostgresWriter;
     type Reader = PostgresReader;
 
+    const REJECT_BAD: [&'static str; 2] = [
+        "ALTER TABLE tasks ADD CONSTRAINT bad_task CHECK (name <> 'bad')",
+        "ALTER TABLE execution_logs ADD CONSTRAINT bad_execution CHECK (error <> 'bad')",
+    ];
+
     fn empty() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(1);
         let name = format!("test{}", NEXT.fetch_add(1, Ordering::Relaxed));

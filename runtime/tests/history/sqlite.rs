@@ -31,6 +31,13 @@ impl Backend for File {
     type Writer = SqliteWriter;
     type Reader = SqliteReader;
 
+    const REJECT_BAD: [&'static str; 2] = [
+        "CREATE TRIGGER bad_task BEFORE INSERT ON tasks WHEN new.name = 'bad' \
+         BEGIN SELECT raise(ABORT, 'bad_task'); END",
+        "CREATE TRIGGER bad_execution BEFORE INSERT ON execution_logs WHEN new.error = 'bad' \
+         BEGIN SELECT raise(ABORT, 'bad_execution'); END",
+    ];
+
     fn empty() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("history.db");

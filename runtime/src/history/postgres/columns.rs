@@ -6,11 +6,15 @@ use dtask_core::time::Timestamp;
 use sqlx::encode::IsNull;
 use sqlx::error::BoxDynError;
 use sqlx::postgres::{
-    PgArgumentBuffer, PgHasArrayType, PgRow, PgTypeInfo, PgValueFormat, PgValueRef,
+    PgArgumentBuffer, PgArguments, PgHasArrayType, PgRow, PgTypeInfo, PgValueFormat, PgValueRef,
 };
-use sqlx::{Decode, Encode, Error, Postgres, Result, Row as _, Type, TypeInfo as _, ValueRef as _};
+use sqlx::{
+    Arguments as _, Decode, Encode, Error, Postgres, Result, Row as _, Type, TypeInfo as _,
+    ValueRef as _,
+};
 
 use crate::history::rows::Columns;
+use crate::history::sql::Value;
 
 /// PostgreSQL counts microseconds from 2000-01-01, we count them from 1970-01-01.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
@@ -95,4 +99,23 @@ impl Columns for PgRow {
         let moment: Option<Moment> = self.try_get(column)?;
         Ok(moment.map(|moment| moment.0))
     }
+}
+
+/// The parameters of a statement.
+pub(super) fn arguments(values: Vec<Value>) -> Result<PgArguments> {
+    let mut arguments = PgArguments::default();
+    for value in values {
+        match value {
+            Value::Text(text) => arguments.add(storable((&*text).into())),
+            Value::Number(number) => arguments.add(number),
+            Value::Time(at) => arguments.add(Moment(at)),
+        }
+        .map_err(Error::Encode)?;
+    }
+    Ok(arguments)
+}
+
+/// The SQLSTATE of an error that the server reported.
+pub(super) fn sqlstate(error: &Error) -> Option<Cow<'_, str>> {
+    error.as_database_error()?.code()
 }

@@ -1,9 +1,12 @@
 //! History in a PostgreSQL database, which all nodes reach; only the leader writes.
 
 mod columns;
+mod encoding;
 mod hours;
+mod parameters;
 mod reader;
 mod statements;
+mod transaction;
 mod url;
 mod writer;
 

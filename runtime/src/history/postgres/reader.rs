@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use dtask_core::id::Token;
-use sqlx::postgres::{PgArguments, PgPool, PgPoolOptions};
-use sqlx::{Arguments as _, AssertSqlSafe, Error, Executor as _};
+use sqlx::postgres::{PgPool, PgPoolOptions};
+use sqlx::{AssertSqlSafe, Error, Executor as _};
 
-use super::columns::{Moment, storable};
+use super::columns::{arguments, sqlstate};
 use super::url::PostgresUrl;
 use super::{CONNECT_TIMEOUT, settings};
 use crate::history::reader::{Answer, Reader, Source};
 use crate::history::rows::Columns;
 use crate::history::spans::Words;
-use crate::history::sql::{Sql, Value};
+use crate::history::sql::Sql;
 use crate::history::{overviews, queries};
 use crate::ports::{BadRunQuery, ExecutionQuery, HistoryAway, HourQuery, RunQuery, TaskQuery};
 
@@ -24,6 +24,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the server may take for one answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// The SQLSTATE `untranslatable_character`.
+const UNTRANSLATABLE: &str = "22P05";
 
 /// Reads one PostgreSQL database.
 pub type PostgresReader = Reader<Questions>;
@@ -42,6 +44,9 @@ impl PostgresReader {
     /// # Errors
     /// The operating system refuses a thread.
     pub fn new(url: PostgresUrl) -> std::io::Result<Self> {
+        for warning in url.warnings() {
+            tracing::warn!("{warning}");
+        }
         Self::of(|| {
             let pool = PgPoolOptions::new()
                 .max_connections(CONNECTIONS_MAX)
@@ -96,7 +101,7 @@ impl PostgresReader {
         let mut question = match page {
             Page::Task(id) => queries::task(&id),
             Page::Tasks(query) => queries::task_page(&query, Questions::WORDS),
-            Page::Found(prefix) => queries::found(&prefix, None, 51),
+            Page::Found(prefix) => queries::found(&prefix, None, 51, Questions::WORDS),
             Page::Runs(query) => queries::runs(query),
             Page::LatestRuns(task_ids, latest) => overviews::latest_runs(&task_ids, latest),
             Page::BadRuns(query) => overviews::bad_runs(&query),
@@ -134,21 +139,16 @@ impl Source for Questions {
 
     async fn ask(&self, question: Sql) -> Answer {
         let Sql { text, values } = question;
-        let mut arguments = PgArguments::default();
-        for value in values {
-            match value {
-                Value::Text(text) => arguments.add(storable((&*text).into())),
-                Value::Number(number) => arguments.add(number),
-                Value::Time(at) => arguments.add(Moment(at)),
-            }
-            .map_err(Error::Encode)?;
+        let arguments = arguments(values)?;
+        let rows = self.in_time(async |connection| {
+            sqlx::query_with(AssertSqlSafe(text), arguments).fetch_all(connection).await
+        });
+        match rows.await {
+            Ok(rows) => Ok(rows.into_iter().map(|row| Box::new(row) as _).collect()),
+            // No row can match a text that the database's encoding cannot hold.
+            Err(error) if sqlstate(&error).as_deref() == Some(UNTRANSLATABLE) => Ok(Vec::new()),
+            Err(error) => Err(error),
         }
-        let rows = self
-            .in_time(async |connection| {
-                sqlx::query_with(AssertSqlSafe(text), arguments).fetch_all(connection).await
-            })
-            .await?;
-        Ok(rows.into_iter().map(|row| Box::new(row) as _).collect())
     }
 
     async fn through(&self) -> sqlx::Result<i64> {

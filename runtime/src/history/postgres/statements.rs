@@ -7,11 +7,12 @@ use std::sync::LazyLock;
 use dtask_core::state::outbox::{ActRow, AttemptRow, HistoryGap, RunRow, TaskRow};
 use dtask_core::time::Timestamp;
 use sqlx::postgres::{PgArguments, PgConnection};
-use sqlx::{Arguments as _, Error, Result};
+use sqlx::{Arguments as _, AssertSqlSafe, Error, Result};
 
 use super::columns::{Moment, storable};
 use crate::history::changes::KEPT;
 use crate::history::queries::signed;
+use crate::history::rejected::IS_REJECTED_ROW;
 use crate::history::tables::{self, ACTS, ATTEMPTS, Kind, RUNS, TASKS, Table, Values};
 use crate::ports::Changes;
 
@@ -43,16 +44,16 @@ fn statement(table: &Table) -> String {
 
 /// Notes a gap: what was dropped since the ones before it.
 pub(super) async fn gap(db: &mut PgConnection, gap: &HistoryGap) -> Result<()> {
-    sqlx::query(
+    sqlx::query(AssertSqlSafe(format!(
         "INSERT INTO dtask_gaps (first, last, tasks, runs, executions) \
          SELECT $1::bigint, $2::bigint, \
          greatest($3::bigint - coalesce(sum(tasks), 0)::bigint, 0), \
          greatest($4::bigint - coalesce(sum(runs), 0)::bigint, 0), \
          greatest($5::bigint - coalesce(sum(executions), 0)::bigint, 0) \
-         FROM dtask_gaps WHERE first < $1::bigint \
+         FROM dtask_gaps WHERE first < $1::bigint AND NOT {IS_REJECTED_ROW} \
          ON CONFLICT (first) DO UPDATE SET last = excluded.last, \
          tasks = excluded.tasks, runs = excluded.runs, executions = excluded.executions",
-    )
+    )))
     .bind(signed(gap.from))
     .bind(signed(gap.to))
     .bind(signed(gap.dropped.tasks))

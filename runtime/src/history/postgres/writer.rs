@@ -8,12 +8,14 @@ use dtask_core::time::Timestamp;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Error, Executor as _, Result};
 
+use super::columns::Moment;
 use super::url::PostgresUrl;
-use super::{CONNECT_TIMEOUT, hours, settings, statements};
-use crate::history::changes;
+use super::{CONNECT_TIMEOUT, encoding, settings, transaction};
+use crate::api::when;
 use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
 use crate::history::migrations;
 use crate::history::queries::signed;
+use crate::history::rejected::{self, Rejected};
 use crate::history::sweep::{self, Swept};
 use crate::history::writer::{Cursor, WriteError, Writer};
 
@@ -31,6 +33,9 @@ pub struct PostgresWriter {
     connection: Option<PgConnection>,
     /// How far a sweep has come.
     swept: i64,
+    rejected_at: Option<Timestamp>,
+    /// The warning about the database's encoding has been logged.
+    warned: bool,
 }
 
 /// The cursor row as it stands.
@@ -42,7 +47,14 @@ struct CursorRow {
 impl PostgresWriter {
     /// A writer of the database at `url`, whose tables the first leader makes.
     pub const fn new(url: PostgresUrl) -> Self {
-        Self { url, statement_max: STATEMENT_MAX, connection: None, swept: 0 }
+        Self {
+            url,
+            statement_max: STATEMENT_MAX,
+            connection: None,
+            swept: 0,
+            rejected_at: None,
+            warned: false,
+        }
     }
 
     /// The same writer, to be opened, for a server that may take at most `max` for one statement,
@@ -96,7 +108,7 @@ impl PostgresWriter {
         connection.execute("SET statement_timeout = 0").await?;
         in_time(MIGRATION_MAX, async {
             // `run` asks for a bound that a future across threads cannot meet (rust-lang 100013).
-            migrations::POSTGRES.run_direct(None, &mut connection, false).await?;
+            encoding::ascii_migrations().run_direct(None, &mut connection, false).await?;
             connection.close().await
         })
         .await
@@ -104,6 +116,11 @@ impl PostgresWriter {
 
     async fn claim(&mut self, cluster: ClusterId) -> Result<(PgConnection, Option<CursorRow>)> {
         let mut connection = self.connect().await?;
+        if let Some(warning) = in_time(self.statement_max, encoding::check(&mut connection)).await?
+            && !std::mem::replace(&mut self.warned, true)
+        {
+            tracing::warn!("{warning}");
+        }
         if !self.is_current(&mut connection).await? {
             self.migrate().await?;
         }
@@ -120,41 +137,26 @@ impl PostgresWriter {
             read_claim(&mut connection).await
         });
         let claim = claim.await?;
+        let latest = sqlx::query_scalar(rejected::LATEST).fetch_optional(&mut connection);
+        self.rejected_at = in_time(self.statement_max, latest).await?.map(|Moment(at)| at);
         Ok((connection, claim))
     }
 
-    /// One transaction. `Ok(false)`: the cursor did not stand at `after`, and nothing was written.
-    async fn attempt(connection: &mut PgConnection, batch: &HistoryBatch) -> Result<bool> {
-        let mut transaction = connection.begin().await?;
-        // P9.2: the compare-and-set is the first statement. A second writer waits here for the
-        // first one's row lock, and then finds the cursor moved.
-        let moved = sqlx::query(
-            "UPDATE dtask_cursor SET through = $4 \
-             WHERE one = 1 AND cluster_id = $1 AND epoch = $2 AND through = $3",
-        )
-        .bind(cluster_text(batch.cluster))
-        .bind(signed(batch.epoch))
-        .bind(signed(batch.after))
-        .bind(signed(batch.through))
-        .execute(&mut *transaction)
-        .await?;
-        if moved.rows_affected() != 1 {
-            transaction.rollback().await?;
-            return Ok(false);
+    /// Stores a batch and returns the rows that the database rejected. `None`: the cursor was not at
+    /// `after`, and nothing was written.
+    async fn attempt(
+        &self,
+        connection: &mut PgConnection,
+        batch: &HistoryBatch,
+    ) -> Result<Option<Vec<Rejected>>> {
+        // A server that is stopped in its tracks ends no statement: this side counts as well.
+        let max = self.transaction_max();
+        match in_time(max, transaction::store_all(connection, batch)).await {
+            Err(error) if transaction::is_data_error(&error) => {
+                transaction::store_accepted(connection, batch, max).await
+            }
+            stored => Ok(stored?.then(Vec::new)),
         }
-        if let Some(gap) = &batch.gap {
-            statements::gap(&mut transaction, gap).await?;
-        }
-        statements::tasks(&mut transaction, &batch.tasks).await?;
-        statements::runs(&mut transaction, &batch.runs).await?;
-        statements::attempts(&mut transaction, &batch.attempts).await?;
-        statements::acts(&mut transaction, &batch.acts).await?;
-        hours::raise(&mut transaction, batch).await?;
-        if let Some(changes) = changes::of(batch) {
-            statements::changes(&mut transaction, &changes).await?;
-        }
-        transaction.commit().await?;
-        Ok(true)
     }
 
     /// What the cursor row says about a batch that was not, or not surely, stored.
@@ -226,13 +228,16 @@ impl Writer for PostgresWriter {
         let Some(mut connection) = self.connection.take() else {
             return Err(self.away_because("it is not open"));
         };
-        // A server that is stopped in its tracks ends no statement: this side counts as well.
-        match in_time(self.transaction_max(), Self::attempt(&mut connection, batch)).await {
-            Ok(true) => {
+        match self.attempt(&mut connection, batch).await {
+            Ok(Some(rejected)) => {
+                if !rejected.is_empty() {
+                    rejected::log(&rejected);
+                    self.rejected_at = Some(when::now());
+                }
                 self.connection = Some(connection);
                 Ok(batch.through)
             }
-            Ok(false) => {
+            Ok(None) => {
                 self.connection = Some(connection);
                 self.resolve(batch).await
             }
@@ -277,6 +282,10 @@ impl Writer for PostgresWriter {
         swept.map_err(WriteError::Away)
     }
 
+    fn rejected_at(&self) -> Option<Timestamp> {
+        self.rejected_at
+    }
+
     async fn close(&mut self) {
         if let Some(connection) = self.connection.take()
             && let Err(error) = in_time(CONNECT_TIMEOUT, connection.close()).await
@@ -303,7 +312,10 @@ async fn read_claim(connection: &mut PgConnection) -> Result<Option<CursorRow>> 
 }
 
 /// An answer in time, or none.
-async fn in_time<T>(max: Duration, answer: impl Future<Output = Result<T>>) -> Result<T> {
+pub(super) async fn in_time<T>(
+    max: Duration,
+    answer: impl Future<Output = Result<T>>,
+) -> Result<T> {
     tokio::time::timeout(max, answer).await.unwrap_or_else(|_| {
         let detail = format!("no answer within {} s", max.as_secs());
         Err(Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, detail)))

@@ -220,7 +220,7 @@ mod tests {
         let mut db = empty().await;
         let after = Found { word: "x7".into(), created_at: Timestamp::default(), id: "x7".into() };
         for after in [None, Some(&after)] {
-            let plan = plan(&mut db, found("x", after, 51)).await;
+            let plan = plan(&mut db, found("x", after, 51, Questions::WORDS)).await;
             for index in
                 ["sqlite_autoindex_tasks_1 (id>? AND id<?)", "tasks_by_name (name>? AND name<?)"]
             {

@@ -10,6 +10,7 @@ use rusqlite::Connection;
 use super::row::Row;
 use crate::history::changes::KEPT;
 use crate::history::queries::signed;
+use crate::history::rejected::IS_REJECTED_ROW;
 use crate::history::tables::{self, ACTS, ATTEMPTS, Column, RUNS, TASKS, Table, Values as _};
 use crate::ports::Changes;
 
@@ -28,11 +29,13 @@ fn statement(table: &Table, given: fn(&Column) -> bool) -> String {
 
 /// Notes a gap: what was dropped since the ones before it.
 pub(super) fn gap(db: &Connection, gap: &HistoryGap) -> rusqlite::Result<()> {
-    let sql = "INSERT OR REPLACE INTO dtask_gaps (first, last, tasks, runs, executions) \
-               SELECT ?1, ?2, max(?3 - ifnull(sum(tasks), 0), 0), \
-               max(?4 - ifnull(sum(runs), 0), 0), max(?5 - ifnull(sum(executions), 0), 0) \
-               FROM dtask_gaps WHERE first < ?1";
-    let mut row = Row::new(db, sql)?;
+    let sql = format!(
+        "INSERT OR REPLACE INTO dtask_gaps (first, last, tasks, runs, executions) \
+         SELECT ?1, ?2, max(?3 - ifnull(sum(tasks), 0), 0), \
+         max(?4 - ifnull(sum(runs), 0), 0), max(?5 - ifnull(sum(executions), 0), 0) \
+         FROM dtask_gaps WHERE first < ?1 AND NOT {IS_REJECTED_ROW}"
+    );
+    let mut row = Row::new(db, &sql)?;
     row.number(gap.from).number(gap.to);
     row.number(gap.dropped.tasks).number(gap.dropped.runs).number(gap.dropped.attempts);
     row.store()

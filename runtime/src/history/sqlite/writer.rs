@@ -6,15 +6,19 @@ use std::path::{Path, PathBuf};
 use dtask_core::id::ClusterId;
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::Timestamp;
-use rusqlite::{Connection, OptionalExtension as _, TransactionBehavior, params};
+use rusqlite::types::Value as Parameter;
+use rusqlite::{Connection, ErrorCode, OptionalExtension as _, params, params_from_iter};
 use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::file::{Files, prepare};
 use super::{connect, hours, spans, statements, table_options};
+use crate::api::when;
 use crate::history::changes;
 use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
 use crate::history::migrations;
 use crate::history::queries::signed;
+use crate::history::rejected::{self, Rejected, Transaction};
+use crate::history::sql::{Sql, Value};
 use crate::history::sweep::{self, Swept};
 use crate::history::writer::{Cursor, WriteError, Writer};
 
@@ -29,6 +33,7 @@ pub struct SqliteWriter {
     open: Option<Open>,
     /// How far a sweep has come.
     swept: i64,
+    rejected_at: Option<Timestamp>,
 }
 
 /// A connection, and the files that it has open.
@@ -47,7 +52,7 @@ struct CursorRow {
 impl SqliteWriter {
     /// A writer of the file at `path`, which the first leader makes.
     pub const fn new(path: PathBuf) -> Self {
-        Self { path, open: None, swept: 0 }
+        Self { path, open: None, swept: 0, rejected_at: None }
     }
 
     /// One statement beside the batches; whether it has changed a row.
@@ -55,11 +60,42 @@ impl SqliteWriter {
         Ok(self.connect()?.connection.execute(sql, []).map_err(away)? > 0)
     }
 
-    /// One transaction. `Ok(false)`: the cursor did not stand at `after`, and nothing was written.
-    fn attempt(connection: &mut Connection, batch: &HistoryBatch) -> rusqlite::Result<bool> {
-        let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    /// Stores a batch in one transaction and returns the rows that the database rejected. `None`: the
+    /// cursor was not at `after`, and nothing was written.
+    async fn attempt(
+        connection: &mut Connection,
+        batch: &HistoryBatch,
+    ) -> rusqlite::Result<Option<Vec<Rejected>>> {
+        if !Self::begin(connection, batch)? {
+            return Ok(None);
+        }
+        fetch(batch);
+        let rejected = match write_rows(connection, batch) {
+            Ok(()) => Vec::new(),
+            Err(error) if is_data_error(&error) => {
+                if !connection.is_autocommit() {
+                    connection.execute_batch("ROLLBACK")?;
+                }
+                if !Self::begin(connection, batch)? {
+                    return Ok(None);
+                }
+                rejected::store_accepted(connection, batch, when::now()).await?
+            }
+            Err(error) => return Err(error),
+        };
+        if let Some(changes) = changes::of(batch) {
+            statements::changes(connection, &changes)?;
+        }
+        connection.execute_batch("COMMIT")?;
+        Ok(Some(rejected))
+    }
+
+    /// Begins a transaction and moves the cursor. Returns false, with no transaction open, if the
+    /// cursor was not at `after`. After an error, dropping the connection rolls back.
+    fn begin(connection: &Connection, batch: &HistoryBatch) -> rusqlite::Result<bool> {
+        connection.execute_batch("BEGIN IMMEDIATE")?;
         // P9.2: the compare-and-set is the first statement.
-        let moved = transaction
+        let moved = connection
             .prepare_cached(
                 "UPDATE dtask_cursor SET through = ?4 \
                  WHERE one = 1 AND cluster_id = ?1 AND epoch = ?2 AND through = ?3",
@@ -71,23 +107,12 @@ impl SqliteWriter {
                 signed(batch.through)
             ])?;
         if moved != 1 {
-            transaction.rollback()?;
+            connection.execute_batch("ROLLBACK")?;
             return Ok(false);
         }
         if let Some(gap) = &batch.gap {
-            statements::gap(&transaction, gap)?;
+            statements::gap(connection, gap)?;
         }
-        fetch(batch);
-        statements::tasks(&transaction, &batch.tasks)?;
-        statements::runs(&transaction, &batch.runs)?;
-        statements::attempts(&transaction, &batch.attempts)?;
-        statements::acts(&transaction, &batch.acts)?;
-        hours::raise(&transaction, batch)?;
-        spans::of(&transaction, batch)?;
-        if let Some(changes) = changes::of(batch) {
-            statements::changes(&transaction, &changes)?;
-        }
-        transaction.commit()?;
         Ok(true)
     }
 
@@ -134,6 +159,46 @@ impl SqliteWriter {
     }
 }
 
+fn write_rows(connection: &Connection, batch: &HistoryBatch) -> rusqlite::Result<()> {
+    statements::tasks(connection, &batch.tasks)?;
+    statements::runs(connection, &batch.runs)?;
+    statements::attempts(connection, &batch.attempts)?;
+    statements::acts(connection, &batch.acts)?;
+    hours::raise(connection, batch)?;
+    spans::of(connection, batch)
+}
+
+/// Whether a row's data caused the error, so that the row fails on every retry.
+fn is_data_error(error: &rusqlite::Error) -> bool {
+    matches!(error.sqlite_error_code(), Some(ErrorCode::ConstraintViolation | ErrorCode::TooBig))
+}
+
+impl Transaction for Connection {
+    type Error = rusqlite::Error;
+
+    async fn try_rows(&mut self, part: &HistoryBatch) -> rusqlite::Result<Option<String>> {
+        self.execute_batch("SAVEPOINT part")?;
+        match write_rows(self, part) {
+            Ok(()) => self.execute_batch("RELEASE part").map(|()| None),
+            // `RAISE(ROLLBACK)` in a trigger ends the whole transaction.
+            Err(error) if is_data_error(&error) && !self.is_autocommit() => {
+                self.execute_batch("ROLLBACK TO part; RELEASE part")?;
+                Ok(Some(error.to_string()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn run(&mut self, statement: Sql) -> rusqlite::Result<()> {
+        let parameters = statement.values.into_iter().map(|value| match value {
+            Value::Text(text) => Parameter::Text(text.into()),
+            Value::Number(number) => Parameter::Integer(number),
+            Value::Time(at) => Parameter::Integer(at.as_micros()),
+        });
+        self.execute(&statement.text, params_from_iter(parameters)).map(drop)
+    }
+}
+
 impl Swept for Connection {
     const RETAIN: &'static str = "json_extract(more, '$.conditions.retain')";
 
@@ -171,6 +236,8 @@ impl Writer for SqliteWriter {
             return Err(WriteError::Away("its cursor row is gone".into()));
         };
         check_cluster(&claim.cluster, claim.cursor.epoch, cluster)?;
+        let latest = open.connection.query_row(rejected::LATEST, [], |row| row.get(0));
+        self.rejected_at = latest.optional().map_err(away)?.map(Timestamp::from_micros);
         self.open = Some(open);
         Ok(claim.cursor)
     }
@@ -179,13 +246,17 @@ impl Writer for SqliteWriter {
         let Some(mut open) = self.open.take() else {
             return Err(WriteError::Away("it is not open".into()));
         };
-        match Self::attempt(&mut open.connection, batch) {
-            Ok(true) => {
+        match Self::attempt(&mut open.connection, batch).await {
+            Ok(Some(rejected)) => {
+                if !rejected.is_empty() {
+                    rejected::log(&rejected);
+                    self.rejected_at = Some(when::now());
+                }
                 self.open = Some(open);
                 self.in_place()?;
                 Ok(batch.through)
             }
-            Ok(false) => {
+            Ok(None) => {
                 self.open = Some(open);
                 self.in_place()?;
                 self.resolve(batch)
@@ -215,6 +286,10 @@ impl Writer for SqliteWriter {
     async fn sweep(&mut self, now: Timestamp) -> Result<bool, WriteError> {
         let Some(open) = &mut self.open else { return Ok(false) };
         sweep::slice(&mut open.connection, now, &mut self.swept).await.map_err(WriteError::Away)
+    }
+
+    fn rejected_at(&self) -> Option<Timestamp> {
+        self.rejected_at
     }
 
     async fn close(&mut self) {

@@ -1,0 +1,57 @@
+//! Queries for rejected rows that no later row has replaced, as SQL that both databases understand.
+
+use super::queries::signed;
+use super::spans::Words;
+use super::sql::{Sql, Value};
+use crate::ports::LossQuery;
+
+/// Rows returned by one query, newest first. Equal to the largest page of a list.
+const LOSSES_MAX: usize = 1_000;
+
+/// Returns a row if `dtask_rejected` exists. A leader of an older release does not create it.
+pub(super) fn has_table(words: Words) -> Sql {
+    Sql::new(match words {
+        Words::InIndexes => "SELECT 1 WHERE to_regclass('dtask_rejected') IS NOT NULL",
+        Words::InSpans => "SELECT 1 FROM sqlite_master WHERE name = 'dtask_rejected'",
+    })
+}
+
+/// The rows that `query` asks for.
+pub(super) fn losses(query: &LossQuery) -> Sql {
+    let mut sql = Sql::new(
+        "SELECT task_id, incarnation, run, execution_id, deleted FROM dtask_rejected r WHERE ",
+    );
+    match query {
+        LossQuery::Tasks => sql.push("table_name = 'tasks'"),
+        LossQuery::OfTask { id, run } => {
+            sql.push("task_id = ").text(id.clone());
+            if let Some(run) = run {
+                sql.push(" AND (run IS NULL OR run = ").bind(Value::Number(run.0.into())).push(")");
+            }
+            // Rows of an earlier task with this id are not read through the id.
+            sql.push(
+                " AND NOT EXISTS (SELECT 1 FROM tasks t \
+                 WHERE t.id = r.task_id AND t.incarnation > r.incarnation)",
+            )
+        }
+        LossQuery::Executions(tokens) => {
+            // NULL matches nothing, and keeps an empty list valid.
+            sql.push("execution_id IN (NULL");
+            for token in tokens {
+                sql.push(", ").push(signed(token.0));
+            }
+            sql.push(")")
+        }
+    };
+    sql.push(
+        " AND NOT EXISTS (SELECT 1 FROM tasks t \
+         WHERE r.table_name = 'tasks' AND t.id = r.task_id AND t.change >= r.change) \
+         AND NOT EXISTS (SELECT 1 FROM runs n \
+         WHERE r.table_name = 'runs' AND n.task_id = r.task_id AND n.incarnation = r.incarnation \
+         AND n.run = r.run AND n.change >= r.change) \
+         AND NOT EXISTS (SELECT 1 FROM execution_logs e \
+         WHERE e.id = r.execution_id AND e.change >= r.change)",
+    );
+    sql.push(" ORDER BY table_name = 'tasks' DESC, change DESC LIMIT ").push(LOSSES_MAX);
+    sql
+}
