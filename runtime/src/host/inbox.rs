@@ -152,11 +152,22 @@ impl NodeHandle {
 
     /// The same for a caller.
     pub async fn ask_for(&self, by: Option<Arc<Asker>>, request: Request) -> Result<Reply, Gone> {
+        self.ask_and_then(by, request, || {}).await
+    }
+
+    /// Like [`Self::ask_for`], and calls `queued` once no later request can overtake this one.
+    pub async fn ask_and_then(
+        &self,
+        by: Option<Arc<Asker>>,
+        request: Request,
+        queued: impl FnOnce(),
+    ) -> Result<Reply, Gone> {
         let ticket = self.next_ticket();
         let (sender, receiver) = oneshot::channel();
         let answer = Answer::Once(sender);
         let ask = Arrival::Ask { ticket, request, by, answer };
         self.arrivals.send(ask).await.map_err(|_| Gone)?;
+        queued();
         let mut guard = Withdraw { handle: self, ticket, answered: false };
         let reply = receiver.await;
         guard.answered = true;

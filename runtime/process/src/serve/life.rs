@@ -71,9 +71,11 @@ where
     D: Disk,
     H: History,
 {
-    let Life { id, machine, clock, disk, durable, history, read, .. } = life;
+    let Life { id, machine, clock, disk, durable, mut history, read, .. } = life;
     let (handle, inbox) = (life.handle, life.inbox);
     let status = Arc::new(NodeStatus::behind(net::door(&life.grpc), id));
+    let reporter = status.clone();
+    history.report_to(Box::new(move |trouble| reporter.troubles().tell(trouble)));
     let streams = net::outgoing(&life.grpc);
     let calls = || {
         let calls = Calls::new(handle.clone(), status.clone(), read.clone());
