@@ -42,6 +42,7 @@ pub use names::shortened;
 pub use reads::events::EventReader;
 pub use reads::logs::LogReader;
 pub use writes::many::REQUEST_ID_OF_MANY_MAX;
+pub(crate) use writes::order::BatchOrder;
 pub use writes::submit::fresh_id;
 pub(crate) use writes::submit::{batch_bytes, share_is_spent};
 
@@ -200,11 +201,8 @@ impl Calls {
     /// Puts a question to this node.
     async fn put(&self, call: Call, request: Request) -> Result<Reply, No> {
         let (by, reads) = (self.who(&request)?, !request.is_change());
-        // What a submit is answered weighs no more than it does.
-        let is_light = matches!(
-            request,
-            Request::Submit(_) | Request::Resubmit(_) | Request::Claim { .. } | Request::Cluster
-        );
+        // The replies to these are small.
+        let is_light = matches!(request, Request::Claim { .. } | Request::Cluster);
         let reply = match if is_light { None } else { door::tab() } {
             Some(tab) => Box::pin(self.ask_in_turn(&tab.share, by, request)).await,
             None => self.node.ask_for(by, request).await,

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{Answer, answer};
 use crate::api::Fault;
-use crate::calls::{Call, Calls, batch_bytes, share_is_spent, shortened};
+use crate::calls::{BatchOrder, Call, Calls, batch_bytes, share_is_spent, shortened};
 use crate::door::{self, Weight};
 use crate::net::WINDOW_BYTES;
 
@@ -114,15 +114,16 @@ impl TaskService for TaskEdge {
         });
         // What its caller sends while it is held back lies in the connection's window.
         let window = Weight::on(door::tab().as_ref(), WINDOW_BYTES as usize);
+        let mut order = BatchOrder::default();
         let answers = batches.map(move |batch| {
             let _as_long_as_the_stream = &window;
-            let (calls, done) = (calls.clone(), done.clone());
+            let (calls, done, turn) = (calls.clone(), done.clone(), order.next_turn());
             // By itself: the stream stands still while its caller does not read, and a batch that stood
             // still in its turn would keep everybody's from coming.
             let mut batch = Batch(tokio::spawn(door::for_him(async move {
                 let (batch, _place) = batch?;
                 let bytes = MESSAGE_HEAD_BYTES + batch.encoded_len();
-                let answer = calls.submit_tasks(call, batch).await;
+                let answer = calls.submit_in_order(call, batch, turn).await;
                 done(bytes);
                 let answer = answer.map(shortened).map_err(Fault::into_status)?;
                 let held = answer.results.len() * size_of::<v1::SubmitResult>();

@@ -5,6 +5,7 @@ mod backfill;
 pub(super) mod edit;
 mod ended;
 pub(super) mod many;
+pub(super) mod order;
 mod seen;
 mod steps;
 pub(super) mod submit;

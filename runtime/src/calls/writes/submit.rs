@@ -8,11 +8,12 @@ use dtask_core::spec::NewTask;
 use dtask_proto::v1;
 use tonic::Code;
 
+use super::order::BatchTurn;
 use crate::api::{Fault, Reason, spec, views};
 use crate::calls::forward::{Kind, marked};
 use crate::calls::key::{ID_MAX, Idempotency, REQUEST_ID_OF_BATCH_MAX};
 use crate::calls::turns::takes_a_turn;
-use crate::calls::{Call, Calls, No, names, odd};
+use crate::calls::{Call, Calls, No, names, odd, refusal};
 use crate::door::{self, Weight};
 
 /// Wrong tasks of a batch whose faults are all told; of further ones the first is.
@@ -48,7 +49,7 @@ impl Calls {
             spec::take_task(&mut draft).map_err(|fault| self.refused(fault))?
         };
         let results = match self.claim(call, &key, content).await {
-            Ok(before) => self.accept(call, vec![task], retry || before).await,
+            Ok(before) => self.accept(call, vec![task], retry || before, None).await,
             Err(no) => Err(no),
         };
         match results {
@@ -72,7 +73,28 @@ impl Calls {
     pub async fn submit_tasks(
         &self,
         call: Call,
+        request: v1::SubmitTasksRequest,
+    ) -> Result<v1::SubmitTasksResponse, Fault> {
+        self.submit_batch(call, request, None).await
+    }
+
+    /// Accepts a batch of a stream, after the batches that were sent before it.
+    pub(crate) async fn submit_in_order(
+        &self,
+        call: Call,
+        request: v1::SubmitTasksRequest,
+        mut turn: BatchTurn,
+    ) -> Result<v1::SubmitTasksResponse, Fault> {
+        let response = self.submit_batch(call, request, Some(&mut turn)).await?;
+        turn.end();
+        Ok(response)
+    }
+
+    async fn submit_batch(
+        &self,
+        call: Call,
         mut request: v1::SubmitTasksRequest,
+        mut turn: Option<&mut BatchTurn>,
     ) -> Result<v1::SubmitTasksResponse, Fault> {
         check_size(&request).map_err(|fault| self.refused(fault))?;
         let _weight = weigh(&request).map_err(|fault| self.refused(fault))?;
@@ -89,8 +111,14 @@ impl Calls {
             retry: false,
         });
         let (tasks, results) = self.drafts(request.tasks).await?;
-        let answers = match self.claim(call, &key, content).await {
-            Ok(before) => self.accept(call, tasks, request.retry || before).await,
+        let claimed = self.claim(call, &key, content).await;
+        if let Some(turn) = &mut turn {
+            turn.wait().await?;
+        }
+        // A batch that may have to be forwarded keeps its turn until it is.
+        let local_turn = turn.as_deref_mut().filter(|_| again.is_none());
+        let answers = match claimed {
+            Ok(before) => self.accept(call, tasks, request.retry || before, local_turn).await,
             Err(no) => Err(no),
         };
         let answers = match answers {
@@ -98,10 +126,10 @@ impl Calls {
             Err(No::Refused(fault)) => return Err(self.refused(fault)),
             Err(No::AskLeader(address)) => {
                 let Some(request) = again else { return Err(self.refused(Fault::no_leader())) };
-                let submit = |mut client: crate::calls::forward::Tasks| async move {
-                    client.submit_tasks(marked(request)).await
+                return match turn {
+                    Some(turn) => Box::pin(self.forward_in_order(address, request, turn)).await,
+                    None => self.forward_batch(&address, request).await,
                 };
-                return self.leaders.call(&address, Kind::Write, submit).await;
             }
         };
         let mut answers = answers.into_iter();
@@ -180,11 +208,14 @@ impl Calls {
         call: Call,
         tasks: Vec<NewTask>,
         retry: bool,
+        turn: Option<&mut BatchTurn>,
     ) -> Result<Vec<Result<Accepted, Rejection>>, No> {
         let followers =
             tasks.iter().enumerate().filter(|(_, it)| !it.profile.conditions().after.is_empty());
         let mut followers: Vec<_> = followers.map(|(place, task)| (place, task.clone())).collect();
-        let mut results = self.propose(call, tasks, retry).await?;
+        // A batch that may have to be proposed again keeps its turn until it is accepted.
+        let turn = turn.filter(|_| followers.is_empty());
+        let mut results = self.propose(call, tasks, retry, turn).await?;
         loop {
             followers
                 .retain(|(place, _)| results.get(*place) == Some(&Err(Rejection::UpstreamUnknown)));
@@ -194,7 +225,7 @@ impl Calls {
             let (places, mut tasks): (Vec<usize>, Vec<NewTask>) = followers.into_iter().unzip();
             let again = Box::pin(async {
                 match self.recall(&mut tasks).await? {
-                    true => self.propose(call, tasks.clone(), retry).await.map(Some),
+                    true => self.propose(call, tasks.clone(), retry, None).await.map(Some),
                     false => Ok(None),
                 }
             });
@@ -215,18 +246,23 @@ impl Calls {
         }
     }
 
+    /// Ends `turn` as soon as the tasks are in the node's queue.
     async fn propose(
         &self,
         call: Call,
         tasks: Vec<NewTask>,
         retry: bool,
+        turn: Option<&mut BatchTurn>,
     ) -> Result<Vec<Result<Accepted, Rejection>>, No> {
         if tasks.is_empty() {
             return Ok(Vec::new());
         }
         let began = Instant::now();
         let request = if retry { Request::Resubmit(tasks) } else { Request::Submit(tasks) };
-        match self.put(call, request).await? {
+        let queued = || turn.into_iter().for_each(BatchTurn::end);
+        let reply = self.node.ask_and_then(self.who(&request)?, request, queued).await;
+        match reply.map_err(Fault::from)? {
+            Reply::Rejected(rejection) => Err(refusal(call, rejection)),
             Reply::Submitted(results) => {
                 let metrics = self.status.metrics();
                 metrics.committed(began.elapsed());
