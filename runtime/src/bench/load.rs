@@ -153,7 +153,11 @@ pub(crate) async fn start_latency(leader: &str, load: &Load) -> Result<Option<Pe
     let mut client = TaskServiceClient::new(connect(leader).await?);
     let mut histogram = histogram()?;
     for (id, at) in &load.samples {
-        let request = ListExecutionsRequest { task_id: id.clone(), ..Default::default() };
+        let request = ListExecutionsRequest {
+            task_id: id.clone(),
+            view: dtask_proto::v1::View::Brief.into(),
+            ..Default::default()
+        };
         let executions = client.list_executions(request).await?.into_inner().executions;
         let started = executions.first().and_then(|execution| execution.started_at);
         let submitted = at.duration_since(SystemTime::UNIX_EPOCH)?.as_micros() as i64;

@@ -270,7 +270,11 @@ async fn trickle(servers: Vec<String>, time: Duration) -> Result<Vec<i64>> {
     let mut starts = Vec::new();
     for call in calls {
         let id = call.await?.context("a submit was not accepted after the failover")?;
-        let request = ListExecutionsRequest { task_id: id, ..Default::default() };
+        let request = ListExecutionsRequest {
+            task_id: id,
+            view: dtask_proto::v1::View::Brief.into(),
+            ..Default::default()
+        };
         let answer = clients[0].list_executions(request).await?.into_inner();
         starts.extend(answer.executions.iter().filter_map(|execution| execution.started_at));
     }

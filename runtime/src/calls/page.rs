@@ -18,6 +18,10 @@ const PAGE_MAX: u32 = 1_000;
 /// stays below the 4 MiB that gRPC clients take unless they are told otherwise.
 const PAGE_BYTES: usize = 2 << 20;
 
+/// Payloads or outputs of a page that are looked up concurrently: one for each connection to the
+/// history database.
+pub(super) const LOOKUPS_AT_ONCE: usize = 4;
+
 /// What a page weighs so far.
 #[derive(Debug, Default)]
 pub(super) struct Weight(usize);
@@ -77,12 +81,11 @@ pub(super) fn newest_first(order: &str, column: &str, usual: bool) -> Result<boo
     }
 }
 
-/// Whether a list shows payloads and outputs; `usual` when its caller does not say.
-pub(super) fn is_full(view: i32, usual: bool) -> Result<bool, Fault> {
+/// Whether a list shows payloads and outputs. It does unless the client asks for the brief view.
+pub(super) fn is_full(view: i32) -> Result<bool, Fault> {
     match v1::View::try_from(view) {
-        Ok(v1::View::Unspecified) => Ok(usual),
         Ok(v1::View::Brief) => Ok(false),
-        Ok(v1::View::Full) => Ok(true),
+        Ok(v1::View::Unspecified | v1::View::Full) => Ok(true),
         Err(_) => {
             let detail = format!("{view} is not a view that this node knows");
             Err(Fault::invalid("view", detail, "upgrade the node, or leave the view out"))
@@ -151,6 +154,18 @@ impl Place {
         };
         let rest = token.strip_prefix(&format!("{fingerprint:08x}.")).ok_or_else(foreign)?;
         Self::parse(rest).map(Some).ok_or_else(foreign)
+    }
+
+    /// Like [`Place::read`], for a list with views. The view does not change the order of a list, so a
+    /// page token is valid in all of them. `fingerprint` gives the request's fingerprint in a view.
+    pub(super) fn read_in_any_view(
+        token: &str,
+        fingerprint: impl Fn(i32) -> u32,
+    ) -> Result<Option<Self>, Fault> {
+        let read = |view: v1::View| Self::read(token, fingerprint(view.into()));
+        read(v1::View::Brief)
+            .or_else(|_| read(v1::View::Full))
+            .or_else(|_| read(v1::View::Unspecified))
     }
 
     fn parse(rest: &str) -> Option<Self> {

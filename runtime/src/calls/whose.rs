@@ -3,13 +3,14 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use dtask_core::ask::{Reply, Request};
+use dtask_core::ask::{ClusterView, Reply, Request};
 use dtask_core::id::ClusterId;
 use tokio::time::Instant;
+use tonic::Code;
 
 use super::reads::one::LEVEL_MAX;
-use super::{Call, Calls};
-use crate::api::Fault;
+use super::{Call, Calls, No, odd};
+use crate::api::{Fault, Reason};
 use crate::ports::{HistoryAway, HistoryRead};
 
 /// For how long a look holds: somebody may put another database in the place of ours.
@@ -30,9 +31,33 @@ impl Whose {
 }
 
 impl Calls {
+    /// The history database, if there is one, once it has every change that has left this node's
+    /// memory. A lagging standby or a restored backup is unavailable until it has caught up. Call this
+    /// after looking in memory.
+    pub(super) async fn history(&self) -> Result<Option<&dyn HistoryRead>, Fault> {
+        let Some(history) = self.own_history().await? else { return Ok(None) };
+        let view = self.own_view().await?;
+        if history.covers(view.changes.saturating_sub(view.history_lag), LEVEL_MAX).await {
+            return Ok(Some(history));
+        }
+        let detail = "the history database is behind or cannot be reached, and the answer is no \
+                      longer in memory; try again later";
+        Err(Fault::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000))
+    }
+
+    /// The cluster as this node sees it.
+    pub(super) async fn own_view(&self) -> Result<Box<ClusterView>, Fault> {
+        match self.put(Call::default(), Request::Cluster).await {
+            Ok(Reply::Cluster(view)) => Ok(view),
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+
     /// The history database, if there is one. One that is away, that nobody has claimed, or that is
     /// another cluster's is unavailable: it proves nothing of our tasks (P8.6, P9.2).
-    pub(super) async fn history(&self) -> Result<Option<&dyn HistoryRead>, Fault> {
+    pub(super) async fn own_history(&self) -> Result<Option<&dyn HistoryRead>, Fault> {
         let Some(history) = self.history.as_deref() else { return Ok(None) };
         let seen = self.whose.seen();
         if seen.is_some_and(|at| at.elapsed() < HOLDS) {
@@ -65,9 +90,6 @@ impl Calls {
     /// What this node knows: the cluster, once it has formed one or found one, and the epoch of the
     /// history database that the log names.
     async fn known(&self) -> (Option<ClusterId>, u64) {
-        match self.put(Call::default(), Request::Cluster).await {
-            Ok(Reply::Cluster(view)) => (view.cluster, view.history_epoch),
-            Ok(_) | Err(_) => (None, 0),
-        }
+        self.own_view().await.map_or((None, 0), |view| (view.cluster, view.history_epoch))
     }
 }

@@ -10,7 +10,7 @@ use dtask_proto::v1;
 
 use crate::api::{Fault, views, why};
 use crate::calls::Calls;
-use crate::calls::reads::runs::{Span, within};
+use crate::calls::reads::executions::{Span, within};
 use crate::ports::ExecutionQuery;
 
 /// Failed attempts that one answer looks at.

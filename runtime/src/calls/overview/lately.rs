@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use tonic::Code;
 
 use crate::api::spec::statuses;
-use crate::api::{Fault, views};
+use crate::api::{Fault, Reason, views};
 use crate::calls::page::{Place, cut};
 use crate::calls::{Calls, page};
 use crate::ports::{BadRunQuery, Occasion};
@@ -80,6 +80,7 @@ impl Calls {
                 Err(fault) if fault.code() == Code::NotFound => {}
                 // Without the database nobody knows of it.
                 Err(fault) if fault.code() == Code::Unavailable => partial = true,
+                Err(fault) if fault.is(Reason::HistoryGap) => partial = true,
                 Err(fault) => return Err(fault),
             }
         }

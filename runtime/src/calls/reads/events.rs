@@ -79,7 +79,7 @@ impl EventReader {
 
     /// What the next transaction has changed, if there is one.
     async fn look(&mut self) -> Result<Option<Vec<v1::Event>>, Away> {
-        let history = self.calls.history().await.map_err(|_| Away)?.ok_or(Away)?;
+        let history = self.calls.own_history().await.map_err(|_| Away)?.ok_or(Away)?;
         let Some(changes) = history.changes(self.after).await.map_err(|_| Away)? else {
             return Ok(None);
         };

@@ -1,14 +1,12 @@
 //! Tasks by the beginning of their id or name: what a person remembers of it.
 
-use std::collections::BTreeSet;
-
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1;
 
 use super::list::Walk;
-use crate::api::{Fault, views};
+use crate::api::Fault;
 use crate::calls::Calls;
-use crate::calls::page::{Place, Weight, cut};
+use crate::calls::page::Place;
 use crate::ports::Found;
 
 impl Calls {
@@ -19,6 +17,7 @@ impl Calls {
         prefix: Box<str>,
         walk: Walk,
         place: Option<Place>,
+        level: Option<bool>,
     ) -> Result<v1::ListTasksResponse, Fault> {
         let after = match place {
             Some(Place::Walk(cursor)) => return self.walk(walk, cursor).await,
@@ -29,41 +28,25 @@ impl Calls {
         if self.would_find_others() {
             return self.walk(walk, 0).await;
         }
-        let (history, mut partial) = self.readable(walk.stale).await?;
-        let Some(history) = history else { return self.walk(walk, 0).await };
-        let rows = history.found(&prefix, after, walk.limit + 1).await;
-        let has_gone = rows.is_err();
-        let rows = self.rows(rows, &mut partial);
-        if has_gone {
-            return self.walk(walk, 0).await;
-        }
-        let place = |(word, row): &(Box<str>, TaskView)| {
-            let (word, created_at, id) = (word.clone(), row.created_at, row.id.clone());
-            Place::Found(Found { word, created_at, id })
-        };
-        let (rows, mut next) = cut(rows, walk.limit, place);
-        // One whose id and name both begin so shows once a page.
-        let mut seen = BTreeSet::new();
-        let mut rows: Vec<_> =
-            rows.into_iter().filter(|(_, row)| seen.insert(row.id.clone())).collect();
-        let brief = rows.iter().map(|(_, row)| row.clone()).collect();
-        let Some(brief) = self.overlay(history, brief, &walk.filter).await? else {
+        let Some((history, unstored)) = self.listable(&walk, level).await? else {
             return self.walk(walk, 0).await;
         };
-        let (mut tasks, mut weight) = (Vec::with_capacity(brief.len()), Weight::default());
-        for row in brief {
-            let Some(at) = rows.iter().position(|(_, found)| found.id == row.id) else { continue };
-            let found = rows.remove(at);
-            let Some(row) = self.in_view(row, walk.full).await? else { continue };
-            let task = views::task(row);
-            let heavy = weight.add(&task);
-            tasks.push(task);
-            if heavy && !rows.is_empty() {
-                next = Some(place(&found));
-                break;
+        let rows = match history.found(&prefix, after.clone(), walk.limit + 1).await {
+            Ok(rows) => rows,
+            Err(away) => {
+                self.away(&away);
+                return self.walk(walk, 0).await;
             }
-        }
-        let next = next.map_or_else(String::new, |place| place.token(walk.fingerprint));
-        Ok(v1::ListTasksResponse { tasks, next_page_token: next, partial })
+        };
+        let key =
+            |word, row: &TaskView| Found { word, created_at: row.created_at, id: row.id.clone() };
+        let on_page = |row: &TaskView| {
+            let word = if row.id.starts_with(&*prefix) { &row.id } else { &row.name };
+            Some(key(word.clone(), row)).filter(|key| Some(key) > after.as_ref())
+        };
+        let rows = rows.into_iter().map(|(word, row)| (key(word, &row), row)).collect();
+        let rows = self.add_unstored(rows, &unstored, &walk, on_page, |_, _| {}).await?;
+        let rows = rows.into_iter().map(|(found, row)| (Place::Found(found), row)).collect();
+        self.page_of_rows(history, rows, &unstored, walk).await
     }
 }

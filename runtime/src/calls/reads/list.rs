@@ -1,25 +1,28 @@
 //! Lists of tasks (P8.7): one path through the history database, overlaid with what memory knows
 //! better; without a database the live tasks alone, and the answer says so.
 //!
-//! A list is brief: neither the node's thread nor the database touches a payload for it. A caller who
-//! asks for full rows has each looked up by itself, until the page is heavy.
+//! Rows are selected without their payloads. Unless the client asks for the brief view, each payload is
+//! then looked up separately until the page reaches its size limit.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtask_core::ask::{Reply, Request, TaskFilter};
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1;
+use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 use tonic::Code;
 
-use crate::api::{Fault, spec, views};
-use crate::calls::page::{Place, Weight, cut};
+use super::unstored::Unstored;
+use crate::api::{Fault, Reason, spec, views};
+use crate::calls::page::{LOOKUPS_AT_ONCE, Place, Weight, cut};
 use crate::calls::{Call, Calls, No, names, odd, page};
 use crate::ports::{HistoryRead, TaskQuery};
 
 /// How long one call looks for live tasks that match; then the caller goes on from there.
-const WALK_MAX: Duration = Duration::from_secs(1);
+pub(super) const WALK_MAX: Duration = Duration::from_secs(1);
 
 /// The order of schedules by what comes next.
 const BY_NEXT_RUN: &str = "next_run_at";
@@ -36,7 +39,7 @@ pub(in crate::calls) struct Walk {
 }
 
 /// Rows that are asked for before the page is weighed again: with their tags they may have 16 KiB each.
-const WALKED_AT_ONCE: u32 = 128;
+pub(super) const WALKED_AT_ONCE: u32 = 128;
 
 impl Calls {
     /// A page of tasks.
@@ -45,16 +48,18 @@ impl Calls {
         request: v1::ListTasksRequest,
     ) -> Result<v1::ListTasksResponse, Fault> {
         let stale = request.stale;
-        let mut page = self.page_of_tasks(request).await?;
+        let mut page = self.page_of_tasks(request, None).await?;
         if !stale {
             self.add_reasons(&mut page.tasks).await;
         }
         Ok(page)
     }
 
+    /// `level` says whether the database is up to date, if the caller has already checked.
     pub(in crate::calls) async fn page_of_tasks(
         &self,
         mut request: v1::ListTasksRequest,
+        level: Option<bool>,
     ) -> Result<v1::ListTasksResponse, Fault> {
         names::lengthen_filter(&mut request);
         let limit = page::size(request.page_size)?;
@@ -67,8 +72,9 @@ impl Calls {
         request.page_size = None;
         // Not part of the fingerprint: "twelve hours ago" is another moment on each page.
         (request.created_after, request.created_before) = (None, None);
-        let fingerprint = page::fingerprint(&request);
-        let full = page::is_full(request.view, false)?;
+        let in_view = |view| page::fingerprint(&v1::ListTasksRequest { view, ..request.clone() });
+        let fingerprint = in_view(request.view);
+        let full = page::is_full(request.view)?;
         let stale = request.stale;
         // Schedules that have not ended are all in memory; without a database so is whatever is kept.
         let partial = !filter.is_of_schedules() && self.history.is_some();
@@ -77,24 +83,22 @@ impl Calls {
             let hint = "`next_run_at`, or list without `recurring` and `failing`";
             return Err(Fault::invalid("order_by", "schedules are not listed by their age", hint));
         }
-        let place = Place::read(&token, fingerprint)?;
+        let place = Place::read_in_any_view(&token, in_view)?;
         if planned {
             return self.planned(walk, place).await;
         }
         if let (Some(prefix), true) = (&filter.prefix, partial) {
-            return self.found(prefix.clone(), walk, place).await;
+            return self.found(prefix.clone(), walk, place, level).await;
         }
         let after = match place {
             Some(Place::Walk(cursor)) => return self.walk(walk, cursor).await,
             Some(Place::Task(at, id)) => Some((at, id)),
             Some(_) | None => None,
         };
-        let history = if partial { self.history().await.ok().flatten() } else { None };
-        let Some(history) = history else {
+        let Some((history, unstored)) = self.listable(&walk, level).await? else {
             return self.walk(walk, 0).await;
         };
-        let level = self.level(history, stale).await?;
-        let query = TaskQuery { filter: filter.clone(), newest_first, after, limit: limit + 1 };
+        let query = TaskQuery { filter, newest_first, after: after.clone(), limit: limit + 1 };
         let rows = match history.tasks(query).await {
             Ok(rows) => rows,
             Err(away) => {
@@ -102,26 +106,73 @@ impl Calls {
                 return self.walk(walk, 0).await;
             }
         };
-        let place = |row: &TaskView| Place::Task(row.created_at, row.id.clone());
-        let (rows, mut next) = cut(rows, limit, place);
-        let Some(rows) = self.overlay(history, rows, &filter).await? else {
+        // One of the two parts is set, so that the key ascends in either direction of the list.
+        let key =
+            |place| if newest_first { (None, Some(Reverse(place))) } else { (Some(place), None) };
+        let key_of = |row: &TaskView| key((row.created_at, row.id.clone()));
+        let first = after.as_ref().map(|(at, _)| *at);
+        let narrow = |filter: &mut TaskFilter, last: Option<&TaskView>| {
+            let last = last.map(|row| row.created_at);
+            let (oldest, newest) = if newest_first { (last, first) } else { (first, last) };
+            let end = newest.map(|at| at.plus_micros(1));
+            filter.created_after = filter.created_after.max(oldest);
+            filter.created_before = filter.created_before.into_iter().chain(end).min();
+        };
+        let after = after.map(key);
+        let on_page = |row: &TaskView| Some(key_of(row)).filter(|key| Some(key) > after.as_ref());
+        let rows = rows.into_iter().map(|row| (key_of(&row), row)).collect();
+        let rows = self.add_unstored(rows, &unstored, &walk, on_page, narrow).await?;
+        let rows =
+            rows.into_iter().map(|(_, row)| (Place::Task(row.created_at, row.id.clone()), row));
+        self.page_of_rows(history, rows.collect(), &unstored, walk).await
+    }
+
+    /// The history database and what it lacks. `None` when a list must come from memory alone.
+    pub(super) async fn listable(
+        &self,
+        walk: &Walk,
+        level: Option<bool>,
+    ) -> Result<Option<(&dyn HistoryRead, Unstored)>, Fault> {
+        let history = if walk.partial { self.history().await.ok().flatten() } else { None };
+        let Some(history) = history else { return Ok(None) };
+        let level = match level {
+            Some(level) => level,
+            None => self.level(history, walk.stale).await?,
+        };
+        Ok(self.unstored(history, !level).await.map(|unstored| (history, unstored)))
+    }
+
+    /// Makes a page of `rows`, which has one row more than a page if the list continues.
+    pub(super) async fn page_of_rows(
+        &self,
+        history: &dyn HistoryRead,
+        rows: Vec<(Place, TaskView)>,
+        unstored: &Unstored,
+        walk: Walk,
+    ) -> Result<v1::ListTasksResponse, Fault> {
+        let (rows, mut next) = cut(rows, walk.limit, |(place, _)| place.clone());
+        let Some(rows) = self.overlay(history, rows, unstored, &walk.filter).await? else {
             return self.walk(walk, 0).await;
         };
-        let (mut tasks, mut weight) = (Vec::with_capacity(rows.len()), Weight::default());
-        let mut rows = rows.into_iter().peekable();
-        while let Some(row) = rows.next() {
-            let here = place(&row);
-            let Some(row) = self.in_view(row, full).await? else { continue };
+        let (mut places, rows): (Vec<Place>, Vec<TaskView>) = rows.into_iter().unzip();
+        places.reverse();
+        let lookups: Vec<_> =
+            rows.into_iter().map(|row| self.in_view(row, walk.full, &walk.filter)).collect();
+        let mut lookups = stream::iter(lookups).buffered(LOOKUPS_AT_ONCE);
+        let (mut tasks, mut weight) = (Vec::with_capacity(places.len()), Weight::default());
+        while let Some(row) = lookups.next().await {
+            let here = places.pop();
+            let Some(row) = row? else { continue };
             let task = views::task(row);
             let heavy = weight.add(&task);
             tasks.push(task);
-            if heavy && rows.peek().is_some() {
-                next = Some(here);
+            if heavy && !places.is_empty() {
+                next = here;
                 break;
             }
         }
-        let next_page_token = next.map_or_else(String::new, |place| place.token(fingerprint));
-        Ok(v1::ListTasksResponse { tasks, next_page_token, partial: !level })
+        let next_page_token = next.map_or_else(String::new, |place| place.token(walk.fingerprint));
+        Ok(v1::ListTasksResponse { tasks, next_page_token, partial: unstored.behind })
     }
 
     /// Live tasks alone, from slot `cursor` on.
@@ -158,7 +209,7 @@ impl Calls {
             };
             let mut heavy = false;
             for row in found {
-                let Some(row) = self.in_view(row, full).await? else { continue };
+                let Some(row) = self.in_view(row, full, &filter).await? else { continue };
                 let task = views::task(row);
                 heavy |= weight.add(&task);
                 tasks.push(task);
@@ -174,34 +225,60 @@ impl Calls {
         Ok(v1::ListTasksResponse { tasks, next_page_token, partial })
     }
 
-    /// The row as it is, or with its payload. `None` when the id names another task by now.
+    /// The row as it is, or with its payload. `None` when the id names another task by now, or the
+    /// task's new status does not match `filter`.
     pub(super) async fn in_view(
         &self,
         row: TaskView,
         full: bool,
+        filter: &TaskFilter,
     ) -> Result<Option<TaskView>, Fault> {
         if !full {
             return Ok(Some(row));
         }
-        match self.view(&row.id, true).await {
-            Ok(whole) => Ok(Some(whole).filter(|whole| whole.serial == row.serial)),
+        match self.with_payload(&row).await {
+            Ok(whole) => Ok(Some(whole).filter(|whole| {
+                whole.serial == row.serial
+                    && (whole.status == row.status || filter.matches(&whole.glance()))
+            })),
             // It is gone, or has a step that its caller does not reach.
             Err(fault) if matches!(fault.code(), Code::NotFound | Code::PermissionDenied) => {
                 Ok(None)
             }
+            Err(fault) if fault.is(Reason::HistoryGap) => Ok(None),
             Err(fault) => Err(fault),
         }
     }
 
+    async fn with_payload(&self, row: &TaskView) -> Result<TaskView, Fault> {
+        match self.put(Call::default(), Request::Task { id: row.id.clone(), stale: true }).await {
+            Ok(Reply::Task(view)) => return Ok(*view),
+            Ok(Reply::NotLive { .. }) => {}
+            Ok(reply) => return Err(odd(&reply)),
+            Err(No::Refused(fault)) => return Err(fault),
+            Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+        }
+        // A stored row that is as new as the listed one needs no further check, which saves two queries.
+        if let Some(history) = self.own_history().await?
+            && let Some(whole) = history.task(&row.id).await.map_err(|away| self.away(&away))?
+            && whole.status.is_terminal()
+            && (whole.serial, whole.updated_at) >= (row.serial, row.updated_at)
+        {
+            return self.shown(&whole).map(|()| whole);
+        }
+        self.stored(&row.id).await
+    }
+
     /// Rows with the live fields of those that are in memory; one that does not match as it is now is
     /// left out: somebody may act on what is shown. `None` when the database went away meanwhile.
-    pub(super) async fn overlay(
+    async fn overlay(
         &self,
         history: &dyn HistoryRead,
-        rows: Vec<TaskView>,
+        rows: Vec<(Place, TaskView)>,
+        unstored: &Unstored,
         filter: &TaskFilter,
-    ) -> Result<Option<Vec<TaskView>>, Fault> {
-        let ids: Vec<Box<str>> = rows.iter().map(|row| row.id.clone()).collect();
+    ) -> Result<Option<Vec<(Place, TaskView)>>, Fault> {
+        let ids: Vec<Box<str>> = rows.iter().map(|(_, row)| row.id.clone()).collect();
         let limit = u32::try_from(ids.len()).unwrap_or(u32::MAX);
         let filter_none = Box::default();
         let question =
@@ -212,18 +289,24 @@ impl Calls {
             Err(No::Refused(fault)) => return Err(fault),
             Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
         };
-        let mut live: BTreeMap<(Box<str>, u64), TaskView> =
-            live.into_iter().map(|task| ((task.id.clone(), task.serial), task)).collect();
-        let mut shown = Vec::with_capacity(rows.len());
-        for row in rows {
-            let row = match live.remove(&(row.id.clone(), row.serial)) {
-                Some(live) => live,
+        let live: BTreeMap<Box<str>, TaskView> =
+            live.into_iter().map(|task| (task.id.clone(), task)).collect();
+        let (mut shown, mut seen) = (Vec::with_capacity(rows.len()), BTreeSet::new());
+        for (place, row) in rows {
+            // A task whose id and name both begin with a prefix is shown once per page.
+            if !seen.insert((row.id.clone(), row.serial)) {
+                continue;
+            }
+            let row = match live.get(&row.id) {
+                Some(live) if live.serial == row.serial => live.clone(),
+                // The row is of an earlier task with this id.
+                Some(live) if live.serial > row.serial => continue,
                 // Upholds S19: history has not heard of it yet.
-                None if deleted.contains(&row.id) => continue,
-                None if row.status.is_terminal() => row,
+                _ if deleted.contains(&row.id) || unstored.rejected.contains(&row.id) => continue,
+                _ if row.status.is_terminal() => row,
                 // It left memory after the page was read, so its last row is stored by now. A row
                 // of a later creation has a place of its own in the list.
-                None => match history.task(&row.id).await {
+                _ => match history.task(&row.id).await {
                     Ok(Some(last)) if last.serial == row.serial => last,
                     Ok(_) => continue,
                     Err(away) => {
@@ -233,7 +316,7 @@ impl Calls {
                 },
             };
             if filter.matches(&row.glance()) {
-                shown.push(row);
+                shown.push((place, row));
             }
         }
         Ok(Some(shown))

@@ -146,7 +146,17 @@ impl Calls {
         let only = self.may_look_at(task_id).await?.or(serial);
         let latest =
             history.latest_execution(task_id, run).await.map_err(|away| self.away(&away))?;
-        Ok(latest.filter(|row| only.is_none_or(|it| it == row.incarnation)).map(|row| row.view))
+        let latest = latest.filter(|row| only.is_none_or(|it| it == row.incarnation));
+        let losses = self.losses(history, task_id, run).await?;
+        if let Err(fault) = losses.check_task() {
+            // A live task is affected only if the row of an earlier task with its id hides its executions.
+            let row = history.task(task_id).await.map_err(|away| self.away(&away))?;
+            if serial.is_none_or(|serial| row.is_some_and(|row| row.serial != serial)) {
+                return Err(fault);
+            }
+        }
+        losses.check_latest(latest.as_ref().map(|row| row.view.token))?;
+        Ok(latest.map(|row| row.view))
     }
 
     /// The log of a task that has left memory.

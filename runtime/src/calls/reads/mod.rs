@@ -2,6 +2,7 @@
 
 mod attach;
 pub(super) mod events;
+pub(super) mod executions;
 mod found;
 mod list;
 pub(super) mod logs;
@@ -10,3 +11,5 @@ mod planned;
 mod progress;
 mod reasons;
 pub(super) mod runs;
+pub(super) mod stored;
+mod unstored;

@@ -9,13 +9,16 @@ use dtask_core::state::view::{AttemptView, TaskView};
 use dtask_proto::v1;
 use tonic::Code;
 
+use super::stored::rejected;
 use crate::api::{Fault, Reason, behind, views};
 use crate::calls::forward::{Kind, Tasks, marked};
 use crate::calls::{Call, Calls, No, names, odd};
-use crate::ports::HistoryRead;
+use crate::ports::{HistoryRead, LossQuery};
 
 /// How long a read waits for the history database to come level (P8.7).
 pub(in crate::calls) const LEVEL_MAX: Duration = Duration::from_secs(2);
+/// How long a stale read waits for the cursor of a database that seems to be behind.
+const STALE_LEVEL_MAX: Duration = Duration::from_millis(200);
 /// How long a wait lasts whose caller names no end: below what proxies cut off.
 const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 /// How long the leader is waited for when it only adds a reason.
@@ -79,33 +82,23 @@ impl Calls {
         Err(Fault::new(Code::NotFound, Reason::NotFound, detail))
     }
 
-    /// A task that is not in memory. A body leaves memory only once it is stored, so what the
-    /// database does not have does not exist; a database that is away proves nothing (P8.6).
-    pub(in crate::calls) async fn stored(&self, id: &str) -> Result<TaskView, Fault> {
-        let Some(history) = self.history().await? else {
-            return Err(Fault::not_found("task", id));
-        };
-        match history.task(id).await {
-            Ok(Some(view)) => self.shown(&view).map(|()| view),
-            Ok(None) => Err(Fault::not_found("task", id)),
-            Err(away) => Err(self.away(&away)),
-        }
-    }
-
     pub(in crate::calls) fn away(&self, away: &crate::ports::HistoryAway) -> Fault {
         tracing::warn!(node = self.status.id.0, error = %away, "history was not read");
         Fault::history_unavailable()
     }
 
     /// Waits until this node has applied what was committed when the call came, and the database
-    /// has what was applied then. False when the database stays behind.
+    /// has what was applied then. False when the database stays behind. A stale read waits for
+    /// neither, unless changes have already waited longer than any other read would.
     pub(in crate::calls) async fn level(
         &self,
         history: &dyn HistoryRead,
         stale: bool,
     ) -> Result<bool, Fault> {
         if stale {
-            return Ok(true);
+            let view = self.own_view().await?;
+            let keeps_up = Duration::from_millis(view.history_age_ms) < LEVEL_MAX;
+            return Ok(keeps_up || history.covers(view.changes, STALE_LEVEL_MAX).await);
         }
         let changes = self.applied().await?;
         Ok(history.covers(changes, LEVEL_MAX).await)
@@ -144,20 +137,30 @@ impl Calls {
         let Some(history) = self.history().await? else {
             return Err(Fault::no_history());
         };
-        self.level(history, stale).await?;
-        let row = history.execution(token).await.map_err(|away| self.away(&away))?;
-        let mut row = row.ok_or_else(missing)?;
-        if row.view.outcome.is_none() {
-            match self.live_attempt(&row.task_id, token).await {
-                Some(live) => row.view = live,
-                // It left memory after its row was read, so its last row is stored by now.
-                None => {
-                    let last = history.execution(token).await.map_err(|away| self.away(&away))?;
-                    row = last.ok_or_else(missing)?;
-                }
-            }
+        let mut level = self.level(history, stale).await?;
+        let read = async || history.execution(token).await.map_err(|away| self.away(&away));
+        let mut row = read().await?;
+        if row.is_none() && stale && level {
+            // The execution may be in memory, where it cannot be found without its task's id.
+            level = history.covers(self.own_view().await?.changes, LEVEL_MAX).await;
+            row = read().await?;
         }
-        Ok(row)
+        if let Some(running) = row.take_if(|row| row.view.outcome.is_none()) {
+            if let Some(view) = self.live_attempt(&running.task_id, token).await {
+                return Ok(AttemptRow { view, ..running });
+            }
+            // It left memory after its row was read, so its last row is stored by now.
+            self.history().await?;
+            row = read().await?;
+        }
+        if let Some(ended) = row.take_if(|row| row.view.outcome.is_some()) {
+            return Ok(ended);
+        }
+        let losses = history.losses(LossQuery::Executions(vec![token])).await;
+        if !losses.map_err(|away| self.away(&away))?.is_empty() {
+            return Err(rejected("this execution"));
+        }
+        row.ok_or_else(|| if level { missing() } else { Fault::history_unavailable() })
     }
 
     /// An attempt that is in memory, whole.
@@ -180,9 +183,17 @@ impl Calls {
         if let Some(live) = self.live_attempt(task_id, token).await {
             return Ok(Some(live));
         }
-        let Some(history) = self.history().await? else { return Ok(None) };
+        let Some(history) = self.own_history().await? else { return Ok(None) };
+        // The row of an attempt that has ended is final, even in a database that is behind.
         let row = history.execution(token).await.map_err(|away| self.away(&away))?;
-        Ok(row.map(|row| row.view))
+        if let Some(ended) = row.filter(|row| row.view.outcome.is_some()) {
+            return Ok(Some(ended.view));
+        }
+        match self.attempt(token, true).await {
+            Ok(row) => Ok(Some(row.view)),
+            Err(fault) if fault.is(Reason::NotFound) => Ok(None),
+            Err(fault) => Err(fault),
+        }
     }
 
     /// Waits until a task's latest run, or a certain one, has ended.

@@ -41,7 +41,7 @@ impl Calls {
             };
             let mut heavy = false;
             for row in found {
-                let Some(row) = self.in_view(row, full).await? else { continue };
+                let Some(row) = self.in_view(row, full, &walk.filter).await? else { continue };
                 let task = views::task(row);
                 heavy |= weight.add(&task);
                 tasks.push(task);

@@ -52,6 +52,7 @@ impl Calls {
             status: vec![ExecutionStatus::Running.into()],
             page_size: Some(1_000),
             stale: true,
+            view: v1::View::Brief.into(),
             ..v1::ListExecutionsRequest::default()
         };
         let ask = |mut client: Tasks| async move { client.list_executions(marked(request)).await };

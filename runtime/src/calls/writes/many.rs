@@ -41,7 +41,11 @@ pub const REQUEST_ID_OF_MANY_MAX: usize = ID_MAX - MARK_CHARS_MAX;
 /// Which tasks.
 enum Which {
     Named(Vec<String>),
-    Matching(Box<v1::ListTasksRequest>),
+    Matching {
+        filter: Box<v1::ListTasksRequest>,
+        /// The history database had every change when the request began.
+        level: bool,
+    },
 }
 
 /// Some of them, and where the next ones begin; empty at the end.
@@ -70,7 +74,8 @@ impl Calls {
         let (now, level) = self.moment().await?;
         let as_of = request.as_of.unwrap_or(now);
         let mut answer = v1::ActOnTasksResponse { as_of, ..v1::ActOnTasksResponse::default() };
-        if let Which::Matching(filter) = &mut which {
+        if let Which::Matching { filter, level: was_level } = &mut which {
+            *was_level = level;
             let later = as_of.saturating_add(1);
             filter.created_before = filter.created_before.or(Some(later)).min(Some(later));
             // Schedules that have not ended are all in memory.
@@ -111,7 +116,7 @@ impl Calls {
     async fn moment(&self) -> Result<(i64, bool), Fault> {
         let changes = self.applied().await?;
         let at = self.cluster().await?.at;
-        let level = match self.history().await {
+        let level = match self.own_history().await {
             Ok(Some(history)) => history.covers(changes, LEVEL_MAX).await,
             Ok(None) => true,
             Err(_away) => false,
@@ -131,7 +136,7 @@ impl Calls {
     ) -> Result<(), Fault> {
         let found = match which {
             Which::Named(ids) => self.named(ids, place, size).await?,
-            Which::Matching(filter) => self.matching(filter, place, size).await?,
+            Which::Matching { filter, level } => self.matching(filter, *level, place, size).await?,
         };
         *place = found.next;
         answer.partial |= found.partial;
@@ -143,7 +148,7 @@ impl Calls {
         }
         let mut deeds = Vec::new();
         for task in found.tasks {
-            if matches!(which, Which::Matching(_)) && is_idle(request.act(), &task) {
+            if matches!(which, Which::Matching { .. }) && is_idle(request.act(), &task) {
                 continue;
             }
             // Whoever has not looked before means what is there now.
@@ -197,7 +202,10 @@ impl Calls {
                 Ok(view) => {
                     found.tasks.push(views::task(TaskView { payload: Bytes::new(), ..view }))
                 }
-                Err(fault) if matches!(fault.code(), Code::NotFound | Code::PermissionDenied) => {
+                Err(fault)
+                    if matches!(fault.code(), Code::NotFound | Code::PermissionDenied)
+                        || fault.is(Reason::HistoryGap) =>
+                {
                     found.missing.push(v1::RefusedTask { id: id.clone(), error: Some(fault.0) });
                 }
                 Err(fault) => return Err(fault),
@@ -212,12 +220,13 @@ impl Calls {
     async fn matching(
         &self,
         filter: &v1::ListTasksRequest,
+        level: bool,
         place: &str,
         size: u32,
     ) -> Result<Found, Fault> {
         let page_token = place.to_owned();
         let list = v1::ListTasksRequest { page_token, page_size: Some(size), ..filter.clone() };
-        let page = self.page_of_tasks(list).await?;
+        let page = self.page_of_tasks(list, Some(level)).await?;
         let (tasks, next, partial) = (page.tasks, page.next_page_token, page.partial);
         Ok(Found { tasks, next, partial, missing: Vec::new() })
     }
@@ -381,7 +390,8 @@ fn which(request: &mut v1::ActOnTasksRequest) -> Result<Which, Fault> {
     filter.order_by = if schedules { "" } else { "created_at" }.to_owned();
     // What the first look has waited for is enough for all pages.
     filter.stale = true;
-    Ok(Which::Matching(Box::new(filter)))
+    filter.view = v1::View::Brief.into();
+    Ok(Which::Matching { filter: Box::new(filter), level: false })
 }
 
 /// Whether a task is not there any more that was to be deleted.

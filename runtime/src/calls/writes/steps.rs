@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::id::Token;
+use dtask_core::id::{RunNumber, Token};
 use dtask_core::limits;
 use dtask_core::spec::steps::{self, Step};
 use dtask_core::spec::{Fate, Handed, NewTask, Profile, Recalled};
@@ -45,16 +45,26 @@ impl Calls {
             run,
             order_by: "id desc".into(),
             page_size: Some(1),
+            view: v1::View::Full.into(),
             ..Default::default()
         };
         let mut list = self.executions(request).await?;
-        match list.executions.pop() {
+        let newest = list.executions.pop();
+        // A partial list may lack the newest execution, unless that one is still running.
+        if list.partial
+            && newest.as_ref().is_none_or(|it| it.status() != v1::ExecutionStatus::Running)
+        {
+            let latest = self.latest(&task.id, run.map(RunNumber)).await?;
+            if latest.map(|it| it.token.0) != newest.as_ref().map(|it| it.id) {
+                return Err(Fault::history_unavailable());
+            }
+        }
+        match newest {
             Some(it) if it.worker_id.is_empty() && !it.output.is_empty() => Ok(Some(v1::Graph {
                 task_id: it.task_id,
                 run: Some(it.run),
                 ..json::read(&it.output)?
             })),
-            None if list.partial && self.history.is_some() => Err(Fault::history_unavailable()),
             Some(_) | None => Ok(None),
         }
     }

@@ -1,4 +1,4 @@
-//! Lists of large tasks: brief unless asked otherwise, and full ones in pages that every client takes.
+//! Lists of large tasks: with payloads by default, in pages that every client accepts.
 
 use std::collections::BTreeSet;
 
@@ -40,9 +40,14 @@ async fn large_tasks_are_listed_briefly_or_in_pages_that_end_early() {
         submit(&mut client, v1::TaskSpec { payload, ..spec }).await;
     }
     let all = |weight| (0..TASKS).map(|n| (format!("large-{n:02}"), weight)).collect();
-    let full = v1::ListTasksRequest { view: v1::View::Full.into(), ..Default::default() };
-    assert_eq!(pages(&mut client, v1::ListTasksRequest::default()).await, (all(0), 1));
+    let full = v1::ListTasksRequest::default();
+    let brief = v1::ListTasksRequest { view: v1::View::Brief.into(), ..Default::default() };
+    assert_eq!(pages(&mut client, brief.clone()).await, (all(0), 1));
     assert_eq!(pages(&mut client, full.clone()).await, (all(PAYLOAD), TASKS / 3));
+    let first = client.list_tasks(full.clone()).await.expect("a page").into_inner();
+    let rest = v1::ListTasksRequest { page_token: first.next_page_token, ..brief.clone() };
+    let (rest, _) = pages(&mut client, rest).await;
+    assert_eq!(first.tasks.len() + rest.len(), TASKS, "a page token is valid in every view");
 
     // The same from memory alone.
     cluster.stop(0).await;
@@ -50,9 +55,9 @@ async fn large_tasks_are_listed_briefly_or_in_pages_that_end_early() {
     cluster.restart(0);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
-    let brief = client.list_tasks(v1::ListTasksRequest::default()).await.expect("a page");
-    assert!(brief.get_ref().partial, "the database is spoilt");
-    assert_eq!(pages(&mut client, v1::ListTasksRequest::default()).await, (all(0), 1));
+    let page = client.list_tasks(brief.clone()).await.expect("a page");
+    assert!(page.get_ref().partial, "the database is spoilt");
+    assert_eq!(pages(&mut client, brief.clone()).await, (all(0), 1));
     let (found, pages) = pages(&mut client, full).await;
     assert_eq!(found, all(PAYLOAD));
     assert!(pages >= TASKS / 3, "{pages} pages");

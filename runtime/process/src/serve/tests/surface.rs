@@ -307,11 +307,11 @@ async fn log_of_an_ended_attempt_is_plain_text() {
     assert_eq!(waited.body["task"]["status"], json!("succeeded"), "{}", waited.text);
     let list = call(&cluster, 0, "GET /v1/tasks/greet/executions", "", "").await;
     let execution = &list.body["executions"][0]["id"];
-    // The result of a task stands with its executions; a list over all tasks is brief.
     for (line, output) in [
         ("GET /v1/tasks/greet/executions", json!("done")),
         ("GET /v1/tasks/greet/executions?view=brief", Value::Null),
-        ("GET /v1/executions", Value::Null),
+        ("GET /v1/executions", json!("done")),
+        ("GET /v1/executions?view=brief", Value::Null),
         ("GET /v1/executions?view=full", json!("done")),
     ] {
         let list = call(&cluster, 0, line, "", "").await;
