@@ -157,42 +157,65 @@ impl Sending {
     }
 }
 
-/// The id of at most `max` characters that an `Idempotency-Key` stands for (P8.3): itself when it
-/// can be an id, else a name made of its bytes. `None` without a key.
+/// The id of at most `max` characters that an `Idempotency-Key` stands for (P8.3): the key itself if
+/// it is a valid id, else its bytes in hexadecimal, or its SHA-256 if these do not fit. `None` without
+/// a key.
 ///
 /// # Errors
-/// A key that is longer than an id may be and has no place in the table.
+/// An empty key, or one of more than 1,024 bytes.
 pub fn idempotency_id(headers: &HeaderMap, max: usize) -> Result<Option<String>, Fault> {
-    let Some(key) = headers.get("idempotency-key") else { return Ok(None) };
-    let key = key.as_bytes();
+    let Some(value) = headers.get("idempotency-key") else { return Ok(None) };
+    let unquoted = unquote(value.as_bytes());
+    let key = unquoted.as_deref().unwrap_or(value.as_bytes());
+    if key.is_empty() || key.len() > KEY_BYTES_MAX {
+        let detail = format!("the key has {} bytes", key.len());
+        return Err(Fault::invalid(
+            "Idempotency-Key",
+            detail,
+            format!("use 1 to {KEY_BYTES_MAX} bytes"),
+        ));
+    }
     if let Ok(text) = std::str::from_utf8(key)
         && spec::draft::check_id("Idempotency-Key", text).is_ok()
         && text.len() <= max
-        && !is_in_hex(text)
+        && !is_derived(text)
     {
         return Ok(Some(text.to_owned()));
     }
-    // Two characters a byte and the prefix still fit an id.
-    let bytes = (max - KEY_PREFIX.len()) / 2;
-    if key.is_empty() || key.len() > bytes {
-        let detail = format!("the key has {} bytes", key.len());
-        let hint = format!("1 to {bytes} bytes, or up to {max} characters that can be a task's id");
-        return Err(Fault::invalid("Idempotency-Key", detail, hint));
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    if KEY_PREFIX.len() + 2 * key.len() <= max {
+        return Ok(Some(format!("{KEY_PREFIX}{}", hex(key))));
     }
-    let mut id = KEY_PREFIX.to_owned();
-    for byte in key {
-        id.push_str(&format!("{byte:02x}"));
-    }
-    Ok(Some(id))
+    let hash = ring::digest::digest(&ring::digest::SHA256, key);
+    Ok(Some(format!("{HASH_PREFIX}{}", hex(hash.as_ref()))))
 }
 
+/// Far more than any UUID, hash or signature that clients use as a key.
+const KEY_BYTES_MAX: usize = 1_024;
 const KEY_PREFIX: &str = "key-";
+const HASH_PREFIX: &str = "key-sha256-";
 
-/// Whether it is the id of another key. It goes the same way, so that two keys are never one id.
-fn is_in_hex(text: &str) -> bool {
-    let hex = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-    text.strip_prefix(KEY_PREFIX)
-        .is_some_and(|rest| rest.len().is_multiple_of(2) && rest.bytes().all(hex))
+/// The content of a quoted string (RFC 8941), which is how the IETF draft writes the header's value.
+/// `None` for any other value.
+fn unquote(value: &[u8]) -> Option<Vec<u8>> {
+    let mut rest = value.strip_prefix(b"\"")?.strip_suffix(b"\"")?.iter().copied();
+    let mut content = Vec::new();
+    while let Some(byte) = rest.next() {
+        content.push(match byte {
+            b'\\' => rest.next().filter(|escaped| matches!(escaped, b'"' | b'\\'))?,
+            b'"' => return None,
+            other => other,
+        });
+    }
+    Some(content)
+}
+
+/// Whether `text` has the form of an id derived from another key. Such a key is encoded too, so that
+/// two keys never have the same id.
+fn is_derived(text: &str) -> bool {
+    let is_hex = |rest: &str| rest.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    text.strip_prefix(KEY_PREFIX).is_some_and(|rest| rest.len().is_multiple_of(2) && is_hex(rest))
+        || text.strip_prefix(HASH_PREFIX).is_some_and(|rest| rest.len() == 64 && is_hex(rest))
 }
 
 #[cfg(test)]
@@ -221,13 +244,41 @@ mod tests {
         assert_eq!(ids.len(), 6, "{ids:?}");
     }
 
-    #[test]
-    fn key_that_does_not_fit_is_refused_by_the_headers_name() {
+    fn id_of(key: &str, max: usize) -> Result<String, Fault> {
         let mut headers = HeaderMap::new();
-        headers.insert("idempotency-key", "k".repeat(123).parse().expect("a header"));
-        assert!(idempotency_id(&headers, 128).is_ok());
-        let fault = idempotency_id(&headers, 122).expect_err("no room for it");
-        assert_eq!(fault.0.errors[0].field, "Idempotency-Key");
+        headers.insert("idempotency-key", key.parse().expect("a header"));
+        idempotency_id(&headers, max).map(|id| id.expect("there is a key"))
+    }
+
+    #[test]
+    fn quoted_key_equals_the_unquoted_key() {
+        let hash = "9f".repeat(32);
+        let base64 = format!("{}==", "a+/B".repeat(22));
+        for key in ["abc-123", "a b", &hash, &base64] {
+            let id = id_of(key, 128).expect(key);
+            assert_eq!(id_of(&format!("\"{key}\""), 128), Ok(id));
+        }
+        assert_eq!(id_of(r#""a\"b\\""#, 128), id_of(r#"a"b\"#, 128));
+        assert_ne!(id_of(r#""a"b""#, 128), id_of(r#"a"b"#, 128), "it is not a quoted string");
+    }
+
+    #[test]
+    fn long_key_is_hashed_to_an_id_of_its_own() {
+        let long = "k".repeat(123);
+        assert_eq!(id_of(&long, 128).as_ref(), Ok(&long));
+        let id = id_of(&long, 122).expect("it is hashed");
+        assert!(id.len() <= 122 && spec::draft::check_id("id", &id).is_ok(), "{id}");
+        for other in [format!("{long}k"), id.clone()] {
+            assert_ne!(id_of(&other, 122).expect("it is hashed"), id);
+        }
+    }
+
+    #[test]
+    fn empty_or_oversized_key_is_refused_by_the_headers_name() {
+        for key in ["", "\"\"", &"k".repeat(KEY_BYTES_MAX + 1)] {
+            let fault = id_of(key, 128).expect_err("it is no key");
+            assert_eq!(fault.0.errors[0].field, "Idempotency-Key");
+        }
     }
 
     #[test]

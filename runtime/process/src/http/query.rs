@@ -11,6 +11,10 @@ use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use serde_json::Value;
 
+/// The only list whose values can contain a comma. All others hold statuses, ids or other fixed words,
+/// and are split at encoded commas too.
+const TAG: &str = "tag";
+
 /// The query of a request, field by field.
 pub type Pairs = axum::extract::RawQuery;
 
@@ -40,7 +44,11 @@ fn fields(pairs: &Pairs, path: &[(&str, Value)]) -> Result<Vec<(String, Words)>,
         let word = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         fields.insert((*key).to_owned(), vec![word]);
     }
-    Ok(fields.into_iter().map(|(key, words)| (key, Words(words))).collect())
+    let field = |(key, words): (String, _)| {
+        let is_split = key == TAG;
+        (key, Words { words, is_split })
+    };
+    Ok(fields.into_iter().map(field).collect())
 }
 
 fn stale(value: &str) -> Result<bool, Fault> {
@@ -55,11 +63,19 @@ fn stale(value: &str) -> Result<bool, Fault> {
 }
 
 /// What a query says of one field, as often as it does. Where one word belongs, the last one counts.
-struct Words(Vec<String>);
+struct Words {
+    words: Vec<String>,
+    /// Lists have been split already, so a comma is part of a value.
+    is_split: bool,
+}
 
 impl Words {
+    fn one(word: String) -> Self {
+        Self { words: vec![word], is_split: true }
+    }
+
     fn last(mut self) -> String {
-        self.0.pop().unwrap_or_default()
+        self.words.pop().unwrap_or_default()
     }
 
     fn number<N: FromStr>(self) -> Result<N, Error> {
@@ -106,8 +122,8 @@ impl<'de> Deserializer<'de> for Words {
 
     /// Several stand between commas, or each for itself.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let words = self.0.iter().flat_map(|words| words.split(','));
-        let words = words.filter(|word| !word.is_empty()).map(|word| Self(vec![word.to_owned()]));
+        let words = self.words.iter().flat_map(|words| words.split(|c| c == ',' && !self.is_split));
+        let words = words.filter(|word| !word.is_empty()).map(|word| Self::one(word.to_owned()));
         visitor.visit_seq(SeqDeserializer::new(words))
     }
 
@@ -122,7 +138,7 @@ impl<'de> Deserializer<'de> for Words {
         }
         let at = when::moment(name, &self.last(), when::now())
             .map_err(|wrong| Error::custom(format!("{}; {}", wrong.detail, wrong.hint)))?;
-        visitor.visit_newtype_struct(Self(vec![at.to_string()]))
+        visitor.visit_newtype_struct(Self::one(at.to_string()))
     }
 
     serde::forward_to_deserialize_any! {
@@ -133,16 +149,29 @@ impl<'de> Deserializer<'de> for Words {
 
 /// `a=b&c=d`, percent-decoded.
 fn parse(query: &str) -> Result<Vec<(String, String)>, Fault> {
-    let parts = query.split('&').filter(|part| !part.is_empty());
-    parts
-        .map(|part| {
-            let (key, value) = part.split_once('=').unwrap_or((part, ""));
-            match (decode(key), decode(value)) {
-                (Some(key), Some(value)) => Ok((key, value)),
-                _ => Err(Fault::invalid("query", format!("{part:?} is not percent-encoded"), "")),
-            }
-        })
-        .collect()
+    let mut pairs = Vec::new();
+    for part in query.split('&').filter(|part| !part.is_empty()) {
+        let wrong = || Fault::invalid("query", format!("{part:?} is not percent-encoded"), "");
+        let (key, value) = part.split_once('=').unwrap_or((part, ""));
+        let key = decode(key).ok_or_else(wrong)?;
+        let values = if key == TAG { tags(value) } else { decode(value).map(|value| vec![value]) };
+        pairs.extend(values.ok_or_else(wrong)?.into_iter().map(|value| (key.clone(), value)));
+    }
+    Ok(pairs)
+}
+
+/// Decodes the tags of one parameter. Only a literal comma that is followed by another `NAME=VALUE`
+/// separates two tags.
+fn tags(encoded: &str) -> Option<Vec<String>> {
+    let mut tags: Vec<String> = Vec::new();
+    for piece in encoded.split(',').filter(|piece| !piece.is_empty()) {
+        let piece = decode(piece)?;
+        match tags.last_mut() {
+            Some(tag) if !piece.contains('=') => tag.extend([",", &piece]),
+            Some(_) | None => tags.push(piece),
+        }
+    }
+    Some(tags)
 }
 
 fn decode(text: &str) -> Option<String> {
@@ -204,6 +233,18 @@ mod tests {
             assert_eq!(wrong.field, field, "{fault:?}");
             assert!(wrong.detail.contains(detail), "{fault:?}");
         }
+    }
+
+    #[test]
+    fn encoded_comma_is_part_of_a_tag_and_separates_the_values_of_other_lists() {
+        let list = |text| query::<v1::ListTasksRequest>(&pairs(text), &[]).expect(text);
+        assert_eq!(list("tag=who%3DDoe%2C%20Jane").tag, ["who=Doe, Jane"]);
+        assert_eq!(list("tag=dn%3Dcn%3Da%2cou%3Db&tag=x=1").tag, ["dn=cn=a,ou=b", "x=1"]);
+        assert_eq!(list("tag=a=1,b%3D2,").tag, ["a=1", "b=2"]);
+        assert_eq!(list("tag=who=Doe,+Jane,b=2").tag, ["who=Doe, Jane", "b=2"]);
+        assert_eq!(list("status=failed%2Ccancelled"), list("status=failed,cancelled"));
+        let runs: v1::LatestRunsRequest = query(&pairs("task_id=a%2Cb,c"), &[]).expect("three ids");
+        assert_eq!(runs.task_id, ["a", "b", "c"]);
     }
 
     #[test]

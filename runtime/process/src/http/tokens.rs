@@ -6,6 +6,7 @@ use axum::http::header::{AUTHORIZATION, SET_COOKIE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse as _;
 use dtask_proto::v1;
+use dtask_runtime::api::Fault;
 use dtask_runtime::calls::Call;
 use dtask_runtime::door::COOKIE;
 
@@ -17,14 +18,28 @@ use super::{Surface, input};
 /// A working day.
 const KEPT_SECONDS: u32 = 12 * 60 * 60;
 
+/// The cluster stores only a hash of a token's secret, so it cannot repeat the first response.
+const NO_REPLAY: &str = "Idempotency-Key has no effect on this call, because a token's secret is not \
+                         stored; if the first response was lost, revoke the token and create it again";
+
 pub(super) async fn list(State(surface): State<Surface>) -> Answer {
     answer(&surface.calls.tokens().await.map_err(Problem)?)
 }
 
-pub(super) async fn create(State(surface): State<Surface>, body: Body) -> Answer {
+pub(super) async fn create(
+    State(surface): State<Surface>,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer {
     let request: v1::CreateTokenRequest = input::message(body, ACT).await?;
-    let made = surface.calls.create_token(Call::default(), request).await.map_err(Problem)?;
-    answer_with(StatusCode::CREATED, &made)
+    let mut made = surface.calls.create_token(Call::default(), request).await;
+    if let Err(Fault(error)) = &mut made
+        && headers.contains_key("idempotency-key")
+        && error.errors.iter().any(|wrong| wrong.field == "name")
+    {
+        error.detail = format!("{}. {NO_REPLAY}", error.detail);
+    }
+    answer_with(StatusCode::CREATED, &made.map_err(Problem)?)
 }
 
 pub(super) async fn revoke(State(surface): State<Surface>, Path(name): Path<String>) -> Answer {
