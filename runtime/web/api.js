@@ -28,6 +28,8 @@ const kept = new Map();
 /** Lists that a node answers from what it has, without asking the leader. */
 const LAGGING =
   /^\/v1\/((tasks|executions)(\/[^/]+)?(\/(runs|executions|status)(\/\d+)?)?|runs|fires|errors|stats|queues)$/;
+/** Lists that include payloads and outputs by default. No page shows these. */
+const LISTS = ['/v1/tasks', '/v1/executions'];
 
 /**
  * Asks for an address. Unless it is `fresh`, the node answers by itself and may lag a moment behind.
@@ -42,6 +44,8 @@ export async function get(path, how = {}) {
   let address = path;
   if (!how.fresh && LAGGING.test(place) && !path.includes('consistency='))
     address += `${path.includes('?') ? '&' : '?'}consistency=stale`;
+  if (LISTS.includes(place) && !/[?&]view=/.test(path))
+    address += `${address.includes('?') ? '&' : '?'}view=brief`;
   let answer;
   try {
     // Past the browser's cache, where it would wait for another tab that asks the same.

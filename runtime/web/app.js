@@ -6,6 +6,7 @@ import { command } from './command.js';
 import { frame } from './frame.js';
 import { keys } from './keys.js';
 import { Poll } from './poll.js';
+import { parameters } from './text.js';
 import { HERE } from './time.js';
 import { always } from './troubles.js';
 
@@ -98,7 +99,7 @@ async function open(scroll = 0) {
     path,
     search,
     params,
-    query: new URLSearchParams(search),
+    query: parameters(search),
     zone: HERE,
     now: now(),
     // What stands on every page is there at once.

@@ -22,7 +22,6 @@ const FILTERS = [
   'recurring',
   'failing',
 ];
-const LISTS = ['status', 'tag'];
 const SWITCHES = ['recurring', 'failing'];
 
 /** The address's filters as a body. @param {URLSearchParams} query */
@@ -33,9 +32,11 @@ function filterOf(query) {
     if (!FILTERS.includes(name)) continue;
     filter[name] = SWITCHES.includes(name)
       ? value === 'true'
-      : LISTS.includes(name)
-        ? value.split(',')
-        : value;
+      : name === 'status'
+        ? query.getAll(name).flatMap((list) => list.split(','))
+        : name === 'tag'
+          ? query.getAll(name)
+          : value;
   }
   return filter;
 }

@@ -37,6 +37,15 @@ export function query(fields) {
   return text && `?${text}`;
 }
 
+/**
+ * Parses a query as the node does: a literal comma before another NAME=VALUE separates two tags.
+ * @param {string} search
+ */
+export const parameters = (search) =>
+  new URLSearchParams(
+    search.replace(/(?<=[?&]tag=)[^&]*/g, (tags) => tags.replace(/,(?=[^,]*(=|%3d))/gi, '&tag=')),
+  );
+
 /** Whether a field of an answer says something. @param {unknown} value */
 export const isSaid = (value) => !/^(null|false|""|\[]|{})$/.test(JSON.stringify(value ?? null));
 

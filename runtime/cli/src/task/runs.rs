@@ -74,11 +74,18 @@ pub(crate) fn rest(out: &Out, partial: bool, next_page_token: &str) {
         return;
     }
     if partial {
-        out::note("note: the history database is away; only what is live is shown");
+        out::note(
+            "note: the history database is unavailable, behind or incomplete; rows may be missing",
+        );
     }
     if !next_page_token.is_empty() {
         out::note(&format!("more: add --page-token {next_page_token}"));
     }
+}
+
+/// The view for a list: a table shows no payloads or outputs, JSON and YAML do.
+pub(crate) fn view(out: &Out) -> v1::View {
+    if out.is_table() { v1::View::Brief } else { v1::View::Full }
 }
 
 /// A moment in an option.
@@ -124,8 +131,6 @@ pub(crate) async fn executions(
     let request = v1::ListExecutionsRequest {
         task_id: id.to_owned(),
         run,
-        // A table shows no results.
-        view: if out.is_table() { v1::View::Brief } else { v1::View::Full }.into(),
         ..v1::ListExecutionsRequest::default()
     };
     list(calls, out, request, page).await
@@ -141,6 +146,7 @@ async fn list(
     request.page_size = Some(page.page_size);
     request.page_token.clone_from(&page.page_token);
     request.stale = page.stale;
+    request.view = view(out).into();
     let list = calls
         .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
         .await?;
@@ -217,6 +223,7 @@ pub(crate) async fn progress(calls: &Calls, task: &v1::Task, stale: bool) -> Str
         task_id: task.id.clone(),
         status: vec![v1::ExecutionStatus::Running.into()],
         stale,
+        view: v1::View::Brief.into(),
         ..v1::ListExecutionsRequest::default()
     };
     let list =

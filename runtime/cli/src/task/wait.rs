@@ -197,6 +197,7 @@ pub(crate) async fn last_execution(
         run,
         order_by: "id desc".to_owned(),
         page_size: Some(1),
+        view: v1::View::Full.into(),
         ..v1::ListExecutionsRequest::default()
     };
     let page = calls
