@@ -171,8 +171,8 @@ async fn known(calls: &Calls, question: &Question) -> Result<BTreeSet<String>, F
         Kind::Task => question.prefix.clone(),
         Kind::Queue | Kind::Worker => String::new(),
     };
-    let (page_size, stale) = (Some(NAMES_MAX), true);
-    let latest = v1::ListTasksRequest { page_size, stale, prefix, ..Default::default() };
+    let (page_size, stale, view) = (Some(NAMES_MAX), true, v1::View::Brief.into());
+    let latest = v1::ListTasksRequest { page_size, stale, prefix, view, ..Default::default() };
     let tasks = async || {
         let list = async |mut to: Services| to.tasks.list_tasks(latest.clone()).await;
         Ok::<_, Failure>(calls.call(Repeat::Read, list).await?.tasks.into_iter())

@@ -103,6 +103,7 @@ async fn schedules_of(calls: &Calls, owner: &str) -> Result<Vec<v1::Task>, Failu
         owner: owner.to_owned(),
         recurring: true,
         page_size: Some(1_000),
+        view: v1::View::Brief.into(),
         ..v1::ListTasksRequest::default()
     };
     let mut tasks = Vec::new();

@@ -231,10 +231,12 @@ fn history(option: &str, url: &str) -> Result<HistoryChoice, Failure> {
         Some(("sqlite", path)) if !path.is_empty() => Ok(HistoryChoice::Sqlite(path.into())),
         None if url == "none" => Ok(HistoryChoice::None),
         // A URL of another kind may hold a password: it is not repeated.
-        Some((scheme, _)) => {
+        Some((scheme, _)) if !scheme.contains('=') => {
             Err(Failure::usage(format!("{option}: no history in `{scheme}:`")).hint(hint))
         }
-        None => Err(Failure::usage(format!("{option}: not a history database")).hint(hint)),
+        Some(_) | None => {
+            Err(Failure::usage(format!("{option}: not a history database")).hint(hint))
+        }
     }
 }
 

@@ -225,7 +225,7 @@ pub(crate) struct ListArgs {
     /// Only tasks whose id or name begins like this
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
-    /// With payloads, for -o json and yaml; pages of large ones are short
+    /// Fetch payloads, as -o json and -o yaml always do; pages of large tasks are shorter
     #[arg(long)]
     full: bool,
     /// Which part of the list
@@ -377,7 +377,7 @@ impl ListArgs {
             page_size: Some(self.page.page_size),
             page_token: self.page.page_token.clone(),
             stale: self.page.stale,
-            view: if self.full { v1::View::Full } else { v1::View::Brief }.into(),
+            view: if self.full { v1::View::Full } else { runs::view(out) }.into(),
             prefix: self.prefix.clone().unwrap_or_default(),
             ..self.filter.request()?
         };
@@ -463,6 +463,7 @@ async fn execution(
         task_id: id.to_owned(),
         run,
         page_size: Some(1_000),
+        view: v1::View::Brief.into(),
         ..v1::ListExecutionsRequest::default()
     };
     let page = calls
