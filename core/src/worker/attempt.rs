@@ -7,7 +7,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::attached::Attached;
-use super::io::{Ending, Signal};
+use super::io::{AttemptName, AttemptProblem, Ending, Signal};
 use super::live::Live;
 use super::said::Said;
 use crate::frame::{Assignment, Report};
@@ -62,6 +62,7 @@ pub(super) struct Running {
     pub(super) attached: Option<Attached>,
     /// The handler has ended, and its reader does not have everything yet.
     pub(super) done: Option<Report>,
+    name: AttemptName,
     run_timeout_ms: u64,
     timeout_at: Option<Instant>,
     stop: Option<Stop>,
@@ -114,6 +115,13 @@ impl Running {
             said: None,
             attached: None,
             done: None,
+            name: AttemptName {
+                task_id: assignment.task_id.clone(),
+                kind: assignment.kind.clone(),
+                step: assignment.step.clone(),
+                run: assignment.run,
+                number: assignment.attempt,
+            },
             run_timeout_ms: assignment.run_timeout_ms,
             timeout_at: (assignment.run_timeout_ms > 0).then(|| now.mono + timeout),
             stop: None,
@@ -146,7 +154,12 @@ impl Running {
     }
 
     /// Does what time asks for by `now`.
-    pub(super) fn expire(&mut self, now: Instant, fence: Fence) -> Option<Expiry> {
+    pub(super) fn expire(
+        &mut self,
+        now: Instant,
+        fence: Fence,
+        kill_grace: Duration,
+    ) -> Option<Expiry> {
         if self.killed {
             return None;
         }
@@ -163,11 +176,12 @@ impl Running {
             }
             Some(_) => None,
             None if now >= self.lease_from + fence.term => {
-                self.stop(AttemptOutcome::Lost, self.lease_from + fence.kill);
+                let kill_at = (now + kill_grace).min(self.lease_from + fence.kill);
+                self.stop(AttemptOutcome::Lost, kill_at);
                 Some(Expiry { signal: Signal::Term, fenced: true })
             }
             None if self.timeout_at.is_some_and(|at| now >= at) => {
-                self.stop(AttemptOutcome::TimedOut, now + limits::STOP_GRACE);
+                self.stop(AttemptOutcome::TimedOut, now + kill_grace);
                 Some(Expiry { signal: Signal::Term, fenced: false })
             }
             None => None,
@@ -231,7 +245,7 @@ impl Running {
             not_started: false,
         };
         // P7.6: what ends after the request ends by the request.
-        if let Some(stop) = &self.stop {
+        if let Some(stop) = self.stop.as_ref().filter(|_| !ending.conclusive) {
             report.outcome = stop.outcome;
             report.retryable = stop.outcome != AttemptOutcome::Cancelled;
             report.error = self.reason(stop.outcome, &report.error);
@@ -241,6 +255,20 @@ impl Running {
         }
         report.bound();
         report
+    }
+
+    /// What the operator should know about this attempt's `report`, if anything.
+    pub(super) fn problem(&self, report: &Report) -> Option<Box<AttemptProblem>> {
+        let &Report { token, outcome, ref error, .. } = report;
+        let is_problem = match outcome {
+            AttemptOutcome::Failed | AttemptOutcome::TimedOut | AttemptOutcome::Lost => true,
+            AttemptOutcome::Succeeded => !error.is_empty(),
+            AttemptOutcome::Cancelled | AttemptOutcome::Interrupted => false,
+        };
+        is_problem.then(|| {
+            let (attempt, error) = (self.name.clone(), error.clone());
+            Box::new(AttemptProblem { token, attempt, outcome, error })
+        })
     }
 
     fn reason(&self, outcome: AttemptOutcome, error: &str) -> Box<str> {
@@ -259,6 +287,13 @@ impl Running {
 }
 
 impl Ended {
+    /// Whether the report must be sent even though the leader no longer extends the lease. The leader
+    /// stops extending a stopped attempt before a long kill grace ends, but still accepts its report.
+    pub(super) const fn is_awaited(&self) -> bool {
+        !self.sent
+            && matches!(self.report.outcome, AttemptOutcome::Cancelled | AttemptOutcome::TimedOut)
+    }
+
     /// An attempt that was never started: handed back, or stopped before it came.
     pub(super) fn unstarted(
         token: Token,

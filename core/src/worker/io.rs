@@ -6,7 +6,8 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::frame::{Assignment, LeaderFrame, Pipe, Progress, WorkerFrame};
-use crate::id::{SessionId, Token};
+use crate::id::{RunNumber, SessionId, Token};
+use crate::spec::AttemptOutcome;
 use crate::time::Instant;
 
 /// Names one try to connect, so that what an older connection still says is not taken for the
@@ -106,6 +107,9 @@ pub struct Ending {
     pub again_after: Option<Duration>,
     /// With a retryable failure: the shortest wait before the retry. The attempt counts.
     pub retry_after: Option<Duration>,
+    /// The handler knows that its work has taken effect, for example from an HTTP 200. This ending
+    /// is reported even if the worker was stopping the handler, because a retry would repeat the work.
+    pub conclusive: bool,
 }
 
 impl Ending {
@@ -124,6 +128,7 @@ impl Ending {
             error: error.into(),
             again_after: None,
             retry_after: None,
+            conclusive: false,
         }
     }
 }
@@ -246,4 +251,34 @@ pub enum Note {
         /// Why.
         why: &'static str,
     },
+    /// An attempt failed, timed out or lost its lease, or it succeeded with an error text.
+    Problem(Box<AttemptProblem>),
+}
+
+/// An ended attempt that the operator should know about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AttemptProblem {
+    /// The attempt's fencing token.
+    pub token: Token,
+    /// The task and run that the attempt belongs to.
+    pub attempt: AttemptName,
+    /// The outcome that is reported to the leader.
+    pub outcome: AttemptOutcome,
+    /// The error text that is reported to the leader.
+    pub error: Box<str>,
+}
+
+/// Identifies an attempt in the worker's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AttemptName {
+    /// The task's id.
+    pub task_id: Box<str>,
+    /// The task's type.
+    pub kind: Box<str>,
+    /// The step's name; empty for a task without steps.
+    pub step: Box<str>,
+    /// The run's number within the task.
+    pub run: RunNumber,
+    /// The attempt's number within the run, from 1.
+    pub number: u16,
 }

@@ -19,7 +19,9 @@ mod tokens;
 
 pub use attached::weight;
 pub use config::WorkerConfig;
-pub use io::{ConnectionId, Effect, Ending, Farewell, Input, Note, Signal};
+pub use io::{
+    AttemptName, AttemptProblem, ConnectionId, Effect, Ending, Farewell, Input, Note, Signal,
+};
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -90,6 +92,14 @@ impl Worker {
         }
     }
 
+    /// Sets the time from SIGTERM to SIGKILL, which is [`limits::STOP_GRACE`] by default. A handler
+    /// is killed before its lease ends, whatever this value is.
+    #[must_use]
+    pub const fn with_kill_grace(mut self, grace: Duration) -> Self {
+        self.attempts.kill_grace = grace;
+        self
+    }
+
     /// How many handlers run.
     pub const fn running(&self) -> usize {
         self.attempts.running()
@@ -146,7 +156,7 @@ impl Worker {
                 self.refused = Some(reason);
                 self.attempts.stop_all(
                     AttemptOutcome::Interrupted,
-                    now.mono + limits::STOP_GRACE,
+                    now.mono + self.attempts.kill_grace,
                     out,
                 );
             }
@@ -251,7 +261,7 @@ impl Worker {
             && !drain.interrupted
         {
             drain.interrupted = true;
-            let kill_at = now.mono + limits::STOP_GRACE;
+            let kill_at = now.mono + self.attempts.kill_grace;
             self.attempts.stop_all(AttemptOutcome::Interrupted, kill_at, out);
         }
     }
@@ -359,7 +369,7 @@ impl Machine for Worker {
                 self.attempts.say(token, |said| said.progress(progress));
             }
             Input::Saved { token, data } => self.attempts.say(token, |said| said.save(data)),
-            Input::Ended { token, ending } => self.attempts.ended(now, token, ending),
+            Input::Ended { token, ending } => self.attempts.ended(now, token, ending, out),
             Input::Drain { within } => self.begin_drain(now.mono, within),
         }
     }

@@ -29,6 +29,8 @@ use crate::worker::tokens::SeenTokens;
 pub(in crate::worker) struct Attempts {
     slots: usize,
     fence: Fence,
+    /// Time from SIGTERM to SIGKILL, unless the fence comes first.
+    pub(in crate::worker) kill_grace: Duration,
     held: BTreeMap<Token, Held>,
     running: usize,
     /// What the watchdog was told last; `None` while nothing runs.
@@ -76,6 +78,7 @@ impl Attempts {
         Self {
             slots: slots as usize,
             fence,
+            kill_grace: limits::STOP_GRACE,
             held: BTreeMap::new(),
             running: 0,
             guarded: None,
@@ -196,13 +199,22 @@ impl Attempts {
     }
 
     /// The handler of `token` has ended.
-    pub(in crate::worker) fn ended(&mut self, now: Now, token: Token, ending: Ending) {
+    pub(in crate::worker) fn ended(
+        &mut self,
+        now: Now,
+        token: Token,
+        ending: Ending,
+        out: &mut Outbox<Effect>,
+    ) {
         let Some(held) = self.held.get_mut(&token) else { return };
         let Held::Running(running) = held else { return };
         if let Some(at) = running.due(self.fence) {
             self.due.remove(&(at, token));
         }
         let report = running.report(token, now.wall, ending);
+        if let Some(problem) = running.problem(&report) {
+            out.push(Effect::Note(Note::Problem(problem)));
+        }
         self.running -= 1;
         self.unguarded = true;
         // P7.9: the reader has everything before anybody hears of the end.
@@ -246,7 +258,7 @@ impl Attempts {
     ) {
         if matches!(self.held.get(&token), Some(Held::Running(_))) {
             let grace = match why {
-                StopWhy::Cancelled | StopWhy::TimedOut => limits::STOP_GRACE,
+                StopWhy::Cancelled | StopWhy::TimedOut => self.kill_grace,
                 StopWhy::Terminated => Duration::ZERO,
             };
             self.ask(token, outcome_of(why), now + grace, out);
@@ -282,7 +294,7 @@ impl Attempts {
                 self.close(token, report);
                 continue;
             }
-            if let Some(expiry) = running.expire(now, self.fence) {
+            if let Some(expiry) = running.expire(now, self.fence, self.kill_grace) {
                 self.unguarded |= expiry.signal == Signal::Kill;
                 if expiry.fenced {
                     out.push(Effect::Note(Note::Fenced { token }));
@@ -333,16 +345,18 @@ impl Attempts {
                     if extended {
                         running.lease_from = running.lease_from.max(sent);
                     } else if running.named_from <= seq {
-                        lost.push(*token);
+                        lost.push((*token, running.is_stopping()));
                     }
                     true
                 }
-                Held::Ended(ended) => extended || ended.named_from > seq,
+                Held::Ended(ended) => extended || ended.named_from > seq || ended.is_awaited(),
             }
         });
-        for token in lost {
-            out.push(Effect::Note(Note::Aborted { token }));
-            self.ask(token, AttemptOutcome::Lost, now + limits::STOP_GRACE, out);
+        for (token, stopping) in lost {
+            if !stopping {
+                out.push(Effect::Note(Note::Aborted { token }));
+            }
+            self.ask(token, AttemptOutcome::Lost, now + self.kill_grace, out);
         }
         self.reindex();
     }

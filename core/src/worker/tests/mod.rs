@@ -2,6 +2,7 @@
 
 mod attached;
 mod drain;
+mod grace;
 mod leases;
 mod output;
 mod random;

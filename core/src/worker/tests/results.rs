@@ -132,3 +132,26 @@ fn an_exit_code_is_reported_as_it_came() {
     assert_eq!((report.outcome, report.exit_code), (AttemptOutcome::Failed, Some(75)));
     assert!(report.retryable);
 }
+
+#[test]
+fn failures_and_successes_with_an_error_text_are_noted_once() {
+    let mut bench = Bench::joined(3);
+    bench.open([5, 6, 7]);
+    let mut effects = bench.end(5, Ending::failure("exit code 1", true));
+    effects.extend(bench.succeed(6));
+    effects
+        .extend(bench.end(7, Ending { error: "killed".into(), ..Ending::success(Bytes::new()) }));
+    bench.cut();
+    effects.extend(bench.join(vec![Token(5), Token(6), Token(7)]).1);
+    let noted = effects.iter().filter_map(|effect| match effect {
+        Effect::Note(Note::Problem(it)) => Some((&*it.attempt.task_id, it.outcome, &*it.error)),
+        _ => None,
+    });
+    assert_eq!(
+        noted.collect::<Vec<_>>(),
+        [
+            ("task-5", AttemptOutcome::Failed, "exit code 1"),
+            ("task-7", AttemptOutcome::Succeeded, "killed")
+        ]
+    );
+}

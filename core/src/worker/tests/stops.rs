@@ -99,3 +99,12 @@ fn the_fence_cuts_a_grace_short() {
     let all = bench.live_through(secs(10));
     assert_eq!(timed_signals(&all), [(4_000, 5, Signal::Kill)]);
 }
+
+#[test]
+fn conclusive_success_is_not_turned_into_a_timeout() {
+    let mut bench = Bench::joined(1);
+    bench.hear(LeaderFrame::Open(vec![Assignment { run_timeout_ms: 1_000, ..assignment(5) }]));
+    assert_eq!(signals(&bench.advance(secs(1))), [(5, Signal::Term)]);
+    let effects = bench.end(5, Ending { conclusive: true, ..Ending::success(Bytes::new()) });
+    assert_eq!(outcomes(&effects), [(5, AttemptOutcome::Succeeded)]);
+}
