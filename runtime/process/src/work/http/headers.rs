@@ -9,7 +9,7 @@ use hyper::HeaderMap;
 use hyper::header::HeaderName;
 use ring::{digest, hmac};
 
-use crate::work::process::task_env;
+use crate::work::environment::task_env;
 
 /// The shortest secret that Standard Webhooks allows.
 const SECRET_BYTES_MIN: usize = 24;
@@ -41,6 +41,7 @@ pub(super) fn own(assignment: &Assignment, body: &[u8], keys: &[hmac::Key]) -> H
     // The moment tells it from an earlier task of the same id.
     let (colon, due) = (if step.is_empty() { "" } else { ":" }, scheduled_for.as_micros());
     let once = format!("{task_id}:{run}{colon}{step}@{due}");
+    // Not quoted: a change would defeat deduplication of retries across an upgrade (decision 24).
     set("idempotency-key", once.as_bytes());
     if !keys.is_empty() {
         // Hashed, since a dot in an id would let one signed text be read in two ways.

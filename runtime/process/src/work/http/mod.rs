@@ -5,26 +5,37 @@
 
 mod allow;
 mod headers;
+mod retry_after;
+mod runner;
 mod send;
 
+use std::time::{Duration, SystemTime};
+
 use bytes::Bytes;
+use dtask_core::frame::Assignment;
 use dtask_core::limits;
+use dtask_core::worker::Ending;
 use dtask_runtime::api::http::{EXAMPLE, Payload, address, parse};
 use dtask_runtime::cause::cause;
 use dtask_runtime::door;
-use hyper::header::{CONTENT_TYPE, LOCATION};
+use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION};
 use hyper::{Method, StatusCode};
 use ring::hmac;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::RootCertStore;
+use tokio_util::sync::CancellationToken;
 
 pub use allow::UrlPrefix;
+pub(super) use runner::HttpRunner;
 
-use super::function::{TaskError, TaskHandle};
 use super::process::result_of;
+use super::runner::Log;
+use send::Response;
 
 /// Redirects that one attempt follows.
 const REDIRECTS_MAX: usize = 5;
+/// How long to wait for the body of a failure response, which only goes to the log.
+const ERROR_BODY_WAIT: Duration = Duration::from_secs(2);
 
 /// How a worker makes requests.
 pub struct Requests {
@@ -55,60 +66,137 @@ impl Requests {
         Ok(Self { tls: send::believing(door::keys::trusted(authorities)?), ..self })
     }
 
-    pub(super) async fn run(&self, task: TaskHandle) -> Result<Bytes, TaskError> {
-        let mut watched = task.clone();
-        tokio::select! {
-            biased;
-            () = watched.stopped() => Err(TaskError::retry("the request was broken off")),
-            ended = self.call(&task) => ended,
-        }
-    }
-
-    async fn call(&self, task: &TaskHandle) -> Result<Bytes, TaskError> {
-        let mut call = parse(&task.assignment.payload).map_err(|wrong| {
-            TaskError::fatal(format!("the payload of an http task: {wrong}; expected {EXAMPLE}"))
-        })?;
+    /// Makes the attempt's request. Returns promptly when `stop` is cancelled.
+    async fn run(&self, assignment: &Assignment, log: &Log, stop: &CancellationToken) -> Ending {
+        let mut call = match parse(&assignment.payload) {
+            Ok(call) => call,
+            Err(wrong) => {
+                let error = format!("the payload of an http task: {wrong}; expected {EXAMPLE}");
+                return Ending::failure(error, false);
+            }
+        };
         if call.upstreams {
-            call.body = with_upstreams(&call.body, &task.assignment.upstreams);
+            call.body = with_upstreams(&call.body, &assignment.upstreams);
         }
+        let (first_origin, mut keys) = (call.url.origin(), &self.keys[..]);
         for _ in 0..=REDIRECTS_MAX {
             // Errors reach logs and notifications, and the path of a webhook is often its secret.
             let host = call.url.origin().ascii_serialization();
             if !self.allowed.iter().any(|prefix| prefix.covers(&call.url)) {
-                return Err(TaskError::fatal(format!(
+                let error = format!(
                     "URL_NOT_ALLOWED: no --allow-http of this worker covers the URL at {host}"
-                )));
+                );
+                return Ending::failure(error, false);
             }
-            let headers = headers::own(&task.assignment, &call.body, &self.keys);
-            let answer = send::send(&self.tls, &call, headers).await.map_err(|error| {
-                TaskError::retry(format!("no answer from {host}: {}", cause(&*error)))
-            })?;
-            let (head, mut body) = answer.into_parts();
-            let (said, status) = (format!("{host} answered {}", head.status), head.status.as_u16());
-            task.log(format!("{}: {said}\n", call.method)).await;
+            if call.url.origin() != first_origin {
+                // This also holds after a redirect back, because the other origin chose that URL.
+                keys = &[];
+            }
+            let headers = headers::own(assignment, &call.body, keys);
+            let sent = stop.run_until_cancelled(send::send(&self.tls, &call, headers)).await;
+            let response = match sent {
+                Some(Ok(response)) => response,
+                Some(Err(error)) => {
+                    let error = format!("no answer from {host}: {}", cause(&*error));
+                    return Ending::failure(error, true);
+                }
+                None => return Ending::failure("the request was broken off", true),
+            };
+            let status = response.head.status;
+            let summary = format!("{host} answered {status}");
+            log.write(format!("{}: {summary}\n", call.method).into()).await;
             let expected = &call.expect_status;
-            if expected.contains(&status) || expected.is_empty() && head.status.is_success() {
-                return Ok(result_of(body));
+            if expected.contains(&status.as_u16()) || expected.is_empty() && status.is_success() {
+                return success(response, &summary, log, stop).await;
             }
-            let location = head.headers.get(LOCATION).and_then(|value| value.to_str().ok());
-            if let (301..=303 | 307 | 308, Some(location)) = (status, location) {
-                follow(&mut call, head.status, location)?;
-                continue;
+            let followed = match status.as_u16() {
+                301..=303 => call.method.is_safe(),
+                code => matches!(code, 307 | 308),
+            };
+            let Some(location) = response.head.headers.get(LOCATION).filter(|_| followed) else {
+                let ending = failure(&response, &call.method, assignment.attempt > 1, summary);
+                log_error_body(response, log, stop).await;
+                return ending;
+            };
+            if let Err(wrong) = follow(&mut call, status, location) {
+                return Ending::failure(format!("the location of a redirect {wrong}"), false);
             }
-            body.truncate(limits::ERROR_BYTES_MAX);
-            task.log(body).await;
-            let for_good = head.status.is_client_error() && !matches!(status, 408 | 425 | 429);
-            return Err(if for_good { TaskError::fatal(said) } else { TaskError::retry(said) });
         }
-        Err(TaskError::fatal(format!("more than {REDIRECTS_MAX} redirects; name the last URL")))
+        Ending::failure(format!("more than {REDIRECTS_MAX} redirects; name the last URL"), false)
     }
 }
 
-/// Turns a request into the one that a redirect asks for. Browsers make a GET of a POST at 301 and
-/// 302 too: a webhook would then succeed without having been delivered.
-fn follow(call: &mut Payload, status: StatusCode, location: &str) -> Result<(), TaskError> {
-    let url = address(Some(&call.url), location)
-        .map_err(|wrong| TaskError::fatal(format!("the location of a redirect {wrong}")))?;
+/// Reads the result after a success status. The server has done the work, so the attempt succeeds
+/// whatever happens to the body. A partial body is never used as the result.
+async fn success(
+    mut response: Response,
+    summary: &str,
+    log: &Log,
+    stop: &CancellationToken,
+) -> Ending {
+    let (mut body, limit) = (Vec::new(), limits::RESULT_BYTES_MAX);
+    let result = match stop.run_until_cancelled(response.read(&mut body, limit)).await {
+        // Encoding text as a JSON string can make it longer.
+        Some(Ok(())) => Some(result_of(body))
+            .filter(|result| result.len() <= limit)
+            .ok_or_else(|| format!("exceeds the result limit of {limit} bytes")),
+        Some(Err(error)) => Err(format!("is incomplete ({})", cause(&*error))),
+        None => Err("was still incomplete when the attempt timed out or was stopped".to_owned()),
+    };
+    let ending = match result {
+        Ok(result) => Ending::success(result),
+        Err(problem) => {
+            let note = format!("{summary}, but the response body {problem}; the result is empty");
+            log.write(format!("[dtask: {note}]\n").into()).await;
+            Ending { error: note.into(), ..Ending::success(Bytes::new()) }
+        }
+    };
+    Ending { conclusive: true, ..ending }
+}
+
+/// Decides whether an unexpected status is retried. `repeat` is true from the second attempt on.
+fn failure(response: &Response, method: &Method, repeat: bool, summary: String) -> Ending {
+    let status = response.head.status.as_u16();
+    let never_resend = |reason: String| Ending {
+        conclusive: true,
+        ..Ending::failure(
+            format!("{summary}; {reason}. If this is a success, add {status} to expect_status"),
+            false,
+        )
+    };
+    let retryable = match status {
+        200..=299 if !method.is_safe() => {
+            return never_resend(format!("the {method} was accepted and is not sent again"));
+        }
+        // These redirects permit a GET of the new URL, which may be a login page that answers 200.
+        301..=303 if !method.is_safe() => {
+            return never_resend(format!(
+                "a {method} follows only 307 and 308 redirects, so check the URL and credentials"
+            ));
+        }
+        // The server may still be processing an earlier request with the same idempotency key.
+        409 => repeat,
+        408 | 425 | 429 => true,
+        400..=499 => false,
+        _ => true,
+    };
+    let retry_after = retry_after::delay(&response.head.headers, SystemTime::now());
+    Ending { retry_after: retry_after.filter(|_| retryable), ..Ending::failure(summary, retryable) }
+}
+
+/// Logs the start of the body of a failure response.
+async fn log_error_body(mut response: Response, log: &Log, stop: &CancellationToken) {
+    let mut body = Vec::new();
+    let read = response.read(&mut body, limits::ERROR_BYTES_MAX);
+    // The status has decided the outcome, so a broken or slow body only shortens the log.
+    let _ = stop.run_until_cancelled(tokio::time::timeout(ERROR_BODY_WAIT, read)).await;
+    body.truncate(limits::ERROR_BYTES_MAX);
+    log.write(body.into()).await;
+}
+
+/// Turns a request into the one that a redirect asks for.
+fn follow(call: &mut Payload, status: StatusCode, location: &HeaderValue) -> Result<(), String> {
+    let url = address(Some(&call.url), &location_text(location.as_bytes()))?;
     let kind = call.headers.remove(CONTENT_TYPE);
     if url.origin() != call.url.origin() {
         // Any of them may be a password.
@@ -121,6 +209,16 @@ fn follow(call: &mut Payload, status: StatusCode, location: &str) -> Result<(), 
     }
     call.url = url;
     Ok(())
+}
+
+/// Decodes a `Location` as UTF-8, and percent-encodes the bytes that are not valid UTF-8.
+fn location_text(location: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in location.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|byte| format!("%{byte:02X}")));
+    }
+    text
 }
 
 /// Adds a last field to a JSON object, and leaves the others as they were written.

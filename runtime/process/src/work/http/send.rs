@@ -1,15 +1,17 @@
 //! One request over one connection, which ends with the future: nothing of a stopped attempt goes on.
 
 use std::error::Error;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::limits;
 use dtask_runtime::api::http::Payload;
 use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
 use hyper::header::HOST;
-use hyper::{HeaderMap, Request, Response};
+use hyper::http::response::Parts;
+use hyper::{HeaderMap, Request};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -40,13 +42,59 @@ pub(super) fn believing(mut authorities: RootCertStore) -> TlsConnector {
     Arc::new(config).into()
 }
 
-/// Sends a request, its own headers laid over `headers`. An answer is read until it has passed the
-/// bound of a result.
+/// A response whose body has not been read yet. Dropping it closes the connection.
+pub(super) struct Response {
+    pub(super) head: Parts,
+    body: Incoming,
+    connection: Connection,
+}
+
+impl Response {
+    /// Appends the body to `data`, until the body ends or `data` is longer than `limit`.
+    pub(super) async fn read(&mut self, data: &mut Vec<u8>, limit: usize) -> Result<(), Broken> {
+        let headers = &self.head.headers;
+        let framed =
+            headers.contains_key("content-length") || headers.contains_key("transfer-encoding");
+        while data.len() <= limit
+            && let Some(frame) = self.connection.drive(self.body.frame()).await
+        {
+            match frame {
+                Ok(frame) => data.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                Err(error) if framed => return Err(error.into()),
+                // The body ends with the connection, which many servers close without `close_notify`.
+                Err(_) => break,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Hyper's future that performs the I/O of a connection; `None` once it has completed.
+struct Connection(Option<Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>>);
+
+impl Connection {
+    /// Performs I/O until `wanted` resolves.
+    async fn drive<T>(&mut self, wanted: impl Future<Output = T>) -> T {
+        let mut wanted = std::pin::pin!(wanted);
+        if let Some(connection) = &mut self.0 {
+            tokio::select! {
+                biased;
+                output = &mut wanted => return output,
+                _ = connection => self.0 = None,
+            }
+        }
+        // Hyper has delivered all data, or the error.
+        wanted.await
+    }
+}
+
+/// Sends a request and waits for the status and headers of the response. The payload's headers
+/// override `headers`.
 pub(super) async fn send(
     tls: &TlsConnector,
     call: &Payload,
     mut headers: HeaderMap,
-) -> Result<Response<Vec<u8>>, Broken> {
+) -> Result<Response, Broken> {
     headers.extend(call.headers.clone());
     headers.insert(HOST, call.url.authority().parse()?);
     if !call.method.is_safe() {
@@ -61,30 +109,9 @@ pub(super) async fn send(
     let stream = stream.map_err(|_| format!("no connection within {CONNECT_MAX:?}"))??;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut answer = std::pin::pin!(async {
-        let (head, mut body) = sender.send_request(request).await?.into_parts();
-        let mut data = Vec::new();
-        let framed =
-            ["content-length", "transfer-encoding"].iter().any(|it| head.headers.contains_key(*it));
-        while data.len() <= limits::RESULT_BYTES_MAX
-            && let Some(frame) = body.frame().await
-        {
-            match frame {
-                Ok(frame) => data.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                Err(error) if framed => return Err(error.into()),
-                // It ends with the connection, which many servers close without TLS's last word.
-                Err(_) => break,
-            }
-        }
-        Ok(Response::from_parts(head, data))
-    });
-    tokio::select! {
-        biased;
-        answer = &mut answer => return answer,
-        _ = connection => {}
-    }
-    // It has all that came, or hears why not.
-    answer.await
+    let mut connection = Connection(Some(Box::pin(connection)));
+    let (head, body) = connection.drive(sender.send_request(request)).await?.into_parts();
+    Ok(Response { head, body, connection })
 }
 
 async fn connect(tls: &TlsConnector, url: &Url) -> Result<Box<dyn Stream>, Broken> {

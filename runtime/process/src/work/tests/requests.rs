@@ -31,6 +31,7 @@ async fn a_request_is_json_names_its_attempt_and_is_signed() {
     assert_eq!(header("content-type"), "application/json");
     assert_eq!(header("idempotency-key"), "a~b:3@1700000000000000");
     assert_eq!((header("dtask-task-fencing-token"), header("dtask-task-name")), ("5", "%C3%A9"));
+    assert_eq!(header("dtask-task-timezone"), "Asia/Tokyo");
     let signed = format!(r#"{}.{}.{{"a":1}}"#, header("webhook-id"), header("webhook-timestamp"));
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &[7; 32]), signed.as_bytes());
     assert_eq!(header("webhook-signature"), format!("v1,{}", BASE64_STANDARD.encode(tag)));
@@ -87,11 +88,9 @@ async fn a_redirect_is_judged_anew_and_takes_no_password_to_another_host() {
         let ending = run(to(&[allowed]), sent(307, target)).await;
         assert!(!ending.retryable && ending.error.starts_with("URL_NOT_ALLOWED"), "{ending:?}");
     }
-    for (status, target, request, key) in [
-        (302, "", "POST 1", Some("secret")),
-        (303, "", "GET ", Some("secret")),
-        (307, &*other, "POST 1", None),
-    ] {
+    for (status, target, request, key) in
+        [(308, "", "POST 1", Some("secret")), (307, &*other, "POST 1", None)]
+    {
         let got = echoed(&run(to(&[&host, &other]), sent(status, target)).await);
         assert_eq!((got["request"].as_str(), got["x-key"].as_str()), (Some(request), key));
     }
@@ -118,7 +117,8 @@ async fn an_endless_answer_is_read_until_it_is_too_large() {
     stream.read_u8().await.expect("it asks");
     stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.expect("it listens");
     while stream.write_all(&[b'x'; 8_192]).await.is_ok() {}
-    assert!(attempt.end().await.0.output.len() > dtask_core::limits::RESULT_BYTES_MAX);
+    let (ending, _) = attempt.end().await;
+    assert!(ending.succeeded && ending.error.contains("exceeds the result limit"), "{ending:?}");
 }
 
 #[tokio::test]
@@ -150,7 +150,7 @@ async fn https_needs_a_believed_certificate_of_that_host() {
 }
 
 /// `/echo` answers with what it got; `/status/N?LOCATION` with that status.
-async fn server() -> String {
+pub(super) async fn server() -> String {
     let echo = async |method: Method, headers: HeaderMap, body: String| {
         let mut got = json!({"request": format!("{method} {body}")});
         for (name, value) in &headers {
@@ -168,28 +168,28 @@ async fn server() -> String {
     host
 }
 
-async fn listen(scheme: &str) -> (TcpListener, String) {
+pub(super) async fn listen(scheme: &str) -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let host = format!("{scheme}://{}", listener.local_addr().expect("it is bound"));
     (listener, host)
 }
 
-fn to(allowed: &[&String]) -> Requests {
+pub(super) fn to(allowed: &[&String]) -> Requests {
     Requests::to(allowed.iter().map(|prefix| prefix.parse().expect("a prefix")).collect())
 }
 
-fn request(payload: &Value) -> Assignment {
+pub(super) fn request(payload: &Value) -> Assignment {
     assignment(5, "http", payload.to_string())
 }
 
-fn begin(requests: Requests, assignment: Assignment) -> Attempt {
+pub(super) fn begin(requests: Requests, assignment: Assignment) -> Attempt {
     Attempt::begin(&Handlers::new().http(requests).expect("the first handler"), assignment)
 }
 
-async fn run(requests: Requests, payload: Value) -> Ending {
+pub(super) async fn run(requests: Requests, payload: Value) -> Ending {
     begin(requests, request(&payload)).end().await.0
 }
 
-fn echoed(ending: &Ending) -> Value {
+pub(super) fn echoed(ending: &Ending) -> Value {
     serde_json::from_slice(&ending.output).expect(&ending.error)
 }

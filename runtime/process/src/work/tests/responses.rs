@@ -1,0 +1,154 @@
+//! How the `http` handler judges a response: retries, incomplete bodies and redirects.
+
+use std::time::Duration;
+
+use dtask_core::limits::RESULT_BYTES_MAX;
+use dtask_core::worker::{Ending, Signal};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::requests::{begin, echoed, listen, request, run, server, to};
+use super::*;
+
+/// Accepts a request without a body, writes `response`, and returns the request's head.
+async fn respond(listener: &TcpListener, response: &[u8]) -> (String, TcpStream) {
+    let (mut stream, _) = listener.accept().await.expect("the handler connects");
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(stream.read_u8().await.expect("a request").into());
+    }
+    // The handler closes the connection without reading all of an oversized body.
+    let _ = stream.write_all(response).await;
+    (head, stream)
+}
+
+/// Runs one attempt against a server that writes `response` and closes the connection.
+async fn attempt(number: u16, mut payload: Value, response: &str) -> (Ending, String) {
+    let (listener, host) = listen("http").await;
+    payload["url"] = host.clone().into();
+    let attempt = begin(to(&[&host]), Assignment { attempt: number, ..request(&payload) });
+    drop(respond(&listener, format!("HTTP/1.1 {response}").as_bytes()).await);
+    drop(listener);
+    attempt.end().await
+}
+
+fn post() -> Value {
+    json!({"method": "POST"})
+}
+
+#[tokio::test]
+async fn retry_after_is_reported_with_a_retryable_failure() {
+    let date = "Date: Tue, 14 Nov 2023 22:00:00 GMT\r\nRetry-After: Tue, 14 Nov 2023 22:02:00 GMT";
+    for (status, headers, seconds) in
+        [(429, "Retry-After: 60", Some(60)), (503, date, Some(120)), (400, "Retry-After: 60", None)]
+    {
+        let (ending, _) = attempt(1, post(), &format!("{status} X\r\n{headers}\r\n\r\n")).await;
+        assert_eq!(ending.retry_after, seconds.map(Duration::from_secs), "{status}");
+        assert_eq!((ending.retryable, ending.again_after), (seconds.is_some(), None));
+    }
+}
+
+#[tokio::test]
+async fn conflict_is_retried_from_the_second_attempt_on() {
+    for (number, retryable) in [(1, false), (2, true), (3, true)] {
+        let (ending, _) = attempt(number, post(), "409 Conflict\r\n\r\n").await;
+        assert_eq!((ending.succeeded, ending.retryable), (false, retryable), "attempt {number}");
+    }
+}
+
+#[tokio::test]
+async fn unusable_body_after_a_success_status_is_a_success_with_a_note() {
+    let complete = |body: String| format!("Content-Length: {}\r\n\r\n{body}", body.len());
+    for (rest, note) in [
+        ("Content-Length: 100\r\n\r\npartial".to_owned(), "is incomplete"),
+        ("Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\nzz\r\n".to_owned(), "is incomplete"),
+        (complete("x".repeat(RESULT_BYTES_MAX + 1)), "exceeds the result limit"),
+        // Too large only after it is escaped as a JSON string.
+        (complete("\"".repeat(RESULT_BYTES_MAX / 2 + 1)), "exceeds the result limit"),
+    ] {
+        let (ending, log) = attempt(1, post(), &format!("200 OK\r\n{rest}")).await;
+        assert!(ending.succeeded && ending.output.is_empty(), "{}", ending.error);
+        assert!(ending.error.contains(note) && log.contains(note), "{}", ending.error);
+    }
+    let body = "x".repeat(RESULT_BYTES_MAX - 2);
+    let (ending, _) = attempt(1, post(), &format!("200 OK\r\n{}", complete(body))).await;
+    assert_eq!((ending.output.len(), &*ending.error), (RESULT_BYTES_MAX, ""));
+}
+
+#[tokio::test]
+async fn stop_while_reading_the_body_keeps_the_success() {
+    let (listener, host) = listen("http").await;
+    let mut attempt = begin(to(&[&host]), request(&json!({"url": host, "method": "POST"})));
+    let _open = respond(&listener, b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nslow").await;
+    attempt.logged("answered 200").await;
+    attempt.signal(Signal::Term);
+    attempt.signal(Signal::Kill);
+    let (ending, _) = attempt.end().await;
+    assert!(ending.succeeded && ending.conclusive && ending.output.is_empty(), "{ending:?}");
+}
+
+#[tokio::test]
+async fn unexpected_2xx_is_retried_only_for_a_safe_method() {
+    for (method, retryable) in [("POST", false), ("DELETE", false), ("GET", true)] {
+        let payload = json!({"method": method, "expect_status": [200]});
+        let (ending, _) = attempt(1, payload, "202 Accepted\r\n\r\n").await;
+        assert_eq!((ending.succeeded, ending.retryable), (false, retryable), "{method}");
+    }
+}
+
+#[tokio::test]
+async fn status_of_a_failure_counts_even_if_its_body_is_broken() {
+    let (ending, log) = attempt(1, post(), "400 Bad\r\nContent-Length: 99\r\n\r\nreason").await;
+    assert!(!ending.retryable && ending.error.contains("answered 400"), "{ending:?}");
+    assert!(log.ends_with("reason"), "{log}");
+}
+
+#[tokio::test]
+async fn redirect_that_permits_a_get_fails_an_unsafe_request_unless_expected() {
+    let host = server().await;
+    for status in [301, 302, 303] {
+        let url = format!("{host}/status/{status}?/echo");
+        for method in ["POST", "PUT", "PATCH", "DELETE"] {
+            let ending = run(to(&[&host]), json!({"url": url, "method": method})).await;
+            assert!(!ending.succeeded && !ending.retryable, "{method} {status}: {ending:?}");
+            assert!(ending.error.contains(&format!("add {status} to expect_status")));
+        }
+        let expected = json!({"url": url, "method": "POST", "expect_status": [status]});
+        assert_eq!(run(to(&[&host]), expected).await.output, r#""said""#);
+        assert_eq!(echoed(&run(to(&[&host]), json!({"url": url})).await)["request"], "GET ");
+    }
+}
+
+#[tokio::test]
+async fn signature_and_credentials_stay_with_the_first_origin() {
+    let (host, other) = (server().await, server().await);
+    for (target, kept) in [
+        (format!("{host}/echo"), true),
+        (format!("{other}/echo"), false),
+        (format!("{other}/status/308?{host}/echo"), false),
+    ] {
+        let requests = to(&[&host, &other]).signed(&"A".repeat(32)).expect("24 bytes");
+        let url = format!("{host}/status/307?{target}");
+        let payload = json!({"url": url, "body": 1, "headers": {"Authorization": "Bearer x"}});
+        let got = echoed(&run(requests, payload).await);
+        assert_eq!(got["request"], "POST 1");
+        for header in ["webhook-signature", "webhook-id", "webhook-timestamp", "authorization"] {
+            assert_eq!(got[header].is_string(), kept, "{header} at {target}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn location_with_non_ascii_bytes_is_followed() {
+    for (location, path) in [("/café".as_bytes(), "/caf%C3%A9"), (b"/caf\xe9", "/caf%E9")] {
+        let (listener, host) = listen("http").await;
+        let attempt = begin(to(&[&host]), request(&json!({"url": host})));
+        respond(&listener, &[b"HTTP/1.1 302 Found\r\nLocation: ", location, b"\r\n\r\n"].concat())
+            .await;
+        let second = respond(&listener, b"HTTP/1.1 204 No Content\r\n\r\n");
+        let (head, _) = tokio::time::timeout(Duration::from_secs(30), second).await.expect(path);
+        assert!(head.starts_with(&format!("GET {path} ")), "{head}");
+        assert!(attempt.end().await.0.succeeded);
+    }
+}
