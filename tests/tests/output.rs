@@ -67,6 +67,34 @@ fn ends_with(mut child: Child, expected: &[u8]) -> Result<()> {
 }
 
 #[test]
+fn killed_children_and_failed_attempts_are_reported() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    cluster.start_all()?;
+    cluster.leader()?;
+    let call = |words: &[&str]| dtask().env("DTASK_SERVER", cluster.servers()).args(words).output();
+    let log = cluster.folder().join("grace-worker.log");
+    let mut worker = dtask()
+        .args(["work", "--server", &cluster.servers(), "--allow-exec", "--child-grace", "100ms"])
+        .stderr(std::fs::File::create(&log)?)
+        .spawn()?;
+    let killed = call(&["run", "--id", "background", "--", "sh", "-c", "sleep 300 &"]);
+    let failed = call(&["run", "--id", "broken", "--", "sh", "-c", "exit 3"]);
+    worker.kill()?;
+    worker.wait()?;
+    let (killed, failed) = (killed?, failed?);
+    ensure!(killed.status.success() && failed.status.code() == Some(3), "{killed:?} {failed:?}");
+    let executions = call(&["task", "executions", "background"])?.stdout;
+    let log = std::fs::read_to_string(log)?;
+    for text in [&String::from_utf8(killed.stderr)?, &String::from_utf8(executions)?, &log] {
+        ensure!(text.contains("killed 1 child process"), "{text}");
+    }
+    let failures: Vec<_> = log.lines().filter(|line| line.contains("attempt failed")).collect();
+    ensure!(failures.len() == 1, "{log}");
+    ensure!(failures[0].contains("broken") && failures[0].contains("exit code 3"), "{log}");
+    Ok(())
+}
+
+#[test]
 fn a_command_s_output_is_whole_through_a_slow_reader() -> Result<()> {
     let cluster = cluster_of(1)?;
     let (file, expected) = noise(cluster.folder())?;

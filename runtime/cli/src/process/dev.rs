@@ -11,6 +11,7 @@ use dtask_runtime::api::when;
 use super::log;
 use super::log::LogFormat;
 use super::serve::{check_listen, until_signalled};
+use super::work::GraceOptions;
 use crate::fail::Failure;
 
 /// `dtask dev`
@@ -41,6 +42,9 @@ pub(crate) struct DevArgs {
     /// Run tasks of type http whose URL begins so
     #[arg(long, value_name = "URL-PREFIX", value_delimiter = ',')]
     allow_http: Vec<dtask_process::work::UrlPrefix>,
+    /// Grace periods of commands
+    #[command(flatten)]
+    grace: GraceOptions,
     /// Throw away what an earlier `dtask dev` left in the directory
     #[arg(long)]
     fresh: bool,
@@ -80,6 +84,7 @@ impl DevArgs {
             fresh: self.fresh,
             clock: clock.transpose()?,
             allow_http: self.allow_http,
+            grace: self.grace.parse()?,
             insecure: self.insecure,
             watchdog: Some(dtask_process::work::OWN_PROGRAM.into()),
             program: std::env::args().next().unwrap_or_else(|| "dtask".to_owned()),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_process::work::watchdog::Heir;
-use dtask_process::work::{self, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
+use dtask_process::work::{self, Grace, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
 
 use super::log::{self, LogOptions};
 use super::serve::not_started;
@@ -63,12 +63,43 @@ pub(crate) struct WorkArgs {
     /// outlive the schedulers' absence for four fifths of it
     #[arg(long, env = "DTASK_LEASE", value_name = "DURATION", default_value = "90s")]
     lease: String,
+    /// Grace periods of commands
+    #[command(flatten)]
+    grace: GraceOptions,
     /// What is logged
     #[command(flatten)]
     log: LogOptions,
     /// A type that ends at once, in this process (for `dtask bench`)
     #[arg(long, value_name = "TYPE", hide = true)]
     noop: Option<String>,
+}
+
+/// Options that `dtask work` and `dtask dev` share.
+#[derive(Args, Clone, Debug)]
+pub(super) struct GraceOptions {
+    /// How long child processes may keep running after their command exits, before they are killed
+    #[arg(long, env = "DTASK_CHILD_GRACE", value_name = "DURATION", default_value = "10s")]
+    child_grace: String,
+    /// Time between SIGTERM and SIGKILL when a command or its child processes are stopped
+    #[arg(long, env = "DTASK_KILL_GRACE", value_name = "DURATION", default_value = "5s")]
+    kill_grace: String,
+}
+
+impl GraceOptions {
+    /// # Errors
+    /// A value is not a duration, or no lease is long enough for `--kill-grace`.
+    pub(super) fn parse(&self) -> Result<Grace, Failure> {
+        let grace = Grace {
+            child: Duration::from_millis(parse_duration_ms("child_grace", &self.child_grace)?),
+            kill: Duration::from_millis(parse_duration_ms("kill_grace", &self.kill_grace)?),
+        };
+        if grace.lease_min() > dtask_core::limits::LEASE_TTL_MAX {
+            let minutes = (dtask_core::limits::LEASE_TTL_MAX * 4 / 5).as_secs() / 60;
+            return Err(Failure::usage(format!("--kill-grace: {} is too long", self.kill_grace))
+                .hint(format!("use at most {minutes}m, which is 80% of the longest lease")));
+        }
+        Ok(grace)
+    }
 }
 
 impl WorkArgs {
@@ -156,7 +187,8 @@ impl WorkArgs {
             // Its watchdog may stand in another folder.
             access: access.map(|path| std::path::absolute(&path).unwrap_or(path)),
         };
-        let mut handlers = Handlers::new().pass_env(self.pass_env.iter().cloned());
+        let mut handlers =
+            Handlers::new().grace(self.grace.parse()?).pass_env(self.pass_env.iter().cloned());
         if self.starts_commands() {
             let watched = handlers.watchdog(work::OWN_PROGRAM, Some(heir.clone()));
             handlers = watched.map_err(|error| {

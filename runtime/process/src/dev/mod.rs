@@ -46,6 +46,8 @@ pub struct DevConfig {
     pub clock: Option<Timestamp>,
     /// Where tasks of type `http` may go; without any, the workers do not run them.
     pub allow_http: Vec<work::UrlPrefix>,
+    /// How long commands and their child processes have to exit.
+    pub grace: work::Grace,
     /// Listening beyond this machine is allowed.
     pub insecure: bool,
     /// How the program is called in the commands that are printed.
@@ -185,7 +187,7 @@ fn start_workers(
             labels: Vec::new(),
             drain_timeout: DRAIN,
             // The schedulers are in the same process: a longer lease outlives nothing.
-            lease: limits::LEASE_TTL_MIN,
+            lease: limits::LEASE_TTL_MIN.max(config.grace.lease_min()),
             handlers,
         };
         let mut stopping = stopping.clone();
@@ -202,9 +204,10 @@ fn start_workers(
 }
 
 fn guarded_handlers(config: &DevConfig) -> std::io::Result<Handlers> {
+    let handlers = Handlers::new().grace(config.grace);
     let mut handlers = match &config.watchdog {
-        Some(program) => Handlers::new().watchdog(program, None)?,
-        None => Handlers::new(),
+        Some(program) => handlers.watchdog(program, None)?,
+        None => handlers,
     };
     if !config.allow_http.is_empty() {
         let requests = work::Requests::to(config.allow_http.clone());

@@ -5,7 +5,8 @@ use dtask_core::id::RunNumber;
 use dtask_core::worker::Ending;
 use dtask_runtime::api::exec::{EXAMPLE, parse};
 
-use super::process::{Launch, Processes, Stdout, task_env};
+use super::environment::task_env;
+use super::process::{Launch, Processes, Stdout};
 use super::runner::{Begun, Events, Runner};
 
 /// Runs what the payload names.
@@ -44,6 +45,7 @@ impl Runner for ExecRunner {
             saved: assignment.saved,
             // A later run was asked for by someone who does not read.
             attached: payload.attached && assignment.run == RunNumber(1),
+            grace: self.processes.grace,
             watchdog: self.processes.watchdog.clone(),
         };
         Begun::Running(Box::new(launch.spawn(events)))

@@ -14,6 +14,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::process::{Child, Command};
 
+use super::members::{self, Member};
 use super::watchdog::Watchdog;
 
 /// A running process group. Dropped, all of it is killed.
@@ -78,6 +79,16 @@ impl Group {
     /// again.
     pub(super) async fn exited(&self) -> io::Result<()> {
         self.exit.readable().await.map(|mut ready| ready.retain_ready())
+    }
+
+    /// The process group id.
+    pub(super) const fn id(&self) -> Pid {
+        self.pid
+    }
+
+    /// After [`Group::exited`]: the processes of the group that are still running.
+    pub(super) fn leftovers(&self) -> io::Result<Vec<Member>> {
+        members::running(self.pid, Some(self.pid))
     }
 
     /// After [`Group::exited`]: kills what is left of the group and reaps the first process.

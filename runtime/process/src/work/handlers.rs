@@ -9,6 +9,7 @@ use dtask_core::frame::Assignment;
 use dtask_core::time::Instant;
 use dtask_core::worker::Ending;
 
+use super::Grace;
 use super::alarm::Alarm;
 use super::function::{FunctionRunner, TaskError, TaskHandle};
 use crate::work::runner::{Begun, Events, Runner};
@@ -34,6 +35,8 @@ pub struct Handlers {
     runners: BTreeMap<Box<str>, Arc<dyn Runner>>,
     /// Ends this process when a function outlives its lease.
     pub(super) alarm: Option<Alarm>,
+    /// How long handlers and their child processes have to exit.
+    pub(super) grace: Grace,
     /// Variables of the worker's own environment that processes get besides the usual ones.
     #[cfg(not(madsim))]
     pass_env: Vec<String>,
@@ -88,6 +91,11 @@ impl Handlers {
     /// function would else outlive its lease; `None` while nothing runs.
     pub fn alarm(self, set: impl FnMut(Option<Instant>) + Send + Sync + 'static) -> Self {
         Self { alarm: Some(Alarm::new(Box::new(set))), ..self }
+    }
+
+    /// Sets the grace periods. Call it before you register commands.
+    pub fn grace(self, grace: Grace) -> Self {
+        Self { grace, ..self }
     }
 
     /// Registers a type whose attempts succeed at once, without a task of their own (`dtask
@@ -160,17 +168,14 @@ impl Handlers {
     /// When `http` is registered.
     #[cfg(not(madsim))]
     pub fn http(self, requests: super::Requests) -> Result<Self, HandlerError> {
-        let requests = Arc::new(requests);
-        self.function(dtask_runtime::api::http::HTTP, move |task| {
-            let requests = requests.clone();
-            async move { requests.run(task).await }
-        })
+        self.runner(dtask_runtime::api::http::HTTP, super::http::HttpRunner::new(requests))
     }
 
     #[cfg(not(madsim))]
     fn processes(&self) -> super::process::Processes {
         super::process::Processes {
-            env: super::process::base_env(&self.pass_env),
+            env: super::environment::base_env(&self.pass_env),
+            grace: self.grace,
             watchdog: self.watchdog.clone(),
         }
     }

@@ -6,9 +6,10 @@ use std::pin::pin;
 use dtask_core::id::Token;
 use dtask_core::limits;
 use dtask_core::machine::Driver;
+use dtask_core::spec::AttemptOutcome;
 use dtask_core::time::Now;
 use dtask_core::worker::{
-    Effect, Farewell, Input, Note, Signal, Worker, WorkerConfig as MachineConfig,
+    AttemptProblem, Effect, Farewell, Input, Note, Signal, Worker, WorkerConfig as MachineConfig,
 };
 use dtask_runtime::clock::{Clock, SystemClock};
 use tokio::sync::mpsc;
@@ -101,7 +102,8 @@ impl Host {
             servers: boxed(config.servers),
             lease: config.lease,
             heir,
-        });
+        })
+        .with_kill_grace(config.handlers.grace.kill);
         Self {
             clock: Default::default(),
             driver: Driver::new(machine),
@@ -221,5 +223,29 @@ fn log(note: &Note) {
         Note::Aborted { token } => warn!(%token, "no longer ours, stopping the handler"),
         Note::Dismissed => info!("asked to end: finishing what runs"),
         Note::Declined { token, why } => info!(%token, why, "attempt handed back"),
+        Note::Problem(problem) => log_problem(problem),
     }
+}
+
+fn log_problem(problem: &AttemptProblem) {
+    let AttemptProblem { token, attempt, outcome, error } = problem;
+    let message = match outcome {
+        AttemptOutcome::Succeeded => "attempt succeeded with a warning",
+        AttemptOutcome::TimedOut => "attempt failed: timed out",
+        AttemptOutcome::Lost => "attempt failed: lease lost",
+        AttemptOutcome::Failed | AttemptOutcome::Cancelled | AttemptOutcome::Interrupted => {
+            "attempt failed"
+        }
+    };
+    // Text fields are logged as strings, so that line breaks and control characters are escaped.
+    warn!(
+        task = &*attempt.task_id,
+        r#type = &*attempt.kind,
+        step = Some(&*attempt.step).filter(|step| !step.is_empty()),
+        run = attempt.run.0,
+        attempt = attempt.number,
+        %token,
+        error = &**error,
+        "{message}"
+    );
 }

@@ -14,6 +14,8 @@ mod search;
 mod session;
 
 #[cfg(not(madsim))]
+mod environment;
+#[cfg(not(madsim))]
 mod exec;
 #[cfg(not(madsim))]
 mod folder;
@@ -21,6 +23,10 @@ mod folder;
 mod group;
 #[cfg(not(madsim))]
 mod http;
+#[cfg(not(madsim))]
+mod leftovers;
+#[cfg(not(madsim))]
+mod members;
 #[cfg(not(madsim))]
 mod process;
 #[cfg(all(test, not(madsim)))]
@@ -65,6 +71,29 @@ pub struct WorkConfig {
     pub lease: Duration,
     /// What it can run.
     pub handlers: Handlers,
+}
+
+/// How long handlers and their child processes have to exit. The lease limits both periods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grace {
+    /// Time from a command's exit until the rest of its process group gets SIGTERM.
+    pub child: Duration,
+    /// Time from SIGTERM to SIGKILL.
+    pub kill: Duration,
+}
+
+impl Grace {
+    /// The shortest lease that lets a stopped handler use all of [`Grace::kill`]. The leader soon
+    /// stops extending the lease of a stopped attempt, and a handler may run for 80% of its lease.
+    pub fn lease_min(self) -> Duration {
+        self.kill.saturating_add(self.kill / 4)
+    }
+}
+
+impl Default for Grace {
+    fn default() -> Self {
+        Self { child: Duration::from_secs(10), kill: dtask_core::limits::STOP_GRACE }
+    }
 }
 
 /// Why a worker's life ended against its will.
@@ -139,6 +168,15 @@ fn check(config: &WorkConfig) -> Result<(), WorkError> {
     if !fits.contains(&config.lease) {
         let (given, low, high) = (config.lease, fits.start(), fits.end());
         return fault(format!("--lease is {given:?}, it must be {low:?} to {high:?}"));
+    }
+    let grace = config.handlers.grace;
+    if grace.lease_min() > config.lease {
+        let (given, lease) = (grace.kill, config.lease);
+        return fault(format!(
+            "--kill-grace is {given:?}, but may be at most 80% of --lease ({lease:?}); lower it to \
+             {:?}, or raise --lease",
+            lease * 4 / 5
+        ));
     }
     let kinds = config.handlers.kinds();
     if kinds.is_empty() {

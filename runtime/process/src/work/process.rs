@@ -16,18 +16,17 @@ use dtask_core::frame::{Assignment, Pipe};
 use dtask_core::limits;
 use dtask_core::worker::config::ATTACHED_HELD_MAX;
 use dtask_core::worker::{Ending, Signal, weight};
-use dtask_runtime::clock::{Clock as _, SystemClock};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStdin, Command};
 use tokio::sync::{mpsc, watch};
 
+use super::environment::task_env;
 use super::folder::{Folder, fresh_stem};
 use super::group::Group;
 use super::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
 use super::watchdog::Watchdog;
+use super::{Grace, leftovers};
 
-/// Variables of the worker's own environment that every process gets.
-const USUAL_ENV: [&str; 3] = ["PATH", "HOME", "LANG"];
 /// How much is read from a pipe at a time.
 const READ_BYTES: usize = 16 << 10;
 /// The same while someone reads along: a whole pipe.
@@ -52,6 +51,7 @@ pub(super) struct CommandRunner {
 pub(super) struct Processes {
     /// Variables of the worker's own environment that they get, read once.
     pub(super) env: BTreeMap<String, OsString>,
+    pub(super) grace: Grace,
     /// Kills them when the worker cannot.
     pub(super) watchdog: Option<Arc<Watchdog>>,
 }
@@ -75,6 +75,7 @@ impl Runner for CommandRunner {
             saved: assignment.saved,
             stdout: Stdout::Result,
             attached: false,
+            grace: self.processes.grace,
             watchdog: self.processes.watchdog.clone(),
         };
         Begun::Running(Box::new(launch.spawn(events)))
@@ -95,6 +96,7 @@ pub(super) struct Launch {
     pub(super) stdout: Stdout,
     /// A reader takes its output, and it waits when that one does.
     pub(super) attached: bool,
+    pub(super) grace: Grace,
     pub(super) watchdog: Option<Arc<Watchdog>>,
 }
 
@@ -182,7 +184,7 @@ impl Launch {
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let mut kept = Kept::new(self.stdout);
         let mut again_after = None;
-        let status = {
+        let (status, killed) = {
             let (gone, over) = watch::channel(false);
             let read_bytes = if self.attached { READ_ATTACHED_BYTES } else { READ_BYTES };
             let written = AtomicU64::new(0);
@@ -202,34 +204,36 @@ impl Launch {
             };
             let mut pipes = std::pin::pin!(async { tokio::join!(out, err, stdin, report) });
             let mut piped = false;
-            let status = loop {
-                tokio::select! {
-                    biased;
-                    signal = asked.recv() => match signal {
-                        Some(signal) => group.signal(signal),
-                        // The worker is gone.
-                        None => return Ending::failure("the worker ended", true),
-                    },
-                    exited = group.exited() => break match exited {
-                        Ok(()) => group.reap().await,
-                        Err(error) => Err(error),
-                    },
-                    _ = &mut pipes, if !piped => piped = true,
+            let ended = {
+                let mut ended = std::pin::pin!(supervise(&mut group, self.grace, &mut asked));
+                loop {
+                    tokio::select! {
+                        biased;
+                        ended = &mut ended => break ended,
+                        _ = &mut pipes, if !piped => piped = true,
+                    }
                 }
             };
+            let Some(ended) = ended else { return Ending::failure("the worker ended", true) };
             gone.send_replace(true);
             if !piped {
                 pipes.await;
             }
-            status
+            ended
         };
         if let Some(error) = group.failure() {
             return not_started(&self.argv[0], self.cwd.as_deref(), &error);
         }
-        match status {
+        let mut ending = match status {
             Ok(status) => ending(status, result_of(kept.data.into()), again_after),
             Err(error) => Ending::failure(format!("cannot wait for the process: {error}"), true),
+        };
+        if let Some(killed) = killed {
+            events.log().write(format!("[dtask: {killed}]\n").into()).await;
+            let separator = if ending.error.is_empty() { "" } else { "; " };
+            ending.error = format!("{}{separator}{killed}", ending.error).into();
         }
+        ending
     }
 
     fn start(&self) -> io::Result<Group> {
@@ -254,30 +258,29 @@ impl Launch {
     }
 }
 
-/// Variables of the worker's own environment for its processes, read once.
-pub(super) fn base_env(pass_env: &[String]) -> BTreeMap<String, OsString> {
-    let names = USUAL_ENV.into_iter().chain(pass_env.iter().map(String::as_str));
-    names.filter_map(|name| Some((name.to_owned(), std::env::var_os(name)?))).collect()
-}
-
-/// What a process is told of its attempt (docs/interface.md).
-pub(super) fn task_env(assignment: &Assignment) -> impl Iterator<Item = (String, OsString)> {
-    let deadline = match assignment.run_timeout_ms {
-        0 => String::new(),
-        ms => (SystemClock.now().wall + Duration::from_millis(ms)).to_string(),
-    };
-    [
-        ("ID", assignment.task_id.to_string()),
-        ("NAME", assignment.task_name.to_string()),
-        ("RUN", assignment.run.to_string()),
-        ("STEP", assignment.step.to_string()),
-        ("ATTEMPT", assignment.attempt.to_string()),
-        ("FENCING_TOKEN", assignment.token.to_string()),
-        ("SCHEDULED_FOR", assignment.scheduled_for.to_string()),
-        ("DEADLINE", deadline),
-    ]
-    .into_iter()
-    .map(|(name, value)| (format!("DTASK_TASK_{name}"), value.into()))
+/// Forwards signals to the group until all of it has ended. Returns the command's exit status and a
+/// message if child processes were killed, or `None` if the worker is gone.
+async fn supervise(
+    group: &mut Group,
+    grace: Grace,
+    signals: &mut mpsc::UnboundedReceiver<Signal>,
+) -> Option<(io::Result<ExitStatus>, Option<String>)> {
+    let mut received = None;
+    loop {
+        tokio::select! {
+            biased;
+            signal = signals.recv() => {
+                group.signal(signal?);
+                received = received.max(signal);
+            }
+            exited = group.exited() => match exited {
+                Ok(()) => break,
+                Err(error) => return Some((Err(error), None)),
+            },
+        }
+    }
+    let killed = leftovers::wait(group, grace, signals, received).await;
+    Some((group.reap().await, killed))
 }
 
 async fn feed(pipe: Option<ChildStdin>, data: Bytes) {
@@ -409,6 +412,7 @@ fn ending(status: ExitStatus, output: Bytes, again_after: Option<Duration>) -> E
         error: error.into(),
         again_after,
         retry_after: None,
+        conclusive: false,
     }
 }
 

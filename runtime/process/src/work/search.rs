@@ -66,6 +66,7 @@ impl Search {
             Note::Fenced { .. }
             | Note::Aborted { .. }
             | Note::Dismissed
+            | Note::Problem(_)
             | Note::Declined { .. } => {}
         }
     }

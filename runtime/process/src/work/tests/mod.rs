@@ -1,7 +1,9 @@
 //! The worker's shell with real processes and a real connection.
 
+mod leftovers;
 mod processes;
 mod requests;
+mod responses;
 mod sessions;
 
 use bytes::Bytes;
@@ -22,7 +24,7 @@ fn assignment(token: u64, kind: &str, payload: impl Into<Bytes>) -> Assignment {
         run_timeout_ms: 60_000,
         step: "".into(),
         upstreams: Bytes::new(),
-        timezone: Box::default(),
+        timezone: "Asia/Tokyo".into(),
         saved: Bytes::new(),
     }
 }

@@ -51,7 +51,7 @@ impl Attempt {
     }
 
     /// Waits until the log holds `text`.
-    async fn logged(&mut self, text: &str) {
+    pub(super) async fn logged(&mut self, text: &str) {
         while !String::from_utf8_lossy(&self.log).contains(text) {
             assert!(self.next().await, "the log {:?} lacks {text}", self.log);
         }
@@ -104,7 +104,7 @@ fn is_alive(pid: &str) -> bool {
         .is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-async fn dies(pid: &str) {
+pub(super) async fn dies(pid: &str) {
     let deadline = Instant::now() + Duration::from_secs(10);
     while is_alive(pid) {
         assert!(Instant::now() < deadline, "process {pid} lives on");
@@ -112,7 +112,7 @@ async fn dies(pid: &str) {
     }
 }
 
-async fn appears(path: &Path) -> String {
+pub(super) async fn appears(path: &Path) -> String {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         match std::fs::read_to_string(path) {
@@ -239,13 +239,16 @@ async fn the_environment_is_clean_and_names_the_task() {
     let (_, log) = Attempt::exec(r#"{"argv":["env"]}"#).end().await;
     let names: Vec<&str> = log.lines().filter_map(|line| Some(line.split_once('=')?.0)).collect();
     for name in &names {
-        let usual = ["PATH", "HOME", "LANG"].contains(name) || name.starts_with("DTASK_TASK_");
+        let usual = ["PATH", "HOME", "LANG", "LOGNAME", "USER", "SHELL"].contains(name)
+            || name.starts_with("DTASK_TASK_");
         assert!(usual, "{name} in {log}");
     }
     for line in [
         "DTASK_TASK_ID=report-7",
         "DTASK_TASK_NAME=Nightly report",
         "DTASK_TASK_RUN=3",
+        "DTASK_TASK_TIMEZONE=Asia/Tokyo",
+        "SHELL=/bin/sh",
         "DTASK_TASK_ATTEMPT=2",
         "DTASK_TASK_FENCING_TOKEN=5",
         "DTASK_TASK_SCHEDULED_FOR=2023-11-14T22:13:20Z",
@@ -296,19 +299,6 @@ async fn a_child_that_ignores_term_is_killed_with_its_children() {
     let (ending, _) = attempt.end().await;
     assert_eq!(ending.exit_code, Some(-9));
     dies(&pid).await;
-}
-
-#[tokio::test]
-async fn a_grandchild_that_holds_the_pipe_neither_hangs_the_attempt_nor_lives_on() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let pid = folder.path().join("pid");
-    let shell = format!("sleep 300 & echo $! > {}; echo done", pid.display());
-    let begin = Instant::now();
-    let (ending, log) = Attempt::exec(script(&shell)).end().await;
-    assert!(ending.succeeded);
-    assert_eq!(log, "done\n");
-    assert!(begin.elapsed() < Duration::from_secs(20), "{:?}", begin.elapsed());
-    dies(&appears(&pid).await).await;
 }
 
 #[tokio::test]

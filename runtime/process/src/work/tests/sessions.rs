@@ -15,7 +15,7 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::*;
-use crate::work::{Drained, Handlers, WorkConfig, WorkError, run};
+use crate::work::{Drained, Grace, Handlers, WorkConfig, WorkError, run};
 
 /// A session as the leader sees it.
 struct Session {
@@ -256,6 +256,15 @@ async fn a_refusal_for_good_is_an_error() {
     session.say(LeaderFrame::Refused { reason: "too many workers".into() }).await;
     let error = worker.await.expect("no panic").expect_err("refused");
     assert_eq!(error.to_string(), "the cluster refuses this worker: too many workers");
+}
+
+#[tokio::test]
+async fn kill_grace_that_does_not_fit_the_lease_is_refused() {
+    let (address, _sessions, _server) = server().await;
+    let grace = Grace { kill: Duration::from_secs(13), ..Grace::default() };
+    let (worker, _stop) = work(&[address], Handlers::new().grace(grace).exec().expect("the first"));
+    let error = worker.await.expect("no panic").expect_err("the lease is 15 s");
+    assert!(error.to_string().contains("lower it to 12s, or raise --lease"), "{error}");
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::frame::{FRAME_BYTES, Frame};
 use super::heir::Heir;
 use super::{NAME, STEM};
-use crate::work::folder;
+use crate::work::{folder, members};
 
 /// The longest sleep while anything runs: a timer stands still while the machine sleeps, the clock
 /// that leases are measured by does not.
@@ -151,13 +151,5 @@ fn lives(group: Pid) -> bool {
     if test_kill_process_group(group) == Err(Errno::SRCH) {
         return false;
     }
-    let Ok(processes) = std::fs::read_dir("/proc") else { return true };
-    let group = group.as_raw_nonzero().to_string();
-    processes.flatten().any(|process| {
-        let stat = std::fs::read_to_string(process.path().join("stat")).unwrap_or_default();
-        // "pid (name) state parent group …"; the name may hold anything.
-        let mut words = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_ascii_whitespace();
-        let state = words.next();
-        words.nth(1) == Some(&group) && !matches!(state, Some("Z" | "X"))
-    })
+    !members::running(group, None).is_ok_and(|found| found.is_empty())
 }
