@@ -369,6 +369,8 @@ impl World {
             Note::Aborted { token } => ("aborts", token.0),
             Note::Dismissed => ("is dismissed", 0),
             Note::Declined { token, .. } => ("declines", token.0),
+            // The report is traced when it is sent.
+            Note::Problem(_) => return,
         };
         self.note(101 + who as u32, kind, [number, 0, 0]);
     }
