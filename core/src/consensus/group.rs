@@ -14,6 +14,7 @@ use super::config::ConsensusConfig;
 use super::convert;
 use super::guard::{self, Facts, Stop};
 use super::inbound::InboundSnapshot;
+use super::liveness::Liveness;
 use super::membership::{Membership, Step};
 use super::message::{HardState, RaftMessage, SnapshotMeta};
 use super::outbound::OutboundSnapshots;
@@ -61,6 +62,7 @@ pub(super) struct Group {
     /// Ticks withheld out of reluctance since a leader was heard.
     withheld: usize,
     pub(super) tick: u64,
+    liveness: Liveness,
     pub(super) next_persist: u64,
     /// Every `Persist` up to this one is durable.
     pub(super) durable: u64,
@@ -118,6 +120,7 @@ impl Group {
             barred: false,
             withheld: 0,
             tick: 0,
+            liveness: Liveness::new(config.election_ticks),
             next_persist,
             durable: next_persist - 1,
             unsynced: Unsynced::default(),
@@ -164,6 +167,7 @@ impl Group {
     /// One tick.
     pub(super) fn tick(&mut self) {
         self.tick += 1;
+        self.liveness.expire(self.tick);
         let raft = &self.raw.raft;
         let waits = raft.state != StateRole::Leader && raft.promotable();
         let elects = waits && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
@@ -214,6 +218,9 @@ impl Group {
             matched: raft.prs().get(from.0).map_or(0, |progress| progress.matched),
         };
         guard::judge(kind, &message, &facts)?;
+        if message.term == facts.term {
+            self.liveness.record(from, kind, self.tick);
+        }
         if kind == MessageType::MsgAppendResponse
             && facts.leading
             && message.term == facts.term
@@ -412,7 +419,7 @@ impl Group {
             .map(|(id, progress)| PeerProgress {
                 id: NodeId(*id),
                 match_index: progress.matched,
-                alive: progress.recent_active,
+                alive: self.liveness.is_alive(NodeId(*id)),
                 snapshot: progress.state == raft::ProgressState::Snapshot,
             })
             .collect();

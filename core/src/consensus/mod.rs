@@ -14,6 +14,7 @@ mod group;
 mod guard;
 mod heard;
 mod inbound;
+mod liveness;
 mod machine;
 pub mod membership;
 pub mod message;

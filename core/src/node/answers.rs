@@ -191,7 +191,7 @@ impl Node {
             let (grpc, http) = self.state.addresses(id).or(known).unwrap_or(("", ""));
             let peer = progress.iter().find(|peer| peer.id == id);
             let leads = standing.leader == Some(id);
-            // Upholds L11: raft forgets who is alive at each count, until the next answer has come.
+            // Upholds L11: a follower with a slow disk delays its Raft responses, but not its vitals.
             let answers = self.vitals.answers(self.now, id);
             NodeView {
                 id,

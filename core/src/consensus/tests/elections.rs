@@ -97,6 +97,31 @@ fn leadership_is_handed_over_on_request() {
 }
 
 #[test]
+fn healthy_followers_stay_alive_across_quorum_checks() {
+    let (mut cluster, leader) = Cluster::led(7, &[1, 2, 3]);
+    cluster.run(200);
+    for millis in 0..2_000 {
+        cluster.run(1);
+        let peers = cluster.machine(leader).progress();
+        assert_eq!(peers.iter().filter(|peer| peer.alive).count(), 2, "after {millis} ms");
+    }
+}
+
+#[test]
+fn leadership_is_not_transferred_to_a_silent_follower() {
+    let (mut cluster, leader) = Cluster::led(7, &[1, 2, 3]);
+    cluster.run(200);
+    let peers = cluster.machine(leader).progress();
+    let (silent, healthy) = (peers[0].id, peers[1].id);
+    cluster.crash(silent);
+    cluster.run(700);
+    assert!(cluster.machine(leader).transfer_leader(None));
+    cluster.flush(leader);
+    cluster.run(200);
+    assert_eq!(cluster.leader(), Some(healthy));
+}
+
+#[test]
 fn a_read_is_confirmed_on_leader_and_follower() {
     let (mut cluster, leader) = Cluster::led(8, &[1, 2, 3]);
     let (_, index) = cluster.propose(leader, "a");
