@@ -145,7 +145,10 @@ impl State {
             }
             (TaskStatus::Waiting, None) => match pause {
                 Some(pause) => Some(paused(WaitCode::PausedTask, "the task", pause)),
-                None => schedule.next_run_at.map(|until| not_due(record.updated_at, until)),
+                None => match schedule.next_run_at {
+                    Some(until) => Some(not_due(record.updated_at, until)),
+                    None => schedule.hand.map(|hand| backfilling(record.updated_at, hand.next)),
+                },
             },
             (
                 TaskStatus::Ready
@@ -456,6 +459,12 @@ const fn status_of(phase: Phase) -> TaskStatus {
 fn not_due(since: Timestamp, until: Timestamp) -> WaitView {
     let message: String = format!("due at {until}");
     WaitView { code: WaitCode::NotDue, message, since, until: Some(until), position: None }
+}
+
+/// The wait reason of a schedule that has no fire time left and is between two backfill runs.
+fn backfilling(since: Timestamp, next: Timestamp) -> WaitView {
+    let message = format!("the backfill has not yet created its run for {next}");
+    WaitView { code: WaitCode::NotDue, message, since, until: None, position: None }
 }
 
 /// Why a run failed whose worker said nothing.

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::{Rig, WORKER, close, create, created, recurring, trigger};
 use crate::id::RecordRef;
 use crate::spec::{AttemptOutcome, Overlap};
-use crate::state::view::BackfillView;
+use crate::state::view::{BackfillView, TaskStatus};
 use crate::state::{Applied, Backfill, Close, Command, Create, Fire};
 use crate::time::Timestamp;
 
@@ -98,4 +98,28 @@ fn a_backfill_makes_no_schedule_busy() {
     assert_eq!(rig.state.busy().count(), 0);
     fire(&mut rig, target, 2);
     assert_eq!(rig.state.busy().count(), 1, "its own run is passed");
+}
+
+#[test]
+fn schedule_without_fire_times_has_a_wait_reason_between_backfill_runs() {
+    let mut rig = Rig::new();
+    let target = schedule(&mut rig, "r", Overlap::Skip);
+    let second = Timestamp::from_seconds;
+    let hand = Some(BackfillView { next: second(400), end: second(900), parallel: 1 });
+    rig.one(Command::Backfill(Backfill { target, revision: 1, hand, key: None }));
+    rig.pass(60);
+    rig.one(Command::Fire(Fire {
+        target,
+        revision: 1,
+        fire_time: second(1_060),
+        next: None,
+        skip: Some("misfire"),
+        also_missed: 0,
+        open: None,
+        again: false,
+    }));
+    let view = rig.state.task_view(target).expect("the backfill keeps the task alive");
+    assert_eq!((view.status, view.next_run_at), (TaskStatus::Waiting, None));
+    let wait = view.wait.expect("a waiting task has a reason");
+    assert_eq!(wait.message, "the backfill has not yet created its run for 1970-01-01T00:06:40Z");
 }

@@ -31,6 +31,8 @@ impl Ledger {
             WaitCode::NotDue => {
                 matches!(task.kind, Kind::Recurring { next, .. } if next.is_some() && next == wait.until)
                     || waiting.any(|run| run.began.is_none() && then(run))
+                    || runs.is_empty()
+                        && matches!(task.kind, Kind::Recurring { next: None, hand: Some(_), .. })
             }
             WaitCode::Backoff => waiting.any(|run| run.began.is_some() && then(run)),
             WaitCode::PausedTask => task.paused.is_some(),
