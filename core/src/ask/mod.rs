@@ -2,6 +2,7 @@
 
 mod alike;
 mod doctor;
+mod failures;
 mod refusal;
 mod reply;
 mod request;
@@ -11,6 +12,7 @@ mod trouble;
 pub use crate::state::{Moment, QueueView};
 pub use alike::pattern;
 pub use doctor::{Ailment, NodeSigns, Signs, is_history_late};
+pub use failures::{FailingType, RecentFailures};
 pub use refusal::Rejection;
 pub use reply::{Accepted, Joined, ProgressView, Reply};
 pub use request::{MemberWish, Request, Seen, StoredTask, Stretch, TaskFilter};

@@ -433,6 +433,7 @@ fn weight(command: &Command<'_>) -> usize {
         Command::Save { data, .. } => NUMBERS + data.len(),
         Command::By(by) => NUMBERS + by.map_or(0, |by| by.name.len()),
         Command::Open(_)
+        | Command::Reschedule(_)
         | Command::TimeOut { .. }
         | Command::Delete { .. }
         | Command::RetireInstance { .. }

@@ -4,6 +4,8 @@
 //! term is applied (P2.4), and is dropped whole at step-down; losing it costs time, never truth.
 //! It proposes and never changes agreed state: that happens in `State::apply` alone.
 
+#[cfg(test)]
+mod alerts_tests;
 pub mod callers;
 pub mod dispatch;
 pub mod draft;
@@ -12,6 +14,8 @@ pub mod firing;
 pub mod history;
 mod plan;
 mod reports;
+#[cfg(test)]
+mod rig;
 mod settle;
 pub mod stamp;
 #[cfg(test)]

@@ -170,6 +170,9 @@ impl Leader {
         }
         self.plan_fires(at, state, floor, out);
         self.plan_hands(at, state, floor);
+        for moved in self.firing.verify(state, at) {
+            self.push(at, &Command::Reschedule(moved), Origin::Fire { open: None, loose: false });
+        }
     }
 
     fn plan_due(&mut self, now: Now, at: Timestamp, state: &State, out: &mut Outbox<Effect>) {
@@ -220,6 +223,13 @@ impl Leader {
         self.drafts.cut_before(at);
         self.firing.rest();
         for schedule in due {
+            if self.firing.is_spent() {
+                break;
+            }
+            if let Some(command) = self.firing.correct(schedule.task, state, at) {
+                self.push(at, &command, Origin::Fire { open: None, loose: false });
+                continue;
+            }
             let Some(mut fire) = self.firing.fire(&schedule, at) else {
                 out.push(Effect::Note(unknown_calendar(&schedule, state)));
                 continue;
@@ -241,7 +251,7 @@ impl Leader {
             let late = schedule.skips_through.map_or(at.since(fire.fire_time), |_| Duration::MAX);
             asked += searches(&schedule.recurrence, late, fire.also_missed);
             self.push(at, &Command::Fire(fire), Origin::Fire { open, loose });
-            if asked > SEARCHES_MAX || self.firing.is_spent() {
+            if asked > SEARCHES_MAX {
                 // The others are due in the next turn.
                 break;
             }

@@ -37,7 +37,7 @@ pub use apply::{
 };
 pub use command::{
     Backfill, Becomes, By, Close, Command, Create, Fire, Missed, NewLimits, Onward, Open, Original,
-    Passed, Past, RaiseLevel, RequestId, Rerun, Start, Update, Wish,
+    Passed, Past, RaiseLevel, RequestId, Rerun, Reschedule, Start, Update, Wish,
 };
 pub use index::keys::{Behind, KeyId};
 pub use index::queues::QueueId;
@@ -46,8 +46,8 @@ pub use read::due::{DueHand, DueSchedule, OpenAttempt};
 pub use read::lines::{Line, Rest};
 pub use read::queues::{QueueView, TypeView};
 pub use read::retries::{OwnPayload, RunInput};
-pub use read::troubles::{BusySchedule, FailingSchedule};
-pub use read::upcoming::Moment;
+pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};
+pub use read::upcoming::{Moment, StoredFire};
 pub use reborn::RebornError;
 pub use rows::acts::{Act, Verb};
 pub use rows::ended::EndedTask;

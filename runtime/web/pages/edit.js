@@ -26,7 +26,7 @@ const HINTS = {
   no_retry_exit: 'exit codes that fail for good: 2, 64',
   catch_up: '24h',
   require: 'role=web',
-  notify: 'failure=URL, late=URL',
+  notify: 'failure=URL, recovered=URL, late=URL, missed=URL, overlap=URL',
 };
 /** @type {Record<string, string[]>} */
 const CHOICES = {

@@ -23,7 +23,7 @@ const KINDS = {
   late: ['late', 'is late', 'are late'],
   no_worker: ['late', 'waits for a worker that nobody runs', 'wait for workers that nobody runs'],
   overrunning: ['running', 'runs into its next time', 'run into their next time'],
-  skipping: ['skipped', 'keeps being skipped', 'keep being skipped'],
+  skipping: ['skipped', 'skips fire times', 'skip fire times'],
   paused: ['paused', 'is paused for long', 'are paused for long'],
 };
 
@@ -73,7 +73,9 @@ function troubleRow(trouble, at) {
   const one = alone(trouble);
   const [form] = KINDS[trouble.kind] ?? ['trouble'];
   const list = {
-    failing: '/tasks?failing=true',
+    // Failing one-off tasks come with one sample id, failing schedules with all of theirs.
+    failing: trouble.task_ids.length === 1 ? '/errors' : '/tasks?failing=true',
+    skipping: '/tasks?recurring=true',
     no_worker: '/queues',
     late: '/queues',
     paused: '/tasks?recurring=true',

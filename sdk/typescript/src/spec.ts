@@ -52,7 +52,7 @@ export interface Policies extends StepPolicies {
   /** Ids of tasks whose ends it waits for, and whose results it is given. */
   afterTask?: string[];
   /** URLs that are sent a POST. */
-  notify?: { failure?: string; recovered?: string; late?: string };
+  notify?: { failure?: string; recovered?: string; late?: string; missed?: string; overlap?: string };
   /** A run is late when it has not started this long after its time. Default: 10 min. */
   lateAfter?: Duration;
   /** History forgets a run this long after its end. Default: never. */

@@ -28,8 +28,13 @@ impl World {
         let mut conditions = of_work(rng);
         conditions.deadline_ms = span(rng);
         if rng.chance(1, 4) {
-            conditions.notify = Event::ALL.map(|event| (event, "http://ops".into())).into();
-            conditions.late_after_ms = Some(log_uniform(rng, 1_000, 10_000));
+            let late_after_ms = log_uniform(rng, 1_000, 10_000);
+            // Half of them name the level 2 events, which a cluster at level 1 refuses.
+            let wanted =
+                |event: &Event| late_after_ms.is_multiple_of(2) || event.required_level().is_none();
+            let events = Event::ALL.into_iter().filter(wanted);
+            conditions.notify = events.map(|event| (event, "http://ops".into())).collect();
+            conditions.late_after_ms = Some(late_after_ms);
         }
         if once && rng.chance(1, 2) {
             let latest = client.known.iter().rev().take(1 + rng.below(2) as usize);

@@ -108,6 +108,7 @@ impl State {
             Command::Close(close) => self.close(close, changes),
             Command::Fire(fire) if fire.again => self.fire_again(fire, changes),
             Command::Fire(fire) => self.fire(fire, changes),
+            Command::Reschedule(reschedule) => self.reschedule(reschedule),
             Command::Backfill(backfill) => self.backfill(backfill, changes),
             Command::Cancel { target, key } => self.cancel_once(*target, *key, changes),
             Command::Claim { request, content } => self.claim(request, *content),

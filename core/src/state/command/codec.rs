@@ -26,6 +26,13 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
         }
         Command::Close(close) => put_close(out, close),
         Command::Fire(fire) => put_fire(out, fire),
+        Command::Reschedule(reschedule) => {
+            out.put_u8(RESCHEDULE);
+            put_record(out, reschedule.target);
+            out.put_u32(reschedule.revision);
+            out.put_time(reschedule.from);
+            out.put_time(reschedule.to);
+        }
         Command::HistoryStored { epoch, through } => {
             out.put_u8(5);
             out.put_u64(*epoch);
@@ -147,6 +154,9 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
         }
     }
 }
+
+/// The tag of [`Command::Reschedule`].
+pub(super) const RESCHEDULE: u8 = 40;
 
 /// Beside a priority of at most nine: the mark of a re-send (P8.2).
 pub(super) const RETRY: u8 = 0x80;

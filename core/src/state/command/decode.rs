@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use super::codec::{ORIGINAL, OWN, RECALLED, RETRY};
+use super::codec::{ORIGINAL, OWN, RECALLED, RESCHEDULE, RETRY};
 use super::limits::read_limits;
 use crate::cursor::{Cursor, DecodeError};
 use crate::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
@@ -71,6 +71,12 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
         },
         34 => Command::Save { token: Token(from.u64()?), data: from.bytes()? },
         35 => Command::SkipAhead,
+        RESCHEDULE => Command::Reschedule(super::Reschedule {
+            target: read_record(&mut from)?,
+            revision: from.u32()?,
+            from: from.time()?,
+            to: from.time()?,
+        }),
         21 => Command::Limit { queue: from.text()?, new: read_limits(&mut from)? },
         30 => Command::Backfill(Backfill {
             target: read_record(&mut from)?,

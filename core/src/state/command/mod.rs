@@ -8,6 +8,7 @@ mod decode;
 pub mod entry;
 pub mod limits;
 mod rerun;
+mod reschedule;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ use crate::time::Timestamp;
 
 pub use limits::{Becomes, NewLimits};
 pub use rerun::{Original, Rerun, Wish};
+pub use reschedule::Reschedule;
 
 /// The id of a request: a second command that carries it changes nothing (P8.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +49,8 @@ pub enum Command<'a> {
     Close(Close<'a>),
     /// A schedule's fire time has come: make its run, or record that it was skipped.
     Fire(Fire<'a>),
+    /// Move a schedule's next fire time, which was computed with other time zone tables. Level 2.
+    Reschedule(Reschedule),
     /// Make up for fire times of the past.
     Backfill(Backfill<'a>),
     /// Stop a task: a waiting one is cancelled at once, a running attempt gets `stop_requested`

@@ -236,6 +236,10 @@ fn command(m: &Material, profile: u16) -> Command<'_> {
             Command::Resume { target, onward: m.flag.then_some(onward) }
         }
         18 if m.small[0].is_multiple_of(8) => Command::SkipAhead,
+        18 if m.small[0] % 8 == 1 => {
+            let (from, to) = (passed.due, later.unwrap_or_default());
+            Command::Reschedule(super::Reschedule { target, revision: m.small[0], from, to })
+        }
         18 => Command::Valve { queue: &m.other, pause: m.flag.then_some(m.text.as_str()) },
         19 => {
             let concurrency = if m.flag { Becomes::Is(m.small[0]) } else { Becomes::Lifted };

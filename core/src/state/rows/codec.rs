@@ -9,7 +9,7 @@ use super::ended::Ended;
 use super::extras::{Extras, Kept};
 use super::instances::Instance;
 use super::record::{Body, NONE, Phase, Record, flag};
-use super::schedules::Series;
+use super::schedules::{Notified, Series};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{InstanceId, NodeId, RunNumber, Token};
 use crate::member::{Levels, Member};
@@ -194,13 +194,22 @@ pub(crate) fn read_queue_pause(
     Ok((from.text()?.into(), read_pause(from)?))
 }
 
+/// Flags in a schedule's first byte for the fields of [`Notified`]. Level 2.
+const NOTIFIED_MISSED: u8 = 0x40;
+const NOTIFIED_OVERLAP: u8 = 0x80;
+
 fn put_schedule(out: &mut Vec<u8>, schedule: &Series) {
-    out.put_u8(match (&schedule.recurrence, schedule.hand) {
-        (None, _) => 0,
-        (Some(_), None) => 1,
-        // What nearly no schedule has follows at the end.
-        (Some(_), Some(_)) => 2,
-    });
+    let Notified { missed, overlap } = schedule.notified;
+    let flags = (u8::from(missed) * NOTIFIED_MISSED) | (u8::from(overlap) * NOTIFIED_OVERLAP);
+    out.put_u8(
+        flags
+            | match (&schedule.recurrence, schedule.hand) {
+                (None, _) => 0,
+                (Some(_), None) => 1,
+                // What nearly no schedule has follows at the end.
+                (Some(_), Some(_)) => 2,
+            },
+    );
     if let Some(recurrence) = &schedule.recurrence {
         put_recurrence(out, recurrence);
     }
@@ -269,7 +278,8 @@ pub(crate) fn read_run(from: &mut Cursor<'_>) -> Result<RunView, DecodeError> {
 }
 
 fn read_schedule(from: &mut Cursor<'_>) -> Result<Series, DecodeError> {
-    let kind = from.u8()?;
+    let first = from.u8()?;
+    let kind = first & !(NOTIFIED_MISSED | NOTIFIED_OVERLAP);
     if kind > 2 {
         return Err(DecodeError::Tag("a schedule", kind));
     }
@@ -277,6 +287,8 @@ fn read_schedule(from: &mut Cursor<'_>) -> Result<Series, DecodeError> {
     let revision = from.u32()?;
     let mut schedule = Series::new(recurrence, from.option(Cursor::time)?);
     schedule.revision = revision;
+    schedule.notified =
+        Notified { missed: first & NOTIFIED_MISSED != 0, overlap: first & NOTIFIED_OVERLAP != 0 };
     schedule.last_fire_time = from.option(Cursor::time)?;
     schedule.runs = from.u32()?;
     schedule.last_success_at = from.option(Cursor::time)?;

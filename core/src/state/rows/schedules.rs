@@ -6,7 +6,8 @@ use core::ops::Bound;
 
 use crate::limits;
 use crate::spec::Recurrence;
-use crate::state::view::{BackfillView, RunCause, RunView};
+use crate::spec::schedule::is_misfire;
+use crate::state::view::{BackfillView, RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;
 
 /// What a recurring task has beyond its record. Stored as part of the record's row.
@@ -34,6 +35,8 @@ pub(crate) struct Series {
     pub(crate) rests: bool,
     /// The second hand of its clock, while a backfill is under way.
     pub(crate) hand: Option<BackfillView>,
+    /// The streaks of skipped fire times that have been notified. Never set at level 1.
+    pub(crate) notified: Notified,
     /// Its task is paused: no fire time is due. Derived.
     pub(crate) stands: bool,
     /// Unfinished child runs by number. Derived.
@@ -44,6 +47,13 @@ pub(crate) struct Series {
     pub(crate) children: u32,
     /// Slots of the child records that record their payload, by run number. Derived.
     pub(crate) recorded: BTreeMap<u32, u32>,
+}
+
+/// For each kind of skip, whether the current streak has had its notification.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Notified {
+    pub(crate) missed: bool,
+    pub(crate) overlap: bool,
 }
 
 impl Series {
@@ -75,6 +85,12 @@ impl Series {
         self.recurrence.is_some() && self.failures > 0
     }
 
+    /// The latest run is a fire time that the misfire policy skipped.
+    fn has_missed(&self) -> bool {
+        let latest = self.last_run.as_ref().filter(|run| run.run.0 == self.runs);
+        latest.is_some_and(|run| run.status == TaskStatus::Skipped && is_misfire(&run.reason))
+    }
+
     /// Further runs came while an earlier one was unfinished.
     fn is_busy(&self) -> bool {
         let first = self.live.first_key_value().map(|(number, _)| *number);
@@ -95,6 +111,7 @@ impl Series {
             counted: 0,
             rests: false,
             hand: None,
+            notified: Notified { missed: false, overlap: false },
             stands: false,
             live: BTreeMap::new(),
             backfilling: 0,
@@ -116,6 +133,8 @@ pub(crate) struct Schedules {
     failing: BTreeSet<u32>,
     /// Slots of those that do not keep up with their fire times. Derived.
     busy: BTreeSet<u32>,
+    /// Slots of the schedules whose latest run is a missed fire time. Derived.
+    missed: BTreeSet<u32>,
 }
 
 impl Schedules {
@@ -140,6 +159,7 @@ impl Schedules {
         };
         judge(&mut self.failing, schedule.is_some_and(|schedule| schedule.is_failing()));
         judge(&mut self.busy, schedule.is_some_and(|schedule| schedule.is_busy()));
+        judge(&mut self.missed, schedule.is_some_and(|schedule| schedule.has_missed()));
         judge(&mut self.hands, schedule.is_some_and(|schedule| schedule.may_backfill()));
     }
 
@@ -151,8 +171,12 @@ impl Schedules {
         &self.busy
     }
 
-    /// What the three sets hold, and what they should, for the audit.
-    pub(crate) fn judged(&self) -> [(&BTreeSet<u32>, BTreeSet<u32>); 3] {
+    pub(crate) const fn missed(&self) -> &BTreeSet<u32> {
+        &self.missed
+    }
+
+    /// What the four sets hold, and what they should, for the audit.
+    pub(crate) fn judged(&self) -> [(&BTreeSet<u32>, BTreeSet<u32>); 4] {
         let those = |is: fn(&Series) -> bool| {
             self.by_slot
                 .iter()
@@ -163,6 +187,7 @@ impl Schedules {
         [
             (&self.failing, those(Series::is_failing)),
             (&self.busy, those(Series::is_busy)),
+            (&self.missed, those(Series::has_missed)),
             (&self.hands, those(Series::may_backfill)),
         ]
     }

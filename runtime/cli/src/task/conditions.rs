@@ -40,7 +40,8 @@ pub(crate) struct ConditionOptions {
     /// What follows when that has not succeeded: skip, run, fail, only (run just then)
     #[arg(long, value_name = "RULE")]
     on_upstream_failure: Option<String>,
-    /// Post to a URL on some of failure, recovered, late: failure,recovered=https://…
+    /// Post to a URL on these events: failure, recovered, late, missed, overlap. Example:
+    /// failure,missed=https://… A URL alone means failure,recovered,late; late also covers missed and overlap
     #[arg(long, value_name = "EVENTS=URL")]
     notify: Vec<String>,
     /// A run is late when it has not started this long after it was due [default: 10m]
@@ -54,10 +55,6 @@ pub(crate) struct ConditionOptions {
 impl ConditionOptions {
     /// A spec that says these and nothing else.
     pub(crate) fn spec(&self) -> Result<v1::TaskSpec, Failure> {
-        let mut notify = BTreeMap::new();
-        for (events, url) in pairs("--notify", "failure,recovered=URL", &self.notify)? {
-            notify.extend(events.split(',').map(|event| (event.to_owned(), url.clone())));
-        }
         let rule = self.on_upstream_failure.as_ref();
         Ok(v1::TaskSpec {
             queue_timeout: span("queue_timeout", self.queue_timeout.as_ref())?,
@@ -69,12 +66,28 @@ impl ConditionOptions {
             broadcast: self.broadcast,
             after_task: self.after_task.clone(),
             on_upstream_failure: word::<v1::OnUpstreamFailure>("on_upstream_failure", rule)?,
-            notify,
+            notify: notify(&self.notify)?,
             late_after: span("late_after", self.late_after.as_ref())?,
             retain: span("retain", self.retain.as_ref())?,
             ..v1::TaskSpec::default()
         })
     }
+}
+
+/// The URL of each event, from the values of `--notify`.
+fn notify(given: &[String]) -> Result<BTreeMap<String, String>, Failure> {
+    let with_events =
+        |text: &String| match text.starts_with("http://") || text.starts_with("https://") {
+            // Every feature level accepts these events, and `late` also covers the others.
+            true => format!("failure,recovered,late={text}"),
+            false => text.clone(),
+        };
+    let given: Vec<String> = given.iter().map(with_events).collect();
+    let mut notify = BTreeMap::new();
+    for (events, url) in pairs("--notify", "failure,recovered=URL", &given)? {
+        notify.extend(events.split(',').map(|event| (event.to_owned(), url.clone())));
+    }
+    Ok(notify)
 }
 
 fn pairs(option: &str, form: &str, given: &[String]) -> Result<BTreeMap<String, String>, Failure> {
@@ -88,4 +101,18 @@ fn pairs(option: &str, form: &str, given: &[String]) -> Result<BTreeMap<String, 
         }
     }
     Ok(pairs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notify_url_without_events_subscribes_to_the_level_1_events() {
+        let url = "https://hooks.example/ops?token=a,b";
+        let given = [url.to_owned(), "missed,overlap=http://pager".to_owned()];
+        let parsed = notify(&given).expect("both values are valid");
+        let urls = ["failure", "recovered", "late", "missed", "overlap"].map(|it| &*parsed[it]);
+        assert_eq!(urls, [url, url, url, "http://pager", "http://pager"]);
+    }
 }

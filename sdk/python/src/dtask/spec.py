@@ -55,7 +55,7 @@ class Options(StepOptions, total=False):
     """It runs on every worker that could run it."""
     after_task: str | Sequence[str]
     """Ids of tasks whose ends it waits for, and whose results it is given."""
-    notify: Mapping[Literal["failure", "recovered", "late"], str]
+    notify: Mapping[Literal["failure", "recovered", "late", "missed", "overlap"], str]
     """URLs that are sent a POST."""
     late_after: Duration
     """A run is late when it has not started this long after its time (10 min)."""

@@ -163,6 +163,7 @@ impl State {
             | Command::Save { .. }
             | Command::Close(_)
             | Command::Fire(_)
+            | Command::Reschedule(_)
             | Command::TimeOut { .. }
             | Command::RegisterInstance { .. }
             | Command::RetireInstance { .. }
@@ -237,6 +238,7 @@ impl State {
             | Command::Save { .. }
             | Command::Close(_)
             | Command::Fire(_)
+            | Command::Reschedule(_)
             | Command::TimeOut { .. }
             | Command::RegisterInstance { .. }
             | Command::RetireInstance { .. }
@@ -279,6 +281,7 @@ fn ids_of<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
         | Command::Save { .. }
         | Command::Close(_)
         | Command::Fire(_)
+        | Command::Reschedule(_)
         | Command::TimeOut { .. }
         | Command::RegisterInstance { .. }
         | Command::RetireInstance { .. }
