@@ -9,7 +9,7 @@ use crate::time::Timestamp;
 /// What kind of trouble it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TroubleKind {
-    /// Schedules whose latest runs failed.
+    /// Schedules whose latest runs failed, or one-off tasks of one queue and type that fail.
     Failing,
     /// Runs that wait for a worker although some could run them.
     Late,
@@ -17,7 +17,7 @@ pub enum TroubleKind {
     NoWorker,
     /// Schedules whose next fire time came while they ran.
     Overrunning,
-    /// Schedules that skip one fire time after the other.
+    /// Schedules that skip one fire time after the other, or that missed their latest one.
     Skipping,
     /// What somebody has paused and perhaps forgotten.
     Paused,

@@ -7,21 +7,35 @@
 //! says why it waits, and fires late, by its misfire policy, once a node leads that knows the zone.
 //! To end the run or to guess the next moment would be to decide without knowing the calendar; to
 //! refuse to lead would stop every other task.
+//!
+//! A stored fire time may also come from other time zone tables. A leader verifies every schedule
+//! once per term, and each fire time again when it is due (P6.3).
+
+mod tzdata;
+#[cfg(test)]
+mod tzdata_tests;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::vec::Vec;
 
-use crate::id::Serial;
+use crate::id::{RecordRef, Serial};
 use crate::limits;
+use crate::member::SECOND;
 use crate::spec::schedule::{self, Clock, Clockwork};
-use crate::spec::{DstFold, DstGap, Recurrence, Rule, cron};
-use crate::state::{DueHand, DueSchedule, Fire, Onward, Passed};
+use crate::spec::{DstFold, DstGap, Recurrence, Rule, cron, zone};
+use crate::state::{
+    Command, DueHand, DueSchedule, Fire, Onward, Passed, Reschedule, State, StoredFire,
+};
 use crate::time::Timestamp;
 
 /// Parsed calendars at hand: about 1 KiB each; when there are more distinct ones, parsing again
 /// is the price.
 const CALENDARS_MAX: usize = 10_000;
+
+/// Schedules whose stored fire time one turn verifies: up to 4 searches each, 3 ms in all.
+const VERIFIED_MAX: usize = 256;
 
 type Wording = (Box<str>, Box<str>, DstGap, DstFold);
 
@@ -33,6 +47,17 @@ pub struct Firing {
     unknown: BTreeSet<Serial>,
     /// Expressions that were read since the last [`Firing::rest`].
     fresh: u32,
+    verification: Verification,
+}
+
+/// Progress of the pass over all schedules that verifies their stored fire times.
+#[derive(Clone, Copy, Debug, Default)]
+enum Verification {
+    #[default]
+    NotStarted,
+    /// The pass continues at this slot.
+    At(u64),
+    Done,
 }
 
 impl Firing {
@@ -60,6 +85,63 @@ impl Firing {
     /// How many schedules are left alone.
     pub fn left(&self) -> usize {
         self.unknown.len()
+    }
+
+    /// Verifies the next batch of schedules, and returns the moves that they need. At level 1 a fire
+    /// time cannot move before it is due, so the pass waits for level 2.
+    pub fn verify(&mut self, state: &State, at: Timestamp) -> Vec<Reschedule> {
+        let mut moves = Vec::new();
+        let from = match self.verification {
+            Verification::NotStarted if state.level() >= SECOND => 0,
+            Verification::At(slot) => slot,
+            Verification::NotStarted | Verification::Done => return moves,
+        };
+        self.rest();
+        let rest = state.walk_recurring((from, false), VERIFIED_MAX, |task| {
+            moves.extend(self.reschedule(task, state, at));
+            !self.is_spent()
+        });
+        self.verification = rest.map_or(Verification::Done, Verification::At);
+        moves
+    }
+
+    /// The command to propose instead of [`Firing::fire`] when a due fire time is wrong by this
+    /// node's tables. At level 1 a fire time can only move later, by a skipped run; one that should
+    /// have been earlier runs at its stored time.
+    pub fn correct(
+        &mut self,
+        task: RecordRef,
+        state: &State,
+        at: Timestamp,
+    ) -> Option<Command<'static>> {
+        let moved = self.reschedule(task, state, at)?;
+        if state.level() >= SECOND {
+            return Some(Command::Reschedule(moved));
+        }
+        (moved.to > moved.from).then_some(Command::Fire(Fire {
+            target: task,
+            revision: moved.revision,
+            fire_time: moved.from,
+            next: Some(moved.to),
+            skip: Some(schedule::SKIPPED_MOVED),
+            also_missed: 0,
+            open: None,
+            again: false,
+        }))
+    }
+
+    fn reschedule(&mut self, task: RecordRef, state: &State, at: Timestamp) -> Option<Reschedule> {
+        let stored = state.stored_fire(task)?;
+        let to = self.corrected(&stored, at)?;
+        Some(Reschedule { target: task, revision: state.revision_of(task), from: stored.next, to })
+    }
+
+    fn corrected(&mut self, stored: &StoredFire<'_>, at: Timestamp) -> Option<Timestamp> {
+        let rule = &stored.recurrence.rule;
+        if !matches!(rule, Rule::Cron { zone, .. } if &**zone != zone::UTC) {
+            return None;
+        }
+        self.with(rule, |work| tzdata::corrected(work, stored, at)).flatten()
     }
 
     /// What to propose for a schedule that is due by `at`; nothing, from then on, when its calendar
@@ -93,9 +175,11 @@ impl Firing {
     /// known here.
     pub fn fire_again(&mut self, due: &DueHand<'_>) -> Option<Fire<'static>> {
         let DueHand { task, revision, recurrence, hand } = *due;
-        let after = |work: &Clockwork| {
-            Clock::new(work, &recurrence.details).next_after(hand.next, hand.next)
-        };
+        // If other tables computed this time, the run stands for the corrected occurrence.
+        let stored = StoredFire { recurrence, next: hand.next, last: None, updated_at: hand.next };
+        let taken = self.corrected(&stored, hand.next).unwrap_or(hand.next);
+        let after =
+            |work: &Clockwork| Clock::new(work, &recurrence.details).next_after(hand.next, taken);
         let Some(next) = self.with(&recurrence.rule, after) else {
             self.unknown.insert(task.serial);
             return None;

@@ -61,7 +61,7 @@ impl Node {
                 None => Reply::Rejected(self.not_leader()),
             },
             Request::Troubles => match &self.leader {
-                Some(leader) => leader.troubles(now, &self.state),
+                Some(leader) => leader.troubles(now, &self.state, &self.failures),
                 None => Reply::Rejected(self.not_leader()),
             },
             Request::Queues { .. } => Reply::Queues(self.state.queues()),

@@ -37,7 +37,7 @@ use snapshots::Snapshots;
 use vitals::PeerVitals;
 use waits::Waits;
 
-use crate::ask::Rejection;
+use crate::ask::{RecentFailures, Rejection};
 use crate::consensus::{Consensus, Envelope, RoleChange, Turn};
 use crate::effect::{Effect, Links, Unfit};
 use crate::frame::{LeaderFrame, WorkerFrame};
@@ -63,6 +63,7 @@ pub struct Node {
     role: RoleChange,
     reads: Reads,
     waits: Waits,
+    failures: RecentFailures,
     snapshots: Snapshots,
     /// How old is what waits for history.
     lag: Lag,

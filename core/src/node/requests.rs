@@ -185,7 +185,7 @@ impl Node {
                 out.push(Effect::Answer { ticket, reply });
             }
             Request::Troubles => {
-                let reply = leader.troubles(now, &self.state);
+                let reply = leader.troubles(now, &self.state, &self.failures);
                 out.push(Effect::Answer { ticket, reply });
             }
             Request::Follow { .. }

@@ -47,6 +47,7 @@ impl Node {
             role,
             reads: Reads::default(),
             waits: Waits::default(),
+            failures: crate::ask::RecentFailures::default(),
             snapshots,
             lag: super::Lag::default(),
             announce_at: Instant::default(),

@@ -200,6 +200,7 @@ impl Node {
             self.tell_door(out);
         }
         self.snapshots.applied(entry);
+        self.failures.record(&self.state, &self.changes);
         if self.marks.is_marked(entry.index, data) {
             let (level, digest) = (self.state.level(), self.state.digest());
             self.marks.note(Mark { index: entry.index, level, digest });

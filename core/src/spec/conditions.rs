@@ -4,15 +4,18 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::error::FieldError;
 use super::error::shown;
 use super::home::check_whole_id;
 use super::names::{check_name, is_key};
+use super::task::defaults;
 use super::text::duration;
 use super::upstream::OnFailure;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
+use crate::member::SECOND;
 
 /// The type of the tasks that tell of an [`Event`].
 pub const NOTIFY_KIND: &str = "http";
@@ -66,11 +69,16 @@ pub enum Event {
     Recovered,
     /// A run has not started in time.
     Late,
+    /// A fire time was skipped by `misfire` or `catch_up`. Level 2.
+    Missed,
+    /// A fire time was skipped because an earlier run has not ended. Level 2.
+    Overlap,
 }
 
 impl Event {
     /// All, by their numbers.
-    pub const ALL: [Self; 3] = [Self::Failure, Self::Recovered, Self::Late];
+    pub const ALL: [Self; 5] =
+        [Self::Failure, Self::Recovered, Self::Late, Self::Missed, Self::Overlap];
 
     /// As people write it.
     pub const fn name(self) -> &'static str {
@@ -78,6 +86,17 @@ impl Event {
             Self::Failure => "failure",
             Self::Recovered => "recovered",
             Self::Late => "late",
+            Self::Missed => "missed",
+            Self::Overlap => "overlap",
+        }
+    }
+
+    /// For an event that level 1 cannot decode: its description, and the feature level that it needs.
+    pub const fn required_level(self) -> Option<(&'static str, u32)> {
+        match self {
+            Self::Failure | Self::Recovered | Self::Late => None,
+            Self::Missed => Some(("the notify event `missed`", SECOND)),
+            Self::Overlap => Some(("the notify event `overlap`", SECOND)),
         }
     }
 }
@@ -111,6 +130,11 @@ impl Conditions {
     /// Who is told of an event.
     pub fn url(&self, event: Event) -> Option<&str> {
         self.notify.iter().find(|(own, _)| *own == event).map(|(_, url)| &**url)
+    }
+
+    /// How long after its fire time a run that has not started is late.
+    pub fn late_after(&self) -> Duration {
+        Duration::from_millis(self.late_after_ms.unwrap_or(defaults::LATE_AFTER_MS))
     }
 
     /// They are the last bytes of their profile. A further field is written behind these and only where it
@@ -250,7 +274,7 @@ impl ConditionsDraft<'_> {
         let mut notify = Vec::new();
         for &(name, url) in &self.notify {
             let Some(event) = Event::ALL.into_iter().find(|event| event.name() == name) else {
-                let hint = "events are failure, recovered and late";
+                let hint = "events are failure, recovered, late, missed and overlap";
                 faults.push(FieldError::invalid(
                     "notify",
                     format!("{:?} is no event", shown(name)),

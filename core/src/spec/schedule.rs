@@ -17,6 +17,15 @@ use crate::time::Timestamp;
 pub const SKIPPED_MISFIRE: &str = "misfire";
 /// The same of one that fell into a pause, when whoever ended that wanted none made up for.
 pub const SKIPPED_PAUSED: &str = "paused";
+/// The reason of a skipped run that only moves a fire time after a time zone table update. The
+/// occurrence itself still runs. Used at feature level 1, which has no `Reschedule` command.
+pub const SKIPPED_MOVED: &str = "moved by a time zone update";
+
+/// Whether a skipped run's reason has the code [`SKIPPED_MISFIRE`]. A reason is a code, optionally
+/// followed by `;` and a count of further fire times.
+pub fn is_misfire(reason: &str) -> bool {
+    reason.split(';').next() == Some(SKIPPED_MISFIRE)
+}
 
 /// A rule ready to be asked: what leaders cache.
 #[derive(Clone, Debug)]

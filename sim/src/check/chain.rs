@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use dtask_core::ask::RecentFailures;
 use dtask_core::id::{Incarnation, IndexKey, NodeId, Token};
 use dtask_core::limits;
 use dtask_core::log::{LogFact, Persist};
@@ -109,6 +110,7 @@ pub struct Chain {
     ended_ids_max: u64,
     formed: bool,
     changes: Changes,
+    failures: RecentFailures,
     ledger: Ledger,
     /// Index of the entry that created each serial.
     created: BTreeMap<u64, u64>,
@@ -152,6 +154,7 @@ impl Chain {
             state: State::new(IndexKey::default()).knowing(ANY).keeping_ended_ids(ended_ids_max),
             formed: false,
             changes: Changes::default(),
+            failures: RecentFailures::default(),
             ledger: Ledger::keeping_ended_ids(ended_ids_max),
             created: BTreeMap::new(),
             departed: Departed::default(),
@@ -240,6 +243,7 @@ impl Chain {
         self.departed.after(stored, &self.state, &trims);
         hold!("S24", result.is_ok(), "entry {index} is refused: {:?}", result.err());
         self.digests.push(self.state.digest());
+        self.failures.record(&self.state, &self.changes);
         if data.is_empty() {
             meanings.extend(self.ledger.entry_ends(&self.state, &self.changes)?);
             self.ledger.take_touched();
@@ -271,6 +275,9 @@ impl Chain {
             }
         }
         meanings.extend(self.ledger.entry_ends(&self.state, &self.changes)?);
+        if !(self.changes.closed.is_empty() && self.changes.finished.is_empty()) {
+            self.ledger.s46_failures_are_reported(&self.failures.failing(at, &self.state))?;
+        }
         let acts: Vec<(u64, Act)> =
             self.state.acts_after(newest).map(|(number, act)| (number, act.clone())).collect();
         let named = acts.iter().map(|(_, act)| (&*act.by, &*act.target));

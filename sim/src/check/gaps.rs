@@ -97,6 +97,7 @@ pub(super) fn trims(entry: &[u8]) -> Vec<Trim> {
         | Command::SkipAhead
         | Command::Limit { .. }
         | Command::Pass { .. }
+        | Command::Reschedule(_)
         | Command::TimeOut { .. }
         | Command::RegisterInstance { .. }
         | Command::RetireInstance { .. }

@@ -7,7 +7,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::ask::{Reply, Trouble, TroubleKind, pattern};
+use crate::ask::{FailingType, RecentFailures, Reply, Trouble, TroubleKind, pattern};
 use crate::leader::Leader;
 use crate::leader::workers::sessions::Session;
 use crate::spec::text::quoted;
@@ -28,6 +28,8 @@ const WORKER_LOOKS_MAX: usize = 500_000;
 const LATE: Duration = Duration::from_secs(10);
 /// A pause that lasts longer may be forgotten.
 const FORGOTTEN: Duration = Duration::from_secs(86_400);
+/// A missed fire time is reported until the schedule's next run, but no longer than a weekend.
+const MISSED_FOR: Duration = Duration::from_secs(3 * 86_400);
 /// Fire times in a row that were skipped.
 const SKIPPED_MIN: u32 = 3;
 
@@ -71,15 +73,18 @@ impl Group {
 
 impl Leader {
     /// All troubles, the worst kinds first.
-    pub fn troubles(&self, now: Now, state: &State) -> Reply {
+    pub fn troubles(&self, now: Now, state: &State, recent: &RecentFailures) -> Reply {
         let mut troubles = failing(state);
+        troubles.extend(recent.failing(now.wall, state).iter().map(failing_type));
+        troubles.extend(missed(now, state));
         troubles.extend(self.waiting(now, state));
         troubles.extend(busy(state));
         let (paused, more) = paused(now, state);
         troubles.extend(paused);
         troubles.sort_by_key(|trouble| (trouble.kind, trouble.since));
-        let more = more || !self.has_time_to_look();
-        let capped = more || state.failing_len() > LOOK_MAX || state.busy_len() > LOOK_MAX;
+        let more = more || !self.has_time_to_look() || recent.is_capped();
+        let capped =
+            more || state.failing_len().max(state.busy_len()).max(state.missed_len()) > LOOK_MAX;
         Reply::Troubles { troubles, capped }
     }
 
@@ -213,6 +218,51 @@ fn failing(state: &State) -> Vec<Trouble> {
     told.collect()
 }
 
+/// The trouble for one-off tasks of one queue and type. It names the task that failed last.
+fn failing_type(failing: &FailingType<'_>) -> Trouble {
+    let FailingType { queue, kind, failed, retrying, succeeded, since, task, error } = *failing;
+    let count = failed + retrying;
+    let what = match (failed, retrying) {
+        (_, 0) => "failed in the last hour".into(),
+        (0, _) => "failed and will be retried".into(),
+        (_, _) => format!("failed in the last hour, of which {retrying} will be retried"),
+    };
+    let message = format!(
+        "{count} of {} one-off tasks of type {kind} in queue {queue} {what}{}; `dtask task logs \
+         {task}` shows the latest failure and `dtask errors --queue {} --type {}` groups the errors",
+        count + succeeded,
+        because(error),
+        quoted(queue),
+        quoted(kind)
+    );
+    Trouble { kind: TroubleKind::Failing, since, count, message, tasks: [task.into()].into() }
+}
+
+/// Schedules whose latest fire time was skipped by `misfire` or `catch_up`.
+fn missed(now: Now, state: &State) -> Option<Trouble> {
+    let mut group = Group::new();
+    for (id, run) in state.missed(LOOK_MAX) {
+        if run.finished_at.is_some_and(|at| now.wall.since(at) <= MISSED_FOR) {
+            group.add(run.scheduled_for, id);
+        }
+    }
+    let since = group.since;
+    group.told(
+        TroubleKind::Skipping,
+        |id| {
+            format!(
+                "the fire time {since} was missed and did not run; `dtask task backfill {id} --from \
+                 {since}` runs it"
+            )
+        },
+        |_| {
+            "schedules missed their latest fire time; `dtask task runs ID` shows it and `dtask task \
+             backfill ID --from TIME` runs it"
+                .into()
+        },
+    )
+}
+
 fn because(reason: &str) -> String {
     if reason.is_empty() { String::new() } else { format!(": {reason}") }
 }
@@ -314,7 +364,8 @@ mod tests {
     fn what_waits_is_told_once_it_is_late_and_a_pause_once_it_may_be_forgotten() {
         let state = waiting();
         let leader = leading(&state);
-        let told = |seconds| match leader.troubles(at(seconds), &state) {
+        let told = |seconds| match leader.troubles(at(seconds), &state, &RecentFailures::default())
+        {
             Reply::Troubles { troubles, capped: false } => troubles,
             other => panic!("{other:?}"),
         };

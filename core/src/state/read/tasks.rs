@@ -468,7 +468,7 @@ fn backfilling(since: Timestamp, next: Timestamp) -> WaitView {
 }
 
 /// Why a run failed whose worker said nothing.
-const fn outcome_text(outcome: AttemptOutcome) -> &'static str {
+pub(super) const fn outcome_text(outcome: AttemptOutcome) -> &'static str {
     match outcome {
         AttemptOutcome::Succeeded => "succeeded",
         AttemptOutcome::Failed => "failed",

@@ -3,10 +3,11 @@
 
 use alloc::vec::Vec;
 
-use crate::id::RecordRef;
+use super::tasks::outcome_text;
+use crate::id::{RecordRef, Token};
 use crate::state::State;
 use crate::state::index::ready::ClassId;
-use crate::state::rows::record::Phase;
+use crate::state::rows::record::{Phase, flag};
 use crate::state::view::{PauseView, RunView, TaskStatus};
 use crate::time::Timestamp;
 
@@ -38,7 +39,58 @@ pub struct BusySchedule<'a> {
     pub skips: bool,
 }
 
+/// A run of a task that has no schedule.
+#[derive(Clone, Copy, Debug)]
+pub struct OneOffRun<'a> {
+    /// Its queue, with the namespace.
+    pub queue: &'a str,
+    /// Its type.
+    pub kind: &'a str,
+    /// Its attempts that failed and were retried.
+    pub retries: u16,
+    /// It has not ended.
+    pub is_live: bool,
+    /// An attempt is in progress.
+    pub is_running: bool,
+}
+
 impl State {
+    /// Describes a run, unless it belongs to a schedule.
+    pub fn one_off_run(&self, run: RecordRef) -> Option<OneOffRun<'_>> {
+        let record = self.record(run).filter(|record| !record.has(flag::RECURRING))?;
+        if record.has(flag::RUN) && self.recurrence(record.body.run_head().parent).is_some() {
+            return None;
+        }
+        let profile = &self.profiles.at(record.profile)?.profile;
+        Some(OneOffRun {
+            queue: &profile.queue,
+            kind: &profile.kind,
+            retries: record.failures,
+            is_live: !record.is_done(),
+            is_running: record.phase == Phase::Running,
+        })
+    }
+
+    /// The error of an attempt that has ended, or its outcome if it reported no error.
+    pub fn error_of(&self, token: Token) -> Option<&str> {
+        let ending = self.attempts.at(token.0)?.ending.as_deref()?;
+        Some(if ending.error().is_empty() { outcome_text(ending.outcome) } else { ending.error() })
+    }
+
+    /// How many schedules have a missed fire time as their latest run.
+    pub fn missed_len(&self) -> usize {
+        self.schedules.missed().len()
+    }
+
+    /// The active ones among the first `most` of these schedules: each id with its skipped run.
+    pub fn missed(&self, most: usize) -> impl Iterator<Item = (&str, &RunView)> {
+        self.schedules.missed().iter().take(most).filter_map(|&slot| {
+            let (record, schedule) = (self.slab.at(slot)?, self.schedules.at(slot)?);
+            let is_active = !record.is_done() && !schedule.stands;
+            Some((record.body.id(), schedule.last_run.as_ref().filter(|_| is_active)?))
+        })
+    }
+
     /// How many schedules fail.
     pub fn failing_len(&self) -> usize {
         self.schedules.failing().len()

@@ -113,8 +113,9 @@ fn a_long_chain_is_skipped_over_several_entries() {
 #[test]
 fn the_first_failure_is_told_and_the_recovery() {
     let mut rig = Rig::new();
+    let events = [Event::Failure, Event::Recovered, Event::Late];
     let task =
-        submit(&mut rig, "a", |it| it.notify = Event::ALL.map(|it| (it, "http://x".into())).into());
+        submit(&mut rig, "a", |it| it.notify = events.map(|it| (it, "http://x".into())).into());
     let (mut run, mut told) = (task, Vec::new());
     for outcome in [Failed, Failed, Succeeded, Succeeded] {
         let token = rig.start(run, 1);

@@ -98,6 +98,9 @@ impl Ledger {
         changes: &Changes,
     ) -> Result<Vec<Meaning>, Violation> {
         let mut meanings = Vec::new();
+        self.s24_no_task_needs_a_higher_level(state)?;
+        let owed = self.owed_for_skips(state);
+        self.flows.owed.extend(owed);
         self.wind_clocks(state);
         for &made in &changes.made {
             self.made(made, state)?;
@@ -178,7 +181,10 @@ impl Ledger {
     /// S40: one notification an event.
     fn s40_a_notification_has_its_event(&mut self, serial: u64) -> Result<Meaning, Violation> {
         let id = &self.records[&serial].id;
-        hold!("S40", self.flows.owed.remove(&**id), "{id} tells of nothing that has happened");
+        // The ledger does not know the serial of a skipped run, which ends such an id.
+        let without_serial = id.rsplit_once('.').map_or("", |(start, _)| start);
+        let is_owed = self.flows.owed.remove(&**id) || self.flows.owed.remove(without_serial);
+        hold!("S40", is_owed, "{id} tells of nothing that has happened");
         Ok(Meaning::Notified)
     }
 

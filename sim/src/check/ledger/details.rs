@@ -75,6 +75,7 @@ impl Ledger {
 
     /// A run of a schedule has ended: of failures in a row so many as its owner says pause it.
     pub(super) fn count_failures(&mut self, run: u64, succeeded: bool, failed: bool) {
+        self.note_result(run, succeeded, failed);
         let parent = match self.records.get(&run).filter(|run| !run.backfilled).map(|run| &run.kind)
         {
             Some(Kind::Run { parent }) => *parent,

@@ -3,6 +3,7 @@
 use dtask_core::id::RecordRef;
 use dtask_core::limits;
 use dtask_core::spec::Profile;
+use dtask_core::spec::schedule::SKIPPED_MOVED;
 use dtask_core::state::{Applied, Fire};
 use dtask_core::time::Timestamp;
 
@@ -24,6 +25,7 @@ impl Ledger {
         };
         self.s44_nothing_fires_under_a_pause(serial)?;
         self.touched.tasks.insert(serial);
+        self.note_fire(fire);
         let (id, profile, overlaps) = self.s15_the_calendar_fires(entry, fire, serial, run)?;
         let skips = fire.skip.is_some() || overlaps;
         hold!(
@@ -88,6 +90,7 @@ impl Ledger {
         hold!("S15", *next == Some(time), "{id} fires at {time}; its next is {next:?}");
         hold!("S15", taken.insert(time), "{id} fires twice at {time}");
         hold!("S16", entry.at >= time, "{id} fires at {}, before {time}", entry.at);
+        hold!("S15", fire.skip != Some(SKIPPED_MOVED), "{id}: the correct time {time} is moved");
         let ahead = self.skips_through.filter(|through| time <= *through);
         hold!(
             "S15",

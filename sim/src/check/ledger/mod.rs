@@ -4,6 +4,7 @@
 //! It is dull on purpose: it knows no queues, no workers and no calendar but the independent one,
 //! and never asks the state machine what it thinks.
 
+mod alerts;
 mod attempts;
 mod backfill;
 mod callers;
@@ -93,6 +94,7 @@ pub struct Ledger {
     refused: BTreeMap<(u64, u64), u32>,
     callers: Callers,
     flows: conditions::Flows,
+    alerts: alerts::Alerts,
 }
 
 /// What a command sees of its entry.
@@ -162,6 +164,10 @@ impl Ledger {
             Command::Close(close) => self.close(entry, close, answer),
             Command::Fire(fire) if fire.again => self.fire_again(entry, fire, answer),
             Command::Fire(fire) => self.fire(entry, fire, answer),
+            // All simulated nodes have the same time zone tables.
+            Command::Reschedule(moved) => {
+                Err(Violation::new("S15", format!("a correct fire time is moved: {moved:?}")))
+            }
             Command::Backfill(backfill) => self.backfill(entry, backfill, answer),
             Command::Cancel { target, key } => self.cancel(entry, *target, *key, answer),
             Command::Claim { request, content } => {

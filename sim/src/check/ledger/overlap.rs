@@ -10,7 +10,7 @@ use crate::check::{Verdict, hold};
 
 impl Ledger {
     /// What a task's owner wants when runs overlap.
-    fn policy(&self, task: u64) -> Overlap {
+    pub(super) fn policy(&self, task: u64) -> Overlap {
         match self.records.get(&task).map(|task| &task.kind) {
             Some(Kind::Recurring { recurrence, .. }) => recurrence.overlap,
             Some(Kind::OneShot | Kind::Again { .. } | Kind::Run { .. }) | None => Overlap::Allow,
@@ -18,7 +18,7 @@ impl Ledger {
     }
 
     /// Unfinished runs of a task, but for those that somebody wanted beside the others.
-    fn group(&self, task: u64) -> impl Iterator<Item = (u64, &Record)> {
+    pub(super) fn group(&self, task: u64) -> impl Iterator<Item = (u64, &Record)> {
         let runs = self.runs_left(task).into_iter();
         let runs = runs.filter_map(|serial| Some((serial, self.records.get(&serial)?)));
         runs.filter(|(_, run)| !run.beside)

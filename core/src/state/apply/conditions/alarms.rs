@@ -5,7 +5,6 @@
 use core::time::Duration;
 
 use crate::limits;
-use crate::spec::task::defaults;
 use crate::spec::{Event, Profile, StopWhy};
 use crate::state::State;
 use crate::state::apply::Changes;
@@ -129,8 +128,6 @@ impl State {
         let unstarted =
             || run.attempts == 0 || profile.has_steps() && !self.has_a_step_started(slot);
         let untold = head.is_none_or(|head| !head.told_late);
-        let late_after =
-            Duration::from_millis(conditions.late_after_ms.unwrap_or(defaults::LATE_AFTER_MS));
         Some(Moments {
             since,
             queue_timeout: since.zip(timeout).map(|(since, timeout)| {
@@ -140,7 +137,7 @@ impl State {
             late: conditions
                 .url(Event::Late)
                 .filter(|_| untold && unstarted())
-                .map(|_| run.due_since() + late_after),
+                .map(|_| run.due_since() + conditions.late_after()),
         })
     }
 

@@ -3,4 +3,5 @@
 mod after;
 pub(super) mod alarms;
 mod notify;
+mod skips;
 mod steps;

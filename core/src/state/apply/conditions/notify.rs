@@ -3,8 +3,11 @@
 
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::id::{RecordRef, Serial};
+use crate::member::SECOND;
 use crate::namespace;
 use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
 use crate::spec::steps::Work;
@@ -24,6 +27,16 @@ const RETRY: Retry = Retry {
     no_retry_exit: Vec::new(),
 };
 const RUN_TIMEOUT_MS: u64 = 30_000;
+
+/// One event to post.
+pub(super) struct Notice {
+    pub(super) event: Event,
+    pub(super) url: Box<str>,
+    /// The run that the event is about.
+    pub(super) run: RunView,
+    /// Makes the id of the notification task unique.
+    pub(super) serial: Serial,
+}
 
 impl State {
     /// A run has just ended, and is not yet in its task's books.
@@ -48,21 +61,35 @@ impl State {
         event: Event,
         changes: &mut Changes,
     ) {
-        // P12.10: it may weigh a hundred times what its task does.
-        if self.overflows(slot) {
-            return;
-        }
         let named = self.reference(slot);
-        let Some(own) = self.profile_of(named) else { return };
-        let Some(url) = own.conditions().url(event) else { return };
-        let Some((task, run)) =
-            self.run_of(named).filter(|(_, run)| run.cause != RunCause::Backfill)
-        else {
+        let Some(url) = self.profile_of(named).and_then(|own| own.conditions().url(event)) else {
             return;
+        };
+        let Some(run) = self.run_view(slot).filter(|run| run.cause != RunCause::Backfill) else {
+            return;
+        };
+        let notice = Notice { event, url: url.into(), run, serial: named.serial };
+        self.post(named, &notice, changes);
+    }
+
+    /// Creates the task that posts a notice. `source` is the run or task whose spec asked for it.
+    /// Returns false if the namespace or the cluster is full.
+    pub(super) fn post(
+        &mut self,
+        source: RecordRef,
+        notice: &Notice,
+        changes: &mut Changes,
+    ) -> bool {
+        // P12.10: it may weigh a hundred times what its task does.
+        if self.overflows(source.slot.0) {
+            return false;
+        }
+        let (Some(own), Some(task)) = (self.profile_of(source), self.id_of(source)) else {
+            return false;
         };
         let profile = Profile {
             kind: NOTIFY_KIND.into(),
-            queue: namespace::whole(namespace::of(&task), NOTIFY_QUEUE).into(),
+            queue: namespace::whole(namespace::of(task), NOTIFY_QUEUE).into(),
             retry: RETRY,
             run_timeout_ms: RUN_TIMEOUT_MS,
             key: Box::default(),
@@ -74,24 +101,40 @@ impl State {
             }
             .boxed(),
         };
-        let payload = request(url, event, &task, &run).into();
+        let payload = request(notice, task, self.meta.level).into();
         let work = Work { priority: defaults::PRIORITY, profile, payload, taken_over: None };
-        let id = format!("{task}~{}.{}", event.name(), named.serial);
+        let id = format!("{task}~{}.{}", notice.event.name(), notice.serial);
         // Refused only with twenty million records in memory.
-        let _ = self.make_task((&id, ""), &work, changes);
+        self.make_task((&id, ""), &work, changes).is_ok()
     }
 }
 
 /// The payload of the task that tells of it.
-fn request(url: &str, event: Event, task: &str, run: &RunView) -> alloc::string::String {
-    let RunView { run, scheduled_for, reason, .. } = run;
+fn request(notice: &Notice, task: &str, level: u32) -> String {
+    let Notice { event, url, run: RunView { run, scheduled_for, reason, .. }, .. } = notice;
     let text = match event {
         Event::Failure => format!("{task}: run {run} failed: {reason}"),
         Event::Recovered => format!("{task}: run {run} succeeded, after a failure"),
         Event::Late => format!("{task}: run {run} was due at {scheduled_for} and has not started"),
+        Event::Missed => format!(
+            "{task}: the fire time {scheduled_for} was missed ({reason}); \
+             `dtask task backfill {task} --from {scheduled_for} --to {}` runs it",
+            scheduled_for.plus_micros(1_000_000)
+        ),
+        Event::Overlap => format!(
+            "{task}: run {run}, due at {scheduled_for}, has not ended, so later fire times are \
+             skipped; `dtask task cancel {task} --run {run}` ends it"
+        ),
     };
-    let [url, event, task, reason, text] = [url, event.name(), task, reason, &text].map(Json);
+    let text = if level >= SECOND { escape_markup(&text) } else { text };
+    let [url, event, task, reason, text] = [&**url, event.name(), task, reason, &text].map(Json);
     let which =
         format!(r#""event":{event},"task":{task},"run":{run},"scheduled_for":"{scheduled_for}""#);
     format!(r#"{{"url":{url},"method":"POST","body":{{{which},"reason":{reason},"text":{text}}}}}"#)
+}
+
+/// Escapes the three characters that Slack reads as markup, so that an error message cannot mention
+/// a channel or disguise a link.
+fn escape_markup(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

@@ -4,11 +4,12 @@
 
 use alloc::vec::Vec;
 
+use crate::limits;
 use crate::spec::Overlap;
 use crate::state::State;
 use crate::state::apply::Changes;
 use crate::state::apply::admit::is_by_hand;
-use crate::state::rows::record::Body;
+use crate::state::rows::record::{Body, Record};
 use crate::state::rows::schedules::Series;
 use crate::state::view::TaskStatus;
 
@@ -25,6 +26,19 @@ impl State {
             | Overlap::CancelRunning
             | Overlap::TerminateRunning => false,
         }
+    }
+
+    /// Whether an unfinished run costs the schedule a fire time if one comes now: either the new one is
+    /// skipped, or it replaces an earlier one that waits for that run.
+    pub(in crate::state::apply) fn loses_fire_time(&self, schedule: &Series) -> bool {
+        let Some(overlap) = schedule.recurrence.as_ref().map(|it| it.overlap) else { return false };
+        let is_replaced =
+            |run: &Record| run.attempts == 0 && !is_by_hand(run.body.run_head().cause);
+        self.overlaps(schedule, overlap)
+            || schedule.live.len() >= limits::UNFINISHED_RUNS_MAX
+            || overlap.replaces()
+                && self.group(schedule).next().is_some_and(|(_, run)| run.attempts > 0)
+                && self.group(schedule).any(|(_, run)| is_replaced(run))
     }
 
     /// Makes way for the run in slot `new` of a touched task: by the policy, those before it that have

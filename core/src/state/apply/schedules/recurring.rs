@@ -8,7 +8,7 @@ use crate::state::apply::Changes;
 use crate::state::apply::attempt::skip_reason;
 use crate::state::rows::record::{Body, Phase, Record, flag};
 use crate::state::view::{RunCause, TaskStatus};
-use crate::state::{Applied, Fire, Refusal, Rerun, State, Wish};
+use crate::state::{Applied, Fire, Refusal, Rerun, Reschedule, State, Wish};
 use crate::time::Timestamp;
 
 /// A child run about to be made.
@@ -99,6 +99,7 @@ impl State {
             None
         };
         self.check_room()?;
+        let skip = self.classify_skip(fire);
         self.touch(slot);
         let next = self.follow_up(slot, fire.next, reason.is_none());
         self.schedules.set_next(slot, fire.target.serial.0, next);
@@ -106,7 +107,33 @@ impl State {
             schedule.last_fire_time = Some(fire.fire_time);
         }
         let new = NewRun::scheduled(fire.fire_time, reason.as_deref());
-        self.new_run(fire.target, &new, fire.open, changes)
+        let fired = self.new_run(fire.target, &new, fire.open, changes)?;
+        if let Some(skip) = skip {
+            self.notify_of_skip(skip, changes);
+        }
+        Ok(fired)
+    }
+
+    /// Moves the next fire time. Upholds S15: the schedule never goes back to a time it has taken.
+    pub(in crate::state::apply) fn reschedule(
+        &mut self,
+        reschedule: &Reschedule,
+    ) -> Result<Applied, Refusal> {
+        let Reschedule { target, revision, from, to } = *reschedule;
+        if self.meta.level < SECOND {
+            return Err(Refusal::Malformed);
+        }
+        let (slot, ..) = self.named(target)?;
+        let Some(schedule) = self.schedules.at(slot) else { return Err(Refusal::Malformed) };
+        if schedule.revision != revision
+            || schedule.next_run_at != Some(from)
+            || Some(to) <= schedule.last_fire_time
+        {
+            return Err(Refusal::Stale);
+        }
+        self.touch(slot);
+        self.schedules.set_next(slot, target.serial.0, Some(to));
+        Ok(Applied::Done)
     }
 
     /// Runs a task now, whether it waits, recurs or has ended (P8.5).

@@ -1,0 +1,104 @@
+//! Notifications for fire times that get no run: `missed` and `overlap`, each once per streak. They
+//! exist from feature level 2. Upholds S40.
+//!
+//! A task with no URL for one of these events uses its URL for `late`, because a run that never
+//! starts is also late.
+
+use super::notify::Notice;
+use crate::id::{RecordRef, Serial};
+use crate::member::SECOND;
+use crate::spec::Event;
+use crate::spec::schedule::SKIPPED_MISFIRE;
+use crate::state::apply::Changes;
+use crate::state::rows::schedules::{Notified, Series};
+use crate::state::view::RunView;
+use crate::state::{Fire, State};
+use crate::time::Timestamp;
+
+/// What a fire time means for the streaks of its schedule.
+pub(in crate::state::apply) struct Skip {
+    task: RecordRef,
+    fire_time: Timestamp,
+    /// The serial of the fire time's run.
+    serial: Serial,
+    cause: Cause,
+}
+
+enum Cause {
+    /// The misfire policy skips the fire time.
+    Misfire,
+    /// This unfinished run costs the schedule a fire time.
+    Overlap(RunView),
+    /// No fire time is lost, so both streaks end.
+    None,
+}
+
+impl State {
+    /// Classifies a fire time before its run is created. Returns `None` if it affects no streak.
+    pub(in crate::state::apply) fn classify_skip(&self, fire: &Fire<'_>) -> Option<Skip> {
+        if self.meta.level < SECOND {
+            return None;
+        }
+        let schedule = self.schedules.at(fire.target.slot.0)?;
+        let is_silent = self.profile_of(fire.target)?.conditions().notify.is_empty();
+        if is_silent && schedule.notified == Notified::default() {
+            return None;
+        }
+        let cause = match fire.skip {
+            Some(SKIPPED_MISFIRE) => Cause::Misfire,
+            // An operator asked for any other skip.
+            Some(_) => return None,
+            None => self.blocking_run(schedule).map_or(Cause::None, Cause::Overlap),
+        };
+        let serial = Serial(self.meta.next_serial);
+        Some(Skip { task: fire.target, fire_time: fire.fire_time, serial, cause })
+    }
+
+    fn blocking_run(&self, schedule: &Series) -> Option<RunView> {
+        let (oldest, _) = self.group(schedule).next().filter(|_| self.loses_fire_time(schedule))?;
+        Some(RunView { reason: "overlap".into(), ..self.run_view(oldest)? })
+    }
+
+    /// Sends the notification that starts a streak, or ends the streak. The task is touched, and the
+    /// run of the fire time exists.
+    pub(in crate::state::apply) fn notify_of_skip(&mut self, skip: Skip, changes: &mut Changes) {
+        let slot = skip.task.slot.0;
+        let Some(schedule) = self.schedules.at(slot) else { return };
+        let Notified { missed, overlap } = schedule.notified;
+        let notified = match &skip.cause {
+            Cause::None => Notified::default(),
+            Cause::Misfire => {
+                let run = schedule.last_run.clone().filter(|_| !missed);
+                let sent =
+                    run.is_some_and(|run| self.post_skip(&skip, Event::Missed, run, changes));
+                Notified { missed: missed || sent, overlap }
+            }
+            Cause::Overlap(run) => Notified {
+                missed: false,
+                overlap: overlap || self.post_skip(&skip, Event::Overlap, run.clone(), changes),
+            },
+        };
+        if let Some(schedule) = self.schedules.at_mut(slot) {
+            schedule.notified = notified;
+        }
+    }
+
+    fn post_skip(
+        &mut self,
+        skip: &Skip,
+        event: Event,
+        run: RunView,
+        changes: &mut Changes,
+    ) -> bool {
+        let Some(conditions) = self.profile_of(skip.task).map(|own| own.conditions()) else {
+            return false;
+        };
+        // A run that overruns a short period now and then is not what `late` asks to hear about.
+        let is_late = event == Event::Missed
+            || skip.fire_time.since(run.scheduled_for) >= conditions.late_after();
+        let fallback = conditions.url(Event::Late).filter(|_| is_late);
+        let Some(url) = conditions.url(event).or(fallback) else { return false };
+        let notice = Notice { event, url: url.into(), run, serial: skip.serial };
+        self.post(skip.task, &notice, changes)
+    }
+}
