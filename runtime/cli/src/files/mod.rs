@@ -2,10 +2,13 @@
 //! the cluster. Only what is in this file touches a disk.
 
 pub(super) mod differ;
+pub(crate) mod input;
+mod outline;
 mod place;
 mod plain;
 pub(super) mod read;
 pub(super) mod write;
+mod yaml;
 
 use std::io::Read as _;
 use std::path::Path;
