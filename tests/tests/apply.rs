@@ -141,3 +141,36 @@ fn what_is_exported_is_found_unchanged() -> Result<()> {
     ensure!(runs == 1, "it ran {runs} times");
     Ok(())
 }
+
+#[test]
+fn paused_in_a_file_is_applied_and_exported() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    cluster.start_all()?;
+    cluster.leader()?;
+    let apply = |line: &str| {
+        let text = format!(
+            "id: tick\ntype: x\ncron_expr: '* * * * * *'\n{line}\n---\nid: once\ntype: x\n{line}\n"
+        );
+        fs::write(cluster.folder().join("tasks.yaml"), text)?;
+        run(&cluster, "apply -f tasks.yaml", 0).map(|(out, _)| out)
+    };
+    // The state that remains when `apply` is killed after its first call.
+    run(&cluster, "submit --id tick --every 1d --starts-at 9000-01-01T00:00:00Z x", 0)?;
+    let out = apply("paused: true")?;
+    ensure!(out.contains("~ tick: paused false -> true") && out.contains("+ once"), "{out}");
+    run(&cluster, "task delete tick", 0)?;
+    ensure!(apply("paused: true")? == "+ tick\n= 1 unchanged\n");
+    let (tick, once) = (task(&cluster, "tick")?, task(&cluster, "once")?);
+    ensure!(tick["paused"].is_object() && tick["runs_count"] == 0, "{tick}");
+    ensure!(tick["cron_expr"] == "* * * * * *" && tick["starts_at"].is_null(), "{tick}");
+    ensure!(once["paused"].is_object() && once["at"].is_null(), "{once}");
+    ensure!(once["status"] == "waiting", "{once}");
+
+    ensure!(apply("")? == "= 2 unchanged\n");
+    ensure!(run(&cluster, "export", 0)?.0.starts_with("id: tick\npaused: true\n"));
+    ensure!(apply("paused: false")?.contains("~ tick: paused true -> false"));
+    ensure!(task(&cluster, "tick")?["paused"].is_null());
+    ensure!(task(&cluster, "once")?["status"] == "ready");
+    ensure!(!run(&cluster, "export", 0)?.0.contains("paused"));
+    Ok(())
+}

@@ -1,6 +1,7 @@
 //! Tasks in files, as teams keep them in git: how they are read, written, and compared with those of
 //! the cluster. Only what is in this file touches a disk.
 
+pub(super) mod declared;
 pub(super) mod differ;
 pub(crate) mod input;
 mod outline;

@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 
 use dtask_proto::v1;
+use dtask_runtime::api::Fault;
 use dtask_runtime::api::spec::new_task;
-use dtask_runtime::api::{Fault, json};
 use serde::Deserialize as _;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_norway::Value as Yaml;
 
 use super::Source;
+use super::declared::Declared;
 use super::place::Place;
 use crate::fail::Failure;
 
@@ -25,7 +26,7 @@ struct Wrong {
 ///
 /// # Errors
 /// All that is wrong, each with its file, its line and a remedy.
-pub(crate) fn tasks(sources: &[Source]) -> Result<Vec<v1::TaskSpec>, Failure> {
+pub(crate) fn declared(sources: &[Source]) -> Result<Vec<Declared>, Failure> {
     let mut wrong = Vec::new();
     let mut tasks = Vec::new();
     let mut known: BTreeMap<String, Place<'_>> = BTreeMap::new();
@@ -42,32 +43,42 @@ pub(crate) fn tasks(sources: &[Source]) -> Result<Vec<v1::TaskSpec>, Failure> {
                     continue;
                 }
             };
-            if let Some(first) = known.get(&task.id) {
+            if let Some(first) = known.get(&task.spec.id) {
                 wrong.push(Wrong {
                     place: place.of(Some("id")),
-                    detail: format!("{:?} names a task at {} too", task.id, first.of(Some("id"))),
+                    detail: format!(
+                        "{:?} names a task at {} too",
+                        task.spec.id,
+                        first.of(Some("id"))
+                    ),
                     hint: "keep one of them, or give each an id of its own".to_owned(),
                 });
                 continue;
             }
-            known.insert(task.id.clone(), place);
+            known.insert(task.spec.id.clone(), place);
             tasks.push(task);
         }
     }
     if wrong.is_empty() { Ok(tasks) } else { Err(refusal(&wrong)) }
 }
 
+/// The specs of the tasks in these texts.
+#[cfg(test)]
+pub(crate) fn tasks(sources: &[Source]) -> Result<Vec<v1::TaskSpec>, Failure> {
+    Ok(declared(sources)?.into_iter().map(|task| task.spec).collect())
+}
+
 /// The one task of a text, which need have no id.
 ///
 /// # Errors
-/// As [`tasks`]; or the text has another number of them.
-pub(crate) fn one(source: &Source) -> Result<v1::TaskSpec, Failure> {
+/// As [`declared`]; or the text has another number of them.
+pub(crate) fn one(source: &Source) -> Result<Declared, Failure> {
     let found = found(source).map_err(|wrong| refusal(&[wrong]))?;
     let [(place, json)] = &found[..] else {
         let wrong = format!("{}: it has {} tasks", source.name, found.len());
         return Err(Failure::usage(wrong).hint("`dtask apply -f` takes any number"));
     };
-    json::read_task(json.get().as_bytes()).map_err(|fault| refusal(&blamed(*place, fault)))
+    Declared::read(json).map_err(|fault| refusal(&blamed(*place, fault)))
 }
 
 /// The tasks of one text, still unread.
@@ -165,13 +176,13 @@ fn malformed(source: &Source, error: &serde_norway::Error) -> Wrong {
     }
 }
 
-fn task(json: &RawValue) -> Result<v1::TaskSpec, Fault> {
-    let task = json::read_task(json.get().as_bytes())?;
-    if task.id.is_empty() {
+fn task(json: &RawValue) -> Result<Declared, Fault> {
+    let task = Declared::read(json)?;
+    if task.spec.id.is_empty() {
         let hint = "a task in a file is found again by its id, such as nightly-report";
         return Err(Fault::invalid("id", "it is missing", hint));
     }
-    new_task(task.clone(), String::new)?;
+    new_task(task.spec.clone(), String::new)?;
     Ok(task)
 }
 
@@ -286,5 +297,20 @@ mod tests {
         let twice = "b.yaml:1: \"b\" names a task at a.yaml:1 too";
         assert!(failure.message.contains(twice), "{failure}");
         assert!(failure.message.contains("c.json:1: it is no JSON"), "{failure}");
+    }
+
+    #[test]
+    fn paused_is_true_false_or_absent() {
+        let text = "- {id: a, type: x, paused: true}\n- {id: b, type: x, paused: false}\n\
+                    - {id: c, type: x}";
+        let tasks = declared(&[source("a.yaml", text)]).expect("three tasks");
+        let paused: Vec<_> = tasks.iter().map(|task| task.paused).collect();
+        assert_eq!(paused, [Some(true), Some(false), None]);
+        for value in ["", "yes", "'true'", "1"] {
+            let text = format!("id: a\ntype: x\npaused: {value}\n");
+            refused(&text, "a.yaml:3: paused", "write true or false");
+        }
+        refused("id: a\ntype: x\nsuspend: true\n", "a.yaml:3: suspend", "`paused`");
+        refused(r#"{"id":"a","type":"x","paused":true,"type":"y"}"#, "duplicate", "");
     }
 }

@@ -46,8 +46,15 @@ pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, Fault> {
 /// # Errors
 /// Every wrong field.
 pub(crate) fn document(task: &v1::TaskSpec) -> Result<String, Fault> {
-    serde_norway::to_string(&fields(task)?)
-        .map_err(|error| Fault::internal(format!("no YAML: {error}")))
+    document_of(fields(task)?)
+}
+
+/// Formats the result of [`fields`], perhaps with `paused` added, as a YAML document.
+///
+/// # Errors
+/// None that the fields of a valid task can cause.
+pub(crate) fn document_of(fields: Map<String, Value>) -> Result<String, Fault> {
+    serde_norway::to_string(&fields).map_err(|error| Fault::internal(format!("no YAML: {error}")))
 }
 
 #[cfg(test)]

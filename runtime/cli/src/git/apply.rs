@@ -11,10 +11,11 @@ use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
-use super::prune;
+use super::{pause, prune};
 use crate::calls::Calls;
 use crate::fail::{Failure, code};
 use crate::files;
+use crate::files::declared::Declared;
 use crate::files::differ::Difference;
 use crate::show::out::{self, Out};
 use crate::show::tables;
@@ -22,6 +23,9 @@ use crate::task::submit;
 
 /// How many tasks are on their way at a time: what arrives together shares a sync of the log.
 const AT_ONCE: usize = 16;
+
+/// The name of the difference between the pause of a task and `paused` in its file.
+const PAUSED: &str = "paused";
 
 /// `dtask apply`
 #[derive(Args, Debug)]
@@ -86,7 +90,7 @@ impl ApplyArgs {
     /// there are changes and that was asked.
     pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
         let none_is_meant = self.yes || self.prune && self.dry_run;
-        let mut wanted = files::read::tasks(&files::sources(&self.file, none_is_meant)?)?;
+        let mut wanted = files::read::declared(&files::sources(&self.file, none_is_meant)?)?;
         if wanted.is_empty() && !none_is_meant {
             let none = Failure::usage("no task is in the files");
             return Err(match self.prune {
@@ -95,13 +99,13 @@ impl ApplyArgs {
             });
         }
         if let Some(owner) = &self.owner {
-            wanted.iter_mut().try_for_each(|task| prune::claim(task, owner))?;
+            wanted.iter_mut().try_for_each(|task| prune::claim(&mut task.spec, owner))?;
         }
-        let named: BTreeSet<String> = wanted.iter().map(|task| task.id.clone()).collect();
+        let named: BTreeSet<String> = wanted.iter().map(|task| task.spec.id.clone()).collect();
         let all = wanted.len();
         let mut wanted = wanted.into_iter();
-        let apply = move |task: v1::TaskSpec| async move {
-            let id = task.id.clone();
+        let apply = move |task: Declared| async move {
+            let id = task.spec.id.clone();
             (id, self.apply(calls, task).await)
         };
         // The first one goes alone, and finds a node that answers.
@@ -141,7 +145,8 @@ impl ApplyArgs {
     }
 
     /// Looks at a task and does what is to be done.
-    async fn apply(&self, calls: &Calls, wanted: v1::TaskSpec) -> Result<Row, Failure> {
+    async fn apply(&self, calls: &Calls, task: Declared) -> Result<Row, Failure> {
+        let Declared { spec: wanted, paused } = task;
         let held = look(calls, &wanted.id).await?;
         // Files that name no owner take nobody's tasks away.
         let owner = self.owner.as_ref().or(Some(&wanted.owner).filter(|owner| owner.is_empty()));
@@ -151,18 +156,31 @@ impl ApplyArgs {
             return Ok(Row { note, ..Row::new(wanted.id, Act::Failed) });
         }
         let seen = held.as_ref().map(|held| (held.incarnation, held.revision));
-        let row = plan(held, &wanted)?;
-        match (row.result, seen) {
+        let row = plan(held, &wanted, paused)?;
+        let placeholder = (row.result == Act::Created && paused == Some(true))
+            .then(|| pause::placeholder(&wanted))
+            .transpose()?;
+        match row.result {
             _ if self.dry_run => {}
-            (Act::Created, _) => {
-                let accepted = submit::submit(calls, wanted).await.map_err(again)?;
+            Act::Created => {
+                let first = placeholder.clone().unwrap_or_else(|| wanted.clone());
+                let accepted = submit::submit(calls, first).await.map_err(again)?;
                 if !accepted.created {
                     let note = "it was accepted before; apply once more to see how it stands";
                     return Ok(Row { result: Act::Left, note: note.to_owned(), ..row });
                 }
+                if placeholder.is_some() {
+                    let unfinished = |failure: Failure| {
+                        failure
+                            .hint("the task exists but cannot fire yet; apply again to finish it")
+                    };
+                    let task = pause::pause(calls, &wanted.id).await.map_err(unfinished)?;
+                    let seen = Some((task.incarnation, task.revision));
+                    update(calls, wanted, seen).await.map_err(unfinished)?;
+                }
             }
-            (Act::Updated, seen) => update(calls, wanted, seen).await.map_err(again)?,
-            (Act::Removed | Act::Unchanged | Act::Left | Act::Failed, _) => {}
+            Act::Updated => change(calls, wanted, seen, &row.changes).await.map_err(again)?,
+            Act::Removed | Act::Unchanged | Act::Left | Act::Failed => {}
         }
         Ok(row)
     }
@@ -196,18 +214,36 @@ impl ApplyArgs {
 }
 
 /// What is to be done so that a task is what its file says.
-fn plan(held: Option<v1::Task>, wanted: &v1::TaskSpec) -> Result<Row, Failure> {
+fn plan(
+    held: Option<v1::Task>,
+    wanted: &v1::TaskSpec,
+    paused: Option<bool>,
+) -> Result<Row, Failure> {
     let id = wanted.id.clone();
     let row = |result, changes, note| Ok(Row { id, result, changes, note });
     let Some(held) = held else { return row(Act::Created, Vec::new(), String::new()) };
-    let changes = files::differ::changes(&held, wanted.clone())?;
+    let mut changes = files::differ::changes(&held, wanted.clone())?;
+    let same_spec = changes.is_empty();
+    // A task that has ended has no pause to compare.
+    if let Some(to) = paused.filter(|to| held.finished_at.is_none() && *to != held.paused.is_some())
+    {
+        changes.push(Difference { field: PAUSED.to_owned(), from: (!to).into(), to: to.into() });
+    }
     let recurring = wanted.every.is_some() || !wanted.cron_expr.is_empty();
     let was_recurring = held.every.is_some() || held.cron_expr.is_some();
     let ended = held.finished_at.is_some().then(|| tables::status(held.status()));
     let begun = held.last_run.as_ref().is_some_and(|run| run.attempts > 0);
     let anew = format!("after `dtask task delete {}` it is made anew", held.id);
     match ended {
-        Some(how) if recurring && (!changes.is_empty() || how == "cancelled") => {
+        Some(how) if recurring && was_recurring && held.status() == v1::TaskStatus::Cancelled => {
+            let note = format!(
+                "its schedule has ended ({how}); `dtask task resume {0}` revives it with its \
+                 history, or `dtask task delete {0}` lets apply create a new one",
+                held.id
+            );
+            row(Act::Failed, changes, note)
+        }
+        Some(how) if recurring && !changes.is_empty() => {
             let note = format!("its schedule has ended ({how}); {anew}");
             row(Act::Failed, changes, note)
         }
@@ -219,7 +255,7 @@ fn plan(held: Option<v1::Task>, wanted: &v1::TaskSpec) -> Result<Row, Failure> {
             let note = format!("what runs once cannot become a schedule, nor the reverse; {anew}");
             row(Act::Failed, changes, note)
         }
-        None if !recurring && begun => {
+        None if !recurring && begun && !same_spec => {
             row(Act::Left, changes, "it has begun, and goes on as it was".to_owned())
         }
         None => row(Act::Updated, changes, String::new()),
@@ -236,6 +272,28 @@ pub(crate) async fn look(calls: &Calls, id: &str) -> Result<Option<v1::Task>, Fa
         Err(unknown) if unknown.code == code::NOT_FOUND => Ok(None),
         Err(failure) => Err(failure),
     }
+}
+
+/// Applies the changes to an existing task. A pause comes first and a resume last, so that the task
+/// never fires with a spec that was meant to be paused.
+async fn change(
+    calls: &Calls,
+    wanted: v1::TaskSpec,
+    seen: Option<(u64, u32)>,
+    changes: &[Difference],
+) -> Result<(), Failure> {
+    let id = wanted.id.clone();
+    let paused = changes.iter().find(|it| it.field == PAUSED).and_then(|it| it.to.as_bool());
+    if paused == Some(true) {
+        pause::pause(calls, &id).await?;
+    }
+    if changes.iter().any(|it| it.field != PAUSED) {
+        update(calls, wanted, seen).await?;
+    }
+    if paused == Some(false) {
+        pause::resume(calls, &id).await?;
+    }
+    Ok(())
 }
 
 /// Gives a task a new spec, if it is still the one that was looked at. Sent again it finds its own work.
@@ -322,13 +380,13 @@ mod tests {
 
     #[track_caller]
     fn planned(held: v1::Task, wanted: &str) -> (Act, String) {
-        let row = plan(Some(held), &spec(wanted)).expect("it is legal");
+        let row = plan(Some(held), &spec(wanted), None).expect("it is legal");
         (row.result, row.lines())
     }
 
     #[test]
     fn a_task_is_made_changed_or_left_alone() {
-        let new = plan(None, &spec(NIGHTLY)).expect("it is legal");
+        let new = plan(None, &spec(NIGHTLY), None).expect("it is legal");
         assert_eq!((new.result, &*new.lines()), (Act::Created, "+ a"));
         assert_eq!(planned(held(NIGHTLY), NIGHTLY), (Act::Unchanged, String::new()));
         let line = r#"~ a: cron_expr "0 2 * * *" -> "0 3 * * *""#.to_owned();
@@ -369,7 +427,21 @@ mod tests {
         for wanted in [NIGHTLY, LATER] {
             let (act, lines) = planned(ended.clone(), wanted);
             assert!(act == Act::Failed && lines.contains("dtask task delete a"), "{lines}");
+            assert!(lines.contains("dtask task resume a"), "{lines}");
         }
         assert_eq!(planned(held(ONCE), NIGHTLY).0, Act::Failed, "of another kind");
+    }
+
+    #[test]
+    fn pause_differs_only_when_the_file_states_another_one() {
+        let paused = v1::Task { paused: Some(v1::Pause::default()), ..held(NIGHTLY) };
+        let lines = |held: &v1::Task, wanted| {
+            plan(Some(held.clone()), &spec(NIGHTLY), wanted).expect("it is valid").lines()
+        };
+        assert_eq!(lines(&paused, None), "");
+        assert_eq!(lines(&paused, Some(true)), "");
+        assert_eq!(lines(&paused, Some(false)), "~ a: paused true -> false");
+        assert_eq!(lines(&held(NIGHTLY), Some(false)), "");
+        assert_eq!(lines(&held(NIGHTLY), Some(true)), "~ a: paused false -> true");
     }
 }

@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use dtask_core::client::Repeat;
 use dtask_proto::v1;
+use dtask_runtime::api::Fault;
 use dtask_runtime::api::edit::spec_of;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
+use serde_json::{Map, Value};
 
 use super::apply;
 use crate::calls::Calls;
@@ -41,21 +43,21 @@ impl ExportArgs {
     /// An unknown id, a folder that cannot be written, or what the cluster refused.
     pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
         let tasks = self.tasks(calls).await?;
-        let specs = tasks.values().map(spec_of).collect::<Result<Vec<_>, _>>()?;
-        if specs.is_empty() {
+        let exported = tasks.values().map(fields).collect::<Result<Vec<_>, _>>()?;
+        if exported.is_empty() {
             out::note("note: the cluster has no such task");
         }
         if let Some(folder) = &self.dir {
-            for spec in &specs {
-                put(folder, &spec.id, &write::document(spec)?)?;
+            for (task, fields) in tasks.values().zip(exported) {
+                put(folder, &task.id, &write::document_of(fields)?)?;
             }
             return Ok(());
         }
-        let tasks = specs.iter().map(write::fields).collect::<Result<Vec<_>, _>>()?;
         if !out.is_table() {
-            return out.show(&tasks, |_| String::new());
+            return out.show(&exported, |_| String::new());
         }
-        let documents = specs.iter().map(write::document).collect::<Result<Vec<_>, _>>()?;
+        let documents =
+            exported.into_iter().map(write::document_of).collect::<Result<Vec<_>, _>>()?;
         out::raw(documents.join("---\n").as_bytes())
     }
 
@@ -84,6 +86,16 @@ impl ExportArgs {
         }
         Ok(tasks)
     }
+}
+
+/// The fields of a task in a file. `paused` is written only when true, so applying an export never
+/// resumes a task that was paused later.
+fn fields(task: &v1::Task) -> Result<Map<String, Value>, Fault> {
+    let mut fields = write::fields(&spec_of(task)?)?;
+    if task.paused.is_some() {
+        fields.shift_insert(1, "paused".to_owned(), true.into());
+    }
+    Ok(fields)
 }
 
 /// Pages that have payloads.

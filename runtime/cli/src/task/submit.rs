@@ -18,6 +18,7 @@ use super::wait;
 use crate::calls::Calls;
 use crate::fail::{Failure, code};
 use crate::files;
+use crate::files::declared::Declared;
 use crate::show::out::{self, Out};
 use crate::show::tables;
 
@@ -106,8 +107,11 @@ impl SubmitArgs {
                 if recurring && accepted.status() == TaskStatus::Cancelled {
                     let why =
                         format!("the schedule {} has ended ({how}): it never fires", accepted.id);
-                    let remedy =
-                        format!("after `dtask task delete {}` submit it again", accepted.id);
+                    let remedy = format!(
+                        "`dtask task resume {0}` revives it with its history; or run `dtask task \
+                         delete {0}` and submit it again",
+                        accepted.id
+                    );
                     return Err(Failure::new(code::REFUSED, why).hint(remedy));
                 }
                 out::note(&ended_note(&accepted.id, &how, is_known(calls, &accepted.id).await));
@@ -137,7 +141,11 @@ impl SubmitArgs {
             let hint = "write it into the payload there";
             return Err(api::Fault::invalid(option, "it does not go with --file", hint).into());
         }
-        let read = files::read::one(&files::source(file)?)?;
+        let Declared { spec: read, paused } = files::read::one(&files::source(file)?)?;
+        if paused == Some(true) {
+            return Err(Failure::usage("paused: `dtask submit` cannot create a paused task")
+                .hint("use `dtask apply -f FILE`"));
+        }
         let mut said = fields::given(&read)?;
         said.extend(fields::given(&self.options.what.spec(crate::now())?)?);
         let id = self.options.id.clone().or(Some(read.id).filter(|id| !id.is_empty()));
