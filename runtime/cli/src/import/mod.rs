@@ -1,136 +1,155 @@
-//! `dtask import …`: what other schedulers have, as files for `dtask apply`. Where the meaning differs the
-//! task says what it had there, or a comment beside it tells the difference; what cannot be carried over
-//! stays as a comment with the reason.
+//! `dtask import`: converts the jobs of another scheduler into a task file for `dtask apply`. Every
+//! field of a job is either carried over or reported on standard error (docs/import.md).
 
 mod crontab;
 mod dkron;
+mod fields;
+mod k8s;
 mod names;
+mod report;
+mod schedule;
+mod secrets;
+mod shell;
 
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use dtask_core::spec::draft::check_id;
 use dtask_core::spec::zone;
-use dtask_proto::v1;
 
+use self::report::{Rendered, Report};
 use super::fail::Failure;
-use super::files::{self, write};
+use super::files::{self, input};
 use super::show::out;
+
+/// The longest `--prefix`. Together with a name, a hash and a counter it fits into an id.
+const PREFIX_CHARS_MAX: usize = 32;
 
 /// `dtask import …`
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImportCommand {
-    /// Write the entries of a crontab as tasks
+    /// Convert a crontab into a task file
     #[command(
-        after_help = "Examples:\n  crontab -l | dtask import crontab - > schedules/cron.yaml\n  dtask import crontab /etc/crontab --timezone Europe/Paris"
+        after_help = "Examples:\n  crontab -l | dtask import crontab - > schedules/cron.yaml\n  dtask import crontab /etc/crontab --timezone Europe/Paris\n  dtask import crontab crontab --keep-ids schedules/cron.yaml > new.yaml"
     )]
-    Crontab {
-        /// What to read
-        #[command(flatten)]
-        from: FileArgs,
-        /// A user stands before each command, as in /etc/crontab; found out when one is root
-        #[arg(long)]
-        system: bool,
-    },
-    /// Write the jobs of Dkron, as its /v1/jobs answers them, as tasks
+    Crontab(CrontabArgs),
+    /// Convert the response of Dkron's GET /v1/jobs into a task file
     #[command(
         after_help = "Example:\n  curl -s http://dkron:8080/v1/jobs | dtask import dkron - > schedules/dkron.yaml"
     )]
-    Dkron {
-        /// What to read
-        #[command(flatten)]
-        from: FileArgs,
-    },
+    Dkron(FileArgs),
+    /// Convert Kubernetes CronJob manifests (YAML or JSON) into a task file
+    #[command(
+        after_help = "Example:\n  kubectl get cronjobs -A -o yaml | dtask import k8s - > schedules/k8s.yaml"
+    )]
+    K8s(FileArgs),
 }
 
-/// What is read, and by which clock its times go.
+/// The arguments that all importers take.
 #[derive(Args, Debug)]
 pub(crate) struct FileArgs {
-    /// The file, or - for standard input
+    /// The file, or - for standard input (at most 16 MiB)
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The zone of times that name none; this machine's by default
+    /// Time zone of schedules that specify none [default: this machine's zone; UTC for k8s]
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
 }
 
-/// One entry of another scheduler.
-#[derive(Debug)]
-struct Entry {
-    /// As it was written there.
-    source: String,
-    /// What the task does not say: remarks that stood there, and differences.
-    notes: Vec<String>,
-    /// The task, or why there is none.
-    task: Result<v1::TaskSpec, String>,
+/// `dtask import crontab`
+#[derive(Args, Debug)]
+pub(crate) struct CrontabArgs {
+    #[command(flatten)]
+    from: FileArgs,
+    /// A user name precedes each command; the default for /etc/crontab, files in cron.d, and files
+    /// that name a user such as root
+    #[arg(long)]
+    system: bool,
+    /// No user name precedes the commands
+    #[arg(long, conflicts_with = "system")]
+    no_system: bool,
+    /// Start each new id with this text, to keep equal commands of different machines apart
+    #[arg(long, value_name = "TEXT", value_parser = parse_prefix)]
+    prefix: Option<String>,
+    /// The output of an earlier import or of `dtask export`; an entry with the same command keeps its id
+    #[arg(long, value_name = "FILE")]
+    keep_ids: Option<PathBuf>,
 }
 
 impl ImportCommand {
-    /// Runs it.
+    /// Writes the task file to standard output and the notes to standard error.
     ///
     /// # Errors
-    /// A file that cannot be read, or is none of that scheduler's; an unknown zone.
+    /// The input is unreadable, too large or not in that scheduler's format, or the zone is unknown.
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let (Self::Crontab { from, .. } | Self::Dkron { from }) = self;
-        let zone = match &from.timezone {
-            Some(name) => zone::canonical_name(&zone::find("timezone", name)?).to_owned(),
-            None => local_zone(),
-        };
-        let text = files::source(&from.file)?.text;
-        let (head, entries) = match self {
-            Self::Crontab { system, .. } => {
-                (crontab::HEAD, crontab::entries(&text, &zone, *system))
+        let report = match self {
+            Self::Crontab(args) => args.import()?,
+            Self::Dkron(from) => {
+                let zone = from.zone()?.unwrap_or_else(local_zone);
+                dkron::import(&from.text()?, &zone, super::now())?
             }
-            Self::Dkron { .. } => (dkron::HEAD, dkron::entries(&text, &zone, super::now())?),
+            Self::K8s(from) => {
+                // A cluster's controller manager rarely shares the zone of the machine with kubectl.
+                let zone = from.zone()?.unwrap_or_else(|| zone::UTC.to_owned());
+                k8s::import(&from.text()?, &zone)?
+            }
         };
-        let all = entries.len();
-        let (text, left) =
-            written(&format!("{head}\nTimes that named no zone are {zone}'s."), entries);
-        if left > 0 {
-            out::note(&format!(
-                "note: {left} of {all} entries are not carried over; comments say why"
-            ));
-        }
-        out::raw(text.as_bytes())
+        let Rendered { file, messages } = report.render()?;
+        let written = out::raw(file.as_bytes());
+        messages.iter().for_each(|message| out::note(message));
+        written
     }
 }
 
-/// The entries as one file, and how many of them are comments alone.
-fn written(head: &str, entries: Vec<Entry>) -> (String, usize) {
-    let mut text = comment(head);
-    let mut left = 0;
-    for Entry { source, notes, task } in entries {
-        let document = task
-            .and_then(|task| write::document(&task).map_err(|fault| Failure::from(fault).message));
-        let notes: String = notes.iter().map(|note| comment(note)).collect();
-        match document {
-            Ok(document) => text.push_str(&format!("\n---\n{notes}{document}")),
-            Err(why) => {
-                left += 1;
-                let source = source.lines().map(|line| comment(&format!("  {line}")));
-                let why = comment(&format!("Not carried over: {why}"));
-                text.push_str(&format!("\n{notes}{why}{}", source.collect::<String>()));
+impl FileArgs {
+    fn zone(&self) -> Result<Option<String>, Failure> {
+        let Some(name) = &self.timezone else { return Ok(None) };
+        Ok(Some(zone::canonical_name(&zone::find("timezone", name)?).to_owned()))
+    }
+
+    fn text(&self) -> Result<String, Failure> {
+        input::read_text(&self.file).map_err(Failure::usage)
+    }
+}
+
+impl CrontabArgs {
+    fn import(&self) -> Result<Report, Failure> {
+        let path = &self.from.file;
+        let timezone = self.from.zone()?.unwrap_or_else(local_zone);
+        let bytes = input::read_bytes(path, input::MAX_BYTES).map_err(Failure::usage)?;
+        let text = crontab::decode(bytes)
+            .map_err(|error| Failure::usage(format!("{}: {error}", input::name_of(path))))?;
+        let mut previous = Vec::new();
+        if let Some(file) = &self.keep_ids {
+            let declared = files::read::declared(&files::sources(&[file], false)?)?;
+            previous.extend(declared.into_iter().map(|task| task.spec));
+            if previous.is_empty() {
+                let message = format!("--keep-ids: {} contains no task", input::name_of(file));
+                return Err(Failure::usage(message)
+                    .hint("do not redirect the output to this file: the shell empties it first"));
             }
         }
+        let system = match self.no_system {
+            true => Some(false),
+            false => (self.system || crontab::is_system_path(path)).then_some(true),
+        };
+        let prefix = self.prefix.as_deref().unwrap_or_default();
+        let options = crontab::Options { timezone: &timezone, system, prefix, previous: &previous };
+        crontab::import(&text, &options)
     }
-    (text, left)
 }
 
-/// Each line behind a `#`. YAML ends lines at two characters more than others do.
-fn comment(text: &str) -> String {
-    let line = |line: &str| match line.trim_end() {
-        "" => "#\n".to_owned(),
-        line => format!(
-            "# {}\n",
-            line.replace(
-                |c: char| c.is_control() && c != '\t' || matches!(c, '\u{2028}' | '\u{2029}'),
-                " "
-            )
-        ),
-    };
-    text.lines().map(line).collect()
+fn parse_prefix(text: &str) -> Result<String, String> {
+    match text.len() <= PREFIX_CHARS_MAX && check_id("prefix", text).is_ok() {
+        true => Ok(text.to_owned()),
+        false => Err(format!(
+            "use at most {PREFIX_CHARS_MAX} letters, digits and ._:- characters, starting with a \
+             letter or digit"
+        )),
+    }
 }
 
-/// The zone that this machine's clocks show; UTC where it does not say.
+/// This machine's time zone, or UTC if it is unknown.
 fn local_zone() -> String {
     let named = std::env::var("TZ").ok().map(|name| name.trim_start_matches(':').to_owned());
     let linked = || {

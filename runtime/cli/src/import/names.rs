@@ -1,78 +1,79 @@
-//! Ids for commands that had none: short, telling, and the same each time the same file is read.
+//! Turns the names and labels of other schedulers into valid ids, step names and tags. An id depends
+//! only on the job's own name, never on the other jobs.
 
-use std::collections::BTreeSet;
+use dtask_core::limits::{NAME_CHARS_MAX, STEP_NAME_CHARS_MAX, TAGS_MAX};
+use dtask_core::spec::draft::{check_id, check_name};
+use dtask_proto::v1;
+use xxhash_rust::xxh3::xxh3_64;
 
-/// Programs that run another one: that one names the task.
-const WRAPPERS: [&str; 27] = [
-    "bash", "cd", "chronic", "command", "docker", "env", "exec", "flock", "ionice", "java", "nice",
-    "node", "nohup", "perl", "php", "python", "python3", "root", "ruby", "sh", "sleep", "sudo",
-    "test", "time", "timeout", "zsh", "[",
-];
-/// Longer ones are cut.
-const CHARS_MAX: usize = 40;
+/// The length of the suffix that [`with_hash`] appends: a dash and 8 hex digits.
+const SUFFIX_CHARS: usize = 9;
 
-/// The ids that are taken.
-#[derive(Debug, Default)]
-pub(super) struct Names(BTreeSet<String>);
+/// The id for a job name: the name itself if it is a valid id.
+pub(super) fn id(name: &str) -> String {
+    fit(name, NAME_CHARS_MAX)
+}
 
-impl Names {
-    /// An id made of a text, with a number where others have it already.
-    pub(super) fn of(&mut self, text: &str) -> String {
-        let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-        let id: String = text.chars().map(|c| if fits(c) { c } else { '-' }).collect();
-        let id: String = id.trim_matches(|c: char| !c.is_ascii_alphanumeric()).to_owned();
-        let id: String = id.chars().take(CHARS_MAX).collect();
-        let id = if id.is_empty() { "task".to_owned() } else { id };
-        let numbered = (2..).map(|number| format!("{id}-{number}"));
-        let free = std::iter::once(id.clone()).chain(numbered).find(|id| !self.0.contains(id));
-        let free = free.unwrap_or(id);
-        self.0.insert(free.clone());
-        free
-    }
+/// The step name for a job or container name.
+pub(super) fn step(name: &str) -> String {
+    fit(name, STEP_NAME_CHARS_MAX)
+}
 
-    /// An id for a command of a shell: its first program that does more than to run another.
-    pub(super) fn of_command(&mut self, command: &str) -> String {
-        let words = command.split(|c: char| c.is_whitespace() || ";&|()'\"`".contains(c));
-        let mut skips = false;
-        let mut telling = words.filter(|word| !word.is_empty()).filter_map(|word| {
-            // What `cd` and `test` are told is no program.
-            let argument = std::mem::take(&mut skips);
-            let name = word.rsplit('/').find(|part| !part.is_empty())?;
-            skips = matches!(name, "cd" | "test" | "[" | "-f" | "-x" | "-d" | "-e");
-            let is_program = name.starts_with(|c: char| c.is_ascii_alphabetic());
-            let is_other = word.starts_with('-') || word.contains('=') || word.ends_with(".lock");
-            let skipped = argument || !is_program || is_other || WRAPPERS.contains(&name);
-            (!skipped).then_some(name)
-        });
-        let name = telling.next().unwrap_or("task");
-        let endings = [".sh", ".py", ".pl", ".rb", ".php", ".js"];
-        let bare = endings.iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name);
-        self.of(bare)
+fn fit(name: &str, max: usize) -> String {
+    match name.len() <= max && check_id("id", name).is_ok() {
+        true => name.to_owned(),
+        false => with_hash(&slug(name, max - SUFFIX_CHARS), name),
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Appends a hash of `identity`. Users' ids depend on this function, so its result must not change.
+pub(super) fn with_hash(stem: &str, identity: &str) -> String {
+    format!("{stem}-{:08x}", xxh3_64(identity.as_bytes()) >> 32)
+}
 
-    #[test]
-    fn a_command_is_named_by_what_it_does() {
-        let mut names = Names::default();
-        for (command, id) in [
-            ("/usr/local/bin/backup.sh --all > /dev/null 2>&1", "backup"),
-            ("cd /srv/shop && php artisan schedule:run >> /dev/null", "artisan"),
-            (
-                "test -x /usr/sbin/anacron || { cd / && run-parts --report /etc/cron.daily; }",
-                "run-parts",
-            ),
-            ("flock -n /tmp/a.lock nice -n 10 /opt/index", "index"),
-            ("A=1 /opt/backup", "backup-2"),
-            ("[ -f /etc/x ] && ./sync.py", "sync"),
-            ("$HOME/bin/report", "report"),
-            ("{ :; }", "task"),
-        ] {
-            assert_eq!(names.of_command(command), id, "{command}");
-        }
-        assert_eq!(names.of("Größe: 5"), "Gr--e--5");
+/// At most `max` characters of `text` that form a valid id.
+pub(super) fn slug(text: &str, max: usize) -> String {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '.' | '_'));
+    let joined = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
+    let is_punctuation = |c: char| !c.is_ascii_alphanumeric();
+    let joined = joined.trim_start_matches(is_punctuation);
+    match joined[..joined.len().min(max)].trim_end_matches(is_punctuation) {
+        "" => "task".to_owned(),
+        slug => slug.to_owned(),
+    }
+}
+
+/// Sets the task's display name, or adds a note if the name is not valid.
+pub(super) fn set_name(task: &mut v1::TaskSpec, name: &str, notes: &mut Vec<String>) {
+    match check_name("name", name.trim()) {
+        Ok(()) => name.trim().clone_into(&mut task.name),
+        Err(_) => notes.push(format!(
+            "the name {name:?} is not carried over: a name has at most {NAME_CHARS_MAX} printable \
+             characters"
+        )),
+    }
+}
+
+/// Adds tags to the task, and a note for each one that does not fit.
+pub(super) fn add_tags(
+    task: &mut v1::TaskSpec,
+    tags: impl IntoIterator<Item = (String, String)>,
+    notes: &mut Vec<String>,
+) {
+    for (name, value) in tags {
+        let is_valid = !matches!(name.as_str(), "" | "<<")
+            && !name.contains('=')
+            && check_name("tags", &name).and(check_name("tags", &value)).is_ok();
+        let reason = match task.tags.get(&name) {
+            Some(existing) if *existing == value => continue,
+            Some(_) => "the task already has a tag with that name".to_owned(),
+            None if !is_valid => "its name or value is not valid in a tag".to_owned(),
+            None if task.tags.len() >= TAGS_MAX => format!("a task has at most {TAGS_MAX} tags"),
+            None => {
+                task.tags.insert(name, value);
+                continue;
+            }
+        };
+        notes.push(format!("the label {name:?} is not carried over: {reason}"));
     }
 }

@@ -1,0 +1,137 @@
+//! Assigns ids to crontab entries, which have no names of their own.
+//!
+//! A derived id is a readable name and a hash of the user and the command. The hash is always there:
+//! if it were added only on a collision, a new line could rename an existing job, and two crontabs
+//! could overwrite each other's tasks. The schedule is not hashed, so a job keeps its id, history and
+//! pause when its time changes.
+
+use std::collections::{HashMap, HashSet};
+
+use dtask_proto::v1;
+use dtask_runtime::api::exec;
+
+use super::Options;
+use super::line::Command;
+use crate::import::report::Entry;
+use crate::import::{names, shell};
+
+/// Starts a comment that sets the id of the entry below it.
+const ID_COMMENT: &str = "dtask-id:";
+/// The longest readable part of an id. It leaves space for a prefix and the hash.
+const NAME_CHARS_MAX: usize = 80;
+
+/// What the id of an entry is derived from.
+#[derive(Debug, Default)]
+pub(super) struct Identity {
+    explicit: Option<String>,
+    name: String,
+    command: String,
+}
+
+impl Identity {
+    pub(super) fn new(command: &Command<'_>, comments: &[String]) -> Self {
+        let explicit = comments.iter().rev().find_map(|comment| comment.strip_prefix(ID_COMMENT));
+        let Command { user, text, stdin, .. } = command;
+        let (user, stdin) = (user.unwrap_or_default(), stdin.as_deref().unwrap_or_default());
+        Self {
+            explicit: explicit.map(|id| id.trim().to_owned()),
+            name: names::slug(&shell::describe(text), NAME_CHARS_MAX),
+            command: format!("{user}\n{text}\n{stdin}"),
+        }
+    }
+}
+
+/// Sets the id of every task. Returns the ids of the previous tasks that match no entry.
+pub(super) fn assign<'a>(
+    entries: &mut [Entry],
+    identities: &[Identity],
+    options: &Options<'a>,
+) -> Vec<&'a str> {
+    let mut tasks = Vec::new();
+    for (entry, identity) in entries.iter_mut().zip(identities) {
+        if let Ok(task) = &mut entry.task {
+            task.id = identity.explicit.clone().unwrap_or_default();
+            tasks.push((task, &mut entry.notes, identity));
+        }
+    }
+    let mut taken: HashSet<String> = tasks.iter().map(|(task, ..)| task.id.clone()).collect();
+    // Exact matches go first, so that entries with the same command do not swap ids.
+    for precision in [Precision::Everything, Precision::Schedule, Precision::Command] {
+        let mut available: HashMap<String, Vec<&str>> = HashMap::new();
+        for task in options.previous.iter().rev().filter(|task| !taken.contains(&task.id)) {
+            if let Some(key) = match_key(task, precision) {
+                available.entry(key).or_default().push(&task.id);
+            }
+        }
+        if available.is_empty() {
+            break;
+        }
+        for (task, ..) in tasks.iter_mut().filter(|(task, ..)| task.id.is_empty()) {
+            if let Some(id) =
+                match_key(task, precision).and_then(|it| available.get_mut(&it)?.pop())
+            {
+                id.clone_into(&mut task.id);
+                taken.insert(id.to_owned());
+            }
+        }
+    }
+    let previous = options.previous.iter().map(|task| task.id.as_str());
+    let unmatched = previous.filter(|id| !taken.contains(*id)).collect();
+
+    let derive = |identity: &Identity, extra: &str| {
+        let stem = format!("{}{}", options.prefix, identity.name);
+        names::with_hash(&stem, &format!("{}{extra}", identity.command))
+    };
+    tasks.retain(|(task, ..)| task.id.is_empty());
+    let mut uses: HashMap<String, usize> = HashMap::new();
+    for (.., identity) in &tasks {
+        *uses.entry(derive(identity, "")).or_default() += 1;
+    }
+    let mut copies: HashMap<String, usize> = HashMap::new();
+    for (task, notes, identity) in tasks {
+        task.id = derive(identity, "");
+        if uses[&task.id] == 1 && !taken.contains(&task.id) {
+            continue;
+        }
+        notes.push(format!(
+            "several entries have this command, so the id also depends on the schedule and the \
+             variables. A comment `# {ID_COMMENT} NAME` above an entry sets a fixed id"
+        ));
+        let base = derive(identity, &match_key(task, Precision::Everything).unwrap_or_default());
+        // Only identical entries get here twice, so their order does not matter.
+        let copy = copies.entry(base.clone()).or_default();
+        loop {
+            *copy += 1;
+            task.id = if *copy == 1 { base.clone() } else { format!("{base}-{copy}") };
+            if !taken.contains(&task.id) {
+                break;
+            }
+        }
+    }
+    unmatched
+}
+
+/// How much of two tasks must be equal for them to be the same job.
+#[derive(Clone, Copy)]
+enum Precision {
+    Everything,
+    Schedule,
+    Command,
+}
+
+/// A text that is equal for two tasks if they are the same job.
+fn match_key(task: &v1::TaskSpec, precision: Precision) -> Option<String> {
+    let payload = exec::parse(&task.payload).ok()?;
+    let mut key =
+        format!("{}\n{}", payload.argv.last()?, payload.stdin.unwrap_or_default().trim_end());
+    if matches!(precision, Precision::Everything | Precision::Schedule) {
+        key += &format!("\n{}", task.cron_expr);
+    }
+    if matches!(precision, Precision::Everything) {
+        // DTask 0.1.0 did not set SHELL.
+        let env = payload.env.iter().filter(|(name, _)| *name != "SHELL");
+        key.extend(env.map(|(name, value)| format!("\n{name}={value}")));
+        key += &format!("\n{}", if task.timezone.is_empty() { "UTC" } else { &task.timezone });
+    }
+    Some(key)
+}

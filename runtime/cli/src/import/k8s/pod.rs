@@ -1,0 +1,155 @@
+//! Converts the pod of a CronJob. One container becomes an `exec` task, and several become steps.
+
+use dtask_core::limits::PAYLOAD_BYTES_MAX;
+use dtask_proto::v1;
+use dtask_runtime::api::exec::EXEC;
+use serde_json::{Value, json};
+
+use super::variables::Variables;
+use crate::import::fields::Fields;
+use crate::import::{names, shell};
+
+/// Sets the task's payload or steps.
+///
+/// # Errors
+/// The reason why the CronJob cannot be carried over.
+pub(super) fn read(
+    mut pod: Fields,
+    task: &mut v1::TaskSpec,
+    notes: &mut Vec<String>,
+) -> Result<(), String> {
+    let mut steps: Vec<v1::Step> = Vec::new();
+    let mut budget = PAYLOAD_BYTES_MAX;
+    let mut after = Vec::new();
+    for mut container in pod.objects("initContainers")? {
+        if container.text("restartPolicy")? == "Always" {
+            let name = container.text("name")?;
+            notes.push(format!("the sidecar container {name} is not carried over"));
+            continue;
+        }
+        let step = read_container(container, after, &mut budget, notes)?;
+        after = vec![step.name.clone()];
+        steps.push(step);
+    }
+    let containers = pod.objects("containers")?;
+    if containers.is_empty() {
+        return Err(format!("`{}` is missing", pod.path("containers")));
+    }
+    for container in containers {
+        steps.push(read_container(container, after.clone(), &mut budget, notes)?);
+    }
+    // Under both valid policies, `backoffLimit` decides how often a failure is retried.
+    match pod.text("restartPolicy")?.as_str() {
+        "" | "Never" | "OnFailure" => {}
+        other => notes.push(format!("`restartPolicy: {other}` is not carried over")),
+    }
+    pod.finish(notes);
+    if let [step] = &steps[..] {
+        (task.r#type, task.payload) = (step.r#type.clone(), step.payload.clone());
+        return Ok(());
+    }
+    notes.push(
+        "the containers are imported as steps: init containers in order, then the others in \
+         parallel. Steps can run on different workers, share neither files nor localhost, and are \
+         retried separately"
+            .to_owned(),
+    );
+    task.steps = steps;
+    Ok(())
+}
+
+fn read_container(
+    mut container: Fields,
+    after: Vec<String>,
+    budget: &mut usize,
+    notes: &mut Vec<String>,
+) -> Result<v1::Step, String> {
+    let (name, image) = (container.text("name")?, container.text("image")?);
+    let mut argv = container.texts("command")?;
+    if argv.is_empty() {
+        return Err(format!(
+            "the container {name} has no `command`, so it runs the entrypoint of the image {image}, \
+             which the manifest does not show. Add that entrypoint as `command` and import again"
+        ));
+    }
+    argv.extend(container.texts("args")?);
+    notes.push(format!(
+        "the `image` {image} is not carried over: the worker needs its programs, files and \
+         environment variables"
+    ));
+    if shell::leaves_background_work(&argv) {
+        notes.push(shell::BACKGROUND_NOTE.to_owned());
+    }
+    let variables = read_variables(&mut container, budget, notes)?;
+    let (argv, env) = variables.command(&argv, notes)?;
+    let mut payload = json!({ "argv": argv });
+    if !env.is_empty() {
+        payload["env"] = env.into();
+    }
+    let directory = container.text("workingDir")?;
+    if !directory.is_empty() {
+        payload["cwd"] = directory.into();
+    }
+    for mut mount in container.objects("volumeMounts")? {
+        let (volume, path) = (mount.text("name")?, mount.text("mountPath")?);
+        notes.push(format!(
+            "`volumeMounts` is not carried over: {path} is the worker's own path, not the volume \
+             {volume}"
+        ));
+    }
+    container.finish(notes);
+    Ok(v1::Step {
+        name: names::step(&name),
+        after,
+        r#type: EXEC.to_owned(),
+        payload: payload.to_string().into(),
+        ..v1::Step::default()
+    })
+}
+
+fn read_variables<'a>(
+    container: &mut Fields,
+    budget: &'a mut usize,
+    notes: &mut Vec<String>,
+) -> Result<Variables<'a>, String> {
+    let sources = container.take("envFrom");
+    let sources = match &sources {
+        Value::Null => &[],
+        Value::Array(sources) => sources.as_slice(),
+        _ => return Err(format!("`{}` must be a list", container.path("envFrom"))),
+    };
+    for source in sources {
+        notes.push(format!(
+            "`envFrom` ({}) is not carried over: set its variables on the worker and name each in \
+             `dtask work --pass-env`",
+            describe_source(source)
+        ));
+    }
+    let mut variables = Variables::new(!sources.is_empty(), budget);
+    for mut variable in container.objects("env")? {
+        let (name, value) = (variable.text("name")?, variable.text("value")?);
+        let source = variable.take("valueFrom");
+        if source.is_null() || !value.is_empty() {
+            variables.define(name, &value)?;
+        } else {
+            notes.push(format!(
+                "`valueFrom` of the variable {name} ({}) is not carried over: set it on the worker \
+                 and pass `dtask work --pass-env {name}`",
+                describe_source(&source)
+            ));
+            variables.define_external(name)?;
+        }
+        variable.finish(notes);
+    }
+    Ok(variables)
+}
+
+/// Names a reference, such as `secretKeyRef database`.
+fn describe_source(source: &Value) -> String {
+    let mut references = source.as_object().into_iter().flatten();
+    let Some((kind, target)) = references.find(|(_, target)| target.is_object()) else {
+        return "unknown source".to_owned();
+    };
+    let name = ["name", "fieldPath", "resource"].iter().find_map(|key| target[key].as_str());
+    format!("{kind} {}", name.unwrap_or("without a name"))
+}

@@ -1,0 +1,188 @@
+//! Tests of `dtask import k8s`, from the manifests to the task file and the notes.
+
+use serde_json::json;
+
+use super::*;
+use crate::import::report::Imported;
+
+const REPORT: &str = r#"
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: report, namespace: shop, labels: {team: mail}, uid: "1"}
+spec:
+  schedule: "30 2 * * 1-5"
+  timeZone: Europe/Paris
+  concurrencyPolicy: Replace
+  startingDeadlineSeconds: 300
+  suspend: yes
+  successfulJobsHistoryLimit: 0
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: 600
+      parallelism: 3
+      template:
+        spec:
+          restartPolicy: OnFailure
+          volumes: [{name: data, emptyDir: {}}]
+          containers:
+            - name: main
+              image: shop/report:1
+              command: [report]
+              args: ["$(URL)", "$$(URL)", "$(date) $$ $(", "$(LATER)"]
+              workingDir: /srv
+              volumeMounts: [{name: data, mountPath: /data}]
+              newField: false
+              env:
+                - {name: HOST, value: db}
+                - {name: URL, value: "pg://$(HOST)/$(LATER)"}
+                - {name: LATER, value: x}
+                - {name: API_TOKEN, value: s3cret}
+                - {name: PASSWORD, valueFrom: {secretKeyRef: {name: database, key: password}}}
+"#;
+
+#[track_caller]
+fn run(text: &str) -> Imported {
+    Imported::new(import(text, "UTC"))
+}
+
+fn cron_job(name: &str, pod: Value) -> Value {
+    json!({
+        "apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": name},
+        "spec": {"schedule": "@hourly", "jobTemplate": {"spec": {"template": {"spec": pod}}}},
+    })
+}
+
+fn container(name: &str) -> Value {
+    json!({"name": name, "image": "busybox", "command": ["echo", name]})
+}
+
+#[test]
+fn cron_job_becomes_a_task_with_the_behavior_of_kubernetes() {
+    let expected = json!({
+        "id": "shop:report", "paused": true, "tags": {"namespace": "shop", "team": "mail"},
+        "cron_expr": "30 2 * * 1-5", "timezone": "Europe/Paris", "dst_gap": "skip",
+        "dst_fold": "both", "catch_up": "5m", "overlap": "cancel_running", "type": "exec",
+        "max_retries": 2, "backoff_base": "10s", "backoff_max": "6m", "timeout": "10m",
+        "deadline": "10m",
+        "payload": {
+            "argv": ["report", "pg://db/$(LATER)", "$(URL)", "$(date) $ $(", "x"],
+            "env": {"HOST": "db", "URL": "pg://db/$(LATER)", "LATER": "x", "API_TOKEN": "s3cret"},
+            "cwd": "/srv",
+        },
+    });
+    assert_eq!(run(REPORT).tasks, [expected]);
+}
+
+#[test]
+fn every_field_that_is_not_carried_over_is_reported() {
+    run(REPORT).assert_reports(&[
+        "`image` shop/report:1 is not",
+        "`spec.successfulJobsHistoryLimit` is not",
+        "parallelism` (3) is not",
+        "template.spec.volumes` is not",
+        "containers[0].newField` is not",
+        "/data is the worker's own path",
+        "PASSWORD (secretKeyRef database) is not",
+        "the variable API_TOKEN seems to contain a secret",
+    ]);
+}
+
+#[test]
+fn lists_documents_and_json_give_the_same_tasks() {
+    let [a, b] = ["a", "b"].map(|name| cron_job(name, json!({"containers": [container(name)]})));
+    let secret = json!({"kind": "Secret", "metadata": {"name": "database"}});
+    let documents = run(&format!("---\n{a}\n---\n# empty\n---\n{secret}\n---\n{b}\n"));
+    assert_eq!(documents.ids(), ["a", "b"]);
+    assert_eq!(
+        (&documents.tasks[0]["max_retries"], &documents.tasks[0]["overlap"]),
+        (&json!(6), &json!("allow"))
+    );
+    documents.assert_reports(&["Secret database", "the schedule uses UTC"]);
+
+    let mut untyped = [a.clone(), b.clone()];
+    untyped.iter_mut().for_each(|item| item["kind"] = Value::Null);
+    for text in [
+        json!({"kind": "List", "items": [a, b]}).to_string(),
+        json!({"kind": "CronJobList", "items": untyped}).to_string(),
+        format!("{a}\n{b}"),
+    ] {
+        assert_eq!(run(&text).tasks, documents.tasks, "{text}");
+    }
+}
+
+#[test]
+fn container_without_a_command_is_not_carried_over() {
+    let args_only = json!({"name": "main", "image": "cleaner", "args": ["rm", "-r", "/data"]});
+    let imported = run(&format!(
+        "{}{}",
+        cron_job("a", json!({"containers": [args_only]})),
+        cron_job("b", json!({"initContainers": [args_only], "containers": [container("b")]})),
+    ));
+    assert!(imported.tasks.is_empty(), "{}", imported.file);
+    imported.assert_reports(&["a, b: not carried over", "entrypoint of the image cleaner"]);
+}
+
+#[test]
+fn several_containers_become_steps() {
+    let sidecar = json!({"name": "proxy", "restartPolicy": "Always"});
+    let pod = json!({
+        "initContainers": [container("first"), sidecar, container("second")],
+        "containers": [container("left"), container("right")],
+    });
+    let imported = run(&cron_job("a", pod).to_string());
+    let steps = imported.tasks[0]["steps"].as_array().expect("steps").iter();
+    let expected = json!([
+        ["first", null],
+        ["second", ["first"]],
+        ["left", ["second"]],
+        ["right", ["second"]]
+    ]);
+    assert_eq!(steps.map(|step| json!([step["name"], step["after"]])).collect::<Value>(), expected);
+    imported.assert_reports(&["sidecar container proxy"]);
+}
+
+#[test]
+fn external_variable_is_read_from_the_worker_at_run_time() {
+    let main = json!({
+        "name": "main", "image": "busybox",
+        "command": ["sh", "-c", "printf '%s|' \"$URL\" \"$@\"", "sh", "it's $(PASS)", "", "$(USER_ID)"],
+        "envFrom": [{"configMapRef": {"name": "settings"}}],
+        "env": [
+            {"name": "PASS", "valueFrom": {"secretKeyRef": {"name": "db", "key": "pass"}}},
+            {"name": "URL", "value": "pg://app:$(PASS)@db"},
+        ],
+    });
+    let imported = run(&cron_job("a", json!({"containers": [main]})).to_string());
+    let script = imported.tasks[0]["payload"]["argv"][2].as_str().expect("a script");
+    let mut shell = std::process::Command::new("/bin/sh");
+    shell.args(["-c", script]).env("USER_ID", "7").env_remove("PASS");
+    assert!(!shell.output().expect("the shell runs").status.success());
+    let output = shell.env("PASS", "a $b").output().expect("the shell runs");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "pg://app:a $b@db|it's a $b||7|");
+}
+
+#[test]
+fn exponential_expansion_is_refused() {
+    let mut env = vec![json!({"name": "A", "value": "x"})];
+    env.resize(64, json!({"name": "A", "value": "$(A)$(A)"}));
+    let main = json!({"name": "main", "command": ["true"], "env": env});
+    run(&cron_job("a", json!({"containers": [main]})).to_string())
+        .assert_reports(&["more than 1 MiB"]);
+}
+
+#[test]
+fn input_without_a_cron_job_is_an_error() {
+    let deep = "[".repeat(100_000);
+    for (text, message) in [
+        (r#"{"kind":"Status","message":"Unauthorized"}"#, "but the error \"Unauthorized\""),
+        ("kind: Deployment", "no CronJob"),
+        ("", "no CronJob"),
+        ("a: [", "cannot read the manifests"),
+        (&deep, "64"),
+    ] {
+        let failure = import(text, "UTC").expect_err(message);
+        assert!(failure.message.contains(message), "{failure}");
+    }
+    assert_eq!(run("kind: List\nitems: []\n").stderr, "read 0 entries, wrote 0 tasks");
+}

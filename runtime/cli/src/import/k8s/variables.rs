@@ -1,0 +1,149 @@
+//! Expands `$(NAME)` in a container's command and environment, as the kubelet does.
+//!
+//! The value of an *external* variable, which comes from `valueFrom` or `envFrom`, is not in the
+//! manifest. A command that refers to one is wrapped in a shell script that takes the value from the
+//! worker's environment, and fails if it is unset.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value};
+
+/// Encloses the name of an external variable in expanded text. No valid argument contains it.
+const MARK: char = '\0';
+
+/// The variables of a container that are defined so far.
+#[derive(Debug)]
+pub(super) struct Variables<'a> {
+    values: BTreeMap<String, String>,
+    has_env_from: bool,
+    /// The bytes that expansions may still produce. Each variable can double the size of the last.
+    budget: &'a mut usize,
+}
+
+impl<'a> Variables<'a> {
+    pub(super) fn new(has_env_from: bool, budget: &'a mut usize) -> Self {
+        Self { values: BTreeMap::new(), has_env_from, budget }
+    }
+
+    /// Defines a variable. Its value can refer to those defined before it.
+    pub(super) fn define(&mut self, name: String, value: &str) -> Result<(), String> {
+        let value = self.expand(value)?;
+        self.values.insert(name, value);
+        Ok(())
+    }
+
+    /// Defines a variable whose value is only known at run time.
+    pub(super) fn define_external(&mut self, name: String) -> Result<(), String> {
+        check_text(&name)?;
+        let reference = external(&name);
+        self.values.insert(name, reference);
+        Ok(())
+    }
+
+    /// Returns the `argv` and `env` of the payload.
+    pub(super) fn command(
+        mut self,
+        argv: &[String],
+        notes: &mut Vec<String>,
+    ) -> Result<(Vec<String>, Map<String, Value>), String> {
+        let argv = argv.iter().map(|word| self.expand(word)).collect::<Result<Vec<_>, _>>()?;
+        let mut env = Map::new();
+        let mut exports = Vec::new();
+        for (name, value) in self.values {
+            if !value.contains(MARK) {
+                env.insert(name, value.into());
+            } else if value != external(&name) {
+                exports.push(format!("{}={}", shell_name(&name)?, shell_word(&value)?));
+            }
+        }
+        if exports.is_empty() && !argv.iter().any(|word| word.contains(MARK)) {
+            return Ok((argv, env));
+        }
+        notes.push(
+            "the container uses `$(NAME)` for a variable from `valueFrom` or `envFrom`, so the command \
+             is wrapped in a shell that reads it from the worker's environment and fails if it is unset"
+                .to_owned(),
+        );
+        let words = argv.iter().map(|word| shell_word(word)).collect::<Result<Vec<_>, _>>()?;
+        let (words, exports) = (words.join(" "), exports.join(" "));
+        let script = match exports.is_empty() {
+            true => format!("exec {words}"),
+            // The arguments are expanded before `export` changes any variable.
+            false => format!("set -- {words}; export {exports}; exec \"$@\""),
+        };
+        Ok((vec!["/bin/sh".to_owned(), "-c".to_owned(), script], env))
+    }
+
+    /// `$$` is a dollar sign, and a reference to an undefined variable stays as it is.
+    fn expand(&mut self, text: &str) -> Result<String, String> {
+        check_text(text)?;
+        let mut expanded = String::new();
+        // Keeps a text with many `$(` and no `)` from being searched again for each.
+        let after_last_close = text.len() - text.rfind(')').unwrap_or(0);
+        let mut rest = text;
+        while let Some((before, after)) = rest.split_once('$') {
+            expanded += before;
+            let reference = after.strip_prefix('(').filter(|it| it.len() >= after_last_close);
+            if let Some((name, after)) = reference.and_then(|it| it.split_once(')')) {
+                match self.values.get(name) {
+                    Some(value) => expanded += value,
+                    None if self.may_be_external(name) => expanded += &external(name),
+                    None => expanded += &format!("$({name})"),
+                }
+                rest = after;
+            } else {
+                expanded.push('$');
+                rest = after.strip_prefix('$').unwrap_or(after);
+            }
+            if expanded.len() > *self.budget {
+                break;
+            }
+        }
+        expanded += rest;
+        *self.budget = (self.budget.checked_sub(expanded.len()))
+            .ok_or("its commands and variables expand to more than 1 MiB")?;
+        Ok(expanded)
+    }
+
+    /// With `envFrom`, an uppercase name is probably one of its variables, while `$(date)` is a
+    /// command substitution that is meant for the shell.
+    fn may_be_external(&self, name: &str) -> bool {
+        self.has_env_from
+            && shell_name(name).is_ok()
+            && !name.contains(|c: char| c.is_ascii_lowercase())
+    }
+}
+
+fn check_text(text: &str) -> Result<(), String> {
+    match text.contains(MARK) {
+        true => Err("its command or environment contains a NUL character".to_owned()),
+        false => Ok(()),
+    }
+}
+
+fn external(name: &str) -> String {
+    format!("{MARK}{name}{MARK}")
+}
+
+fn shell_name(name: &str) -> Result<&str, String> {
+    let is_valid = name.starts_with(|c: char| !c.is_ascii_digit())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    is_valid.then_some(name).ok_or_else(|| {
+        format!(
+            "the variable {name:?} is only known at run time, and a shell cannot read that name"
+        )
+    })
+}
+
+/// Quotes expanded text as one shell word.
+fn shell_word(text: &str) -> Result<String, String> {
+    let mut word = String::new();
+    for (index, part) in text.split(MARK).enumerate() {
+        if index % 2 == 1 {
+            word += &format!("\"${{{}?}}\"", shell_name(part)?);
+        } else if !part.is_empty() || text.is_empty() {
+            word += &format!("'{}'", part.replace('\'', r"'\''"));
+        }
+    }
+    Ok(word)
+}

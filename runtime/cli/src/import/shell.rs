@@ -1,0 +1,251 @@
+//! Inspects a shell command line: what to call it, and whether it leaves processes running. This is
+//! a heuristic for ids and notes. The command itself is always copied unchanged.
+
+use std::mem::take;
+
+/// Commands that only prepare for the real one.
+const PREPARATIONS: &str = ". : [ [[ cd command export false fi for mkdir pgrep pushd set shopt \
+    sleep source test true ulimit umask which";
+/// Programs and keywords that run the command in their arguments.
+const WRAPPERS: &str = "! { } bash bundle chronic cronic dash do else env exec flock if ionice java \
+    nice node nohup npx perl php pipenv poetry python ruby run run-one setsid sh sudo then time \
+    timeout uv zsh";
+/// Programs whose subcommand describes the job better than their own name.
+const DISPATCHERS: &str = "artisan console django-admin drush flask manage occ rails rake";
+/// Other programs that often start a crontab command.
+const COMMON_PROGRAMS: &str = "aws cat certbot chmod chown cp curl date df docker du echo find git \
+    gzip kubectl logger logrotate ls mail make mv mysql mysqldump npm pg_dump printf psql rclone \
+    restic rm rsync run-parts scp service ssh su systemctl tar touch wget yarn";
+/// Programs that detach a process from the command.
+const DETACHERS: &str = "daemonize disown nohup setsid start-stop-daemon";
+/// How many levels of `sh -c '…'` are inspected.
+const DEPTH_MAX: usize = 3;
+
+/// The note for a command that leaves processes running.
+pub(super) const BACKGROUND_NOTE: &str = "the command may leave work running in the background (`&`, \
+    `nohup` or similar). After the command exits, the worker waits for leftover child processes \
+    (`dtask work --child-grace`, 10s by default), then kills them and records that in the attempt. \
+    Run the work in the foreground, or end the command with `wait`";
+
+fn is_in(list: &str, word: &str) -> bool {
+    list.split(' ').any(|item| item == word)
+}
+
+/// A simple command without its redirections.
+#[derive(Debug, Default)]
+struct Command {
+    words: Vec<String>,
+    in_background: bool,
+}
+
+#[derive(Default)]
+struct Splitter {
+    commands: Vec<Command>,
+    words: Vec<String>,
+    word: String,
+    /// The next word is the target of a redirection.
+    redirects: bool,
+}
+
+impl Splitter {
+    fn end_word(&mut self) {
+        let word = take(&mut self.word);
+        if !word.is_empty() && !take(&mut self.redirects) {
+            self.words.push(word);
+        }
+    }
+
+    fn end_command(&mut self, in_background: bool) {
+        self.end_word();
+        self.redirects = false;
+        self.commands.push(Command { words: take(&mut self.words), in_background });
+    }
+}
+
+/// Splits a command line into simple commands. In bash `&>` is a redirection, but a POSIX shell such
+/// as dash reads it as `&` followed by `>`.
+fn split(line: &str, is_posix: bool) -> Vec<Command> {
+    let mut splitter = Splitter::default();
+    let mut chars = line.chars().peekable();
+    while let Some(c) = chars.next() {
+        match c {
+            '\\' => splitter.word.extend(chars.next().filter(|c| *c != '\n')),
+            '\'' | '"' | '`' => {
+                while let Some(inner) = chars.next().filter(|inner| *inner != c) {
+                    let escaped = if inner == '\\' && c != '\'' { chars.next() } else { None };
+                    splitter.word.push(escaped.unwrap_or(inner));
+                }
+            }
+            '$' if chars.peek() == Some(&'(') => {
+                splitter.word.push('$');
+                let mut depth = 0;
+                for inner in chars.by_ref() {
+                    depth += i32::from(inner == '(') - i32::from(inner == ')');
+                    if depth == 0 {
+                        break;
+                    }
+                }
+            }
+            '#' if splitter.word.is_empty() => while chars.next_if(|c| *c != '\n').is_some() {},
+            // The shell does not wait for a process substitution.
+            '>' if chars.peek() == Some(&'(') => splitter.end_command(true),
+            '<' | '>' => {
+                if splitter.word.bytes().all(|byte| byte.is_ascii_digit()) {
+                    splitter.word.clear();
+                }
+                splitter.end_word();
+                chars.next_if(|c| matches!(c, '&' | '|'));
+                splitter.redirects = true;
+            }
+            '&' if !is_posix && chars.peek() == Some(&'>') => splitter.end_word(),
+            '&' => splitter.end_command(chars.next_if_eq(&'&').is_none()),
+            '|' => {
+                chars.next_if_eq(&'&');
+                splitter.end_command(false);
+            }
+            ';' | '(' | ')' | '\n' => splitter.end_command(false),
+            c if c.is_whitespace() => splitter.end_word(),
+            c => splitter.word.push(c),
+        }
+    }
+    splitter.end_command(false);
+    splitter.commands
+}
+
+/// A program's name without its directory, script extension or version.
+fn program(word: &str) -> &str {
+    let name = word.rsplit('/').find(|part| !part.is_empty()).unwrap_or_default();
+    let unversioned = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+    if is_in(WRAPPERS, unversioned) {
+        return unversioned;
+    }
+    let extensions = [".sh", ".py", ".pl", ".rb", ".php", ".js", ".jar"];
+    extensions.iter().find_map(|extension| name.strip_suffix(extension)).unwrap_or(name)
+}
+
+/// Whether a word is a well-known program or shell keyword, and so probably not a user name.
+pub(super) fn is_known_program(word: &str) -> bool {
+    let lists = [PREPARATIONS, WRAPPERS, DISPATCHERS, COMMON_PROGRAMS];
+    lists.iter().any(|list| is_in(list, program(word)))
+}
+
+/// The script in `sh -c SCRIPT` and similar commands.
+fn inner_script(words: &[String]) -> Option<&str> {
+    let runs_scripts = |word: &String| is_in("ash bash dash flock ksh sh su zsh", program(word));
+    let is_option =
+        |word: &str| word.starts_with('-') && !word.starts_with("--") && word.contains('c');
+    let start = words.iter().position(runs_scripts)?;
+    words[start..].windows(2).find(|pair| is_option(&pair[0])).map(|pair| pair[1].as_str())
+}
+
+/// Whether the program with these arguments may leave processes running after it exits.
+pub(super) fn leaves_background_work(argv: &[String]) -> bool {
+    detaches(argv, 0)
+}
+
+fn detaches(words: &[String], depth: usize) -> bool {
+    let runs = |list: &str| words.iter().any(|word| is_in(list, program(word)));
+    let has_detach_option = || words.iter().any(|word| word.starts_with("-d"));
+    if runs(DETACHERS) || runs("screen tmux") && has_detach_option() {
+        return true;
+    }
+    let Some(script) = inner_script(words).filter(|_| depth < DEPTH_MAX) else { return false };
+    let mut running = false;
+    for command in split(script, !runs("bash zsh")) {
+        if command.words == ["wait"] {
+            running = false;
+        }
+        running |= command.in_background || detaches(&command.words, depth + 1);
+    }
+    running
+}
+
+/// A short name for what a command line does, such as `backup` or `purge_accounts`.
+pub(super) fn describe(line: &str) -> String {
+    describe_script(line, 0).unwrap_or_else(|| "task".to_owned())
+}
+
+fn describe_script(script: &str, depth: usize) -> Option<String> {
+    split(script, false).iter().find_map(|command| describe_command(&command.words, depth))
+}
+
+fn describe_command(words: &[String], depth: usize) -> Option<String> {
+    if let Some(script) = inner_script(words).filter(|_| depth < DEPTH_MAX) {
+        return describe_script(script, depth + 1);
+    }
+    let is_subcommand = |word: &&String| {
+        word.starts_with(|c: char| c.is_ascii_lowercase())
+            && word.chars().all(|c| c.is_ascii_alphabetic() || matches!(c, '_' | '-' | ':'))
+    };
+    let mut rest = words.iter();
+    let name = loop {
+        let word = rest.next()?;
+        let name = program(word);
+        if matches!(word.as_str(), "-u" | "-e") {
+            // A user name, or an inline script.
+            rest.next();
+        } else if name == "flock" {
+            rest.find(|word| word.contains(['/', '.']));
+        } else if is_in(PREPARATIONS, name) {
+            return None;
+        } else if !word.starts_with('-')
+            && !word.contains('=')
+            && name.starts_with(char::is_alphabetic)
+            && !is_in(WRAPPERS, name)
+        {
+            break name;
+        }
+    };
+    let dispatched = words.iter().skip_while(|word| !is_in(DISPATCHERS, program(word))).skip(1);
+    if let Some(subcommand) = dispatched.into_iter().find(is_subcommand) {
+        return Some(subcommand.clone());
+    }
+    Some(match rest.next().filter(is_subcommand) {
+        Some(subcommand) => format!("{name}-{subcommand}"),
+        None => name.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_is_named_after_its_main_program_or_subcommand() {
+        for (command, name) in [
+            ("/usr/local/bin/backup.sh --all > /dev/null 2>&1", "backup"),
+            ("cd /srv/shop && python3 manage.py purge_accounts", "purge_accounts"),
+            ("docker exec app php artisan schedule:run >> /dev/null", "schedule:run"),
+            ("/bin/bash -l -c 'cd /app && bundle exec rake db:vacuum'", "db:vacuum"),
+            ("test -x /usr/sbin/anacron || { cd / && run-parts --report /etc/d; }", "run-parts"),
+            ("flock -n /tmp/a nice -n 10 /opt/index", "index"),
+            ("sudo -u app /usr/bin/python3.12 -m reports.daily", "reports.daily"),
+            ("sleep $((RANDOM % 60)); A=1 certbot renew -q", "certbot-renew"),
+            ("[ -f /etc/x ] && ./sync.py", "sync"),
+            ("$HOME/bin/report", "report"),
+            ("{ :; }", "task"),
+        ] {
+            assert_eq!(describe(command), name, "{command}");
+        }
+    }
+
+    #[test]
+    fn background_work_is_detected() {
+        for (shell, command, expected) in [
+            ("sh", "(sleep 2; touch sent) > /dev/null 2>&1 &", true),
+            ("sh", "a & b", true),
+            ("sh", "nohup ./serve", true),
+            ("sh", "screen -dmS job ./job", true),
+            ("sh", "su app -c './job &'", true),
+            ("sh", "./job &> /dev/null", true),
+            ("bash", "./job &> /dev/null", false),
+            ("bash", "seq 9 | tee >(gzip > a.gz)", true),
+            ("sh", "a & b & wait", false),
+            ("sh", "a && b >&2 2>&1 || c # d &", false),
+            ("sh", r"curl 'http://host/?a&b' c\&d $((1 & 2))", false),
+        ] {
+            let argv = [shell, "-c", command].map(str::to_owned);
+            assert_eq!(leaves_background_work(&argv), expected, "{shell}: {command}");
+        }
+    }
+}
