@@ -1,0 +1,255 @@
+//! Replays log entries that release a33e213 wrote, with the results that they had in that release.
+//!
+//! The nodes of a stopped cluster have snapshots at different indexes, and their last entries may
+//! not be committed yet. Replicas therefore stay identical only if converting a snapshot and
+//! replaying the entries before it give the same state. Level 1 of `apply` differs from a33e213 in
+//! a few decisions, so a converted entry carries a marker, and this module undoes each difference.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{Changes, EntryProfiles};
+use crate::cursor::{Cursor, DecodeError, Put};
+use crate::member::FIRST;
+use crate::spec::AttemptOutcome;
+use crate::state::command::codec::read_command;
+use crate::state::command::entry::{EntryRef, Head};
+use crate::state::index::table::id_hash;
+use crate::state::rows::meta::Dropped;
+use crate::state::rows::record::{Body, flag};
+use crate::state::view::RunCause;
+use crate::state::{Applied, Close, Command, Refusal, State};
+
+/// The marker, stored in place of the entry's feature level. Earlier releases halt at a level that
+/// they do not know, so none of them can apply a converted entry by the wrong rules.
+const MARKER: u32 = 0x0a33_e213;
+
+/// Tags of the two commands whose encoding changed after a33e213.
+const SET_ADDRESSES: u8 = 12;
+const AGAIN: u8 = 14;
+
+/// Returns whether `entry` is a converted entry of a33e213.
+pub(super) fn is_converted(entry: &[u8]) -> bool {
+    Head::of(entry) == Some(Head { version: Head::VERSION, level: MARKER })
+}
+
+impl State {
+    /// Converts the data of a log entry of a33e213. The result depends on `entry` alone, so all
+    /// nodes convert the same entry to the same bytes.
+    pub fn convert_legacy_entry(entry: &[u8]) -> Bytes {
+        // a33e213 treated an entry that it could not parse like an empty one.
+        convert_entry(entry).map(Bytes::from).unwrap_or_default()
+    }
+
+    /// Applies a converted entry. The steps are those of `apply` in a33e213.
+    pub(super) fn apply_legacy(&mut self, index: u64, data: &[u8], changes: &mut Changes) {
+        let entry = EntryRef::parse(data).ok();
+        self.meta.at = self.meta.at.max(entry.as_ref().map_or(self.meta.at, EntryRef::at));
+        self.meta.applied = index;
+        let newest = self.outbox.newest();
+        self.wake(changes);
+        self.forget_ended();
+        if let Some(entry) = &entry {
+            let mut table = EntryProfiles::new(entry.profile_bytes());
+            self.ignores_quotas = true;
+            for command in entry.commands() {
+                let answer = match command {
+                    Ok(command) => self.apply_legacy_command(command, &mut table, newest, changes),
+                    Err(_) => Applied::Refused(Refusal::Malformed),
+                };
+                changes.answers.push(answer);
+            }
+            self.ignores_quotas = false;
+            self.release_table(table);
+        }
+        for slot in self.dirty.clone() {
+            if self.slab.at(slot).is_some_and(|record| record.has(flag::TOUCHED)) {
+                self.normalize_legacy_record(slot);
+            }
+        }
+        self.settle();
+    }
+
+    fn apply_legacy_command(
+        &mut self,
+        mut command: Command<'_>,
+        table: &mut EntryProfiles<'_>,
+        newest: u64,
+        changes: &mut Changes,
+    ) -> Applied {
+        match &mut command {
+            // The id of a deleted task stayed reserved.
+            Command::Create(create) if self.is_reserved(create.id) => {
+                return Applied::Refused(Refusal::IdConflict);
+            }
+            Command::Close(close) if close.outcome == AttemptOutcome::Interrupted => {
+                return self.requeue_at_back(close, changes).unwrap_or_else(Applied::Refused);
+            }
+            // With `overlap: skip`, every unfinished run caused a skip, also a manual one.
+            Command::Fire(fire) if self.has_exclusive_run(fire.target.slot.0) => {
+                fire.skip = fire.skip.or(Some("overlap"));
+            }
+            // A manual run never waited for the other runs of its task.
+            Command::Trigger { rerun, .. } | Command::Again { rerun, .. } => rerun.beside = true,
+            Command::HistoryStored { epoch, through } => {
+                // No other database could take over, not even an empty one.
+                if *epoch != 0 && self.meta.epoch != 0 && self.meta.epoch != *epoch {
+                    return Applied::Refused(Refusal::Stale);
+                }
+                // The counters started again from zero after each gap.
+                if (self.outbox.stored()..=newest).contains(through) {
+                    self.meta.dropped = Dropped::default();
+                }
+            }
+            _ => {}
+        }
+        let answer = self.apply_command(&command, table, newest, changes);
+        if let Command::Again { past, .. } | Command::DeletePast { past, .. } = &command {
+            self.forget_first_spec(past.id);
+        }
+        answer
+    }
+
+    fn is_reserved(&self, id: &str) -> bool {
+        self.slot_of(id.as_bytes()).is_some()
+            || self.ids.ended(id_hash(self.key, id.as_bytes())).is_some()
+    }
+
+    /// Returns whether the task in `slot` forbids overlapping runs and has an unfinished one.
+    fn has_exclusive_run(&self, slot: u32) -> bool {
+        self.schedules.at(slot).is_some_and(|task| !task.allows_overlap() && !task.live.is_empty())
+    }
+
+    /// Closes an interrupted attempt. Its run goes to the back of the queue, without a backoff.
+    fn requeue_at_back(
+        &mut self,
+        close: &Close<'_>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let sequence = self.meta.next_sequence;
+        let answer = self.close(close, changes)?;
+        if let Applied::Closed { target, retried: true, .. } = answer {
+            self.unlink(target.slot.0);
+            self.meta.next_sequence = sequence;
+            self.admit(target.slot.0, None, changes);
+        }
+        Ok(answer)
+    }
+
+    /// A task that was loaded from history kept no hash of its original spec.
+    fn forget_first_spec(&mut self, id: &str) {
+        let Some(slot) = self.slot_of(id.as_bytes()) else { return };
+        if self.extras.contains_key(&slot) {
+            self.touch(slot);
+            self.extras.remove(&slot);
+            if let Some(record) = self.slab.at_mut(slot) {
+                record.flags &= !flag::EXTRAS;
+            }
+        }
+    }
+
+    /// Removes from a touched record what a snapshot of a33e213 could not have stored.
+    fn normalize_legacy_record(&mut self, slot: u32) {
+        if let Some(run) = self.schedules.at_mut(slot).and_then(|task| task.last_run.as_mut()) {
+            (run.token, run.started_at, run.finished_at) = (None, None, None);
+            run.cause = legacy_cause(run.cause);
+        }
+        self.mark_concurrent_runs(slot);
+        if self.slab.at(slot).is_some_and(|record| record.has(flag::RUN) && record.is_done()) {
+            self.rewrite_run(slot, false);
+            self.adopt_attempts(slot);
+        }
+    }
+
+    /// Sets `beside` on those queued runs of the task in `slot` that level 1 would hold back behind
+    /// another run, and clears it on all others. In a33e213 these manual runs did not wait.
+    pub(in crate::state) fn mark_concurrent_runs(&mut self, slot: u32) {
+        let Some(task) = self.schedules.at(slot) else { return };
+        let exclusive = !task.allows_overlap();
+        let has_started = |run: u32| self.slab.at(run).is_some_and(|record| record.attempts > 0);
+        let runs: Vec<_> = task.live.values().map(|&run| (run, has_started(run))).collect();
+        let any_started = runs.iter().any(|(_, started)| *started);
+        for (position, (run, started)) in runs.into_iter().enumerate() {
+            self.rewrite_run(run, exclusive && !started && (any_started || position > 0));
+        }
+    }
+
+    /// Rewrites a run's cause and `beside` flag. The body keeps its length and is a digest row of
+    /// its own, so the record takes no change number.
+    fn rewrite_run(&mut self, slot: u32, beside: bool) {
+        let Some(record) = self.slab.at(slot) else { return };
+        let head = record.body.run_head();
+        let cause = legacy_cause(head.cause);
+        if (head.beside, head.cause) == (beside, cause) {
+            return;
+        }
+        let body = Body::run(head.parent, head.number, (cause, head.retry_of), head.reason);
+        let body = if beside { body.beside() } else { body };
+        let before = self.digest.body(slot, record.serial, &record.body);
+        let after = self.digest.body(slot, record.serial, &body);
+        self.keep_record_image(slot);
+        self.digest.subtract(before);
+        self.digest.add(after);
+        if let Some(record) = self.slab.derived_mut(slot) {
+            record.body = body;
+        }
+    }
+
+    /// When the first run of a one-off task became a record of its own, all its attempts moved to
+    /// that record. Level 1 moves only the last one.
+    fn adopt_attempts(&mut self, slot: u32) {
+        let Some(record) = self.slab.at(slot) else { return };
+        let (run, chain) = (record.named(slot), self.attempts.chain(record.last_token));
+        let left: Vec<u64> =
+            chain.filter(|(_, attempt)| attempt.slot != slot).map(|(token, _)| token).collect();
+        for token in left {
+            self.move_attempt(token, run);
+        }
+    }
+}
+
+/// a33e213 recorded a manual retry as a trigger with `retry_of` set.
+fn legacy_cause(cause: RunCause) -> RunCause {
+    if cause == RunCause::Retry { RunCause::Trigger } else { cause }
+}
+
+fn convert_entry(entry: &[u8]) -> Result<Vec<u8>, DecodeError> {
+    let mut from = Cursor::new(entry);
+    let mut out = Vec::with_capacity(entry.len());
+    match from.u8()? {
+        Head::VERSION => out.put_u8(Head::VERSION),
+        other => return Err(DecodeError::Version(other)),
+    }
+    let _level = from.u32()?;
+    out.put_u32(MARKER);
+    out.put_time(from.time()?);
+    let profiles = from.u16()?;
+    out.put_u16(profiles);
+    for _ in 0..profiles {
+        out.put_bytes(from.bytes()?);
+    }
+    let commands = from.u32()?;
+    out.put_u32(commands);
+    for _ in 0..commands {
+        put_command(&mut out, from.bytes()?);
+    }
+    from.end()?;
+    Ok(out)
+}
+
+/// Appends a command of a33e213 in the encoding of level 1.
+fn put_command(out: &mut Vec<u8>, command: &[u8]) {
+    match (command.first(), command.split_last_chunk::<8>()) {
+        // The node's range of feature levels was added at the end.
+        (Some(&SET_ADDRESSES), _) => {
+            out.put_bytes(&[command, &FIRST.to_le_bytes(), &FIRST.to_le_bytes()].concat());
+        }
+        // The optional last run, which precedes the final 8 bytes, gained a fencing token and two
+        // optional times. A command without a last run decodes as it is.
+        (Some(&AGAIN), Some((front, as_of))) if read_command(command).is_err() => {
+            out.put_bytes(&[front, &[0; 10], as_of].concat());
+        }
+        _ => out.put_bytes(command),
+    }
+}
