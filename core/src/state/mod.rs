@@ -100,6 +100,8 @@ pub struct State {
     held_bytes: u64,
     /// What waits in memory for history alone. Derived.
     pinned: outbox::Pinned,
+    /// Set while an entry of release a33e213, which had no namespace quotas, is applied.
+    ignores_quotas: bool,
     /// A running snapshot walk: local, never replicated.
     walk: Option<Box<snapshot::Walk>>,
 }
@@ -135,6 +137,7 @@ impl State {
             live_tasks: 0,
             held_bytes: 0,
             pinned: outbox::Pinned::default(),
+            ignores_quotas: false,
             walk: None,
         }
     }

@@ -38,7 +38,7 @@ impl State {
 
     /// Its queue says whose a task is: its id may be of no namespace.
     fn share_by(&self, profile: u32) -> Weight {
-        if self.classes.shares.is_empty() {
+        if self.classes.shares.is_empty() || self.ignores_quotas {
             return Weight::default();
         }
         self.profiles

@@ -305,7 +305,7 @@ impl State {
     /// ended. Those before it stay with the task, of whose first run they tell as well, and their rows in
     /// history are the same. While history is away there may be thousands with a megabyte each, and to
     /// hash them all in one command would stop every node (P1.5).
-    fn move_attempt(&mut self, token: u64, to: RecordRef) {
+    pub(super) fn move_attempt(&mut self, token: u64, to: RecordRef) {
         self.keep_attempt_image(token);
         let Some(attempt) = self.attempts.closed_mut(token) else { return };
         let old = self.digest.attempt(token, attempt);

@@ -10,6 +10,7 @@ mod conditions;
 mod create;
 mod edit;
 mod holds;
+mod legacy;
 mod life;
 mod parties;
 mod recall;
@@ -46,6 +47,10 @@ impl State {
         changes: &mut Changes,
     ) -> Result<(), ApplyError> {
         if index <= self.meta.applied {
+            return Ok(());
+        }
+        if legacy::is_converted(data) {
+            self.apply_legacy(index, data, changes);
             return Ok(());
         }
         self.check_head(index, data)?;

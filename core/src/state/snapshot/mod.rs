@@ -8,6 +8,7 @@
 //! item stands before the first record that names it. Free slots, links, timers, the id index and
 //! the outbox are derived, so they are not stored.
 
+pub mod legacy;
 mod load;
 mod walk;
 

@@ -11,6 +11,7 @@ mod facts;
 mod history;
 mod ids;
 mod keys;
+mod legacy;
 mod levels;
 mod model;
 mod overlap;
