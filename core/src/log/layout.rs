@@ -18,8 +18,25 @@ const ENTRY_HEAD: usize = 24;
 /// A record is a multiple of this.
 pub(super) const ALIGN: usize = 8;
 const MAGIC: &[u8; 8] = b"DTASKLOG";
-/// The format. The first one did not have the table of members; no release wrote it.
-pub(super) const VERSION: u32 = 2;
+
+/// A log format that this release reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    /// Written by release a33e213. It has raft's lists of node ids in place of the table of members.
+    Legacy,
+    /// The only format that this release writes.
+    Current,
+}
+
+impl Format {
+    /// The format's number in a segment header.
+    pub(super) const fn version(self) -> u32 {
+        match self {
+            Self::Legacy => 1,
+            Self::Current => 2,
+        }
+    }
+}
 
 const OPENING: u8 = 1;
 const FORMED: u8 = 2;
@@ -94,7 +111,7 @@ impl Header {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(HEADER_BYTES as usize);
         out.put_slice(MAGIC);
-        out.put_u32_le(VERSION);
+        out.put_u32_le(Format::Current.version());
         out.put_u64_le(0); // zero and CRC, below
         out.put_u32_le(self.seed);
         out.put_u64_le(self.number);
@@ -118,11 +135,11 @@ impl Header {
         out.into()
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, HeaderFault> {
-        Self::parse(bytes).ok_or(HeaderFault::Damaged)?
+    pub(super) fn decode(bytes: &[u8], format: Format) -> Result<Self, HeaderFault> {
+        Self::parse(bytes, format).ok_or(HeaderFault::Damaged)?
     }
 
-    fn parse(bytes: &[u8]) -> Option<Result<Self, HeaderFault>> {
+    fn parse(bytes: &[u8], format: Format) -> Option<Result<Self, HeaderFault>> {
         let bytes = bytes.get(..HEADER_BYTES as usize)?;
         let version = Cursor(&bytes[8..]).u32()?;
         let crc = Cursor(&bytes[16..]).u32()?;
@@ -134,7 +151,7 @@ impl Header {
         if sum != crc {
             return None;
         }
-        if version != VERSION {
+        if version != format.version() {
             return Some(Err(HeaderFault::Version(version)));
         }
         let mut at = Cursor(&bytes[20..]);
@@ -156,7 +173,7 @@ impl Header {
         header.snapshot.term = at.u64()?;
         header.last_index = at.u64()?;
         header.formed = Some(at.formed()?).filter(|(_, voters)| !voters.is_empty());
-        header.snapshot.members = at.members()?;
+        header.snapshot.members = at.members(format, header.formed.as_ref())?;
         Some(Ok(header))
     }
 }
@@ -228,8 +245,9 @@ pub(super) fn whole(bytes: &[u8]) -> Option<(Link, u32, usize)> {
     (record_crc(record, link.seed) == crc).then_some((link, crc, len))
 }
 
-/// Reads a record that is [`whole`]. `None` when its bytes mean nothing.
-pub(super) fn read_record(bytes: &[u8]) -> Option<Record> {
+/// Reads a record that is [`whole`]. `None` when its bytes mean nothing. `formed` is what the
+/// log has recorded so far about the cluster's founders.
+pub(super) fn read_record(bytes: &[u8], format: Format, formed: Option<&Formed>) -> Option<Record> {
     let (link, crc, len) = whole(bytes)?;
     let record = &bytes[..len];
     let count = Cursor(&record[12..]).u32()? as usize;
@@ -247,8 +265,8 @@ pub(super) fn read_record(bytes: &[u8]) -> Option<Record> {
             let (cluster, voters) = fact.formed()?;
             Some(LogFact::Formed { cluster, voters })
         }
-        COMPACTED => Some(LogFact::Compacted(fact.meta()?)),
-        RESET => Some(LogFact::Reset(fact.meta()?)),
+        COMPACTED => Some(LogFact::Compacted(fact.meta(format, formed)?)),
+        RESET => Some(LogFact::Reset(fact.meta(format, formed)?)),
         _ => return None,
     };
     let mut entries = Vec::with_capacity(count.min(len / ENTRY_HEAD));
@@ -354,15 +372,34 @@ impl<'a> Cursor<'a> {
         Some((cluster, voters))
     }
 
-    fn meta(&mut self) -> Option<SnapshotMeta> {
-        Some(SnapshotMeta { index: self.u64()?, term: self.u64()?, members: self.members()? })
+    fn meta(&mut self, format: Format, formed: Option<&Formed>) -> Option<SnapshotMeta> {
+        let (index, term) = (self.u64()?, self.u64()?);
+        Some(SnapshotMeta { index, term, members: self.members(format, formed)? })
     }
 
     /// The table of members.
-    fn members(&mut self) -> Option<Membership> {
+    fn members(&mut self, format: Format, formed: Option<&Formed>) -> Option<Membership> {
+        if format == Format::Legacy {
+            return self.legacy_members(formed);
+        }
         let mut from = cursor::Cursor::new(self.0);
         let members = Membership::read(&mut from).ok()?;
         self.take(self.0.len() - from.remaining())?;
         Some(members)
+    }
+
+    /// Reads the membership of format 1: the lengths of four lists, a flag of 8 bytes, and the ids.
+    /// a33e213 could not change members, so the voters are the founders and the other lists are empty.
+    fn legacy_members(&mut self, formed: Option<&Formed>) -> Option<Membership> {
+        let count = self.u32()?;
+        let only_voters = self.take(3 * 4 + 8)?.iter().all(|byte| *byte == 0);
+        if count == 0 {
+            return only_voters.then(Membership::default);
+        }
+        let voters: Vec<u64> = (0..count).map(|_| self.u64()).collect::<Option<_>>()?;
+        let (_, founders) = formed?;
+        let same =
+            founders.len() == voters.len() && founders.iter().all(|(id, _)| voters.contains(&id.0));
+        (only_voters && same).then(|| Membership::founded(founders))
     }
 }

@@ -4,6 +4,7 @@
 //! runtime's log thread and the simulated disk perform the same operations.
 
 mod backup;
+mod convert;
 pub mod disk;
 mod tail;
 
@@ -14,6 +15,7 @@ mod tests;
 mod writer;
 
 pub use backup::{BackupError, BackupHead};
+pub use convert::{LegacyLog, conversion};
 pub use disk::{DiskOp, File};
 pub use layout::Identity;
 pub use recover::{Found, Owner, RecoverError, recover};

@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::disk::File;
-use super::layout::{HEADER_BYTES, Header, HeaderFault, Record, Said};
+use super::layout::{Format, HEADER_BYTES, Header, HeaderFault, Record, Said};
 use super::tail::{Segment, Tail};
 use super::{LogFact, Persist, Recovered, layout};
 use crate::consensus::{HardState, LogEntry, SnapshotMeta};
@@ -61,7 +61,7 @@ pub enum RecoverError {
     },
     /// A newer program wrote it.
     #[error(
-        "{file} has format version {version}, this program reads version 2: use the program that wrote it"
+        "{file} has format version {version}, but this release reads only versions 1 and 2: start the release that wrote it"
     )]
     Version {
         /// Which file.
@@ -98,6 +98,16 @@ pub fn recover(
     segments: &BTreeMap<u64, impl AsRef<[u8]>>,
     others: &[File],
 ) -> Result<Option<Found>, RecoverError> {
+    recover_as(Format::Current, owner, segments, others)
+}
+
+/// Like [`recover`], for a log whose segments all have the given format.
+pub(super) fn recover_as(
+    format: Format,
+    owner: &Owner,
+    segments: &BTreeMap<u64, impl AsRef<[u8]>>,
+    others: &[File],
+) -> Result<Option<Found>, RecoverError> {
     let Some((&newest, _)) = segments.last_key_value() else {
         // A snapshot without a log: the log was lost.
         return match others.iter().find(|file| matches!(file, File::Snapshot(_))) {
@@ -111,9 +121,9 @@ pub fn recover(
     }
     let mut headers = Vec::new();
     for (number, bytes) in segments.range(oldest..) {
-        headers.push(read_header(*number, bytes.as_ref(), owner)?);
+        headers.push(read_header(*number, bytes.as_ref(), format, owner)?);
     }
-    let mut walk = Walk::new(&headers[0]);
+    let mut walk = Walk::new(format, &headers[0]);
     for (i, (number, bytes)) in segments.range(oldest..).enumerate() {
         walk.segment(*number, bytes.as_ref(), &headers[i], headers.get(i + 1))?;
     }
@@ -127,9 +137,14 @@ pub fn recover(
     walk.finish(strays).map(Some)
 }
 
-fn read_header(number: u64, bytes: &[u8], owner: &Owner) -> Result<Header, RecoverError> {
+fn read_header(
+    number: u64,
+    bytes: &[u8],
+    format: Format,
+    owner: &Owner,
+) -> Result<Header, RecoverError> {
     let file = || File::Segment(number).name();
-    let header = match Header::decode(bytes) {
+    let header = match Header::decode(bytes, format) {
         Ok(header) => header,
         Err(HeaderFault::Version(version)) => {
             return Err(RecoverError::Version { file: file(), version });
@@ -166,6 +181,7 @@ fn read_header(number: u64, bytes: &[u8], owner: &Owner) -> Result<Header, Recov
 
 /// The chain, followed from segment to segment.
 struct Walk {
+    format: Format,
     tail: Tail,
     /// Entries known; they begin after `below`.
     entries: VecDeque<LogEntry>,
@@ -174,8 +190,9 @@ struct Walk {
 }
 
 impl Walk {
-    fn new(first: &Header) -> Self {
+    fn new(format: Format, first: &Header) -> Self {
         Self {
+            format,
             tail: Tail {
                 identity: first.identity,
                 life: first.life,
@@ -238,7 +255,8 @@ impl Walk {
         if !continues {
             return None;
         }
-        let Some(record) = layout::read_record(&bytes[at..]) else { return Some(None) };
+        let record = layout::read_record(&bytes[at..], self.format, self.tail.formed.as_ref());
+        let Some(record) = record else { return Some(None) };
         let opens = record.said == Said::Opening;
         (opens == (record.link.life == self.tail.life + 1)).then_some(Some(record))
     }
@@ -313,7 +331,7 @@ impl Walk {
     }
 
     fn finish(self, strays: Vec<File>) -> Result<Found, RecoverError> {
-        let Self { mut tail, mut entries, below } = self;
+        let Self { mut tail, mut entries, below, .. } = self;
         let snapshot = tail.snapshot.clone();
         let newest = tail.segments.back().map_or(1, |segment| segment.number);
         if below > snapshot.index {

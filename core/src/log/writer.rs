@@ -267,7 +267,7 @@ struct Run {
 }
 
 /// Header, sync, rename, directory: a segment that has its name has a whole header.
-fn put_in_place(header: &Header, ops: &mut Vec<DiskOp>) {
+pub(super) fn put_in_place(header: &Header, ops: &mut Vec<DiskOp>) {
     let (from, to) = (File::SegmentTemp(header.number), File::Segment(header.number));
     ops.push(DiskOp::Write { file: from, offset: 0, bytes: header.encode() });
     ops.push(DiskOp::Sync { file: from });

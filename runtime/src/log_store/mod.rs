@@ -5,6 +5,8 @@
 //! never retried: the durable number's channel closes, and the host stops the process (P4.4).
 
 #[cfg(not(madsim))]
+mod contents;
+#[cfg(not(madsim))]
 mod directory;
 #[cfg(not(madsim))]
 mod open;
@@ -18,6 +20,8 @@ mod thread;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 
+#[cfg(not(madsim))]
+pub use contents::is_legacy;
 #[cfg(not(madsim))]
 pub use open::{LogStore, OpenError, OpenedLog, Options, begin, join, open};
 #[cfg(not(madsim))]

@@ -7,12 +7,12 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use dtask_core::id::{ClusterId, GroupId, Incarnation, NodeId};
 use dtask_core::limits;
-use dtask_core::log::{
-    File, Found, Identity, Owner, Persist, RecoverError, Recovered, Writer, recover,
-};
+use dtask_core::log::{File, Found, Identity, Persist, RecoverError, Recovered, Writer};
 use dtask_core::node::Input;
+use dtask_core::state::snapshot::SnapshotError;
 use tokio::sync::watch;
 
+use super::contents::Contents;
 use super::directory::{Directory, DiskError};
 use super::snapshots::{Reading, SnapshotJob};
 use super::thread::Durable;
@@ -82,6 +82,14 @@ pub enum OpenError {
         path: PathBuf,
         /// Why.
         reason: RecoverError,
+    },
+    /// A snapshot of release a33e213 is damaged.
+    #[error("cannot convert {}, a snapshot of release a33e213: {reason}. The file is damaged and was not changed: repair the disk, or replace this node once the others are upgraded", path.display())]
+    LegacySnapshot {
+        /// The snapshot file.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: SnapshotError,
     },
 }
 
@@ -159,7 +167,7 @@ fn find_or_make(path: &Path, options: &Options) -> Result<(Directory, Found), Op
         return Err(OpenError::HalfRestored(path.to_owned()));
     }
     let (group, node) = (options.group, options.node);
-    let incarnation = match find(&directory, path, options)? {
+    let incarnation = match find(&mut directory, path, options)? {
         // It asked to join, was never let in, and is now a founder.
         Some(Found {
             recovered: Recovered { node: NodeId(0), formed: None, incarnation, .. },
@@ -170,21 +178,20 @@ fn find_or_make(path: &Path, options: &Options) -> Result<(Directory, Found), Op
     };
     let bytes = options.segment_bytes.min(FIRST_SEGMENT_BYTES);
     directory.perform(Writer::create(Identity { group, node, incarnation }, bytes))?;
-    match find(&directory, path, options)? {
+    match find(&mut directory, path, options)? {
         Some(found) => Ok((directory, found)),
         None => Err(OpenError::Disk("a log that was just made is not there".into())),
     }
 }
 
-pub(super) fn find(
-    directory: &Directory,
+/// Reads the log, after converting the directory if release a33e213 wrote it.
+fn find(
+    directory: &mut Directory,
     path: &Path,
     options: &Options,
 ) -> Result<Option<Found>, OpenError> {
-    let (segments, others) = directory.read()?;
-    let owner = Owner { group: options.group, node: options.node, others: options.others.clone() };
-    recover(&owner, &segments, &others)
-        .map_err(|reason| OpenError::Log { path: path.to_owned(), reason })
+    let contents = Contents::read(directory, path, options)?;
+    contents.map(|contents| contents.convert(directory, path, options)).transpose()
 }
 
 pub(super) fn fresh_incarnation() -> Incarnation {

@@ -10,8 +10,9 @@ use dtask_core::id::{ClusterId, NodeId};
 use dtask_core::limits;
 use dtask_core::log::{File, Identity, Recovered, Writer};
 
+use super::contents::Contents;
 use super::directory::Directory;
-use super::open::{FIRST_SEGMENT_BYTES, OpenError, Options, find, fresh_incarnation};
+use super::open::{FIRST_SEGMENT_BYTES, OpenError, Options, fresh_incarnation};
 use super::snapshots;
 
 /// Stands in a directory while a backup is written there: no node starts with a part of one.
@@ -60,7 +61,7 @@ pub fn restore(
     let mut directory = Directory::lock(path)?.ok_or_else(|| OpenError::InUse(path.to_owned()))?;
     let options = Options::new(node, Vec::new());
     let failed = |error: std::io::Error| OpenError::Disk(format!("{}: {error}", path.display()));
-    if !in_place && !is_half(path) && find(&directory, path, &options)?.is_some() {
+    if !in_place && !is_half(path) && Contents::read(&directory, path, &options)?.is_some() {
         return Err(OpenError::Taken(path.to_owned()));
     }
     fs::File::create(path.join(RESTORING)).and_then(|_| sync(path)).map_err(failed)?;
@@ -100,9 +101,13 @@ pub fn look(path: &Path) -> Result<Option<Recovered>, OpenError> {
     if is_half(path) {
         return Err(OpenError::HalfRestored(path.to_owned()));
     }
-    let found = find(&directory, path, &Options::new(NodeId(0), Vec::new()))?;
-    let Some(mut recovered) = found.map(|found| found.recovered) else { return Ok(None) };
-    if let Some(meta) = &recovered.meta {
+    let found = Contents::read(&directory, path, &Options::new(NodeId(0), Vec::new()))?;
+    let Some(mut recovered) = found.map(|found| found.into_found().recovered) else {
+        return Ok(None);
+    };
+    if let Some(meta) = &recovered.meta
+        && recovered.snapshot.is_empty()
+    {
         recovered.snapshot = snapshots::read_all(path, meta.index, limits::SNAPSHOT_PIECE_BYTES)?;
     }
     Ok(Some(recovered).filter(|it| it.formed.is_some()))

@@ -116,6 +116,10 @@ impl Disk {
             .collect()
     }
 
+    pub(super) fn read(&self, file: File) -> &[u8] {
+        &self.inodes[self.names[&file]].now
+    }
+
     pub(super) fn others(&self) -> Vec<File> {
         self.names.keys().copied().filter(|file| !matches!(file, File::Segment(_))).collect()
     }

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use super::config::{HistoryChoice, ServeConfig, ServeError};
 use super::life::{LAST_WORDS, Life};
 use super::skipping::{Calendar, Hands, Skipping};
-use super::{history, join, life};
+use super::{history, join, life, upgrade};
 use crate::http::origin::Names;
 
 /// A node that runs.
@@ -49,6 +49,7 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
     config.check()?;
+    upgrade::check_peers(&config).await?;
     tokio::pin!(shutdown);
     let entered = tokio::select! {
         biased;
@@ -187,6 +188,7 @@ pub(super) fn opened<T>(result: Result<T, OpenError>) -> Result<T, ServeError> {
         | OpenError::Taken(_)
         | OpenError::HalfRestored(_)
         | OpenError::Denied(_)
+        | OpenError::LegacySnapshot { .. }
         | OpenError::Log { .. } => ServeError::Data(error.to_string()),
     })
 }
