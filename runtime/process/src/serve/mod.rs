@@ -22,6 +22,8 @@ pub mod skipping;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 #[cfg(not(madsim))]
+mod upgrade;
+#[cfg(not(madsim))]
 mod watch;
 
 #[cfg(not(madsim))]
