@@ -1,0 +1,196 @@
+//! Opens an archive of an earlier release with the current binary and checks its contents.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Map, Value};
+
+use super::deployment::Deployment;
+use super::fixture::{ANSWERS, BACKUP, DUMP, LATER};
+use super::{A33E213, Layout};
+use crate::postgres::Postgres;
+use crate::process::run;
+
+/// Part of the line that a node logs when it has converted its directory.
+const CONVERTED: &str = "converted the data directory";
+/// Tasks whose status changes with time alone: a schedule, and an attempt whose worker is gone.
+const MOVING: [&str; 2] = ["tick", "running"];
+/// The fields of those tasks that change.
+const PROGRESS: [&str; 6] =
+    ["status", "last_run", "runs_count", "updated_at", "next_run_at", "last_success_at"];
+
+/// Starts `dtask` on the data in `archive`. It must answer as `release` did, run the pending work,
+/// and keep the replicas identical.
+pub fn upgrade(release: &str, layout: Layout, archive: &Path, dtask: &Path) -> Result<()> {
+    let mut site = unpack(layout, archive)?;
+    let postgres = layout.has_postgres().then(Postgres::start).transpose()?;
+    if let Some(postgres) = &postgres {
+        postgres.restore("dtask", &site.path(DUMP))?;
+        site.history = postgres.url();
+    }
+    site.start_all(dtask, &[])?;
+    site.converge()?;
+    for id in site.ids() {
+        let log = site.log(&format!("node{id}"));
+        ensure!(log.matches(CONVERTED).count() == usize::from(release == A33E213), "{log}");
+    }
+    compare_answers(&site)?;
+
+    // The converted log and snapshot are read again.
+    site.ids().try_for_each(|id| site.kill(id))?;
+    site.start_all(dtask, &[])?;
+    ensure!(!site.log("node1").contains(CONVERTED), "the directory was converted twice");
+    run_pending_work(&mut site, release, dtask)?;
+    site.converge()?;
+    site.cli(dtask, "cluster backup new.dtask").map(drop)
+}
+
+/// Checks that `cluster backup --data` and `cluster recover` read each directory in `archive`
+/// without changing it, and that a cluster can be recovered from the first one.
+pub fn offline_commands(archive: &Path, dtask: &Path) -> Result<()> {
+    let cluster = unpack(Layout::ClusterSqlite, archive)?;
+    for id in cluster.ids() {
+        let before = files(&cluster.data(id))?;
+        cluster.cli(dtask, &format!("cluster backup node{id}.dtask --data data/node{id}"))?;
+        cluster.cli(dtask, &format!("cluster verify node{id}.dtask"))?;
+        cluster.cli(dtask, &format!("cluster recover --data data/node{id}"))?;
+        ensure!(files(&cluster.data(id))? == before, "the directory of node {id} was changed");
+    }
+    start_restored(&cluster.path("node1.dtask"), dtask)
+}
+
+/// Checks that the backup in `archive` can be verified and restored.
+pub fn backup(layout: Layout, archive: &Path, dtask: &Path) -> Result<()> {
+    let old = unpack(layout, archive)?;
+    old.cli(dtask, &format!("cluster verify {BACKUP}"))?;
+    start_restored(&old.path(BACKUP), dtask)
+}
+
+/// Checks that a node does not convert a damaged snapshot, and leaves its directory unchanged.
+pub fn damaged_snapshot(archive: &Path, dtask: &Path) -> Result<()> {
+    let mut site = unpack(Layout::ClusterSqlite, archive)?;
+    let mut before = files(&site.data(1))?;
+    for (path, bytes) in &mut before {
+        if path.extension().is_some_and(|suffix| suffix == "bin") {
+            let payload = bytes.windows(10).position(|text| text == b"echo later");
+            bytes[payload.context("the snapshot has no such payload")?] ^= 1;
+            fs::write(path, bytes)?;
+        }
+    }
+    site.start(1, dtask, &[])?;
+    let (status, log) = (site.wait("node1")?, site.log("node1"));
+    ensure!(status.code() == Some(4) && log.contains("cannot convert"), "{status}: {log}");
+    ensure!(files(&site.data(1))? == before, "the directory was changed");
+    Ok(())
+}
+
+/// Checks that a node finishes a conversion that was interrupted between its two renames.
+pub fn interrupted_conversion(archive: &Path, dtask: &Path) -> Result<()> {
+    let mut site = unpack(Layout::ClusterSqlite, archive)?;
+    let old = files(&site.data(1))?;
+    // Alone, the node cannot change its state. It answers once it has converted both files.
+    site.start(1, dtask, &[])?;
+    site.until("the node answers", || site.views())?;
+    site.kill(1)?;
+    for (path, bytes) in old {
+        if path.extension().is_some_and(|suffix| suffix == "bin") && path.exists() {
+            fs::write(path, bytes)?;
+        }
+    }
+    site.start_all(dtask, &[])?;
+    site.converge()?;
+    ensure!(site.log("node1").contains(CONVERTED), "the snapshot was not converted");
+    compare_answers(&site)
+}
+
+pub(super) fn unpack(layout: Layout, archive: &Path) -> Result<Deployment> {
+    let site = Deployment::new(layout)?;
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(archive).arg("-C").arg(site.path(""));
+    run(tar)?;
+    Ok(site)
+}
+
+pub(super) fn files(directory: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
+    let read = |path: PathBuf| Ok((path.clone(), fs::read(path)?));
+    fs::read_dir(directory)?.map(|file| read(file?.path())).collect()
+}
+
+fn start_restored(backup: &Path, dtask: &Path) -> Result<()> {
+    let mut site = Deployment::new(Layout::SinglePostgres)?;
+    site.history = "none".to_owned();
+    fs::copy(backup, site.path("backup.dtask"))?;
+    site.cli(dtask, "cluster restore backup.dtask --data data/node1 --history none")?;
+    site.start(1, dtask, &[])?;
+    let task = site.until("the restored node answers", || site.json(1, "/v1/tasks/nightly"))?;
+    ensure!(task["timezone"] == "Europe/Paris" && task["runs_count"] == 1, "{task}");
+    Ok(())
+}
+
+/// Every field that the old release answered must have the same value now.
+fn compare_answers(site: &Deployment) -> Result<()> {
+    let answers: Map<String, Value> = serde_json::from_slice(&fs::read(site.path(ANSWERS))?)?;
+    ensure!(answers.len() > 50, "the archive records only {} answers", answers.len());
+    let leader = site.leader()?;
+    for (path, old) in &answers {
+        if let Some(old) = old.as_str() {
+            let (new, _) = site.request(leader, path)?;
+            ensure!(new == old, "{path} was {old:?}, and is now {new:?}");
+        } else if let Some(runs) = old["runs"].as_array() {
+            let list = path.split('?').next().unwrap_or_default();
+            for run in runs.iter().filter(|run| !is_moving(run)) {
+                let path = format!("{list}/{}", run["run"]);
+                compare(&path, run, &site.json(leader, &path)?)?;
+            }
+        } else if !is_moving(old) {
+            let mut old = old.clone();
+            if MOVING.iter().any(|id| old["id"] == *id)
+                && let Some(fields) = old.as_object_mut()
+            {
+                fields.retain(|name, _| !PROGRESS.contains(&name.as_str()));
+            }
+            compare(path, &old, &site.json(leader, path)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether this is a run or an execution that can change without a worker.
+fn is_moving(row: &Value) -> bool {
+    let is_final = ["succeeded", "failed", "interrupted"].iter().any(|it| row["status"] == *it);
+    MOVING.iter().any(|id| row["task_id"] == *id) && !is_final
+}
+
+fn compare(path: &str, old: &Value, new: &Value) -> Result<()> {
+    let Some(fields) = old.as_object() else {
+        ensure!(old == new, "{path} was {old}, and is now {new}");
+        return Ok(());
+    };
+    // `wait` is a diagnosis for people that depends on the time and on connected workers.
+    let mut stored = fields.iter().filter(|(name, _)| *name != "wait");
+    stored.try_for_each(|(name, old)| compare(&format!("{path} {name}"), old, &new[name]))
+}
+
+fn run_pending_work(site: &mut Deployment, release: &str, dtask: &Path) -> Result<()> {
+    site.start_worker("worker", dtask, "work,pending,team/reports")?;
+    let newer: &[&str] = if release == A33E213 { &[] } else { &["tagged", "after", "steps"] };
+    for task in ["pending", "report", "last", "exclusive"].iter().chain(newer) {
+        site.until_run(task, 1, "succeeded")?;
+    }
+    site.until_run("exclusive", 2, "succeeded")?;
+    // The hash of a stored spec still matches a repeated submit.
+    site.cli(dtask, LATER)?;
+    // This task exists only in the history database.
+    site.cli(dtask, "task trigger binary")?;
+    site.until_run("binary", 2, "succeeded")?;
+    let last_success =
+        || Ok(site.json(site.leader()?, "/v1/tasks/tick")?["last_success_at"].take());
+    let before: Value = site.until("the schedule is readable", last_success)?;
+    site.until("the schedule fires", || {
+        ensure!(last_success()? != before, "its last success is still {before}");
+        Ok(())
+    })
+}

@@ -1,0 +1,51 @@
+//! The current binary opens the committed data of each earlier release: `tests/releases`.
+
+use anyhow::Result;
+use dtask_tests::process::binary;
+use dtask_tests::releases::fixture::committed;
+use dtask_tests::releases::{A33E213, E756E8D6, Layout, verify};
+
+/// Upgrades all layouts of a release in parallel, since each mostly waits for elections.
+fn upgrade_all_layouts(release: &str) -> Result<()> {
+    let upgrade = |layout: Layout| {
+        verify::upgrade(release, layout, &committed(release, layout), &binary("dtask"))
+            .map_err(|error| error.context(layout.name()))
+    };
+    std::thread::scope(|scope| {
+        let threads = Layout::COMMITTED.map(|layout| scope.spawn(move || upgrade(layout)));
+        threads.into_iter().try_for_each(|thread| thread.join().expect("no panic"))
+    })
+}
+
+#[test]
+fn data_of_a33e213_is_converted() -> Result<()> {
+    upgrade_all_layouts(A33E213)
+}
+
+#[test]
+fn data_of_e756e8d6_opens() -> Result<()> {
+    upgrade_all_layouts(E756E8D6)
+}
+
+#[test]
+fn backup_of_e756e8d6_is_restored() -> Result<()> {
+    let layout = Layout::ClusterSqlite;
+    verify::backup(layout, &committed(E756E8D6, layout), &binary("dtask"))
+}
+
+#[test]
+fn offline_commands_read_old_directories_without_changing_them() -> Result<()> {
+    [A33E213, E756E8D6].into_iter().try_for_each(|release| {
+        verify::offline_commands(&committed(release, Layout::ClusterSqlite), &binary("dtask"))
+    })
+}
+
+#[test]
+fn damaged_snapshot_of_a33e213_is_not_converted() -> Result<()> {
+    verify::damaged_snapshot(&committed(A33E213, Layout::ClusterSqlite), &binary("dtask"))
+}
+
+#[test]
+fn interrupted_conversion_is_finished_at_the_next_start() -> Result<()> {
+    verify::interrupted_conversion(&committed(A33E213, Layout::ClusterSqlite), &binary("dtask"))
+}
