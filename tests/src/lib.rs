@@ -28,6 +28,8 @@ pub mod process;
 #[cfg(not(madsim))]
 pub mod proxy;
 #[cfg(not(madsim))]
+pub mod releases;
+#[cfg(not(madsim))]
 pub mod rows;
 #[cfg(not(madsim))]
 pub mod shim;

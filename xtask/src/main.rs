@@ -3,6 +3,7 @@
 //! Each stage is one or more commands that anyone can type; xtask prints them, times them, stops
 //! at the first failure and says how to repeat it.
 
+mod compat;
 mod fuzz;
 mod stages;
 
@@ -19,6 +20,8 @@ Commands:
   mutants [NN…]   each seeded bug in sim/mutants against the World: all must be caught
   matrix [CASE…]  real faults against the release binaries, one table at the end; --list shows
                   the cases, --short runs those of `test real`
+  compat [CASE…]  builds the earlier releases and upgrades real clusters; --list shows the cases,
+                  --fixtures [RELEASE…] regenerates the archives in tests/releases
   screens [--picture]    every page of the web page as a picture, in target/screens; or the one
                   of README.md anew
   fuzz [TARGET…] [--minutes N]    campaigns, 10 minutes a target; needs a nightly and cargo-fuzz
@@ -49,6 +52,7 @@ fn run() -> Result<()> {
         ["matrix", words @ ..] => stages::matrix(words),
         ["mutants", which @ ..] => stages::mutants(which),
         ["screens", words @ ..] => stages::screens(words),
+        ["compat", words @ ..] => compat::run(words),
         ["fuzz", words @ ..] => fuzz::run(words),
         [] | ["help" | "-h" | "--help"] => {
             println!("{HELP}");

@@ -214,6 +214,7 @@ fn real() -> Result<()> {
         "addresses",
         "members",
         "backup",
+        "releases",
         "operating",
         "kill",
     ] {
