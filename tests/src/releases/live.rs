@@ -70,7 +70,8 @@ fn restart(site: &mut Deployment, id: usize, dtask: &Path, options: &[&str]) -> 
 }
 
 /// Checks that `new` refuses to convert a node of the cluster in `archive` while its peers run
-/// `old`, the binary of a33e213, and that `old` refuses a converted directory.
+/// `old`, the binary of a33e213. After the proper upgrade, the worker and the CLI of `old` must
+/// still work, and `old` must refuse a converted directory.
 pub fn mixed_cluster_is_refused(archive: &Path, old: &Path, new: &Path) -> Result<()> {
     let mut site = unpack(Layout::ClusterSqlite, archive)?;
     site.start_all(old, &[])?;
@@ -85,6 +86,15 @@ pub fn mixed_cluster_is_refused(archive: &Path, old: &Path, new: &Path) -> Resul
     site.kill(2)?;
     site.kill(3)?;
     site.start_all(new, &[])?;
+    site.start_worker("worker", old, "work")?;
+    let output = site.cli(old, "submit --queue work --wait -- echo upgraded")?;
+    ensure!(output.trim() == "upgraded", "{output}");
+    // The attempt that was running before the upgrade is retried when its lease expires.
+    site.until("the lost attempt is retried", || {
+        let run = site.json(site.leader()?, "/v1/tasks/running/runs/1")?;
+        ensure!(run["status"] == "running" && run["attempts"].as_u64() > Some(6), "{run}");
+        Ok(())
+    })?;
     site.converge()?;
     site.kill(1)?;
     site.start(1, old, &[])?;

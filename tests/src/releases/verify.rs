@@ -49,14 +49,19 @@ pub fn upgrade(release: &str, layout: Layout, archive: &Path, dtask: &Path) -> R
 }
 
 /// Checks that `cluster backup --data` and `cluster recover` read each directory in `archive`
-/// without changing it, and that a cluster can be recovered from the first one.
+/// without changing it, and that such a backup can be restored.
 pub fn offline_commands(archive: &Path, dtask: &Path) -> Result<()> {
     let cluster = unpack(Layout::ClusterSqlite, archive)?;
     for id in cluster.ids() {
         let before = files(&cluster.data(id))?;
         cluster.cli(dtask, &format!("cluster backup node{id}.dtask --data data/node{id}"))?;
         cluster.cli(dtask, &format!("cluster verify node{id}.dtask"))?;
-        cluster.cli(dtask, &format!("cluster recover --data data/node{id}"))?;
+        // Without `--lost` the command only reports where the log ends.
+        let mut recover = cluster.command(dtask);
+        let report =
+            recover.args(["cluster", "recover", "--data"]).arg(cluster.data(id)).output()?;
+        let report = String::from_utf8_lossy(&report.stderr);
+        ensure!(report.contains(&format!("the log of node {id} ends with entry")), "{report}");
         ensure!(files(&cluster.data(id))? == before, "the directory of node {id} was changed");
     }
     start_restored(&cluster.path("node1.dtask"), dtask)
