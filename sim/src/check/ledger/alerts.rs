@@ -72,6 +72,11 @@ impl Ledger {
         });
     }
 
+    /// A revived schedule starts without a streak.
+    pub(super) fn end_streaks(&mut self, task: u64) {
+        self.alerts.notified.retain(|(serial, _)| *serial != task);
+    }
+
     /// The notifications that the entry owes for its fire times, each as `TASK~EVENT`.
     pub(super) fn owed_for_skips(&mut self, state: &State) -> Vec<String> {
         let mut owed = Vec::new();
