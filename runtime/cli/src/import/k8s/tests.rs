@@ -83,6 +83,7 @@ fn every_field_that_is_not_carried_over_is_reported() {
         "template.spec.volumes` is not",
         "containers[0].newField` is not",
         "/data is the worker's own path",
+        "`$(LATER)` is not expanded",
         "PASSWORD (secretKeyRef database) is not",
         "the variable API_TOKEN seems to contain a secret",
     ]);

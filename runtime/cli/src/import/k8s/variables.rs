@@ -4,7 +4,7 @@
 //! manifest. A command that refers to one is wrapped in a shell script that takes the value from the
 //! worker's environment, and fails if it is unset.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
@@ -16,13 +16,15 @@ const MARK: char = '\0';
 pub(super) struct Variables<'a> {
     values: BTreeMap<String, String>,
     has_env_from: bool,
+    /// Names that look like variables, were referred to and had no value.
+    undefined: BTreeSet<String>,
     /// The bytes that expansions may still produce. Each variable can double the size of the last.
     budget: &'a mut usize,
 }
 
 impl<'a> Variables<'a> {
     pub(super) fn new(has_env_from: bool, budget: &'a mut usize) -> Self {
-        Self { values: BTreeMap::new(), has_env_from, budget }
+        Self { values: BTreeMap::new(), has_env_from, undefined: BTreeSet::new(), budget }
     }
 
     /// Defines a variable. Its value can refer to those defined before it.
@@ -47,6 +49,12 @@ impl<'a> Variables<'a> {
         notes: &mut Vec<String>,
     ) -> Result<(Vec<String>, Map<String, Value>), String> {
         let argv = argv.iter().map(|word| self.expand(word)).collect::<Result<Vec<_>, _>>()?;
+        notes.extend(self.undefined.iter().map(|name| {
+            format!(
+                "`$({name})` is not expanded because the manifest does not define it earlier; the \
+                 variables that Kubernetes adds for Services are not carried over"
+            )
+        }));
         let mut env = Map::new();
         let mut exports = Vec::new();
         for (name, value) in self.values {
@@ -87,8 +95,12 @@ impl<'a> Variables<'a> {
             if let Some((name, after)) = reference.and_then(|it| it.split_once(')')) {
                 match self.values.get(name) {
                     Some(value) => expanded += value,
-                    None if self.may_be_external(name) => expanded += &external(name),
-                    None => expanded += &format!("$({name})"),
+                    None if !is_uppercase_name(name) => expanded += &format!("$({name})"),
+                    None if self.has_env_from => expanded += &external(name),
+                    None => {
+                        self.undefined.insert(name.to_owned());
+                        expanded += &format!("$({name})");
+                    }
                 }
                 rest = after;
             } else {
@@ -104,14 +116,11 @@ impl<'a> Variables<'a> {
             .ok_or("its commands and variables expand to more than 1 MiB")?;
         Ok(expanded)
     }
+}
 
-    /// With `envFrom`, an uppercase name is probably one of its variables, while `$(date)` is a
-    /// command substitution that is meant for the shell.
-    fn may_be_external(&self, name: &str) -> bool {
-        self.has_env_from
-            && shell_name(name).is_ok()
-            && !name.contains(|c: char| c.is_ascii_lowercase())
-    }
+/// An uppercase name is probably a variable, while `$(date)` is a command substitution for the shell.
+fn is_uppercase_name(name: &str) -> bool {
+    shell_name(name).is_ok() && !name.contains(|c: char| c.is_ascii_lowercase())
 }
 
 fn check_text(text: &str) -> Result<(), String> {
