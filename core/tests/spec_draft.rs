@@ -184,10 +184,11 @@ fn a_time_that_no_calendar_has_is_refused() {
 }
 
 #[test]
-fn a_zone_needs_a_time_that_it_is_the_zone_of() {
+fn zone_without_a_cron_expression_is_checked_and_ignored() {
     let zone = || Draft { timezone: Some("Europe/Paris"), ..draft() };
-    assert_eq!(only_fault(zone()).field, "timezone");
-    assert_eq!(only_fault(Draft { every_ms: Some(60_000), ..zone() }).field, "timezone");
+    assert_eq!(zone().check(), Ok(draft().check().expect("valid")));
+    assert!(Draft { every_ms: Some(60_000), ..zone() }.check().is_ok());
+    assert_eq!(only_fault(Draft { timezone: Some("Europe/Pariss"), ..draft() }).field, "timezone");
     let moment = Some(Timestamp::from_seconds(1));
     assert!(Draft { at: moment, ..zone() }.check().is_ok());
     assert!(Draft { every_ms: Some(60_000), starts_at: moment, ..zone() }.check().is_ok());

@@ -66,8 +66,8 @@ pub struct Draft<'a> {
     pub from_finish: Option<bool>,
     /// A cron expression. Excludes `at` and `every_ms`.
     pub cron: Option<&'a str>,
-    /// The IANA zone that `cron` is read in; `None` means UTC. Beside `at` it is checked and has
-    /// done its work when the moment was read.
+    /// The IANA zone that `cron` is read in; `None` means UTC. Without `cron` the name is
+    /// checked and then ignored.
     pub timezone: Option<&'a str>,
     /// `None` means auto.
     pub dst_gap: Option<DstGap>,
@@ -375,14 +375,6 @@ impl Draft<'_> {
     fn check_calendar_words(&self, faults: &mut Faults) {
         if let Some(name) = self.timezone {
             faults.keep(zone::find("timezone", name).map(drop));
-            let moments = [self.at, self.starts_at, self.ends_at];
-            if moments.iter().all(Option::is_none) {
-                faults.0.push(FieldError::invalid(
-                    "timezone",
-                    "it is the zone of cron_expr, at, starts_at or ends_at, and none of them is given",
-                    "leave it out, or say when the task runs",
-                ));
-            }
         }
         for (field, given) in
             [("dst_gap", self.dst_gap.is_some()), ("dst_fold", self.dst_fold.is_some())]
