@@ -22,6 +22,7 @@ pub mod typos;
 pub mod upstream;
 pub mod words;
 pub mod zone;
+mod zone_hints;
 
 pub use conditions::{Conditions, ConditionsDraft, Event, Needs};
 pub use debounce::Debounce;

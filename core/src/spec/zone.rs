@@ -6,7 +6,7 @@ use alloc::string::String;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 use super::error::{FieldError, InvalidReason};
-use super::typos::edits;
+use super::zone_hints;
 
 /// The zone of a spec that names none.
 pub const UTC: &str = "UTC";
@@ -23,10 +23,7 @@ pub fn find(field: &str, name: &str) -> Result<TimeZone, FieldError> {
     {
         return Ok(zone);
     }
-    let hint = match nearest(name) {
-        Some(known) => format!("did you mean {known}?"),
-        None => String::from("use an IANA name such as Europe/Paris or UTC"),
-    };
+    let hint = zone_hints::hint(name);
     let shown: String = name.chars().take(64).collect();
     Err(FieldError::invalid(field, format!("no time zone is named {shown:?}"), hint)
         .because(InvalidReason::TimezoneUnknown))
@@ -35,26 +32,6 @@ pub fn find(field: &str, name: &str) -> Result<TimeZone, FieldError> {
 /// The zone's name as the tables spell it.
 pub fn canonical_name(zone: &TimeZone) -> &str {
     zone.iana_name().unwrap_or(UTC)
-}
-
-/// The known name that looks most like `name`: its city alone, or at most a third of it mistyped.
-fn nearest(name: &str) -> Option<String> {
-    if name.is_empty() || name.len() > 64 {
-        return None;
-    }
-    let wanted = name.to_ascii_lowercase().replace(' ', "_");
-    let database = TimeZoneDatabase::bundled();
-    let mut best: Option<(usize, String)> = None;
-    for known in database.available() {
-        let known = known.as_str();
-        let lower = known.to_ascii_lowercase();
-        let city = lower.rsplit('/').next().unwrap_or(&lower);
-        let distance = edits(&wanted, &lower).min(edits(&wanted, city) + 1);
-        if best.as_ref().is_none_or(|(least, _)| distance < *least) {
-            best = Some((distance, known.into()));
-        }
-    }
-    best.filter(|(distance, _)| *distance <= 1 + wanted.len() / 3).map(|(_, known)| known)
 }
 
 #[cfg(test)]
