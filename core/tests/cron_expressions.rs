@@ -193,3 +193,39 @@ fn expressions_are_told_in_plain_english() {
         assert_eq!(explain(expr).expect(expr), sentence, "{expr}");
     }
 }
+
+#[test]
+fn step_that_does_not_divide_its_field_is_explained_by_its_values() {
+    for (expr, sentence) in [
+        ("*/45 * * * *", "At minutes 0 and 45 of every hour."),
+        ("0 0/25 9 * * ?", "At minutes 0, 25 and 50 of hour 9."),
+        ("*/40 * * * * *", "At seconds 0 and 40 of every minute."),
+        ("0 */7 * * *", "Minute 0 of hours 0, 7, 14 and 21."),
+    ] {
+        assert_eq!(explain(expr).expect(expr), sentence, "{expr}");
+    }
+}
+
+#[test]
+fn text_around_an_expression_is_named_as_the_cause() {
+    for (expr, culprit, detail, hint) in [
+        ("0 8 * * * # nightly", "# nightly", "comment", "remove"),
+        ("@daily #nightly", "#nightly", "comment", "remove"),
+        (
+            "CRON_TZ=Asia/Tokyo 0 9 * * *",
+            "CRON_TZ=Asia/Tokyo",
+            "time zone",
+            "timezone to Asia/Tokyo",
+        ),
+        ("TZ=UTC @daily", "TZ=UTC", "time zone", "timezone to UTC"),
+        ("0 9 * * * Europe/Paris", "Europe/Paris", "time zone", "timezone to Europe/Paris"),
+        ("0 8 * * * /bin/backup --all", "/bin/backup --all", "command", "remove"),
+        ("0 8 * * * root cd /srv", "root cd /srv", "command", "remove"),
+        ("'0 8 * * *'", "'0 8 * * *'", "quotation marks", "remove"),
+        ("cron(0 8 * * ? *)", "cron(0 8 * * ? *)", "EventBridge", "second"),
+    ] {
+        let error = Expression::parse(expr).expect_err(expr);
+        assert_eq!(&expr[error.span.clone()], culprit);
+        assert!(error.detail.contains(detail) && error.hint.contains(hint), "{error:?}");
+    }
+}

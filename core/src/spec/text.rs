@@ -28,7 +28,11 @@ const UNITS: [(&str, u64); 6] = [
 /// Names `field`, shows the text, and says how to write one.
 pub fn parse_duration_ms(field: &str, text: &str) -> Result<u64, FieldError> {
     let wrong = |detail: String| {
-        FieldError::invalid(field, detail, "write a duration like 30s, 1h30m or 250ms")
+        let hint = match loose_duration_ms(text) {
+            Some(ms) => format!("write {}", format_duration_ms(ms)),
+            None => String::from("write a duration like 30s, 1h30m or 250ms"),
+        };
+        FieldError::invalid(field, detail, hint)
     };
     let shown: String = text.chars().take(32).collect();
     let mut rest = text.trim();
@@ -45,7 +49,15 @@ pub fn parse_duration_ms(field: &str, text: &str) -> Result<u64, FieldError> {
         let (number, after) = rest.split_at(digits);
         let letters = after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len());
         let (unit, after) = after.split_at(letters);
-        if number.is_empty() {
+        if unit.is_empty() && after.starts_with(['.', ',']) {
+            return Err(wrong(format!(
+                "{shown:?} has a fraction, but only whole numbers are allowed"
+            )));
+        }
+        if unit.is_empty() && after.starts_with(char::is_whitespace) {
+            return Err(wrong(format!("{shown:?} contains a space")));
+        }
+        if number.is_empty() || unit.is_empty() && !after.is_empty() {
             return Err(wrong(format!("{shown:?} is not a duration")));
         }
         if unit.is_empty() {
@@ -71,6 +83,13 @@ pub fn parse_duration_ms(field: &str, text: &str) -> Result<u64, FieldError> {
         rest = after;
     }
     Ok(total)
+}
+
+/// Reads a duration in another common notation (`1.5h`, `5 minutes`, `PT5M`), for use in a hint.
+fn loose_duration_ms(text: &str) -> Option<u64> {
+    let span: jiff::Span = text.trim().parse().ok()?;
+    let duration = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?;
+    u64::try_from(duration.as_millis()).ok().filter(|ms| (1..=DURATION_MS_MAX).contains(ms))
 }
 
 /// Writes a duration so that [`parse_duration_ms`] reads it back: days, hours, minutes, seconds,
@@ -140,16 +159,45 @@ pub fn parse_time(
         ));
     };
     let Some(timezone) = timezone else {
-        return Err(FieldError::invalid(
-            field,
-            format!("{shown:?} has no offset from UTC"),
-            "append Z or an offset such as +02:00, or give a timezone",
-        ));
+        return Err(missing_offset(field, text, civil, "give a timezone"));
     };
     let zone = zone::find("timezone", timezone)?;
     let moment = zone.to_ambiguous_timestamp(civil).compatible();
     let moment = moment.map_err(|_| outside_calendar(field, format!("{shown:?}")))?;
     Ok(Timestamp::from_micros(moment.as_microsecond()))
+}
+
+/// Reads the end of a period like [`parse_time`], except that a date alone includes that whole day.
+///
+/// # Errors
+/// As for [`parse_time`].
+pub fn parse_end_time(
+    field: &str,
+    text: &str,
+    timezone: Option<&str>,
+) -> Result<Timestamp, FieldError> {
+    let text = text.trim();
+    let date = text.parse::<civil::Date>().ok().filter(|_| !text.contains(['T', 't', ' ']));
+    match date.map(|date| (date, date.tomorrow())) {
+        Some((date, _)) if timezone.is_none() => {
+            Err(missing_offset(field, text, date.at(23, 59, 59, 0), "give a timezone"))
+        }
+        Some((_, Ok(next))) => Ok(parse_time(field, &format!("{next}"), timezone)?.plus_micros(-1)),
+        Some((_, Err(_))) | None => parse_time(field, text, timezone),
+    }
+}
+
+/// The error for a date or a local time where no zone is known. The hint spells out `civil` with
+/// an offset, and ends with `alternative`.
+pub fn missing_offset(
+    field: &str,
+    text: &str,
+    civil: civil::DateTime,
+    alternative: &str,
+) -> FieldError {
+    let shown: String = text.chars().take(40).collect();
+    let hint = format!("write {civil}Z for UTC or {civil}+02:00 for an offset, or {alternative}");
+    FieldError::invalid(field, format!("{shown:?} has no offset from UTC"), hint)
 }
 
 /// Whether a text that is no moment begins with a year that the calendar does not have.
@@ -232,7 +280,10 @@ mod tests {
             ("", "a duration is missing"),
             ("30", "\"30\" has a number without a unit"),
             ("1y", "\"1y\" has the unknown unit \"y\""),
-            ("1.5h", "\"1.5h\" has a number without a unit"),
+            ("1.5h", "\"1.5h\" has a fraction, but only whole numbers are allowed"),
+            ("1 h", "\"1 h\" contains a space"),
+            ("1h 30m", "\"1h 30m\" contains a space"),
+            ("1:30", "\"1:30\" is not a duration"),
             ("-5s", "\"-5s\" is negative"),
             ("5s1h", "\"5s1h\" does not name larger units first, each once"),
             ("1s1s", "\"1s1s\" does not name larger units first, each once"),
@@ -263,6 +314,41 @@ mod tests {
         }
         let zone = zone::find("timezone", "Europe/Paris").expect("known");
         assert_eq!(format_time_in(nine, &zone), "2026-03-01T09:00:00+01:00");
+    }
+
+    #[test]
+    fn duration_in_another_notation_gets_its_spelling_as_a_hint() {
+        for (text, spelling) in [
+            ("1.5h", "1h30m"),
+            ("1 h", "1h"),
+            ("5 minutes", "5m"),
+            ("2days", "2d"),
+            ("PT90S", "1m30s"),
+        ] {
+            let error = parse_duration_ms("every", text).expect_err(text);
+            assert_eq!(error.hint, format!("write {spelling}"));
+        }
+    }
+
+    #[test]
+    fn hint_for_a_date_is_a_time_that_is_accepted() {
+        let error = parse_time("at", "2026-12-27", None).expect_err("it has no offset");
+        assert!(error.hint.starts_with("write 2026-12-27T00:00:00Z "), "{error}");
+        let error = parse_end_time("ends_at", "2026-12-27", None).expect_err("it has no offset");
+        assert!(error.hint.starts_with("write 2026-12-27T23:59:59Z "), "{error}");
+    }
+
+    #[test]
+    fn end_date_includes_the_whole_day() {
+        for (text, end) in [
+            ("2026-12-31", "2026-12-31T22:59:59.999999Z"),
+            ("2026-10-25", "2026-10-25T22:59:59.999999Z"),
+            ("2026-12-31 00:00", "2026-12-30T23:00:00Z"),
+            ("2026-12-31T00:00:00Z", "2026-12-31T00:00:00Z"),
+        ] {
+            let read = parse_end_time("ends_at", text, Some("Europe/Paris"));
+            assert_eq!(read, parse_time("ends_at", end, None), "{text}");
+        }
     }
 
     proptest! {

@@ -38,7 +38,7 @@ pub fn parse(text: &str) -> Result<i64, String> {
     total(text).ok_or_else(|| match text.starts_with('-') {
         true => format!("`{text}` is negative; write zero or more, such as 30s"),
         false => format!(
-            "`{text}` is not a duration; write numbers with units (w d h m s ms), such as 30s or 1h30m"
+            "`{text}` is not a duration; write whole numbers with units (w d h m s ms) and no spaces, such as 30s or 1h30m"
         ),
     })
 }

@@ -15,15 +15,18 @@ pub fn name<E: Named>(number: i32) -> Option<&'static str> {
     E::NAMES.iter().find(|(n, _)| *n == number).map(|(_, name)| *name)
 }
 
-/// The value of a name.
+/// The value of a name. A hyphen may stand for an underscore, as on the command line.
 ///
 /// # Errors
 /// One sentence that lists the names.
 pub fn number<E: Named>(name: &str) -> Result<i32, String> {
-    E::NAMES.iter().find(|(_, n)| *n == name).map(|(number, _)| *number).ok_or_else(|| {
-        let names: Vec<_> = E::NAMES.iter().map(|(_, name)| *name).collect();
-        format!("`{name}` is not one of {}", names.join(", "))
-    })
+    let spelled = || name.bytes().map(|byte| if byte == b'-' { b'_' } else { byte });
+    E::NAMES.iter().find(|(_, n)| n.bytes().eq(spelled())).map(|(number, _)| *number).ok_or_else(
+        || {
+            let names: Vec<_> = E::NAMES.iter().map(|(_, name)| *name).collect();
+            format!("`{name}` is not one of {}", names.join(", "))
+        },
+    )
 }
 
 /// For serde.

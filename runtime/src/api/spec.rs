@@ -1,6 +1,8 @@
 //! A submitted [`v1::TaskSpec`] becomes a [`NewTask`]; what is wrong with it becomes a [`Fault`]
 //! that names every wrong field.
 
+use std::collections::BTreeMap;
+
 use dtask_core::ask::TaskFilter;
 use dtask_core::limits;
 use dtask_core::spec::draft::check_moment;
@@ -9,6 +11,7 @@ use dtask_core::spec::{Backoff, Draft, DstFold, DstGap, FieldError, Misfire, New
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
+use serde_json::value::RawValue;
 use tonic::Code;
 
 use super::{Fault, Reason, conditions, exec};
@@ -100,7 +103,35 @@ pub fn wrong_payload(kind: &str, payload: &[u8]) -> Option<FieldError> {
         _ => return None,
     };
     let hint = format!("a task of type {kind} is {what}: {example}");
-    Some(FieldError::invalid("payload", wrong, hint))
+    Some(match unquoted(payload) {
+        Some((path, value)) => FieldError::invalid(
+            "payload",
+            format!("{path} is {value}, but it must be a string"),
+            format!("quote it; {hint}"),
+        ),
+        None => FieldError::invalid("payload", wrong, hint),
+    })
+}
+
+/// The first argument, variable or header that is not a string, with its path. YAML reads the bare
+/// `5` in `argv: [sleep, 5]` as a number.
+fn unquoted(payload: &[u8]) -> Option<(String, String)> {
+    #[derive(serde::Deserialize)]
+    struct Texts<'a> {
+        #[serde(default, borrow)]
+        argv: Vec<&'a RawValue>,
+        #[serde(default, borrow)]
+        env: BTreeMap<String, &'a RawValue>,
+        #[serde(default, borrow)]
+        headers: BTreeMap<String, &'a RawValue>,
+    }
+    let Texts { argv, env, headers } = serde_json::from_slice(payload).ok()?;
+    let argv = argv.into_iter().enumerate().map(|(index, it)| (format!("argv[{index}]"), it));
+    let env = env.into_iter().map(|(name, it)| (format!("env.{name:.64}"), it));
+    let headers = headers.into_iter().map(|(name, it)| (format!("headers.{name:.64}"), it));
+    let (path, value) =
+        argv.chain(env).chain(headers).find(|(_, it)| !it.get().starts_with('"'))?;
+    Some((path, format!("{:.40}", value.get())))
 }
 
 /// What to do with fire times where clocks change; unspecified means auto.
@@ -357,5 +388,20 @@ mod tests {
         };
         let filter = task_filter(&request).expect("known statuses");
         assert_eq!(filter.statuses, [TaskStatus::Waiting, TaskStatus::Ready]);
+    }
+
+    #[test]
+    fn unquoted_argument_or_variable_is_named() {
+        for (payload, detail) in [
+            (r#"{"argv":["sleep",5]}"#, "argv[1] is 5, but it must be a string"),
+            (
+                r#"{"argv":["a"],"env":{"DEBUG":true}}"#,
+                "env.DEBUG is true, but it must be a string",
+            ),
+        ] {
+            let error = wrong_payload("exec", payload.as_bytes()).expect(payload);
+            assert_eq!(error.detail, detail);
+            assert!(error.hint.starts_with("quote it"), "{error}");
+        }
     }
 }

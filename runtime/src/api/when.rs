@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use dtask_core::spec::FieldError;
-use dtask_core::spec::text::{parse_duration_ms, parse_time};
+use dtask_core::spec::text::{missing_offset, parse_duration_ms, parse_time};
 use dtask_core::time::Timestamp;
 
 /// The clock of whoever asks, or is asked.
@@ -22,10 +22,27 @@ pub fn moment(field: &str, text: &str, now: Timestamp) -> Result<Timestamp, Fiel
         (Some(span), _) => (-1_000, span),
         (None, Some(span)) => (1_000, span),
         (None, None) if text == "now" => return Ok(now),
-        (None, None) => return parse_time(field, text, None),
+        (None, None) => return absolute(field, text),
     };
     let millis = i64::try_from(parse_duration_ms(field, span)?).unwrap_or(i64::MAX);
     Ok(now.plus_micros(millis.saturating_mul(sign)))
+}
+
+/// Reads a time with an offset. Queries have no time zone, so the hints do not offer one.
+fn absolute(field: &str, text: &str) -> Result<Timestamp, FieldError> {
+    let text = text.trim();
+    parse_time(field, text, None).map_err(|error| {
+        if parse_duration_ms(field, text).is_ok() {
+            let hint = format!("write -{text} for that long ago, or +{text} for that far ahead");
+            return FieldError { hint, ..error };
+        }
+        match text.parse() {
+            Ok(civil) if parse_time(field, text, Some("UTC")).is_ok() => {
+                missing_offset(field, text, civil, "a relative time such as -24h")
+            }
+            Ok(_) | Err(_) => error,
+        }
+    })
 }
 
 #[cfg(test)]
@@ -45,6 +62,15 @@ mod tests {
         }
         for wrong in ["12h", "-", "yesterday", "--1h"] {
             assert_eq!(moment("from", wrong, now).expect_err(wrong).field, "from");
+        }
+    }
+
+    #[test]
+    fn hints_offer_only_forms_that_a_query_accepts() {
+        for (wrong, right) in [("2026-12-22", "2026-12-22T00:00:00Z"), ("12h", "-12h")] {
+            let hint = moment("from", wrong, now()).expect_err(wrong).hint;
+            assert!(hint.contains(right) && !hint.contains("timezone"), "{hint}");
+            assert!(moment("from", right, now()).is_ok());
         }
     }
 }

@@ -90,21 +90,35 @@ fn clock_fields(expression: &Expression) -> String {
     if !plain_seconds {
         pieces.push(units(&expression.second));
     }
-    if !expression.minute.is_any() || plain_seconds {
+    let repeats = |field: &Field| field.starred && uneven_steps(field).is_none();
+    if !expression.minute.is_any() || plain_seconds || !repeats(&expression.second) {
         pieces.push(units(&expression.minute));
     }
     if !expression.hour.is_any() {
         pieces.push(units(&expression.hour));
-    } else if !expression.minute.starred {
+    } else if !repeats(&expression.minute) {
         pieces.push(String::from("every hour"));
     }
-    pieces.join(" of ")
+    let first = if plain_seconds { &expression.minute } else { &expression.second };
+    let at = if uneven_steps(first).is_some() { "at " } else { "" };
+    format!("{at}{}", pieces.join(" of "))
+}
+
+/// The values of a step that does not divide its field. `*/45` restarts every hour, so it fires at
+/// minutes 0 and 45 and not every 45 minutes.
+fn uneven_steps(field: &Field) -> Option<Vec<String>> {
+    let [Term::Every { from, to, step }] = *field.terms.as_slice() else { return None };
+    let is_uneven = (from, to) == field.part.bounds() && !(to + 1).is_multiple_of(step);
+    is_uneven.then(|| (from..=to).step_by(step as usize).map(|it| format!("{it}")).collect())
 }
 
 /// `every minute`, `every 5 minutes`, `minute 3 and 7`.
 fn units(field: &Field) -> String {
     let name = field.part.name();
     let (first, last) = field.part.bounds();
+    if let Some(values) = uneven_steps(field) {
+        return format!("{name}s {}", join(&values, "and"));
+    }
     match field.terms.as_slice() {
         _ if field.is_any() => format!("every {name}"),
         [Term::Every { from, to, step }] if *step > 1 && (*from, *to) == (first, last) => {

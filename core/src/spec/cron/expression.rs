@@ -15,6 +15,7 @@ use cron::TimeUnitSpec as _;
 
 use super::days::Days;
 use super::field::{Fault, Field, Part};
+use super::foreign;
 use crate::limits::CRON_CHARS_MAX;
 use crate::spec::error::{FieldError, InvalidReason};
 
@@ -68,6 +69,10 @@ impl Expression {
     /// # Errors
     /// The first field that is wrong, or that no day is ever named.
     pub fn parse(source: &str) -> Result<Self, CronError> {
+        Self::parse_fields(source).map_err(|error| foreign::diagnose(source).unwrap_or(error))
+    }
+
+    fn parse_fields(source: &str) -> Result<Self, CronError> {
         let whole = |detail: String, hint: &str| CronError {
             part: None,
             span: 0..source.len(),
@@ -189,7 +194,7 @@ impl Expression {
 }
 
 /// Fields with their places.
-fn words(text: &str) -> Vec<(usize, &str)> {
+pub(super) fn words(text: &str) -> Vec<(usize, &str)> {
     text.split_whitespace()
         .map(|word| (word.as_ptr() as usize - text.as_ptr() as usize, word))
         .collect()

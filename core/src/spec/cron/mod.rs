@@ -10,6 +10,7 @@ mod days;
 mod explain;
 mod expression;
 mod field;
+mod foreign;
 mod union;
 
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
