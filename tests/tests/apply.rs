@@ -174,3 +174,35 @@ fn paused_in_a_file_is_applied_and_exported() -> Result<()> {
     ensure!(!run(&cluster, "export", 0)?.0.contains("paused"));
     Ok(())
 }
+
+#[test]
+fn new_and_changed_schedules_are_described_on_stderr() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    cluster.start_all()?;
+    cluster.leader()?;
+    let write = |text: &str| fs::write(cluster.folder().join("task.yaml"), text);
+    let stderr = |words: &str| run(&cluster, words, 0).map(|(_, error)| error);
+    let later = format!("{NIGHTLY}starts_at: 2081-01-01\n");
+    write(&later)?;
+    let words = "at 02:00 (Europe/Paris), from 2081-01-01T00:00:00+01:00; \
+                 next fire time 2081-01-01T02:00:00+01:00";
+    ensure!(stderr("apply -f task.yaml --dry-run")?.contains(words));
+    let (out, error) = run(&cluster, "apply -f task.yaml", 0)?;
+    ensure!(out == "+ nightly\n" && error.contains(words));
+    write(&format!("{later}priority: 7\n"))?;
+    ensure!(stderr("apply -f task.yaml")?.is_empty());
+    write(&later.replace("0 2 * * *", "0 0 9 ? * 2-6"))?;
+    let error = stderr("apply -f task.yaml")?;
+    ensure!(error.contains("Tuesday through Saturday") && error.contains("Quartz"));
+    let error = stderr("task update nightly --cron @daily")?;
+    ensure!(error.contains("next fire time 2081-01-01T00:00:00+01:00"));
+
+    let ends = "--ends-at 2081-12-31 --timezone Europe/Paris";
+    let (out, error) = run(&cluster, &format!("submit --id daily --cron @daily {ends} x"), 0)?;
+    ensure!(out == "daily\n" && error.contains("until 2081-12-31T23:59:59+01:00; next fire time"));
+    ensure!(stderr("submit --every 14d --timezone Europe/Paris x")?.contains("fixed duration"));
+    ensure!(stderr("submit --timezone Europe/Paris x")?.contains("has no effect"));
+    ensure!(stderr("submit --at 2020-01-05T09:00:00Z x")?.contains("is in the past"));
+    ensure!(stderr("submit --cron @daily --timezone= x")?.contains("--timezone is empty"));
+    Ok(())
+}

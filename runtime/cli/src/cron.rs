@@ -3,12 +3,13 @@
 use clap::{Args, Subcommand};
 use dtask_core::spec::cron::{self, Calendars, explain};
 use dtask_core::spec::text::{format_time_in, parse_time};
-use dtask_core::spec::{DstFold, DstGap};
+use dtask_core::spec::{DstFold, DstGap, zone};
 use dtask_core::time::Timestamp;
 use serde::Serialize;
 
 use super::fail::Failure;
 use super::show::out::{self, Out};
+use super::show::pitfalls;
 
 /// A longer expression does not fit a terminal: nothing in it is pointed at.
 const LINE: usize = 100;
@@ -79,6 +80,7 @@ impl CronCommand {
             Self::Explain { expr } => {
                 check(expr)?;
                 let explanation = explain(expr).map_err(dtask_core::spec::FieldError::from)?;
+                warn_of_pitfalls(expr, zone::UTC);
                 let explained = Explained { cron_expr: expr, explanation };
                 out.show(&explained, |explained| explained.explanation.clone())
             }
@@ -99,6 +101,7 @@ impl NextArgs {
             Some(after) => parse_time("after", after, Some(&self.timezone))?,
             None => super::now(),
         };
+        warn_of_pitfalls(&self.expr, &self.timezone);
         let moments = calendar.after(after).take(self.count as usize);
         let next = Next {
             cron_expr: &self.expr,
@@ -109,6 +112,12 @@ impl NextArgs {
             out::note("note: the expression names no moment after that");
         }
         out.show(&next, |next| next.fire_times.join("\n"))
+    }
+}
+
+fn warn_of_pitfalls(expr: &str, timezone: &str) {
+    for note in pitfalls::of_cron(expr, timezone) {
+        out::note(&format!("note: {note}"));
     }
 }
 

@@ -7,6 +7,16 @@ use std::path::{Path, PathBuf};
 use dtask_runtime::api::json::nearest;
 use toml::de::{DeTable, DeValue};
 
+use crate::files::input;
+
+/// The size limit of a configuration file. The TOML parser limits nesting itself.
+const MAX_BYTES: usize = 1 << 20;
+
+/// Reads and decodes an open configuration file.
+pub(super) fn text_of(file: std::fs::File) -> std::io::Result<String> {
+    input::decode(input::read_file(file, MAX_BYTES)?).map_err(std::io::Error::other)
+}
+
 /// A file that was read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct File {
@@ -56,7 +66,7 @@ impl File {
     /// The file cannot be read, is not TOML, or has a key that means nothing, with the nearest
     /// known one.
     pub fn read(path: &Path, known: &[(String, String)]) -> Result<Self, FileError> {
-        let text = std::fs::read_to_string(path).map_err(|error| FileError {
+        let text = std::fs::File::open(path).and_then(text_of).map_err(|error| FileError {
             path: path.to_owned(),
             line: 0,
             detail: format!("cannot be read: {error}"),
@@ -171,5 +181,25 @@ impl Reader<'_> {
 
     fn line(&self, at: usize) -> usize {
         self.text.get(..at).map_or(1, |before| before.matches('\n').count() + 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn configuration_is_decoded_and_limited_in_size_and_nesting() {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        let read = |bytes: Vec<u8>| {
+            std::fs::write(file.path(), bytes).expect("it is written");
+            File::read(file.path(), &[(String::new(), "server".to_owned())])
+        };
+        let utf16 = "\u{feff}server = 'a'\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+        assert_eq!(read(utf16.collect()).map(|file| file.values.len()), Ok(1));
+        let large = read(vec![b'#'; MAX_BYTES + 1]).expect_err("it is too large");
+        assert!(large.detail.contains("limit of 1 MiB"), "{large}");
+        let deep = read(format!("server = {}", "[".repeat(100_000)).into()).expect_err("too deep");
+        assert!(deep.detail.contains("recurs"), "{deep}");
     }
 }

@@ -57,7 +57,7 @@ fn unnamed(path: &Path, known: &[(String, String)]) -> Result<File, FileError> {
     if !file.metadata().is_ok_and(is_trusted) {
         return Err(foreign());
     }
-    File::parse(path, &std::io::read_to_string(file).map_err(unreadable)?, known)
+    File::parse(path, &file::text_of(file).map_err(unreadable)?, known)
 }
 
 /// `--config FILE` has to be known before the command line can be parsed on top of it.

@@ -1,12 +1,18 @@
-//! Reads one task of a file. A file takes the fields of the HTTP API, and also `paused`.
+//! Reads one task of a file. A file takes the fields of the HTTP API, and also `paused` and times
+//! that are local to `timezone`. Files are often generated from templates, where an unset variable
+//! leaves a field without a value; such a field does not silently take its default.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
+use dtask_core::spec::text::{parse_end_time, parse_time};
+use dtask_proto::json::moment;
 use dtask_proto::v1;
-use dtask_runtime::api::{Fault, json};
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use dtask_runtime::api::spec::wrong_fields;
+use dtask_runtime::api::{Fault, fields, json};
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde::{Serialize, Serializer};
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 
 /// A task as a file declares it.
 #[derive(Clone, Debug)]
@@ -15,23 +21,56 @@ pub(crate) struct Declared {
     pub spec: v1::TaskSpec,
     /// Whether the task must be paused. `None` leaves the pause as it is.
     pub paused: Option<bool>,
+    /// Warnings about empty values that were accepted.
+    pub notes: Vec<String>,
 }
 
 impl Declared {
-    /// Reads a task from its JSON form.
+    /// Reads a task from its JSON form. `blank` holds the [`blank_keys`] of its file.
     ///
     /// # Errors
     /// An unknown field or a value of the wrong kind.
-    pub(super) fn read(task: &RawValue) -> Result<Self, Fault> {
+    pub(super) fn read(task: &RawValue, blank: &BTreeSet<&str>) -> Result<Self, Fault> {
         let Ok(mut members) = serde_json::from_str::<Members>(task.get()) else {
             // The API's reader explains what is wrong with a task that is not an object.
-            return Ok(Self { spec: json::read_task(task.get().as_bytes())?, paused: None });
+            let spec = json::read_task(task.get().as_bytes())?;
+            return Ok(Self { spec, paused: None, notes: Vec::new() });
         };
         let paused = members.take_paused()?;
-        let body = serde_json::to_vec(&members)
-            .map_err(|error| Fault::internal(format!("cannot encode the task: {error}")))?;
-        Ok(Self { spec: json::read_task(&body)?, paused })
+        members.resolve_local_times()?;
+        let spec = json::read_task(&serde_json::to_vec(&members).map_err(unencodable)?)?;
+        members.refuse_blanks("", blank)?;
+        let steps: Vec<Members> = members.parsed("steps").unwrap_or_default();
+        for (index, step) in steps.iter().enumerate() {
+            step.refuse_blanks(&format!("steps[{index}]."), blank)?;
+        }
+        if spec.at.is_none()
+            && spec.every.is_none()
+            && spec.cron_expr.is_empty()
+            && let Some(field) = members.nulls().find(|name| ["at", "every"].contains(name))
+        {
+            let detail = "it has no value, so the task would run immediately";
+            return Err(Fault::invalid(field, detail, NO_VALUE_HINT));
+        }
+        Ok(Self { spec, paused, notes: members.notes(blank) })
     }
+}
+
+const NO_VALUE_HINT: &str = "give it a value, or remove the field to use its default";
+
+/// The names of task fields that end a line somewhere in a text, as in `every:`. The YAML parser
+/// reports a missing value and an explicit `null` alike; this tells them apart.
+pub(super) fn blank_keys(text: &str) -> BTreeSet<&str> {
+    let keys = text.lines().filter_map(|line| {
+        let (key, rest) = line.trim_start_matches([' ', '-']).split_once(':')?;
+        let rest = rest.trim_start();
+        (rest.is_empty() || rest.starts_with('#')).then(|| key.trim_matches([' ', '"', '\'']))
+    });
+    keys.filter(|key| fields::NAMES.iter().any(|name| name == key)).collect()
+}
+
+fn unencodable(error: serde_json::Error) -> Fault {
+    Fault::internal(format!("cannot encode the task: {error}"))
 }
 
 /// The members of a JSON object. Duplicates are kept so that the API's reader refuses them, and
@@ -39,6 +78,50 @@ impl Declared {
 struct Members(Vec<(String, Box<RawValue>)>);
 
 impl Members {
+    fn parsed<T: DeserializeOwned>(&self, field: &str) -> Option<T> {
+        let (_, value) = self.0.iter().find(|(name, _)| name == field)?;
+        serde_json::from_str(value.get()).ok()
+    }
+
+    fn nulls(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|(_, value)| value.get() == "null").map(|(name, _)| &**name)
+    }
+
+    fn refuse_blanks(&self, prefix: &str, blank: &BTreeSet<&str>) -> Result<(), Fault> {
+        match self.nulls().find(|name| *name != "payload" && blank.contains(name)) {
+            Some(name) => {
+                Err(Fault::invalid(&format!("{prefix}{name}"), "it has no value", NO_VALUE_HINT))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Notes on empty values that are valid but remove a limit or an input.
+    fn notes(&self, blank: &BTreeSet<&str>) -> Vec<String> {
+        let empty = self.0.iter().filter(|(name, value)| match (&**name, value.get()) {
+            ("starts_at" | "ends_at" | "max_runs", "null") | ("id" | "key", "\"\"") => true,
+            ("payload", "null") => blank.contains("payload"),
+            _ => false,
+        });
+        empty.map(|(name, _)| format!("`{name}` is empty and is treated as absent")).collect()
+    }
+
+    /// Rewrites each time in UTC, reading one without an offset in the task's `timezone`.
+    fn resolve_local_times(&mut self) -> Result<(), Fault> {
+        let zone = self.parsed::<String>("timezone").filter(|zone| !zone.is_empty());
+        for (name, value) in &mut self.0 {
+            let parse = match &**name {
+                "at" | "starts_at" => parse_time,
+                "ends_at" => parse_end_time,
+                _ => continue,
+            };
+            let Ok(text) = serde_json::from_str::<String>(value.get()) else { continue };
+            let time = parse(name, &text, zone.as_deref()).map_err(|it| wrong_fields(&[it]))?;
+            *value = to_raw_value(&moment::format(time.as_micros())).map_err(unencodable)?;
+        }
+        Ok(())
+    }
+
     fn take_paused(&mut self) -> Result<Option<bool>, Fault> {
         const OTHER_NAMES: [&str; 5] = ["pause", "suspend", "suspended", "disabled", "enabled"];
         if let Some((name, _)) = self.0.iter().find(|(name, _)| OTHER_NAMES.contains(&&**name)) {

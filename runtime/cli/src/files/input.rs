@@ -2,7 +2,7 @@
 //! text, and byte order marks and line endings are normalized in one place.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::Path;
 
 use super::{outline, yaml};
@@ -36,22 +36,34 @@ pub(crate) fn read_text_up_to(path: &Path, limit: usize) -> Result<String, Strin
 /// # Errors
 /// The file is unreadable or has more than `limit` bytes. The message names the file.
 pub(crate) fn read_bytes(path: &Path, limit: usize) -> Result<Vec<u8>, String> {
-    let name = name_of(path);
-    let unreadable = |error| format!("cannot read {name}: {error}");
-    let too_large = || format!("{name}: the file is larger than the limit of {}", size(limit));
-    let reader: Box<dyn Read> = if path == Path::new("-") {
-        Box::new(std::io::stdin().lock())
+    let bytes = if path == Path::new("-") {
+        read_stream(std::io::stdin().lock(), limit)
     } else {
-        let file = File::open(path).map_err(unreadable)?;
-        if file.metadata().is_ok_and(|it| it.is_file() && it.len() > limit as u64) {
-            return Err(too_large());
-        }
-        Box::new(file)
+        File::open(path).and_then(|file| read_file(file, limit))
     };
-    // A pipe has no size, so the read itself is limited too.
+    bytes.map_err(|error| format!("cannot read {}: {error}", name_of(path)))
+}
+
+/// Reads an open file. A regular file over the limit is refused without reading any of it.
+///
+/// # Errors
+/// The file is unreadable or has more than `limit` bytes.
+pub(crate) fn read_file(file: File, limit: usize) -> io::Result<Vec<u8>> {
+    if file.metadata().is_ok_and(|it| it.is_file() && it.len() > limit as u64) {
+        return Err(too_large(limit));
+    }
+    read_stream(file, limit)
+}
+
+fn read_stream(stream: impl Read, limit: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    reader.take(limit as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-    if bytes.len() > limit { Err(too_large()) } else { Ok(bytes) }
+    stream.take(limit as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > limit { Err(too_large(limit)) } else { Ok(bytes) }
+}
+
+fn too_large(limit: usize) -> io::Error {
+    let message = format!("it is larger than the limit of {} ({limit} bytes)", size(limit));
+    io::Error::new(io::ErrorKind::FileTooLarge, message)
 }
 
 /// Formats a size limit, such as `16 MiB`.

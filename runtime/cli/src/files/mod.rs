@@ -1,5 +1,5 @@
 //! Tasks in files, as teams keep them in git: how they are read, written, and compared with those of
-//! the cluster. Only what is in this file touches a disk.
+//! the cluster. Only this file and [`input`] touch a disk.
 
 pub(super) mod declared;
 pub(super) mod differ;
@@ -11,12 +11,14 @@ pub(super) mod read;
 pub(super) mod write;
 mod yaml;
 
-use std::io::Read as _;
 use std::path::Path;
 use std::sync::LazyLock;
 
 use crate::fail::Failure;
 use dtask_runtime::api::fields;
+
+/// The size limit of a task file. It leaves room for an export of about 300,000 typical schedules.
+pub(super) const MAX_BYTES: usize = 64 << 20;
 
 /// What is read of a folder.
 const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
@@ -69,18 +71,8 @@ pub(super) fn sources(paths: &[impl AsRef<Path>], is_meant: bool) -> Result<Vec<
 /// # Errors
 /// It cannot be read, or is no text.
 pub(super) fn source(path: &Path) -> Result<Source, Failure> {
-    let (name, bytes) = if path == Path::new("-") {
-        let mut bytes = Vec::new();
-        let read = std::io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes);
-        ("standard input".to_owned(), read)
-    } else {
-        (path.display().to_string(), std::fs::read(path))
-    };
-    let bytes = bytes.map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
-    match String::from_utf8(bytes) {
-        Ok(text) => Ok(Source { name, text }),
-        Err(_) => Err(Failure::usage(format!("{name}: it is no text in UTF-8"))),
-    }
+    let text = input::read_text_up_to(path, MAX_BYTES).map_err(Failure::usage)?;
+    Ok(Source { name: input::name_of(path), text })
 }
 
 /// The files of a folder by name, those of its folders in their place. What begins with a dot is
@@ -162,5 +154,16 @@ mod tests {
         let linked = sources(&[folder.path()], false).expect_err("its tasks would be missing");
         assert!(linked.message.contains("linked: a link to a folder"), "{linked}");
         assert_eq!(sources(&[within("linked")], false).expect("it is named").len(), 1);
+    }
+
+    #[test]
+    fn task_file_may_have_a_byte_order_mark_but_not_exceed_the_limit() {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        std::fs::write(file.path(), "\u{feff}id: bom\r\ntype: x\r\n").expect("it is written");
+        let tasks = sources(&[file.path()], false).and_then(|it| read::tasks(&it));
+        assert_eq!(tasks.expect("one task")[0].id, "bom");
+        file.as_file().set_len(300_000_000).expect("a sparse file");
+        let failure = source(file.path()).expect_err("it is too large");
+        assert!(failure.message.contains("limit of 64 MiB"), "{failure}");
     }
 }

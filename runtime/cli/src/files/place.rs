@@ -7,6 +7,9 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 
 use super::Source;
 
+/// A larger text is not parsed again for each mistake; its tasks are identified by number.
+const MAX_SEARCHED_BYTES: usize = 2 << 20;
+
 /// Where a task stands.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place<'a> {
@@ -22,7 +25,8 @@ impl Place<'_> {
     /// no YAML is told by its place in the order.
     pub(super) fn of(&self, field: Option<&str>) -> String {
         let name = &self.source.name;
-        let mut documents = serde_norway::Deserializer::from_str(&self.source.text);
+        let text = Some(&*self.source.text).filter(|text| text.len() <= MAX_SEARCHED_BYTES);
+        let mut documents = text.into_iter().flat_map(serde_norway::Deserializer::from_str);
         let seek = Seek { item: self.item, field };
         let found = documents.nth(self.document).map(|document| seek.deserialize(document));
         match found.and_then(Result::err).and_then(|error| error.location()) {

@@ -1,19 +1,22 @@
 //! Texts become checked tasks. YAML goes by way of JSON, so that a file has the words of HTTP's bodies
 //! and is refused in the same sentences; a payload of a JSON text stays as it is, byte for byte.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_proto::v1;
 use dtask_runtime::api::Fault;
 use dtask_runtime::api::spec::new_task;
-use serde::Deserialize as _;
+use serde::de::IgnoredAny;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_norway::Value as Yaml;
 
-use super::Source;
-use super::declared::Declared;
+use super::declared::{self, Declared};
 use super::place::Place;
+use super::{Source, outline, yaml};
 use crate::fail::Failure;
+
+/// Reading stops after this many mistakes, because finding the line of each parses its file again.
+const MAX_MISTAKES: usize = 50;
 
 /// Something wrong in a file.
 struct Wrong {
@@ -31,32 +34,31 @@ pub(crate) fn declared(sources: &[Source]) -> Result<Vec<Declared>, Failure> {
     let mut tasks = Vec::new();
     let mut known: BTreeMap<String, Place<'_>> = BTreeMap::new();
     for source in sources {
-        let found = found(source).unwrap_or_else(|fault| {
-            wrong.push(fault);
-            Vec::new()
-        });
-        for (place, json) in found {
-            let task = match task(&json) {
-                Ok(task) => task,
-                Err(fault) => {
-                    wrong.extend(blamed(place, fault));
-                    continue;
-                }
-            };
-            if let Some(first) = known.get(&task.spec.id) {
-                wrong.push(Wrong {
-                    place: place.of(Some("id")),
-                    detail: format!(
-                        "{:?} names a task at {} too",
-                        task.spec.id,
-                        first.of(Some("id"))
-                    ),
-                    hint: "keep one of them, or give each an id of its own".to_owned(),
-                });
-                continue;
+        let blank = declared::blank_keys(&source.text);
+        let read = for_each_task(source, |place, json| {
+            match task(json, &blank) {
+                Err(fault) => wrong.extend(blamed(place, fault)),
+                Ok(task) => match known.get(&task.spec.id) {
+                    Some(first) => wrong.push(Wrong {
+                        place: place.of(Some("id")),
+                        detail: format!(
+                            "{:?} names a task at {} too",
+                            task.spec.id,
+                            first.of(Some("id"))
+                        ),
+                        hint: "keep one of them, or give each an id of its own".to_owned(),
+                    }),
+                    None => {
+                        known.insert(task.spec.id.clone(), place);
+                        tasks.push(task);
+                    }
+                },
             }
-            known.insert(task.spec.id.clone(), place);
-            tasks.push(task);
+            wrong.len() < MAX_MISTAKES
+        });
+        wrong.extend(read.err());
+        if wrong.len() >= MAX_MISTAKES {
+            return Err(refusal(&wrong).hint("reading stopped here; there may be more mistakes"));
         }
     }
     if wrong.is_empty() { Ok(tasks) } else { Err(refusal(&wrong)) }
@@ -73,64 +75,76 @@ pub(crate) fn tasks(sources: &[Source]) -> Result<Vec<v1::TaskSpec>, Failure> {
 /// # Errors
 /// As [`declared`]; or the text has another number of them.
 pub(crate) fn one(source: &Source) -> Result<Declared, Failure> {
-    let found = found(source).map_err(|wrong| refusal(&[wrong]))?;
-    let [(place, json)] = &found[..] else {
-        let wrong = format!("{}: it has {} tasks", source.name, found.len());
+    let (mut first, mut count) = (None, 0);
+    for_each_task(source, |place, json| {
+        first.get_or_insert_with(|| (place, json.to_owned()));
+        count += 1;
+        true
+    })
+    .map_err(|wrong| refusal(&[wrong]))?;
+    let Some((place, json)) = first.filter(|_| count == 1) else {
+        let wrong = format!("{}: it has {count} tasks", source.name);
         return Err(Failure::usage(wrong).hint("`dtask apply -f` takes any number"));
     };
-    Declared::read(json).map_err(|fault| refusal(&blamed(*place, fault)))
+    Declared::read(&json, &declared::blank_keys(&source.text))
+        .map_err(|fault| refusal(&blamed(place, fault)))
 }
 
-/// The tasks of one text, still unread.
-fn found(source: &Source) -> Result<Vec<(Place<'_>, Box<RawValue>)>, Wrong> {
-    let is_json = source.text.trim_start().starts_with(['{', '[']);
-    let documents = match is_json.then(|| documents_of_json(&source.text)) {
-        Some(Ok(documents)) => documents,
-        // Braces also begin YAML.
-        Some(Err(error)) if source.name.ends_with(".json") => {
-            return Err(Wrong {
-                place: format!("{}:{}", source.name, error.line()),
-                detail: format!("it is no JSON: {error}"),
-                hint: String::new(),
-            });
-        }
-        Some(Err(_)) | None => documents_of_yaml(source)?,
-    };
-    let mut found = Vec::new();
-    for (document, json) in documents.into_iter().enumerate() {
+/// Calls `visit` with the JSON form of each task of a text, until it returns false. Only one
+/// document is in memory at a time.
+fn for_each_task<'a>(
+    source: &'a Source,
+    mut visit: impl FnMut(Place<'a>, &RawValue) -> bool,
+) -> Result<(), Wrong> {
+    let mut visit_document = |document, json: &RawValue| {
         let place = |item| Place { source, document, item };
-        match serde_json::from_str::<Vec<Box<RawValue>>>(json.get()) {
-            Ok(list) => {
-                let items = list.into_iter().enumerate();
-                found.extend(items.map(|(item, json)| (place(Some(item)), json)));
-            }
+        match serde_json::from_str::<Vec<&RawValue>>(json.get()) {
+            Ok(list) => list.iter().enumerate().all(|(item, json)| visit(place(Some(item)), json)),
             // Of a file of comments nothing is left.
-            Err(_) if json.get() == "null" => {}
-            Err(_) => found.push((place(None), json)),
+            Err(_) => json.get() == "null" || visit(place(None), json),
         }
+    };
+    if is_json(source)? {
+        let documents = serde_json::Deserializer::from_str(&source.text).into_iter::<&RawValue>();
+        for (document, json) in documents.map_while(Result::ok).enumerate() {
+            if !visit_document(document, json) {
+                break;
+            }
+        }
+        return Ok(());
     }
-    Ok(found)
-}
-
-fn documents_of_json(text: &str) -> Result<Vec<Box<RawValue>>, serde_json::Error> {
-    serde_json::Deserializer::from_str(text).into_iter().collect()
-}
-
-fn documents_of_yaml(source: &Source) -> Result<Vec<Box<RawValue>>, Wrong> {
-    let mut documents = Vec::new();
-    for document in serde_norway::Deserializer::from_str(&source.text) {
-        // After an error the reader repeats it for ever: the first one ends this.
-        let mut yaml = Yaml::deserialize(document).map_err(|error| malformed(source, &error))?;
-        yaml.apply_merge().map_err(|error| malformed(source, &error))?;
-        let raw = json_of(yaml).and_then(|json| to_raw_value(&json).map_err(|it| it.to_string()));
-        let place = Place { source, document: documents.len(), item: None };
-        documents.push(raw.map_err(|detail| Wrong {
-            place: place.of(None),
+    let documents = yaml::documents(&source.text).map_err(|error| malformed(source, error))?;
+    for (document, yaml) in documents.enumerate() {
+        let yaml = yaml.map_err(|error| malformed(source, error))?;
+        let json = json_of(yaml).and_then(|json| to_raw_value(&json).map_err(|it| it.to_string()));
+        let json = json.map_err(|detail| Wrong {
+            place: Place { source, document, item: None }.of(None),
             detail,
             hint: "a task is what JSON can say".to_owned(),
-        })?);
+        })?;
+        if !visit_document(document, &json) {
+            break;
+        }
     }
-    Ok(documents)
+    Ok(())
+}
+
+/// Whether a text consists of JSON values within the nesting limit. If not, it may be YAML.
+fn is_json(source: &Source) -> Result<bool, Wrong> {
+    if !source.text.trim_start().starts_with(['{', '[']) {
+        return Ok(false);
+    }
+    outline::scan(&source.text).map_err(|error| malformed(source, error))?;
+    let mut values = serde_json::Deserializer::from_str(&source.text).into_iter::<IgnoredAny>();
+    match values.find_map(Result::err) {
+        // Braces also begin YAML.
+        Some(error) if source.name.ends_with(".json") => Err(Wrong {
+            place: format!("{}:{}", source.name, error.line()),
+            detail: format!("it is no JSON: {error}"),
+            hint: String::new(),
+        }),
+        error => Ok(error.is_none()),
+    }
 }
 
 /// The same value in JSON, unless JSON has none.
@@ -162,22 +176,22 @@ fn json_of(yaml: Yaml) -> Result<serde_json::Value, String> {
 }
 
 /// What is no YAML. Most of it are cron expressions: `*` and `@` begin something else there.
-fn malformed(source: &Source, error: &serde_norway::Error) -> Wrong {
-    let line = error.location().map(|location| location.line());
+fn malformed(source: &Source, error: yaml::Error) -> Wrong {
+    let yaml::Error { line, detail, is_syntax } = error;
     let text = line.and_then(|line| source.text.lines().nth(line - 1)).unwrap_or_default();
     let value = text.split_once(": ").map_or("", |(_, value)| value.trim());
     Wrong {
         place: line.map_or_else(|| source.name.clone(), |line| format!("{}:{line}", source.name)),
-        detail: format!("it is no YAML: {error}"),
-        hint: match value.starts_with(['*', '@', '%', '`']) {
+        detail: if is_syntax { format!("it is no YAML: {detail}") } else { detail },
+        hint: match is_syntax && value.starts_with(['*', '@', '%', '`']) {
             true => format!("write it in quotes: \"{value}\""),
             false => String::new(),
         },
     }
 }
 
-fn task(json: &RawValue) -> Result<Declared, Fault> {
-    let task = Declared::read(json)?;
+fn task(json: &RawValue, blank: &BTreeSet<&str>) -> Result<Declared, Fault> {
+    let task = Declared::read(json, blank)?;
     if task.spec.id.is_empty() {
         let hint = "a task in a file is found again by its id, such as nightly-report";
         return Err(Fault::invalid("id", "it is missing", hint));
@@ -312,5 +326,84 @@ mod tests {
         }
         refused("id: a\ntype: x\nsuspend: true\n", "a.yaml:3: suspend", "`paused`");
         refused(r#"{"id":"a","type":"x","paused":true,"type":"y"}"#, "duplicate", "");
+    }
+
+    fn only(text: &str) -> Declared {
+        one(&source("a.yaml", text)).unwrap_or_else(|wrong| panic!("{wrong}"))
+    }
+
+    #[test]
+    fn chained_merges_reach_payloads_and_task_fields() {
+        let text = "- &a {id: a, type: x, queue: q, payload: &base {dry_run: true}}\n\
+                    - &b {<<: *a, id: b, payload: &mid {<<: *base, table: orders}}\n\
+                    - {<<: *b, id: c, payload: {<<: *mid, limit: 5}}\n";
+        let last = tasks(&[source("a.yaml", text)]).expect("three tasks").remove(2);
+        assert_eq!(last.queue, "q");
+        assert_eq!(last.payload, r#"{"limit":5,"table":"orders","dry_run":true}"#);
+    }
+
+    #[test]
+    fn payload_may_nest_100_levels_but_deeper_files_are_refused() {
+        let nested = |depth| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
+        let yaml =
+            |payload| format!("- id: a\n  steps:\n  - {{name: s, type: x, payload: {payload}}}");
+        assert_eq!(ids(&yaml(nested(100))), ["a"]);
+        refused(
+            &yaml(nested(100_000)),
+            "a.yaml:3: lists and mappings are nested more than 128",
+            "",
+        );
+        refused(&nested(100_000), "a.yaml:1: lists and mappings are nested more than 128", "");
+    }
+
+    #[test]
+    fn reading_stops_after_many_mistakes() {
+        refused(&format!("[{}1]", "1,".repeat(200)), "50 things are wrong", "may be more");
+    }
+
+    #[test]
+    fn field_without_a_value_is_refused() {
+        for field in ["every", "at", "starts_at", "ends_at", "max_runs", "timeout", "delivery"] {
+            let text = format!("id: a\ntype: x\n{field}:  # unset\ncron_expr: '@daily'\n");
+            refused(&text, &format!("a.yaml:3: {field}: it has no value"), "remove");
+        }
+        let step = "id: a\nsteps:\n- name: s\n  type: x\n  max_retries:\n";
+        refused(step, "steps[0].max_retries: it has no value", "remove");
+    }
+
+    #[test]
+    fn null_schedule_never_makes_a_task_run_at_once() {
+        for text in [
+            "{id: a, type: x, every: }",
+            "id: a\ntype: x\nat: ~\n",
+            r#"{"id":"a","type":"x","every":null,"at":null}"#,
+        ] {
+            refused(text, "would run immediately", "remove");
+        }
+    }
+
+    #[test]
+    fn explicit_null_means_the_default_and_gets_a_note_where_that_lifts_a_limit() {
+        let generated =
+            r#"{"type":"x","cron_expr":"@daily","at":null,"every":null,"priority":null}"#;
+        assert_eq!(only(generated).notes, [""; 0]);
+        let notes = only("type: x\nevery: 1h\nends_at: null\nkey: ''\npayload:\n").notes;
+        assert!(notes.len() == 3 && notes[0].contains("`ends_at`"), "{notes:?}");
+    }
+
+    #[test]
+    fn local_times_are_read_in_the_timezone_and_an_end_date_is_included() {
+        let text =
+            "type: x\ncron_expr: '@daily'\nstarts_at: 2026-07-01 09:00\nends_at: 2026-12-31\n";
+        let spec = only(&format!("{text}timezone: Europe/Paris\n")).spec;
+        let shown = [spec.starts_at, spec.ends_at].map(crate::show::tables::when);
+        assert_eq!(shown, ["2026-07-01T07:00:00Z", "2026-12-31T22:59:59Z"]);
+        refused(text, "a.yaml:3: starts_at", "2026-07-01T09:00:00Z");
+    }
+
+    #[test]
+    fn choices_may_be_spelled_as_on_the_command_line() {
+        let spec = only("type: x\nevery: 1h\nmisfire: fire-all\n").spec;
+        assert_eq!(spec.misfire(), v1::Misfire::FireAll);
     }
 }

@@ -9,6 +9,7 @@ use dtask_runtime::api::{Fault, views};
 use serde_json::{Map, Value, json};
 
 use super::{FIELDS, differ};
+use crate::show::yaml;
 
 /// The fields of a task as a file has them.
 ///
@@ -54,7 +55,7 @@ pub(crate) fn document(task: &v1::TaskSpec) -> Result<String, Fault> {
 /// # Errors
 /// None that the fields of a valid task can cause.
 pub(crate) fn document_of(fields: Map<String, Value>) -> Result<String, Fault> {
-    serde_norway::to_string(&fields).map_err(|error| Fault::internal(format!("no YAML: {error}")))
+    yaml::to_string(fields.into()).map_err(|error| Fault::internal(format!("no YAML: {error}")))
 }
 
 #[cfg(test)]

@@ -18,7 +18,8 @@ use crate::files;
 use crate::files::declared::Declared;
 use crate::files::differ::Difference;
 use crate::show::out::{self, Out};
-use crate::show::tables;
+use crate::show::schedule::{self, Timing};
+use crate::show::{pitfalls, tables};
 use crate::task::submit;
 
 /// How many tasks are on their way at a time: what arrives together shares a sync of the log.
@@ -26,6 +27,20 @@ const AT_ONCE: usize = 16;
 
 /// The name of the difference between the pause of a task and `paused` in its file.
 const PAUSED: &str = "paused";
+
+/// The fields that decide the fire times of a task.
+const SCHEDULE_FIELDS: [&str; 10] = [
+    "at",
+    "every",
+    "every_from",
+    "cron_expr",
+    "timezone",
+    "dst_gap",
+    "dst_fold",
+    "starts_at",
+    "ends_at",
+    "except",
+];
 
 /// `dtask apply`
 #[derive(Args, Debug)]
@@ -74,6 +89,9 @@ pub(super) struct Row {
     changes: Vec<Difference>,
     /// Why it was left or failed.
     note: String,
+    /// Lines for standard error: a new schedule in words, and warnings.
+    #[serde(skip)]
+    messages: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -129,6 +147,7 @@ impl ApplyArgs {
             if out.is_table() && said.is_ok() {
                 said = out::text(&row.lines());
             }
+            row.messages.iter().for_each(|line| out::note(line));
             tasks.push(row);
         }
         if let (Some(owner), None, true) = (&self.owner, &away, self.prune) {
@@ -146,7 +165,7 @@ impl ApplyArgs {
 
     /// Looks at a task and does what is to be done.
     async fn apply(&self, calls: &Calls, task: Declared) -> Result<Row, Failure> {
-        let Declared { spec: wanted, paused } = task;
+        let Declared { spec: wanted, paused, notes } = task;
         let held = look(calls, &wanted.id).await?;
         // Files that name no owner take nobody's tasks away.
         let owner = self.owner.as_ref().or(Some(&wanted.owner).filter(|owner| owner.is_empty()));
@@ -156,32 +175,32 @@ impl ApplyArgs {
             return Ok(Row { note, ..Row::new(wanted.id, Act::Failed) });
         }
         let seen = held.as_ref().map(|held| (held.incarnation, held.revision));
-        let row = plan(held, &wanted, paused)?;
+        let is_paused = paused.unwrap_or(held.as_ref().is_some_and(|it| it.paused.is_some()));
+        let mut row = plan(held, &wanted, paused)?;
         let placeholder = (row.result == Act::Created && paused == Some(true))
             .then(|| pause::placeholder(&wanted))
             .transpose()?;
-        match row.result {
-            _ if self.dry_run => {}
+        let timing = match row.result {
+            Act::Removed | Act::Unchanged | Act::Left | Act::Failed => None,
+            _ if self.dry_run => Some(Timing::predicted(&wanted, crate::now(), is_paused)),
             Act::Created => {
-                let first = placeholder.clone().unwrap_or_else(|| wanted.clone());
-                let accepted = submit::submit(calls, first).await.map_err(again)?;
-                if !accepted.created {
+                let Some(timing) = create(calls, &wanted, placeholder).await? else {
                     let note = "it was accepted before; apply once more to see how it stands";
                     return Ok(Row { result: Act::Left, note: note.to_owned(), ..row });
-                }
-                if placeholder.is_some() {
-                    let unfinished = |failure: Failure| {
-                        failure
-                            .hint("the task exists but cannot fire yet; apply again to finish it")
-                    };
-                    let task = pause::pause(calls, &wanted.id).await.map_err(unfinished)?;
-                    let seen = Some((task.incarnation, task.revision));
-                    update(calls, wanted, seen).await.map_err(unfinished)?;
-                }
+                };
+                Some(timing)
             }
-            Act::Updated => change(calls, wanted, seen, &row.changes).await.map_err(again)?,
-            Act::Removed | Act::Unchanged | Act::Left | Act::Failed => {}
-        }
+            Act::Updated => change(calls, &wanted, seen, &row.changes).await.map_err(again)?,
+        };
+        let is_new_schedule = row.result == Act::Created
+            || row.changes.iter().any(|change| SCHEDULE_FIELDS.contains(&&*change.field));
+        let note = |text: String| schedule::note(&wanted.id, &text);
+        row.messages = match timing.filter(|_| is_new_schedule) {
+            Some(timing) => schedule::lines(&wanted, timing),
+            // The cluster does not store an ignored zone, so it never shows as a change.
+            None => pitfalls::ignored_zone(&wanted).map(note).into_iter().collect(),
+        };
+        row.messages.extend(notes.into_iter().map(note));
         Ok(row)
     }
 
@@ -220,7 +239,7 @@ fn plan(
     paused: Option<bool>,
 ) -> Result<Row, Failure> {
     let id = wanted.id.clone();
-    let row = |result, changes, note| Ok(Row { id, result, changes, note });
+    let row = |result, changes, note| Ok(Row { changes, note, ..Row::new(id, result) });
     let Some(held) = held else { return row(Act::Created, Vec::new(), String::new()) };
     let mut changes = files::differ::changes(&held, wanted.clone())?;
     let same_spec = changes.is_empty();
@@ -274,26 +293,48 @@ pub(crate) async fn look(calls: &Calls, id: &str) -> Result<Option<v1::Task>, Fa
     }
 }
 
-/// Applies the changes to an existing task. A pause comes first and a resume last, so that the task
-/// never fires with a spec that was meant to be paused.
+/// Creates a task; with a placeholder, creates it paused. Returns `None` if the id already existed.
+async fn create(
+    calls: &Calls,
+    wanted: &v1::TaskSpec,
+    placeholder: Option<v1::TaskSpec>,
+) -> Result<Option<Timing>, Failure> {
+    let is_paused = placeholder.is_some();
+    let first = placeholder.unwrap_or_else(|| wanted.clone());
+    let accepted = submit::submit(calls, first).await.map_err(again)?;
+    if !accepted.created || !is_paused {
+        return Ok(accepted.created.then(|| Timing::accepted(&accepted)));
+    }
+    let unfinished = |failure: Failure| {
+        failure.hint("the task exists but cannot fire yet; apply again to finish it")
+    };
+    let task = pause::pause(calls, &wanted.id).await.map_err(unfinished)?;
+    let seen = Some((task.incarnation, task.revision));
+    let task = update(calls, wanted.clone(), seen).await.map_err(unfinished)?;
+    Ok(Some(Timing::changed(&task)))
+}
+
+/// Applies the changes to an existing task, and returns its timing if its spec changed. A pause
+/// comes first and a resume last, so that the task never fires with a spec meant to be paused.
 async fn change(
     calls: &Calls,
-    wanted: v1::TaskSpec,
+    wanted: &v1::TaskSpec,
     seen: Option<(u64, u32)>,
     changes: &[Difference],
-) -> Result<(), Failure> {
-    let id = wanted.id.clone();
+) -> Result<Option<Timing>, Failure> {
     let paused = changes.iter().find(|it| it.field == PAUSED).and_then(|it| it.to.as_bool());
     if paused == Some(true) {
-        pause::pause(calls, &id).await?;
+        pause::pause(calls, &wanted.id).await?;
     }
+    let mut timing = None;
     if changes.iter().any(|it| it.field != PAUSED) {
-        update(calls, wanted, seen).await?;
+        timing = Some(Timing::changed(&update(calls, wanted.clone(), seen).await?));
     }
     if paused == Some(false) {
-        pause::resume(calls, &id).await?;
+        pause::resume(calls, &wanted.id).await?;
+        timing = timing.map(|timing| Timing { paused: false, ..timing });
     }
-    Ok(())
+    Ok(timing)
 }
 
 /// Gives a task a new spec, if it is still the one that was looked at. Sent again it finds its own work.
@@ -301,7 +342,7 @@ async fn update(
     calls: &Calls,
     task: v1::TaskSpec,
     seen: Option<(u64, u32)>,
-) -> Result<(), Failure> {
+) -> Result<v1::Task, Failure> {
     let (incarnation, revision) = seen.unzip();
     let request = v1::UpdateTaskRequest {
         task: Some(task),
@@ -311,7 +352,7 @@ async fn update(
         incarnation,
     };
     let ask = async |mut to: crate::calls::Services| to.tasks.update_task(request.clone()).await;
-    calls.call(Repeat::SameId, ask).await.map(drop)
+    calls.call(Repeat::SameId, ask).await
 }
 
 /// What is not known can be asked: by another apply.
@@ -321,7 +362,7 @@ fn again(failure: Failure) -> Failure {
 
 impl Row {
     pub(crate) fn new(id: String, result: Act) -> Self {
-        Self { id, result, changes: Vec::new(), note: String::new() }
+        Self { id, result, changes: Vec::new(), note: String::new(), messages: Vec::new() }
     }
 
     pub(crate) fn failed(id: String, failure: &Failure) -> Self {
@@ -335,7 +376,7 @@ impl Row {
 
     /// For people: `+` is new, `-` is removed, `~` changes, one line for each value, and `!` needs a look.
     fn lines(&self) -> String {
-        let Self { id, result, changes, note } = self;
+        let Self { id, result, changes, note, messages: _ } = self;
         let changes = changes.iter().map(Difference::line);
         match result {
             Act::Created => format!("+ {id}"),

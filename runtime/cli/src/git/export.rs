@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 use super::apply;
 use crate::calls::Calls;
 use crate::fail::{Failure, code};
-use crate::files::write;
+use crate::files::{self, write};
 use crate::show::out::{self, Out};
 
 /// `dtask export`
@@ -58,7 +58,15 @@ impl ExportArgs {
         }
         let documents =
             exported.into_iter().map(write::document_of).collect::<Result<Vec<_>, _>>()?;
-        out::raw(documents.join("---\n").as_bytes())
+        let text = documents.join("---\n");
+        if text.len() > files::MAX_BYTES {
+            out::note(&format!(
+                "note: this export is larger than the {} that `dtask apply` reads from one file\n\
+                 hint: `dtask export --dir FOLDER` writes one file for each task",
+                files::input::size(files::MAX_BYTES)
+            ));
+        }
+        out::raw(text.as_bytes())
     }
 
     /// By id, so that two exports of the same tasks are the same text.

@@ -2,5 +2,8 @@
 
 mod others;
 pub(super) mod out;
+pub(super) mod pitfalls;
+pub(super) mod schedule;
 pub(super) mod tables;
 pub(super) mod times;
+pub(super) mod yaml;

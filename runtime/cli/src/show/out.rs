@@ -80,7 +80,7 @@ pub(crate) fn raw(bytes: &[u8]) -> Result<(), Failure> {
 fn yaml(json: &str) -> Result<String, Failure> {
     // A payload may hold a number or a character that nothing here has room for; JSON is YAML too.
     let Ok(value) = serde_json::from_str::<serde_json::Value>(json) else { return Ok(json.into()) };
-    serde_norway::to_string(&value).map_err(unwritable)
+    super::yaml::to_string(value).map_err(unwritable)
 }
 
 fn unwritable(error: impl std::error::Error + Send + Sync + 'static) -> Failure {

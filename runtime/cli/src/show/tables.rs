@@ -395,7 +395,7 @@ fn schedule(task: &v1::Task) -> String {
 }
 
 /// `at 02:30, on Monday through Friday`. An expression that only a newer node knows stays as it is.
-fn in_words(expr: &str) -> String {
+pub(super) fn in_words(expr: &str) -> String {
     let Ok(sentence) = explain(expr) else { return expr.to_owned() };
     let sentence = sentence.trim_end_matches('.');
     let mut letters = sentence.chars();

@@ -1,21 +1,24 @@
 //! The options that define a task, of `submit`, `run` and `task update`.
 
-use std::io::Read as _;
+use std::path::Path;
 
 use bytes::Bytes;
 use clap::Args;
 use dtask_core::limits;
 use dtask_core::spec::FieldError;
-use dtask_core::spec::text::{parse_duration_ms, parse_time};
+use dtask_core::spec::text::{parse_duration_ms, parse_end_time, parse_time};
 use dtask_core::time::Timestamp;
 use dtask_proto::json::{Named, names};
 use dtask_proto::v1;
 use dtask_runtime::api;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::conditions::ConditionOptions;
 use crate::cron;
 use crate::fail::Failure;
+use crate::files::input;
+use crate::show::out;
 
 /// The options that define a task, of `submit` and `run`.
 #[derive(Args, Clone, Debug)]
@@ -85,7 +88,7 @@ pub(crate) struct ScheduleOptions {
     /// With --every: the moment to count from; with --cron: nothing fires before
     #[arg(long, value_name = "TIME")]
     pub starts_at: Option<String>,
-    /// Nothing fires after this moment
+    /// Nothing fires after this time; a date alone includes that whole day
     #[arg(long, value_name = "TIME")]
     pub ends_at: Option<String>,
     /// Again and again, by a cron expression of five, six or seven fields; several are joined by `;`
@@ -196,6 +199,7 @@ impl TaskOptions {
         let spec = v1::TaskSpec { id, r#type: kind.to_owned(), payload, ..self.what.spec(now)? };
         // The node checks again; here a mistake is told without one.
         api::spec::new_task(spec.clone(), String::new)?;
+        self.what.warn_of_empty_values(false);
         Ok(spec)
     }
 }
@@ -217,9 +221,8 @@ impl SpecOptions {
             }
             (None, None) => None,
         };
-        let moment = |field: &str, text: Option<&String>| {
-            text.map(|text| parse_time(field, text, zone).map(Timestamp::as_micros)).transpose()
-        };
+        let starts_at = when.starts_at.as_ref().map(|text| parse_time("starts_at", text, zone));
+        let ends_at = when.ends_at.as_ref().map(|text| parse_end_time("ends_at", text, zone));
         if let Some(expr) = &when.cron {
             cron::check(expr)?;
         }
@@ -230,8 +233,8 @@ impl SpecOptions {
             at,
             every: span("every", when.every.as_ref())?,
             every_from: word::<v1::EveryFrom>("every_from", when.every_from.as_ref())?,
-            starts_at: moment("starts_at", when.starts_at.as_ref())?,
-            ends_at: moment("ends_at", when.ends_at.as_ref())?,
+            starts_at: starts_at.transpose()?.map(Timestamp::as_micros),
+            ends_at: ends_at.transpose()?.map(Timestamp::as_micros),
             except: when.except.clone(),
             jitter: span("jitter", when.jitter.as_ref())?,
             max_runs: number("max_runs", when.max_runs.as_deref(), u32::MAX)?,
@@ -273,6 +276,18 @@ impl SpecOptions {
         given.into_iter().filter(|(_, text)| text.as_deref() == Some("")).map(|(name, _)| name)
     }
 
+    /// Warns about options whose value is empty, as an unset shell variable leaves it. With
+    /// `is_update`, an empty `--key` or `--owner` is deliberate: it clears the field.
+    pub(super) fn warn_of_empty_values(&self, is_update: bool) {
+        let mut given = vec![("--timezone", &self.schedule.timezone), ("--queue", &self.queue)];
+        if !is_update {
+            given.extend([("--key", &self.key), ("--owner", &self.owner)]);
+        }
+        for (option, _) in given.iter().filter(|(_, value)| value.as_deref() == Some("")) {
+            out::note(&format!("note: {option} is empty and is ignored"));
+        }
+    }
+
     /// The first option that only a command gives a meaning, as it is written.
     pub(crate) fn of_command(&self) -> Option<&'static str> {
         let given = [("--env", !self.env.is_empty()), ("--cwd", self.cwd.is_some())];
@@ -309,26 +324,24 @@ impl SpecOptions {
 /// # Errors
 /// What cannot be read.
 pub(crate) fn payload(text: &str) -> Result<Bytes, Failure> {
-    let bytes = match (text, text.strip_prefix('@')) {
-        ("-", _) => read(std::io::stdin().lock(), "standard input")?,
-        (_, Some(path)) => {
-            let file = std::fs::File::open(path).map_err(|error| {
-                Failure::usage(format!("--payload: cannot open {path}: {error}"))
-            })?;
-            read(file, path)?
-        }
-        (text, None) => text.as_bytes().to_vec(),
+    let path = match (text, text.strip_prefix('@')) {
+        ("-", _) => text,
+        (_, Some(path)) => path,
+        (text, None) => return Ok(Bytes::copy_from_slice(text.as_bytes())),
     };
-    Ok(Bytes::from(bytes))
+    let bytes = read("--payload", path)?;
+    // A byte order mark makes JSON unreadable for handlers. Any other payload keeps its bytes.
+    let is_marked =
+        [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"].iter().any(|it| bytes.starts_with(it));
+    let json = is_marked.then(|| input::decode(&bytes[..]).ok()).flatten();
+    let json = json.filter(|text| serde_json::from_str::<IgnoredAny>(text).is_ok());
+    Ok(json.map_or_else(|| bytes.into(), Bytes::from))
 }
 
-/// Reads one byte more than a payload may have: the check names the bound.
-pub(crate) fn read(from: impl std::io::Read, name: &str) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
-    from.take(limits::PAYLOAD_BYTES_MAX as u64 + 1)
-        .read_to_end(&mut bytes)
-        .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
-    Ok(bytes)
+/// Reads the file that an option names, or standard input for `-`, up to the size of a payload.
+pub(crate) fn read(option: &str, path: &str) -> Result<Vec<u8>, Failure> {
+    input::read_bytes(Path::new(path), limits::PAYLOAD_BYTES_MAX)
+        .map_err(|error| Failure::usage(format!("{option}: {error}")))
 }
 
 /// An optional duration in milliseconds.
@@ -343,8 +356,7 @@ fn span_ms(field: &str, text: &str) -> Result<i64, FieldError> {
 /// A choice by its word; 0 when it was not given.
 pub(crate) fn word<E: Named>(field: &str, word: Option<&String>) -> Result<i32, FieldError> {
     let Some(word) = word else { return Ok(0) };
-    names::number::<E>(&word.replace('-', "_"))
-        .map_err(|detail| FieldError::invalid(field, detail, ""))
+    names::number::<E>(word).map_err(|detail| FieldError::invalid(field, detail, ""))
 }
 
 pub(crate) fn number(field: &str, text: Option<&str>, max: u32) -> Result<Option<u32>, FieldError> {
@@ -355,4 +367,24 @@ pub(crate) fn number(field: &str, text: Option<&str>, max: u32) -> Result<Option
         })
     };
     text.map(parse).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn payload_file_loses_a_byte_order_mark_only_if_it_is_json() {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        let read = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).expect("it is written");
+            payload(&format!("@{}", file.path().display()))
+        };
+        assert_eq!(read("\u{feff}{\"n\": 1}".as_bytes()).expect("JSON"), "{\"n\": 1}");
+        for kept in ["\u{feff}a,b\r\n", "{\"n\": 1}\r\n"] {
+            assert_eq!(read(kept.as_bytes()).expect(kept), kept);
+        }
+        let large = read(&vec![0; limits::PAYLOAD_BYTES_MAX + 1]).expect_err("it is too large");
+        assert!(large.message.contains("limit of 1 MiB"), "{large}");
+    }
 }

@@ -61,11 +61,10 @@ impl RunArgs {
             payload.insert("attached".to_owned(), true.into());
         }
         if self.stdin {
-            let text =
-                String::from_utf8(read(std::io::stdin().lock(), "--stdin")?).map_err(|_| {
-                    Failure::usage("--stdin: this is not UTF-8")
-                        .hint("put it into a file that the worker can read")
-                })?;
+            let text = String::from_utf8(read("--stdin", "-")?).map_err(|_| {
+                Failure::usage("--stdin: this is not UTF-8")
+                    .hint("put it into a file that the worker can read")
+            })?;
             payload.insert("stdin".to_owned(), text.into());
         }
         let payload = Value::from(payload).to_string();

@@ -20,6 +20,7 @@ use crate::fail::{Failure, code};
 use crate::files;
 use crate::files::declared::Declared;
 use crate::show::out::{self, Out};
+use crate::show::schedule::{self, Timing};
 use crate::show::tables;
 
 /// How long an answer may take that only a note depends on.
@@ -89,7 +90,14 @@ impl SubmitArgs {
             true => "another one of its key waits",
             false => "what it comes after has ended otherwise than it wants",
         };
-        let accepted = submit(calls, spec).await?;
+        let accepted = submit(calls, spec.clone()).await?;
+        // `--in` is relative to now, so it has no date or zone to get wrong. A schedule that never
+        // fires is reported as an error below.
+        let at = spec.at.filter(|_| self.options.what.schedule.r#in.is_none());
+        if accepted.created && accepted.status() != TaskStatus::Skipped {
+            let spec = v1::TaskSpec { id: accepted.id.clone(), at, ..spec };
+            schedule::announce(&spec, Timing::accepted(&accepted));
+        }
         if !self.wait {
             out.show(&accepted, |accepted| accepted.id.clone())?;
             if accepted.created && accepted.status() == TaskStatus::Skipped {
@@ -141,7 +149,7 @@ impl SubmitArgs {
             let hint = "write it into the payload there";
             return Err(api::Fault::invalid(option, "it does not go with --file", hint).into());
         }
-        let Declared { spec: read, paused } = files::read::one(&files::source(file)?)?;
+        let Declared { spec: read, paused, notes } = files::read::one(&files::source(file)?)?;
         if paused == Some(true) {
             return Err(Failure::usage("paused: `dtask submit` cannot create a paused task")
                 .hint("use `dtask apply -f FILE`"));
@@ -152,6 +160,8 @@ impl SubmitArgs {
         let id = id.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
         let spec = v1::TaskSpec { id, payload: read.payload, ..fields::spec(&said)? };
         api::spec::new_task(spec.clone(), String::new)?;
+        self.options.what.warn_of_empty_values(false);
+        notes.iter().for_each(|note| out::note(&schedule::note(&spec.id, note)));
         Ok(spec)
     }
 

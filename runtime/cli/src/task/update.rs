@@ -16,7 +16,8 @@ use super::options::{SpecOptions, payload};
 use crate::calls::Calls;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
-use crate::show::tables;
+use crate::show::schedule::{self, Timing};
+use crate::show::{pitfalls, tables};
 
 /// `dtask task update`
 #[derive(Args, Clone, Debug)]
@@ -71,8 +72,17 @@ impl UpdateArgs {
             calls.call(Repeat::Read, async |mut to| to.tasks.get_task(look.clone()).await).await?;
         let edit = self.edit(&held)?;
         // The node checks again; here a mistake is told without one.
-        let after = spec::new_task(edited(held.clone(), &edit)?, String::new)?;
+        let wanted = edited(held.clone(), &edit)?;
+        let after = spec::new_task(wanted.clone(), String::new)?;
         let keeps_clock = keeps_clock(&held, &after)?;
+        self.options.warn_of_empty_values(true);
+        let announce = |timing| {
+            if !keeps_clock || wanted.at != held.at {
+                schedule::announce(&wanted, timing);
+            } else if let Some(note) = pitfalls::ignored_zone(&wanted) {
+                out::note(&schedule::note(&wanted.id, &note));
+            }
+        };
         let changes = tables::changes(&held, &views::defined(after));
         if self.dry_run {
             if is_fixed(&held) {
@@ -80,12 +90,14 @@ impl UpdateArgs {
                 return Err(Failure::new(code::REFUSED, why));
             }
             say_what_ends(&held, keeps_clock);
+            announce(Timing::predicted(&wanted, crate::now(), held.paused.is_some()));
             return out.show(&changes, |changes| tables::changed(changes));
         }
         let task = calls
             .call(Repeat::SameId, async |mut to| to.tasks.update_task(edit.clone()).await)
             .await?;
         say_what_ends(&held, keeps_clock);
+        announce(Timing::changed(&task));
         out.show(&task, |_| tables::changed(&changes))?;
         if !changes.is_empty() && out.is_table() {
             out::note(&format!("{} has revision {}", task.id, task.revision));

@@ -1,0 +1,144 @@
+//! Notes on schedules that are valid but may not mean what their author intends: cron expressions
+//! from other dialects, and time zones that are ignored or do not follow daylight saving time.
+
+use dtask_core::spec::zone;
+use dtask_proto::v1;
+
+const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
+
+/// Notes on a valid cron expression that other schedulers read differently, and on its zone.
+pub(crate) fn of_cron(expr: &str, timezone: &str) -> Vec<String> {
+    let mut notes = Vec::new();
+    for part in expr.split(';') {
+        let fields: Vec<_> = part.split_whitespace().collect();
+        notes.extend(quartz_weekdays(&fields));
+        // Any other sixth field is a weekday, and cannot be a year.
+        if let [five @ .., "*"] = &fields[..]
+            && five.len() == 5
+            && !five.contains(&"?")
+        {
+            notes.push(format!(
+                "the first of six fields is the second. Nomad and supercronic read it as the \
+                 minute; if the expression comes from there, write \"{}\"",
+                five.join(" ")
+            ));
+        }
+    }
+    notes.extend(fixed_offset(timezone));
+    notes
+}
+
+/// Quartz and Amazon EventBridge require `?` in one day field and count weekdays from 1 for Sunday.
+fn quartz_weekdays(fields: &[&str]) -> Option<String> {
+    let day_of_month = if fields.len() == 5 { 2 } else { 3 };
+    if *fields.get(day_of_month)? != "?" {
+        return None;
+    }
+    let weekdays = fields.get(day_of_month + 2)?;
+    let mut named = String::new();
+    let mut is_weekday = true;
+    for c in weekdays.chars() {
+        match c.to_digit(10).filter(|_| is_weekday) {
+            // Quartz has no weekday 0, so such an expression is not from there.
+            Some(number) => named.push_str(WEEKDAYS.get(number.checked_sub(1)? as usize)?),
+            None => named.push(c),
+        }
+        is_weekday = c == ',' || is_weekday && !matches!(c, '#' | '/');
+    }
+    let mut translated = fields.to_vec();
+    translated[day_of_month + 2] = &named;
+    let translated = translated.join(" ");
+    let meaning = dtask_core::spec::cron::explain(&translated).ok()?;
+    (named != *weekdays).then(|| {
+        format!(
+            "weekday 1 is Monday in DTask but Sunday in Quartz. If the expression comes from \
+             Quartz, write \"{translated}\": {meaning}"
+        )
+    })
+}
+
+/// A note on a zone whose name suggests another offset than it has.
+pub(crate) fn fixed_offset(timezone: &str) -> Option<String> {
+    let zone = zone::find("timezone", Some(timezone).filter(|name| !name.is_empty())?).ok()?;
+    let name = zone::canonical_name(&zone);
+    let (offset, place) = match name {
+        "EST" => ("-05:00", "America/New_York"),
+        "MST" => ("-07:00", "America/Denver"),
+        "GMT" => ("+00:00", "Europe/London"),
+        _ => {
+            let hours: i8 = name.strip_prefix("Etc/GMT")?.parse().ok().filter(|it| *it != 0)?;
+            return Some(format!(
+                "{name} is UTC{:+03}:00 all year, because Etc/GMT names have the opposite sign. \
+                 For UTC{hours:+03}:00, use Etc/GMT{:+} or the zone of a city",
+                -hours, -hours
+            ));
+        }
+    };
+    Some(format!(
+        "{name} is UTC{offset} all year and has no daylight saving time. For local time, use a \
+         zone such as {place}"
+    ))
+}
+
+/// A note on a `timezone` that does not affect when the task fires.
+pub(crate) fn ignored_zone(spec: &v1::TaskSpec) -> Option<String> {
+    let name = &spec.timezone;
+    if name.is_empty() || !spec.cron_expr.is_empty() {
+        return None;
+    }
+    if spec.every.is_some() {
+        return Some(format!(
+            "`every` is a fixed duration and ignores the timezone {name}, so the local time of its \
+             runs shifts with daylight saving time. For a fixed local time, use `cron_expr` \
+             (--cron), such as \"0 9 * * MON\" for weekly or \"0 9 * * MON#1,MON#3\" for twice a month"
+        ));
+    }
+    spec.at.is_none().then(|| {
+        format!("the timezone {name} has no effect, because the task has no `cron_expr` or `at`")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quartz_weekday_numbers_get_a_translation() {
+        for (expr, translated, meaning) in [
+            ("0 0 9 ? * 2-6", "0 0 9 ? * MON-FRI", "Monday through Friday"),
+            ("0 15 10 ? * 6L", "0 15 10 ? * FRIL", "last Friday"),
+            ("0 0 9 ? * 6#3 2031", "0 0 9 ? * FRI#3 2031", "3rd Friday"),
+            ("@daily; 0 9 ? * 1,7", "0 9 ? * SUN,SAT", "Sunday and Saturday"),
+        ] {
+            let notes = of_cron(expr, "UTC").concat();
+            assert!(notes.contains(translated) && notes.contains(meaning), "{notes}");
+        }
+    }
+
+    #[test]
+    fn six_fields_that_could_end_in_a_year_get_a_note() {
+        let notes = of_cron("*/15 * * * * *", "UTC").concat();
+        assert!(notes.contains("Nomad") && notes.contains("\"*/15 * * * *\""), "{notes}");
+    }
+
+    #[test]
+    fn unambiguous_schedules_get_no_note() {
+        for expr in ["0 9 * * 1-5", "0 0 9 ? * MON#2", "0 0 9 ? * 0-4", "0 0 9 ? * *", "@daily"] {
+            assert_eq!(of_cron(expr, "Europe/Paris"), [""; 0], "{expr}");
+        }
+        for zone in ["", "UTC", "Etc/GMT", "Etc/GMT+0", "EST5EDT"] {
+            assert_eq!(fixed_offset(zone), None, "{zone}");
+        }
+    }
+
+    #[test]
+    fn fixed_offset_zones_get_a_note() {
+        for (zone, words) in [
+            ("est", "America/New_York"),
+            ("Etc/GMT+2", "Etc/GMT+2 is UTC-02:00"),
+            ("Etc/GMT-10", "use Etc/GMT+10"),
+        ] {
+            assert!(fixed_offset(zone).is_some_and(|note| note.contains(words)), "{zone}");
+        }
+    }
+}
