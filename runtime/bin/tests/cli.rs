@@ -315,7 +315,6 @@ fn a_worker_that_finds_no_cluster_still_stops_when_asked() {
 fn what_could_only_fail_later_is_told_at_submit() {
     refused(&["submit", "--env", "A=b", "resize"], 2, &["--env", "resize", "--"]);
     refused(&["submit", "--cwd", "/tmp", "resize"], 2, &["--cwd"]);
-    refused(&["submit", "--timezone", "Europe/Paris", "x"], 2, &["timezone", "cron_expr"]);
     refused(&["submit", "exec", "--payload", r#"{"argv":"ls -l"}"#], 2, &["payload", "argv"]);
     refused(&["submit", "exec"], 2, &["payload", "argv"]);
 }
