@@ -197,6 +197,11 @@ fn new_and_changed_schedules_are_described_on_stderr() -> Result<()> {
     let error = stderr("task update nightly --cron @daily")?;
     ensure!(error.contains("next fire time 2081-01-01T00:00:00+01:00"));
 
+    write(&format!("{later}paused: true\n"))?;
+    ensure!(stderr("apply -f task.yaml")?.contains("+01:00; paused until it is resumed"));
+    write(&format!("{}paused: false\n", later.replace("0 2", "0 3")))?;
+    ensure!(stderr("apply -f task.yaml")?.contains("next fire time 2081-01-01T03:00:00+01:00"));
+
     let ends = "--ends-at 2081-12-31 --timezone Europe/Paris";
     let (out, error) = run(&cluster, &format!("submit --id daily --cron @daily {ends} x"), 0)?;
     ensure!(out == "daily\n" && error.contains("until 2081-12-31T23:59:59+01:00; next fire time"));

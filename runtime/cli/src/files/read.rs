@@ -178,16 +178,30 @@ fn json_of(yaml: Yaml) -> Result<serde_json::Value, String> {
 /// What is no YAML. Most of it are cron expressions: `*` and `@` begin something else there.
 fn malformed(source: &Source, error: yaml::Error) -> Wrong {
     let yaml::Error { line, detail, is_syntax } = error;
-    let text = line.and_then(|line| source.text.lines().nth(line - 1)).unwrap_or_default();
-    let value = text.split_once(": ").map_or("", |(_, value)| value.trim());
     Wrong {
         place: line.map_or_else(|| source.name.clone(), |line| format!("{}:{line}", source.name)),
         detail: if is_syntax { format!("it is no YAML: {detail}") } else { detail },
-        hint: match is_syntax && value.starts_with(['*', '@', '%', '`']) {
-            true => format!("write it in quotes: \"{value}\""),
-            false => String::new(),
-        },
+        hint: if is_syntax { syntax_hint(&source.text, line.unwrap_or(1)) } else { String::new() },
     }
+}
+
+/// The likely cause of a syntax error. The parser may notice it some lines after it occurs.
+fn syntax_hint(text: &str, line: usize) -> String {
+    let failing = text.lines().nth(line - 1).unwrap_or_default();
+    let value = failing.split_once(": ").map_or("", |(_, value)| value.trim());
+    if value.starts_with(['*', '@', '%', '`']) {
+        return format!("write it in quotes: \"{value}\"");
+    }
+    let cause = |text: &str| match text.trim_start_matches(' ') {
+        text if text.starts_with('\t') => Some("is indented with a tab; use spaces"),
+        text if text.starts_with("```") => Some("is a Markdown code fence; remove it"),
+        text if text.starts_with("//") => Some("is a // comment; YAML uses # and JSON has none"),
+        text if text.contains('\u{a0}') => Some("has a no-break space; use an ordinary space"),
+        _ => None,
+    };
+    let nearby = text.lines().zip(1..=line).skip(line.saturating_sub(5));
+    let hints = nearby.filter_map(|(text, line)| Some(format!("line {line} {}", cause(text)?)));
+    hints.last().unwrap_or_default()
 }
 
 fn task(json: &RawValue, blank: &BTreeSet<&str>) -> Result<Declared, Fault> {
@@ -405,5 +419,13 @@ mod tests {
     fn choices_may_be_spelled_as_on_the_command_line() {
         let spec = only("type: x\nevery: 1h\nmisfire: fire-all\n").spec;
         assert_eq!(spec.misfire(), v1::Misfire::FireAll);
+    }
+
+    #[test]
+    fn pasted_text_that_breaks_yaml_is_named() {
+        refused("id: a\npayload:\n\tn: 1\n", "a.yaml:3", "line 3 is indented with a tab");
+        refused("```yaml\nid: a\n```\n", "a.yaml:1", "line 1 is a Markdown code fence");
+        refused("id:\u{a0}a\ntype: x\n", "a.yaml:2", "line 1 has a no-break space");
+        refused("// tasks\nid: a\n", "a.yaml:2", "line 1 is a // comment");
     }
 }

@@ -331,8 +331,8 @@ async fn change(
         timing = Some(Timing::changed(&update(calls, wanted.clone(), seen).await?));
     }
     if paused == Some(false) {
-        pause::resume(calls, &wanted.id).await?;
-        timing = timing.map(|timing| Timing { paused: false, ..timing });
+        let next = pause::resume(calls, &wanted.id).await?.next_run_at;
+        timing = timing.map(|timing| Timing { next, paused: false, ..timing });
     }
     Ok(timing)
 }

@@ -78,7 +78,7 @@ pub(crate) fn note(id: &str, text: &str) -> String {
 
 fn sentence(spec: &v1::TaskSpec, timing: Timing) -> Option<String> {
     let with_distance = |at| format!("{} ({})", time(spec, at), times::distance(timing.now, at));
-    let paused = if timing.paused { "; paused" } else { "" };
+    let paused = if timing.paused { "; paused until it is resumed" } else { "" };
     let mut text = match (spec.every, spec.at) {
         _ if !spec.cron_expr.is_empty() => {
             let zone = if spec.timezone.is_empty() { zone::UTC } else { &spec.timezone };
@@ -101,10 +101,12 @@ fn sentence(spec: &v1::TaskSpec, timing: Timing) -> Option<String> {
     }
     text.extend(spec.max_runs.map(|runs| format!(", ending after run {runs}")));
     let next = match timing.next {
-        Some(next) => format!("next fire time {}", with_distance(next)),
-        None => "no next fire time".to_owned(),
+        // The cluster reports no next fire time for a paused task.
+        _ if timing.paused => String::new(),
+        Some(next) => format!("; next fire time {}", with_distance(next)),
+        None => "; no next fire time".to_owned(),
     };
-    Some(format!("{text}; {next}{paused}"))
+    Some(format!("{text}{next}{paused}"))
 }
 
 /// Formats a time to the second, in the task's zone if it has one.

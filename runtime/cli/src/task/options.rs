@@ -330,6 +330,10 @@ pub(crate) fn payload(text: &str) -> Result<Bytes, Failure> {
         (text, None) => return Ok(Bytes::copy_from_slice(text.as_bytes())),
     };
     let bytes = read("--payload", path)?;
+    if bytes.is_empty() {
+        let name = input::name_of(Path::new(path));
+        out::note(&format!("note: --payload: {name} is empty, so no payload is given"));
+    }
     // A byte order mark makes JSON unreadable for handlers. Any other payload keeps its bytes.
     let is_marked =
         [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"].iter().any(|it| bytes.starts_with(it));
