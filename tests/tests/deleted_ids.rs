@@ -23,7 +23,8 @@ fn ok(cluster: &Cluster, words: &[&str]) -> Result<(String, String)> {
 
 fn nightly(cluster: &Cluster, id: &str, command: &str) -> Result<()> {
     let (out, error) = ok(cluster, &[&NIGHTLY[..], &[id, "--", "sh", "-c", command]].concat())?;
-    ensure!(out.trim() == id && error.is_empty(), "{out} {error}");
+    let only_the_schedule = error.starts_with("schedule of ") && error.lines().count() == 1;
+    ensure!(out.trim() == id && only_the_schedule, "{out} {error}");
     Ok(())
 }
 
