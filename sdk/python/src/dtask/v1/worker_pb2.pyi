@@ -108,7 +108,7 @@ class WorkerReports(_message.Message):
     def __init__(self, reports: _Optional[_Iterable[_Union[AttemptReport, _Mapping]]] = ...) -> None: ...
 
 class AttemptReport(_message.Message):
-    __slots__ = ("token", "outcome", "started_at_us", "finished_at_us", "exit_code", "not_retryable", "output", "error", "tail", "again_after_ms", "saved")
+    __slots__ = ("token", "outcome", "started_at_us", "finished_at_us", "exit_code", "not_retryable", "output", "error", "tail", "again_after_ms", "saved", "retry_after_ms", "not_started")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     STARTED_AT_US_FIELD_NUMBER: _ClassVar[int]
@@ -120,6 +120,8 @@ class AttemptReport(_message.Message):
     TAIL_FIELD_NUMBER: _ClassVar[int]
     AGAIN_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     SAVED_FIELD_NUMBER: _ClassVar[int]
+    RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    NOT_STARTED_FIELD_NUMBER: _ClassVar[int]
     token: int
     outcome: AttemptOutcome
     started_at_us: int
@@ -131,7 +133,9 @@ class AttemptReport(_message.Message):
     tail: bytes
     again_after_ms: int
     saved: bytes
-    def __init__(self, token: _Optional[int] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., started_at_us: _Optional[int] = ..., finished_at_us: _Optional[int] = ..., exit_code: _Optional[int] = ..., not_retryable: _Optional[bool] = ..., output: _Optional[bytes] = ..., error: _Optional[str] = ..., tail: _Optional[bytes] = ..., again_after_ms: _Optional[int] = ..., saved: _Optional[bytes] = ...) -> None: ...
+    retry_after_ms: int
+    not_started: bool
+    def __init__(self, token: _Optional[int] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., started_at_us: _Optional[int] = ..., finished_at_us: _Optional[int] = ..., exit_code: _Optional[int] = ..., not_retryable: _Optional[bool] = ..., output: _Optional[bytes] = ..., error: _Optional[str] = ..., tail: _Optional[bytes] = ..., again_after_ms: _Optional[int] = ..., saved: _Optional[bytes] = ..., retry_after_ms: _Optional[int] = ..., not_started: _Optional[bool] = ...) -> None: ...
 
 class WorkerSave(_message.Message):
     __slots__ = ("token", "data")
@@ -236,7 +240,7 @@ class SessionOpen(_message.Message):
     def __init__(self, assignments: _Optional[_Iterable[_Union[AttemptAssignment, _Mapping]]] = ...) -> None: ...
 
 class AttemptAssignment(_message.Message):
-    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved")
+    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved", "timezone")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     TASK_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -249,6 +253,7 @@ class AttemptAssignment(_message.Message):
     STEP_FIELD_NUMBER: _ClassVar[int]
     UPSTREAMS_FIELD_NUMBER: _ClassVar[int]
     SAVED_FIELD_NUMBER: _ClassVar[int]
+    TIMEZONE_FIELD_NUMBER: _ClassVar[int]
     token: int
     task_id: str
     task_name: str
@@ -261,7 +266,8 @@ class AttemptAssignment(_message.Message):
     step: str
     upstreams: bytes
     saved: bytes
-    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ...) -> None: ...
+    timezone: str
+    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ...) -> None: ...
 
 class SessionRenewed(_message.Message):
     __slots__ = ("seq", "extends", "dismissed")
