@@ -59,6 +59,17 @@ async def block(file: str, seconds: float) -> str:
     return in_thread(file, seconds, None)
 
 
+@app.task()
+def hang(file: str, seconds: float) -> None:
+    os.write(os.open(file, trace_flags), b"s.")
+    time.sleep(seconds)
+
+
+@app.task()
+async def zone(context: dtask.Context) -> str:
+    return context.timezone
+
+
 def in_thread(file: str, seconds: float, context: dtask.Context | None) -> str:
     trace = os.open(file, trace_flags)
     os.write(trace, b"s")

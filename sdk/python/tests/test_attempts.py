@@ -125,3 +125,25 @@ def test_nothing_is_due_when_nothing_runs() -> None:
     end(attempts, 7)
     attempts.extend(1, 1, 1, [7])
     assert attempts.due == NEVER
+
+
+def test_only_a_declined_attempt_is_reported_as_not_started_and_never_by_the_watchdog() -> None:
+    attempts, _ = begin()
+    open_(attempts, 1, now=72)
+    open_(attempts, 2)
+    assert attempts.unsent[1].not_started
+    [running] = attempts.exit_reports(0)
+    assert (running.token, running.outcome, running.not_started) == (2, w.ATTEMPT_OUTCOME_INTERRUPTED, False)
+    assert running.HasField("started_at_us")
+
+
+def test_report_of_a_stopped_attempt_is_kept_until_it_is_sent_even_without_a_lease() -> None:
+    attempts, _ = begin()
+    open_(attempts, 7, ms=1_000)
+    attempts.expire(1)
+    attempts.extend(now=20, sent=20, seq=1, extends=[])
+    end(attempts, 7)
+    attempts.extend(now=21, sent=21, seq=2, extends=[])
+    assert attempts.unsent.pop(7).outcome == w.ATTEMPT_OUTCOME_TIMED_OUT and attempts.tokens() == [7]
+    attempts.extend(now=22, sent=22, seq=3, extends=[])
+    assert attempts.tokens() == []

@@ -85,7 +85,7 @@ def test_fail_is_not_retried() -> None:
     assert (ended.outcome, ended.error, ended.retryable, ended.attempts) == ("failed", "no such customer", False, 1)
 
 
-def test_wrong_payload_fails_for_good() -> None:
+def test_wrong_payload_is_retryable() -> None:
     call = grow.call(Size(1))
     object.__setattr__(call, "payload", b'{"size": {"width": "wide"}}')
     context = dtask.Context(
@@ -93,7 +93,7 @@ def test_wrong_payload_fails_for_good() -> None:
         started_us=0, timeout_ms=0, write=lambda _: None,
     )  # fmt: skip
     ending = grow.signature.call(context)
-    assert not ending.succeeded and not ending.retryable
+    assert not ending.succeeded and ending.retryable
     assert "size: width: expected int, found 'wide'" in ending.error
 
 

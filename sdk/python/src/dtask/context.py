@@ -42,6 +42,7 @@ class Context:
 
     __slots__ = (
         "task_id", "task_name", "type", "run", "attempt", "token", "body", "cancelled", "step", "last_save", "last_progress",
+        "timezone",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
     )  # fmt: skip
 
@@ -62,6 +63,7 @@ class Context:
         step: str = "",
         upstreams: bytes = b"",
         saved: bytes = b"",
+        timezone: str = "",
     ) -> None:
         self.task_id = task_id
         self.task_name = task_name
@@ -78,6 +80,8 @@ class Context:
         """True once the handler is to end. A coroutine gets an asyncio.CancelledError as well."""
         self.step = step
         """The step's name, in a task that is made of steps."""
+        self.timezone = timezone
+        """The IANA time zone of the task's schedule, such as "Europe/Paris"; empty if it has none."""
         self.last_save: bytes | None = None
         self.last_progress: tuple[int, str] | None = None
         """The worker reads both, from its own thread: each is replaced as a whole."""

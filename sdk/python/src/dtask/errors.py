@@ -127,6 +127,8 @@ _BY_REASON: dict[str, type[DTaskError]] = {
     "BEGUN": Conflict,
     "REVISION_MISMATCH": Conflict,
     "HISTORY_GAP": Conflict,
+    "RUN_INPUT_UNKNOWN": Conflict,
+    "FEATURE_LEVEL_TOO_LOW": Conflict,
     "QUEUE_FULL": Busy,
     "NO_LEADER": Unreachable,
     "UNAVAILABLE": Unreachable,

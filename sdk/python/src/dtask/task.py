@@ -22,6 +22,11 @@ class Ending(NamedTuple):
     error: str = ""
     retryable: bool = True
     again_after_ms: int | None = None
+    traceback: str = ""
+
+
+class PayloadMismatch(Exception):
+    """The payload does not fit this worker's function. It may fit a newer or older one, so the attempt is retried."""
 
 
 class Signature:
@@ -80,15 +85,15 @@ class Signature:
         return values.to_json(bound) if bound else b""
 
     def arguments(self, context: Context) -> dict[str, Any]:
-        """The arguments of an attempt. Fail when its payload does not fit: it never will."""
+        """The arguments of an attempt. Raises PayloadMismatch if its payload does not fit."""
         found: dict[str, Any] = {}
         if self._readers or self._more:
             try:
                 found = self._read(values.from_json(context.body))
             except ValueError as error:
-                raise Fail(f"the payload does not fit {self.function.__qualname__}: {error}") from None
+                raise PayloadMismatch(f"the payload does not fit {self.function.__qualname__}: {error}") from None
         elif self._context is None and context.body and context.payload:
-            raise Fail(f"the payload does not fit {self.function.__qualname__}: it takes no arguments")
+            raise PayloadMismatch(f"the payload does not fit {self.function.__qualname__}: it takes no arguments")
         if self._context is not None:
             found[self._context] = context
         return found
@@ -130,12 +135,15 @@ def _failed(error: Exception, context: Context) -> Ending:
     """A short text that is the same each time, so that failures can be counted by it; the traceback is in the log."""
     if isinstance(error, Again):
         return Ending(False, again_after_ms=error.after_ms)
-    if isinstance(error, Fail):
-        return Ending(False, error=str(error) or "failed for good", retryable=False)
+    if isinstance(error, PayloadMismatch):
+        return Ending(False, error=str(error))
     frames = traceback.extract_tb(error.__traceback__)
     ours = 1 + max((place for place, frame in enumerate(frames) if frame.filename == __file__), default=-1)
     lines = traceback.format_exception(type(error), error, error.__traceback__)
     if ours <= len(frames) and not error.__cause__ and not error.__context__:
         lines = [lines[0], *traceback.format_list(frames[ours:]), *traceback.format_exception_only(type(error), error)]
-    context.write("".join(lines))
-    return Ending(False, error="".join(traceback.format_exception_only(type(error), error)).strip())
+    trace = "".join(lines)
+    if isinstance(error, Fail):
+        return Ending(False, error=str(error) or "failed for good", retryable=False, traceback=trace)
+    context.write(trace)
+    return Ending(False, error="".join(traceback.format_exception_only(type(error), error)).strip(), traceback=trace)

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from google.protobuf.message import Message
 
-from dtask import values
-from dtask.errors import Conflict, TaskCancelled, TaskFailed, refusal
+from dtask import schedules, values
+from dtask.errors import TaskCancelled, TaskFailed, refusal
 from dtask.model import STATUS_NUMBERS, Run, Status, Step, Task
 from dtask.nodes import Nodes
 from dtask.spec import Call, Options, R, ScheduleOptions
@@ -107,17 +107,14 @@ class Words:
         every: Duration | None = None,
         **options: Unpack[ScheduleOptions],
     ) -> Task:
-        """Makes a schedule, or changes the one of that id to what is said here: so a program may call it at each start."""
+        """Makes a schedule, or changes the one of that id to what is said here: so a program may call it at each start.
+
+        Raises Conflict (TERMINAL) if the schedule was cancelled, or has ended and cannot take new fire times.
+        """
         if (cron is None) == (every is None):
             raise ValueError("a schedule has either cron= or every=; what runs once is submitted")
         spec = task.spec(id, cron=cron, every=every, **options)
-        try:
-            await self._call("SubmitTask", w.SubmitTaskRequest(task=spec), w.SubmitTaskResponse)
-        except Conflict as error:
-            if error.reason != "ID_CONFLICT":
-                raise
-            return await self._task("UpdateTask", w.UpdateTaskRequest(task=spec, replace=True))
-        return await self.get(id)
+        return Task.of(await schedules.declare(self._call, spec))
 
     async def result(self, task: Submitted[R], timeout: Duration | None = None) -> R:
         """Waits for a task's end and returns what its function did."""
@@ -129,7 +126,9 @@ class Words:
                     f"{task.id} has succeeded, but a broadcast has a result for each worker: "
                     "use client.wait(id), then client.steps(id) and client.output(step.execution)"
                 )
-            request = w.ListExecutionsRequest(task_id=task.id, run=run.number, order_by="id desc", page_size=1)
+            request = w.ListExecutionsRequest(
+                task_id=task.id, run=run.number, order_by="id desc", page_size=1, view=t.VIEW_FULL
+            )
             found = await self._call("ListExecutions", request, w.ListExecutionsResponse)
             return task.read(found.executions[0].output)
         why = run.reason if run is not None else ""
@@ -175,6 +174,7 @@ class Words:
             failing=failing,
             owner=owner,
             page_size=page_size,
+            view=t.VIEW_BRIEF,
         )
         while True:
             page = await self._call("ListTasks", request, w.ListTasksResponse)
@@ -226,9 +226,13 @@ class Words:
         body = b"" if payload is None else values.to_json(payload)
         return await self._task("TriggerTask", w.TriggerTaskRequest(id=id, payload=body, request_id=str(uuid.uuid4())))
 
-    async def retry(self, id: str, *, run: int | None = None, all_steps: bool = False) -> Task:
-        """Runs once more what has ended: the latest run, or a certain one; of steps those that did not succeed."""
-        request = w.RetryTaskRequest(id=id, run=run, all_steps=all_steps, request_id=str(uuid.uuid4()))
+    async def retry(self, id: str, *, run: int | None = None, all_steps: bool = False, payload: Any = None) -> Task:
+        """Runs once more what has ended: the latest run, or a certain one; of steps those that did not succeed.
+
+        A `payload` replaces the payload of that run.
+        """
+        body = b"" if payload is None else values.to_json(payload)
+        request = w.RetryTaskRequest(id=id, run=run, all_steps=all_steps, payload=body, request_id=str(uuid.uuid4()))
         return await self._task("RetryTask", request)
 
     async def pause(self, id: str, note: str = "") -> Task:

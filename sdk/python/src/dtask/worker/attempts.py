@@ -32,6 +32,8 @@ _STOPS = {
     w.STOP_REASON_TIMED_OUT: (w.ATTEMPT_OUTCOME_TIMED_OUT, STOP_GRACE),
     w.STOP_REASON_TERMINATED: (w.ATTEMPT_OUTCOME_CANCELLED, 0.0),
 }
+# The leader stops extending a stopped attempt's lease, but keeps the attempt open until it gets one of these outcomes.
+_STOP_OUTCOMES = (w.ATTEMPT_OUTCOME_CANCELLED, w.ATTEMPT_OUTCOME_TIMED_OUT)
 RESULT_BYTES_MAX = 1 << 20
 # More than a leader has under way to one worker.
 EARLY_STOPS_MAX = 1_024
@@ -52,6 +54,7 @@ class Attempt:
     __slots__ = (
         "token", "assignment", "lease_from", "named_from", "timeout_at", "started_us", "output",
         "outcome", "kill_at", "fenced", "forgotten", "context", "handle", "sent_save", "save_at", "sent_progress",
+        "returned_at", "kills",
     )  # fmt: skip
 
     def __init__(self, assignment: w.AttemptAssignment, lease_from: float, named_from: int, timeout_at: float) -> None:
@@ -67,6 +70,10 @@ class Attempt:
         self.outcome: w.AttemptOutcome | None = None
         """What will be reported, once somebody wants it to end."""
         self.kill_at = NEVER
+        self.kills = 0
+        """How often the runner has tried to kill the handler."""
+        self.returned_at = -NEVER
+        """When the handler returned; set by the runner."""
         self.fenced = False
         self.forgotten = False
         self.context: Any = None
@@ -83,6 +90,12 @@ class Attempt:
         if self.output is None:
             self.output = Output()
         self.output.write(text)
+
+
+def describe(attempt: Attempt) -> str:
+    """Names an attempt in a log line."""
+    it = attempt.assignment
+    return f"task {it.task_id} (type {it.kind}, run {it.run}, attempt {it.attempt})"
 
 
 class Runner(Protocol):
@@ -152,13 +165,38 @@ class Attempts:
         self.started.append(attempt)
         self._runner.start(attempt)
 
-    def ended(self, attempt: Attempt, ending: Ending, now_us: int) -> None:
-        """The handler has ended: what is reported of it."""
+    def ended(self, attempt: Attempt, ending: Ending, now_us: int) -> w.AttemptReport | None:
+        """Records that the handler has ended, and returns its report; None if it was recorded before."""
         if self.running.get(attempt.token) is not attempt:
-            return
+            return None
         del self.running[attempt.token]
-        if attempt.forgotten:
-            return
+        # A handler that blocks the event loop returns before `expire` can notice its timeout.
+        if attempt.outcome is None and attempt.returned_at >= attempt.timeout_at:
+            attempt.outcome = w.ATTEMPT_OUTCOME_TIMED_OUT
+        report = self._report(attempt, ending, now_us)
+        if not attempt.forgotten or report.outcome in _STOP_OUTCOMES:
+            self._keep(report, attempt.named_from)
+        return report
+
+    def exit_reports(self, now_us: int) -> list[w.AttemptReport]:
+        """The reports that become true once this process has exited, for the watchdog to deliver."""
+        reports = []
+        for attempt in self.running.values():
+            report = self._report(attempt, Ending(False, error="the worker process exited to stop the handler"), now_us)
+            if attempt.outcome is None:
+                report.outcome = w.ATTEMPT_OUTCOME_INTERRUPTED
+                report.error = "the worker process exited because the handler of another task did not stop"
+            reports.append(report)
+        # Only the worker itself may assert that a handler was never invoked.
+        return reports + [report for report, _ in self.ended_.values() if not report.not_started]
+
+    def adopt(self, reports: Iterable[w.AttemptReport], seq: int) -> None:
+        """Takes over the `exit_reports` of a worker that has exited. Heartbeat `seq` is the first to name them."""
+        for report in reports:
+            self._seen.add(report.token)
+            self._keep(report, seq)
+
+    def _report(self, attempt: Attempt, ending: Ending, now_us: int) -> w.AttemptReport:
         report = w.AttemptReport(token=attempt.token, started_at_us=attempt.started_us, finished_at_us=now_us)
         if ending.again_after_ms is not None and attempt.outcome in (None, w.ATTEMPT_OUTCOME_INTERRUPTED):
             report.outcome = w.ATTEMPT_OUTCOME_INTERRUPTED
@@ -179,7 +217,7 @@ class Attempts:
             report.tail = attempt.output.tail()
         if attempt.context and attempt.context.last_save and report.outcome != w.ATTEMPT_OUTCOME_SUCCEEDED:
             report.saved = attempt.context.last_save
-        self._keep(report, attempt.named_from)
+        return report
 
     def take_saves(self, now: float) -> list[w.WorkerSave]:
         """What handlers have saved and may leave by now."""
@@ -223,8 +261,9 @@ class Attempts:
             elif attempt.named_from <= seq:
                 attempt.forgotten = True
                 self._ask(attempt, w.ATTEMPT_OUTCOME_LOST, now + STOP_GRACE)
-        for token, (_, named_from) in list(self.ended_.items()):
-            if token not in extended and named_from <= seq:
+        for token, (report, named_from) in list(self.ended_.items()):
+            awaited = token in self.unsent and report.outcome in _STOP_OUTCOMES
+            if token not in extended and named_from <= seq and not awaited:
                 del self.ended_[token]
         self.due = min(map(self._due, self.running.values()), default=NEVER)
 
@@ -260,6 +299,7 @@ class Attempts:
                 self._runner.kill(attempt)
             elif now >= attempt.kill_at:
                 attempt.kill_at = now + KILL_AGAIN
+                attempt.kills += 1
                 self._runner.kill(attempt)
             elif now >= attempt.lease_from + self.fence.ask:
                 self._ask(attempt, w.ATTEMPT_OUTCOME_LOST, attempt.lease_from + self.fence.kill)
@@ -292,6 +332,7 @@ class Attempts:
     def _decline(self, token: int, outcome: w.AttemptOutcome, why: str, seq: int, now_us: int) -> None:
         report = w.AttemptReport(token=token, finished_at_us=now_us, error=why)
         report.outcome = outcome
+        report.not_started = outcome == w.ATTEMPT_OUTCOME_INTERRUPTED
         self._keep(report, seq)
 
     def _keep(self, report: w.AttemptReport, named_from: int) -> None:

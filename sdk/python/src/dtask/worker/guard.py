@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import base64
 import os
+import select
 import struct
 import subprocess
 import sys
+import time
+from collections.abc import Iterable
 
 from dtask.worker import watchdog
 
 _NOTHING_RUNS = 0.0
+# The worker must exit before its lease ends, even if the watchdog does not read.
+_HAND_OVER_SECONDS = 0.3
 
 
 class Guard:
@@ -41,6 +47,23 @@ class Guard:
         else:
             raise RuntimeError("no watchdog can be kept, and without one no handler may run")
         self.told = until
+
+    def hand_over(self, reports: Iterable[bytes]) -> None:
+        """Passes on serialized reports, as many as time allows. The process must exit right after this call."""
+        if self._process is None or self._process.stdin is None:
+            return
+        self._say(struct.pack("d", watchdog.EXITING))
+        pipe, deadline = self._process.stdin.fileno(), time.monotonic() + _HAND_OVER_SECONDS
+        os.set_blocking(pipe, False)
+        writable = select.poll()
+        writable.register(pipe, select.POLLOUT)
+        for report in reports:
+            line = memoryview(base64.b64encode(report) + b"\n")
+            while line:
+                left = deadline - time.monotonic()
+                if left <= 0 or not writable.poll(left * 1000):
+                    return
+                line = line[os.write(pipe, line) :]
 
     def _say(self, data: bytes) -> None:
         if self._process is None or self._process.stdin is None:

@@ -10,7 +10,8 @@ from collections.abc import Callable, Mapping
 
 from dtask.context import Context, current
 from dtask.task import Ending, Signature
-from dtask.worker.attempts import Attempt
+from dtask.worker import lease
+from dtask.worker.attempts import Attempt, describe
 from dtask.worker.coroutine import Killable
 from dtask.worker.threads import Job, Threads
 
@@ -52,6 +53,7 @@ class Handlers:
             step=assignment.step,
             upstreams=assignment.upstreams,
             saved=assignment.saved,
+            timezone=assignment.timezone,
         )
         if signature.is_async:
             killable = Killable(lambda: signature.await_(context))
@@ -84,7 +86,7 @@ class Handlers:
     def die(self, attempt: Attempt) -> None:
         """Upholds rule 3: the next attempt of this run may start elsewhere any moment."""
         # Not by `logging`: the handler may hold its lock.
-        os.write(2, f"dtask: {attempt.assignment.task_id} cannot be stopped, and its lease is over\n".encode())
+        os.write(2, f"dtask: {describe(attempt)} cannot be stopped, so the worker process exits\n".encode())
         os._exit(EXIT_STUCK)
 
     async def _await(self, context: Context, killable: Killable[Ending]) -> Ending:
@@ -92,6 +94,7 @@ class Handlers:
         return await killable
 
     def _awaited(self, attempt: Attempt, task: asyncio.Task[Ending]) -> None:
+        attempt.returned_at = lease.now()
         error = None if task.cancelled() else task.exception()
         if task.cancelled():
             self._ended(attempt, Ending(False, error="" if attempt.outcome else "the handler cancelled itself"))
@@ -102,6 +105,7 @@ class Handlers:
 
     def _done(self, attempt: Attempt, ending: Ending) -> None:
         """In the handler's thread; many ends wake the loop once."""
+        attempt.returned_at = lease.now()
         self._finished.append((attempt, ending))
         if not self._waking:
             self._waking = True

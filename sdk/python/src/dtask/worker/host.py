@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dtask.task import Ending, Signature
 from dtask.v1 import worker_pb2 as w
 from dtask.worker import lease
-from dtask.worker.attempts import NEVER, Attempt, Attempts
+from dtask.worker.attempts import NEVER, RESULT_BYTES_MAX, Attempt, Attempts, describe
 from dtask.worker.config import Config
 from dtask.worker.guard import Guard
 from dtask.worker.handlers import Handlers
@@ -29,19 +29,33 @@ REPORT_BYTES_PER_FRAME = 4 << 20
 TICK = 0.05
 # When the loop stands still for so long, its owner should know: no heartbeat leaves meanwhile.
 BLOCKED = 2.0
+# After the drain timeout a handler gets its grace period and 2 s to die of the kill. Then it counts as stuck.
+STUCK_AFTER = lease.STOP_GRACE + 2.0
 
 
 _LEAVING = (w.ATTEMPT_OUTCOME_INTERRUPTED, "the worker is shutting down")
 _DEAD = (w.ATTEMPT_OUTCOME_LOST, "the worker's process died, and every handler with it")
+_FAILURES = {
+    w.ATTEMPT_OUTCOME_FAILED: "failed",
+    w.ATTEMPT_OUTCOME_TIMED_OUT: "timed out",
+    w.ATTEMPT_OUTCOME_LOST: "was lost",
+}
 
 
 class Host:
     """One life of a worker."""
 
     def __init__(
-        self, config: Config, kinds: Sequence[str], tasks: Mapping[str, Signature], *, heir_of: int = 0
+        self,
+        config: Config,
+        kinds: Sequence[str],
+        tasks: Mapping[str, Signature],
+        *,
+        heir_of: int = 0,
+        exit_reports: Sequence[w.AttemptReport] = (),
     ) -> None:
-        """`heir_of` names the instance of a dead worker, for which this one says that its attempts are lost."""
+        """With `heir_of`, the instance of a dead worker, it delivers `exit_reports` and reports the rest as lost."""
+        self._exit_reports = exit_reports
         self.instance = heir_of or secrets.randbits(63) | 1
         self._heir = bool(heir_of)
         self._config = config
@@ -57,6 +71,9 @@ class Host:
         # A shutdown on its way.
         self.draining = self._heir
         self._interrupt_at = NEVER
+        self._stuck_at = NEVER
+        self.exit_if_stuck = False
+        """Whether the process exits when a handler outlasts the drain timeout and cannot be killed."""
         self._marker = 0
         """The heartbeat sent behind Draining: its answer says that the leader has read that."""
         self._heard = False
@@ -73,10 +90,20 @@ class Host:
         self._handlers.ask(attempt)
 
     def kill(self, attempt: Attempt) -> None:
+        if attempt.kills == 2 and not attempt.fenced:
+            log.warning(
+                "%s did not stop when asked: it is blocked in a call or catches dtask.Cancelled. "
+                "The worker exits if it still runs when its lease ends; give blocking calls a timeout",
+                describe(attempt),
+            )
         self._handlers.kill(attempt)
 
     def die(self, attempt: Attempt) -> None:
-        self._handlers.die(attempt)
+        try:
+            reports = self._attempts.exit_reports(time.time_ns() // 1000)
+            self._guard.hand_over(report.SerializeToString() for report in reports)
+        finally:
+            self._handlers.die(attempt)
 
     async def run(self) -> None:
         """Works until it has drained. Refused when the cluster does not want it."""
@@ -146,6 +173,8 @@ class Host:
         # The Hello named everything that is held: nothing is opened between it and the Welcome.
         attempts.extend(now, session.answered, sys.maxsize, welcome.extends)
         attempts.joined(lease.Fence.of(min(welcome.lease_ttl_ms / 1000, self._config.lease)))
+        # The leader does not resend an attempt whose lease it has stopped extending, so these go out unasked.
+        attempts.adopt(self._exit_reports, self._seq + 1)
         self._guard.tell(attempts.guarded_until())
         self._session = session
         self._route.joined()
@@ -219,7 +248,8 @@ class Host:
             attempt.output.reader = None
 
     def _ended(self, attempt: Attempt, ending: Ending) -> None:
-        self._attempts.ended(attempt, ending, time.time_ns() // 1000)
+        if report := self._attempts.ended(attempt, ending, time.time_ns() // 1000):
+            _log_failure(attempt, report, ending)
         if not self._attempts.running and self._guard.told and self._guard.told < lease.now() + 2:
             self._guard.tell(NEVER)
         self._wake()
@@ -283,7 +313,10 @@ class Host:
             self._attempts.expire(now)
             if now >= self._interrupt_at:
                 self._interrupt_at = NEVER
+                self._stuck_at = min(self._stuck_at, now + STUCK_AFTER)
                 self._attempts.stop_all(now)
+            if self.exit_if_stuck and now >= self._stuck_at and self._attempts.running:
+                self.die(next(iter(self._attempts.running.values())))
             if self._session is not None:
                 self._saves += self._attempts.take_saves(now)
             if self._followed or self._saves:
@@ -300,3 +333,11 @@ class Host:
         # An heir comes to be heard, and has nothing else to do.
         told = self._heard or (self._session is None and not self._heir)
         return now >= self._farewell_at or (told and not self._attempts.ended_)
+
+
+def _log_failure(attempt: Attempt, report: w.AttemptReport, ending: Ending) -> None:
+    if report.outcome in _FAILURES:
+        trace = f"\n{ending.traceback.rstrip()}" if ending.traceback else ""
+        log.error("%s %s: %s%s", describe(attempt), _FAILURES[report.outcome], report.error, trace)
+    elif len(report.output) > RESULT_BYTES_MAX:
+        log.error("%s failed: its result is larger than %d bytes", describe(attempt), RESULT_BYTES_MAX)

@@ -30,6 +30,19 @@ class _Logged(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         if context := current.get():
             context.write(self.format(record) + "\n")
+        # Python prints warnings to stderr while no handler is configured. Installing this one must not change that.
+        fallback = logging.lastResort
+        if fallback and record.levelno >= fallback.level and self._is_only_handler(record):
+            fallback.handle(record)
+
+    def _is_only_handler(self, record: logging.LogRecord) -> bool:
+        logger: logging.Logger | None = logging.getLogger(record.name)
+        while logger:
+            if any(not isinstance(handler, _Logged) for handler in logger.handlers):
+                return False
+            logger = logger.parent
+        # With several workers in one process, the first one prints.
+        return logging.getLogger().handlers[:1] == [self]
 
 
 @contextmanager

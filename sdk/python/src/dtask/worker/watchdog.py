@@ -3,6 +3,8 @@
 `watchdog.py WORKER GROUP` first reads one line, the will of the worker: JSON for `heir`. Then come moments, each a double of
 lease.now(): until then the worker may live without a further word, 0 means that nothing runs. It uses the standard
 library alone, and nothing of the worker's but its pipe.
+
+A worker that exits because a handler cannot be stopped sends EXITING, and then one base64 line for each attempt's report.
 """
 
 import json
@@ -16,6 +18,9 @@ import time
 
 # A wait does not count while the machine sleeps, our clock does: so look often.
 PERIOD = 0.25
+EXITING = -1.0
+# How long a worker that has sent EXITING may take to exit before it is killed.
+EXIT_WAIT = 0.5
 CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
@@ -26,10 +31,13 @@ def watch(worker: int, group: int) -> None:
     will, _, said = _until_line().partition(b"\n")
     until = 0.0
     while True:
-        whole = len(said) // 8 * 8
-        if whole:
-            (until,) = struct.unpack("d", said[whole - 8 : whole])
-            said = said[whole:]
+        while len(said) >= 8:
+            (until,), said = struct.unpack("d", said[:8]), said[8:]
+            if until == EXITING:
+                reports = _exit_reports(worker, said)
+                if not leads_group or _ends(group):
+                    _speak({**json.loads(will), "reports": reports})
+                return
         if select.select([0], [], [], PERIOD if until else None)[0]:
             data = os.read(0, 65_536)
             if not data:
@@ -43,6 +51,24 @@ def watch(worker: int, group: int) -> None:
             return
     if until and leads_group and _ends(worker):
         _speak(json.loads(will))
+
+
+def _exit_reports(worker: int, begun: bytes) -> list[str]:
+    """Reads the reports of a worker that is exiting, and returns them once it is dead."""
+    data = bytearray(begun)
+    deadline = time.monotonic() + EXIT_WAIT
+    # The pipe may never close: a process that a handler forked holds it too.
+    while True:
+        alive = os.getppid() == worker
+        if select.select([0], [], [], 0)[0] and (piece := os.read(0, 65_536)):
+            data += piece
+        elif not alive:
+            # The last line is empty or incomplete.
+            return data.decode().split("\n")[:-1]
+        else:
+            if time.monotonic() >= deadline:
+                os.kill(worker, signal.SIGKILL)
+            time.sleep(0.001)
 
 
 def _until_line() -> bytes:

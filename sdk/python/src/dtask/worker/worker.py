@@ -74,6 +74,7 @@ class Worker:
             # Somebody is in a hurry: the watchdog sees to what handlers have started.
             os._exit(128 + number)
         log.info("shutting down; a second signal does not wait")
+        self._host.exit_if_stuck = True
         self.drain()
 
     async def serve(self) -> None:

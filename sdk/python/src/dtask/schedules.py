@@ -1,0 +1,92 @@
+"""Makes the cluster's schedule match the one that a program declares.
+
+The update comes first, because a submit cannot tell whether anything differs: the cluster answers a submit of a task's
+first spec as a repeat, even after later edits, and reuses the id of a task that ended more than an hour ago. An update
+that changes nothing creates no revision, so any number of processes can declare the same schedule at once.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from dtask.errors import Conflict, DTaskError
+from dtask.v1 import task_pb2 as w
+from dtask.v1 import types_pb2 as t
+
+Rpc = Callable[[str, Any, Any], Awaitable[Any]]
+
+# The cluster has no live task with this id.
+_NOT_LIVE = ("NOT_FOUND", "HISTORY_UNAVAILABLE", "HISTORY_GAP")
+_COMPLETED = (t.TASK_STATUS_SUCCEEDED, t.TASK_STATUS_FAILED, t.TASK_STATUS_SKIPPED)
+
+
+async def declare(rpc: Rpc, spec: t.TaskSpec) -> t.Task:
+    """Creates or updates the schedule, and returns it."""
+    task: t.Task | None
+    found = True
+    try:
+        if task := await _update(rpc, spec):
+            return task
+    except DTaskError as error:
+        if error.reason not in _NOT_LIVE:
+            raise
+        found = False
+    try:
+        accepted = await rpc("SubmitTask", w.SubmitTaskRequest(task=spec), w.SubmitTaskResponse)
+    except Conflict as error:
+        if error.reason != "ID_CONFLICT":
+            raise
+    else:
+        if accepted.created:
+            return await _get(rpc, spec.id)
+        # Without a history database, this status is all that the cluster remembers of an ended task.
+        if not found and accepted.status == t.TASK_STATUS_CANCELLED:
+            raise _cancelled(spec.id)
+        if not found and accepted.status in _COMPLETED:
+            return t.Task(id=spec.id, type=spec.type, status=accepted.status, queue=spec.queue or "default")
+    # Another process may have created it first, with another spec.
+    task = await _update(rpc, spec)
+    if task is None:
+        raise Conflict(
+            "TERMINAL",
+            f"schedule {spec.id} has ended and cannot take new fire times; "
+            f"run `dtask task delete {spec.id}` or use another id",
+        )
+    return task
+
+
+async def _update(rpc: Rpc, spec: t.TaskSpec) -> t.Task | None:
+    """Updates the task. Returns None if it has ended and `spec` asks for other fire times."""
+    task: t.Task
+    try:
+        task = await rpc("UpdateTask", w.UpdateTaskRequest(task=spec, replace=True), t.Task)
+        refused = False
+    except Conflict as error:
+        if error.reason != "TERMINAL":
+            raise
+        task = await _get(rpc, spec.id)
+        refused = True
+    if not task.cron_expr and not task.every:
+        return None
+    if spec.HasField("ends_at") and spec.ends_at <= time.time_ns() // 1000 and task.HasField("finished_at"):
+        return task
+    # A cancelled schedule refuses updates while its last run is still stopping.
+    if task.status == t.TASK_STATUS_CANCELLED or (refused and not task.HasField("finished_at")):
+        raise _cancelled(spec.id)
+    return None if refused and _fire_times(task) != _fire_times(spec) else task
+
+
+async def _get(rpc: Rpc, task_id: str) -> t.Task:
+    task: t.Task = await rpc("GetTask", w.GetTaskRequest(id=task_id), t.Task)
+    return task
+
+
+def _cancelled(task_id: str) -> Conflict:
+    detail = f"schedule {task_id} was cancelled and will not fire; run `dtask task resume {task_id}` to revive it"
+    return Conflict("TERMINAL", detail)
+
+
+def _fire_times(schedule: t.Task | t.TaskSpec) -> tuple[str, int, int, int, int]:
+    return schedule.cron_expr, schedule.every, schedule.starts_at, schedule.ends_at, schedule.max_runs

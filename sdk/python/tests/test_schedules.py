@@ -1,0 +1,102 @@
+"""`schedule()` against a real scheduler: the cluster ends up with what the program declares, or the call raises."""
+
+import json
+import urllib.request
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
+
+import dtask
+import pytest
+from dtask.testing import Scheduler
+
+START = datetime(2020, 3, 2, tzinfo=timezone.utc)
+NIGHT, NOON = "0 2 * * *", "0 14 * * *"
+
+app = dtask.App()
+
+
+@app.task()
+def report(pages: int = 1) -> int:
+    return pages
+
+
+@pytest.fixture(scope="module")
+def scheduler() -> Iterator[Scheduler]:
+    with Scheduler(clock=START) as started, started.working(app):
+        yield started
+
+
+@pytest.fixture
+def client(scheduler: Scheduler) -> Iterator[dtask.Client]:
+    with dtask.Client(scheduler.address) as connected:
+        yield connected
+
+
+def test_ended_schedule_is_not_restarted_and_does_not_raise(client: dtask.Client, scheduler: Scheduler) -> None:
+    ends_at = START + timedelta(minutes=2)
+    client.schedule("twice", report.call(), every="1m", max_runs=2)
+    client.schedule("until", report.call(), every="1m", ends_at=ends_at)
+    # The second step passes the hour for which a submit recognizes the id of an ended task.
+    for step in ("5m", "3h"):
+        scheduler.skip(step)
+        for call in (report.call(), report.call(7)):
+            assert client.schedule("twice", call, every="1m", max_runs=2).status == "succeeded"
+            assert client.schedule("until", call, every="1m", ends_at=ends_at).status == "succeeded"
+
+
+def test_rollback_restores_the_first_version(client: dtask.Client) -> None:
+    tasks = [client.schedule("rollback", report.call(), cron=cron).message for cron in (NIGHT, NOON, NIGHT, NIGHT)]
+    assert [(task.cron_expr, task.revision) for task in tasks] == [(NIGHT, 1), (NOON, 2), (NIGHT, 3), (NIGHT, 3)]
+
+
+def test_manual_edit_is_reverted_and_a_pause_is_kept(client: dtask.Client, scheduler: Scheduler) -> None:
+    client.schedule("edited", report.call(), cron=NIGHT)
+    edit = json.dumps({"cron_expr": NOON}).encode()
+    headers = {"Content-Type": "application/json"}
+    url = f"http://{scheduler.http}/v1/tasks/edited"
+    urllib.request.urlopen(urllib.request.Request(url, edit, headers, method="PATCH")).close()
+    client.pause("edited")
+    task = client.schedule("edited", report.call(), cron=NIGHT)
+    assert (task.message.cron_expr, task.paused) == (NIGHT, True)
+
+
+def test_concurrent_declarations_make_one_revision_per_version(client: dtask.Client) -> None:
+    def declare(every: str) -> int:
+        return client.schedule("fleet", report.call(), every=every, retries=2, tags={"team": "a"}).message.revision
+
+    with ThreadPoolExecutor(8) as pool:
+        for revision, every in enumerate(("1d", "2d", "1d"), start=1):
+            assert set(pool.map(declare, [every] * 8)) == {revision}
+
+
+def test_cancelled_schedule_raises_and_names_resume(client: dtask.Client, scheduler: Scheduler) -> None:
+    client.schedule("cancelled", report.call(), cron=NIGHT)
+    client.cancel("cancelled")
+    for step in ("1s", "3h"):
+        scheduler.skip(step)
+        for cron in (NIGHT, NOON):
+            with pytest.raises(dtask.Conflict, match="dtask task resume cancelled") as caught:
+                client.schedule("cancelled", report.call(), cron=cron)
+            assert caught.value.reason == "TERMINAL"
+    client.delete("cancelled")
+    assert client.schedule("cancelled", report.call(), cron=NIGHT).next_run_at
+
+
+def test_ended_schedule_refuses_new_fire_times(client: dtask.Client, scheduler: Scheduler) -> None:
+    client.schedule("spent", report.call(), every="1m", max_runs=1)
+    scheduler.skip("5m")
+    with pytest.raises(dtask.Conflict, match="dtask task delete spent"):
+        client.schedule("spent", report.call(), every="1m", max_runs=5)
+
+
+def test_retry_takes_a_payload(client: dtask.Client) -> None:
+    job = client.submit(report.call(1))
+    assert job.result(30) == 1
+    client.retry(job.id, payload={"pages": 9})
+    assert job.result(30) == 9
+
+
+def test_list_leaves_payloads_out(client: dtask.Client) -> None:
+    client.submit(report.call(3), queue="listed").result(30)
+    assert [task.payload for task in client.list(queue="listed")] == [None]
