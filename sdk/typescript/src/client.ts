@@ -4,8 +4,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { clusterOf, type Connect } from './access.js';
 import { Calls, type CallOptions } from './calls.js';
 import { DTaskError, TaskFailed, WaitTimeout } from './errors.js';
-import type { Json } from './json.js';
+import { toBytes, type Json } from './json.js';
 import { readLog, type LogOptions } from './logs.js';
+import { declareSchedule } from './schedules.js';
 import { specOf, type Policies, type When } from './spec.js';
 import type { Steps } from './steps.js';
 import type { Task } from './task.js';
@@ -13,7 +14,7 @@ import { micros, millis, optional, type Duration, type Moment } from './times.js
 import { executionInfo, runInfo, stepInfo, taskInfo, valueOf } from './views.js';
 import type { Execution, RunInfo, StepInfo, TaskInfo, TaskStatus } from './views.js';
 import type { Draft } from './wire/message.js';
-import { TaskService as service, type ListTasksRequest, type SubmitTaskResponse } from './wire/schema.js';
+import { TaskService as service, type ListTasksRequest } from './wire/schema.js';
 
 /** One answer waits this long at most; then it is asked again. */
 const WAIT_MAX = 30_000;
@@ -116,7 +117,10 @@ export class Client {
     });
   }
 
-  /** Has a task run by a schedule. What the id's schedule was before is changed to this. */
+  /**
+   * Has a task run by a schedule. What the id's schedule was before is changed to this.
+   * Throws `TERMINAL` if the schedule was cancelled, or has ended and cannot take new fire times.
+   */
   async schedule<Input, Output>(
     id: string,
     when: When,
@@ -125,14 +129,7 @@ export class Client {
     { signal, ...policies }: ScheduleOptions = {},
   ): Promise<Submitted<Json<Output>>> {
     const task = { ...draft(type, input, policies, when), id };
-    const accepted = await this.#calls
-      .ask(service.submitTask, { task }, { signal })
-      .catch(async (error): Promise<Pick<SubmitTaskResponse, 'id' | 'created'>> => {
-        if (!(error instanceof DTaskError) || error.reason !== 'ID_CONFLICT') throw error;
-        await this.#calls.ask(service.updateTask, { task, replace: true }, { signal });
-        return { id, created: false };
-      });
-    return new Submitted(this, accepted);
+    return new Submitted(this, { id, created: await declareSchedule(this.#calls, task, { signal }) });
   }
 
   /** Waits for a run's end: what the function returned, or `TaskFailed`. */
@@ -197,12 +194,20 @@ export class Client {
     return taskInfo(await this.#calls.ask(service.triggerTask, { id, requestId: randomUUID() }, options));
   }
 
-  /** Repeats a run that has ended: the latest one unless told; of its steps those that did not succeed. */
+  /**
+   * Repeats a run that has ended: the latest one unless told; of its steps those that did not succeed.
+   * A `payload` replaces the input of that run.
+   */
   async retry(
     id: string,
-    { run, allSteps, signal }: CallOptions & { run?: number; allSteps?: boolean } = {},
+    {
+      run,
+      allSteps,
+      payload,
+      signal,
+    }: CallOptions & { run?: number; allSteps?: boolean; payload?: unknown } = {},
   ): Promise<TaskInfo> {
-    const ask = { id, run, allSteps, requestId: randomUUID() };
+    const ask = { id, run, allSteps, payload: toBytes(payload), requestId: randomUUID() };
     return taskInfo(await this.#calls.ask(service.retryTask, ask, { signal }));
   }
 

@@ -16,6 +16,8 @@ export interface Context {
   fencingToken: number;
   /** The fire time, or when the run was asked for. Retries keep it. */
   scheduledFor: Date;
+  /** The IANA time zone of the task's schedule, such as "Europe/Paris"; empty if it has none. */
+  timezone: string;
   /** When its timeout will have passed. */
   deadline: Date | undefined;
   /** Aborted when the function shall end: its `reason` is a `Stopped`. Hand it to whatever waits. */

@@ -56,6 +56,11 @@ const block = task('block', (life: Life) => {
     write('.');
   return 'slept';
 });
+const hang = task('hang', async (life: Life) => {
+  trace(life)('.');
+  await sleep(1_000 * life.seconds);
+});
+const zone = task('zone', (_: null, { timezone }) => timezone);
 
 function trace({ file }: Life): (sign: string) => void {
   const descriptor = openSync(file, 'a');
@@ -63,4 +68,5 @@ function trace({ file }: Life): (sign: string) => void {
   return (sign) => void writeSync(descriptor, sign);
 }
 
-await new Worker({ tasks: [echo, fail, failForGood, print, given, tell, sleeps, stubborn, block] }).run();
+const tasks = [echo, fail, failForGood, print, given, tell, sleeps, stubborn, block, hang, zone];
+await new Worker({ tasks }).run();

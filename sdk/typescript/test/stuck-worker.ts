@@ -2,7 +2,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Worker, task } from 'dtask';
 
-const deaf = task('deaf', () => sleep(60_000));
+const deaf = task('deaf', (_, { log }) => {
+  log('started');
+  return sleep(60_000);
+});
 const innocent = task('innocent', async (seconds: number, { signal }) => {
   await sleep(1_000 * seconds, undefined, { signal });
   return 'done';

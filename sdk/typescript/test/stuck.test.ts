@@ -33,3 +33,21 @@ test(
     }
   },
 );
+
+test('an at-most-once task that ignores its signal is not repeated after a drain', async () => {
+  const scheduler = await startScheduler();
+  const client = new Client(scheduler);
+  const env = { ...process.env, DTASK_SERVER: scheduler.servers.join(), DTASK_DRAIN_TIMEOUT: '100ms' };
+  const worker = spawn('node', [join(import.meta.dirname, 'stuck-worker.js')], { env, stdio: 'ignore' });
+  try {
+    const charge = await client.submit('deaf', null, { delivery: 'at_most_once' });
+    const log = client.logs(charge.id, { follow: true });
+    assert.equal((await log.next()).value, 'started\n');
+    await log.return();
+    worker.kill('SIGTERM');
+    await assert.rejects(charge.result({ timeout: '30s' }), /outcome_unknown/);
+  } finally {
+    worker.kill('SIGKILL');
+    await scheduler.stop();
+  }
+});

@@ -35,6 +35,7 @@ export interface AttemptOptions extends Omit<RunOptions, 'retries'> {
   attempt?: number;
   run?: number;
   scheduledFor?: Date;
+  timezone?: string;
 }
 
 /** How one attempt ended. */
@@ -76,6 +77,7 @@ export async function attempt<Input, Output>(
     scheduledForUs: scheduledFor.getTime() * 1_000,
     runTimeoutMs: timeout,
     step: '',
+    timezone: options.timezone ?? '',
     saved: toBytes(options.saved),
     upstreams: toBytes(Object.fromEntries(before)),
   };

@@ -70,6 +70,17 @@ export class Attempt {
     return now >= killAt || (this.#stop !== undefined && now >= this.#stop.killAt);
   }
 
+  /** The function has returned. One that blocked the event loop does so before `expire` notices its timeout. */
+  returned(now: number): void {
+    if (!this.#stop && now >= this.#timeoutAt) this.#stop = { halt: 'timed_out', killAt: now };
+  }
+
+  /** Names the attempt in a log line. */
+  describe(): string {
+    const { taskId, kind, run, attempt } = this.assignment;
+    return `task ${taskId} (type ${kind}, run ${run}, attempt ${attempt})`;
+  }
+
   /** It is to end for this reason, at the latest at `killAt`. */
   stop(halt: Halt, killAt: number): void {
     if (!this.#stop) {
@@ -109,6 +120,15 @@ export class Attempt {
       tail: this.output.written > 0 ? this.output.tail() : undefined,
     };
   }
+
+  /** The report that becomes true once the process has exited while this function was running. */
+  exitReport(): Draft<AttemptReport> {
+    const error = this.halt
+      ? `the worker process exited to stop the handler (${this.halt})`
+      : 'the worker process exited because the handler of another task did not stop';
+    const report = this.report({ output: Buffer.alloc(0), error, isFinal: false });
+    return { ...report, outcome: this.halt ?? 'interrupted', error };
+  }
 }
 
 /** What the function of an attempt gets. */
@@ -140,6 +160,9 @@ export class AttemptContext implements Context {
   }
   get scheduledFor(): Date {
     return new Date(this.#attempt.assignment.scheduledForUs / 1_000);
+  }
+  get timezone(): string {
+    return this.#attempt.assignment.timezone;
   }
   get deadline(): Date | undefined {
     const { startedAtUs, assignment } = this.#attempt;

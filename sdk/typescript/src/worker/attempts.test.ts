@@ -54,6 +54,30 @@ test('what is not started is handed back', () => {
   assert.deepEqual(late.outcomes(), [[1, 'interrupted']]);
 });
 
+test('only a declined attempt is reported as not started, and never by the watchdog', () => {
+  const { attempts, open } = worker();
+  open(1, { now: 9_000 });
+  open(2);
+  const [running, ...others] = attempts.exitReports();
+  assert.deepEqual(
+    [running?.token, running?.outcome, running?.notStarted, others],
+    [2, 'interrupted', undefined, []],
+  );
+  assert.ok(running?.startedAtUs);
+  assert.equal(attempts.takeReports()[0]?.notStarted, true);
+});
+
+test('the report of a stopped attempt is kept until it is sent, even without a lease', () => {
+  const { attempts, open, outcomes } = worker();
+  const attempt = open(1)!;
+  attempts.stop(1, 'timed_out', 0);
+  attempts.end(attempt, ENDING);
+  attempts.extend([], 1, 0, 0);
+  assert.deepEqual(outcomes(), [[1, 'timed_out']]);
+  attempts.extend([], 2, 0, 0);
+  assert.deepEqual(attempts.tokens(), []);
+});
+
 test('a stop that overtakes its open is remembered', () => {
   const { attempts, open, outcomes } = worker();
   attempts.stop(7, 'timed_out', 0);

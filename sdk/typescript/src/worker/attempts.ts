@@ -69,7 +69,8 @@ export class Attempts {
     const declined = this.#decline(token, arrival);
     if (declined) {
       const { outcome, why } = declined;
-      const report = { token, outcome, error: why, finishedAtUs: Date.now() * 1_000 };
+      const notStarted = outcome === 'interrupted';
+      const report = { token, outcome, notStarted, error: why, finishedAtUs: Date.now() * 1_000 };
       this.#keep({ report, namedFrom: arrival.namedFrom, isSent: false });
       return undefined;
     }
@@ -91,10 +92,20 @@ export class Attempts {
     return { outcome: 'interrupted', why: 'its lease was over when it came' };
   }
 
-  /** The function of an attempt has ended. */
-  end(attempt: Attempt, ending: Ending): void {
+  /** The function of an attempt has ended. Returns its report. */
+  end(attempt: Attempt, ending: Ending): Draft<AttemptReport> {
+    const report = attempt.report(ending);
     this.running.delete(attempt.token);
-    this.#keep({ report: attempt.report(ending), namedFrom: attempt.namedFrom, isSent: false });
+    this.#keep({ report, namedFrom: attempt.namedFrom, isSent: false });
+    return report;
+  }
+
+  /** The reports that become true once this process has exited, for the watchdog to deliver. */
+  exitReports(): Draft<AttemptReport>[] {
+    const running = [...this.running.values()].map((attempt) => attempt.exitReport());
+    const ended = [...this.#ended.values()].map(({ report }) => report);
+    // Only the worker itself may assert that a function was never invoked.
+    return [...running, ...ended.filter(({ notStarted }) => !notStarted)];
   }
 
   #keep(ended: Ended): void {
@@ -149,8 +160,10 @@ export class Attempts {
       if (extended.has(attempt.token)) attempt.leaseFrom = Math.max(attempt.leaseFrom, sent);
       else if (attempt.namedFrom <= seq) attempt.stop('lost', now + STOP_GRACE);
     }
-    for (const [token, { namedFrom }] of this.#ended) {
-      if (!extended.has(token) && namedFrom <= seq) this.#ended.delete(token);
+    for (const [token, { namedFrom, isSent, report }] of this.#ended) {
+      // The leader stops extending a stopped attempt's lease, but keeps the attempt open until it is reported.
+      const isAwaited = !isSent && (report.outcome === 'timed_out' || report.outcome === 'cancelled');
+      if (!extended.has(token) && namedFrom <= seq && !isAwaited) this.#ended.delete(token);
     }
   }
 

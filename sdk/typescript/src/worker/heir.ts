@@ -3,8 +3,7 @@
 // It is a session of the same instance that drains and holds nothing. What the leader still counts as
 // running there it is sent again, and reports.
 import type { Cluster } from '../access.js';
-import type { LeaderToWorker } from '../wire/schema.js';
-import type { Halt } from './attempt.js';
+import { AttemptReport, type LeaderToWorker } from '../wire/schema.js';
 import { Link, type Speaker } from './link.js';
 
 /** What the heir of a worker must know. */
@@ -18,16 +17,22 @@ export interface Heir {
 /** Unheard for so long, it lets the leases end by themselves. */
 const PATIENCE = 10_000;
 
+/** Delivers the reports that the worker left (serialized, in base64), and reports its other attempts as lost. */
 export async function speak(
   { name, instance, leaseMs, cluster }: Heir,
-  will: Record<number, Halt>,
+  exitReports: string[],
 ): Promise<void> {
-  const unacknowledged = new Set<number>();
+  const left = exitReports.map((report) => AttemptReport.decode(Buffer.from(report, 'base64')));
+  const leftTokens = new Set(left.map(({ token }) => token));
+  const unacknowledged = new Set(leftTokens);
   let isHeard = false;
   const speaker: Speaker = {
     hello: () => ({ name, instance, leaseMs, slots: 1, draining: true }),
     welcomed: () => {
       link.send({ draining: {} });
+      // The leader does not resend an attempt whose lease it has stopped extending, so these go out unasked.
+      for (const report of left)
+        if (unacknowledged.has(report.token)) link.send({ reports: { reports: [report] } });
       link.sendHeartbeat(1, []);
     },
     hear: (frame) => {
@@ -48,15 +53,11 @@ export async function speak(
   clearTimeout(timer);
 
   function report({ assignments }: NonNullable<LeaderToWorker['open']>): void {
-    const reports = assignments.map(({ token }) => {
-      unacknowledged.add(token);
-      const outcome = will[token] ?? 'lost';
-      return {
-        token,
-        outcome,
-        error: `the worker's process ended${outcome === 'lost' ? '' : `: ${outcome}`}`,
-      };
-    });
-    link.send({ reports: { reports } });
+    // Their functions may have run, so they are never reported as interrupted or not started.
+    const reports = assignments
+      .filter(({ token }) => !leftTokens.has(token))
+      .map(({ token }) => ({ token, outcome: 'lost' as const, error: "the worker's process ended" }));
+    for (const { token } of reports) unacknowledged.add(token);
+    if (reports.length > 0) link.send({ reports: { reports } });
   }
 }

@@ -9,6 +9,8 @@ export interface Ending {
   output: Buffer;
   /** What went wrong, if something did. */
   error?: string;
+  /** The thrown error with its stack, for the worker's log. */
+  stack?: string | undefined;
   /** Another attempt is pointless. */
   isFinal: boolean;
   /** It asks to be run again after so many milliseconds. */
@@ -22,15 +24,17 @@ export async function invoke(task: Runnable, payload: Uint8Array, context: Conte
   try {
     input = fromBytes(payload);
   } catch (error) {
-    return { output: NOTHING, error: `the payload is no JSON: ${String(error)}`, isFinal: true };
+    // Another worker for this type may be able to read it.
+    return { output: NOTHING, error: `the payload is no JSON: ${String(error)}`, isFinal: false };
   }
   let output: unknown;
   try {
     output = await task.run(input, context);
   } catch (error) {
     if (error instanceof Again) return { output: NOTHING, isFinal: false, againAfter: error.after };
-    context.log(error instanceof Error ? inspect(error) : error);
-    return { output: NOTHING, error: messageOf(error), isFinal: error instanceof Fail };
+    const stack = error instanceof Error ? inspect(error) : undefined;
+    context.log(stack ?? error);
+    return { output: NOTHING, error: messageOf(error), stack, isFinal: error instanceof Fail };
   }
   try {
     return { output: toBytes(output), isFinal: false };

@@ -19,7 +19,7 @@ export interface WorkerOptions extends Connect {
   lease?: Duration;
   /** How long running functions have once it is to stop. Default: `DTASK_DRAIN_TIMEOUT`, else 30 s. */
   drainTimeout?: Duration;
-  /** Gets one line about whatever an operator may want to know. Default: it goes to stderr. */
+  /** Gets the worker's log messages, including each failed attempt with its stack. Default: they go to stderr. */
   notify?: (line: string) => void;
 }
 

@@ -1,7 +1,6 @@
 // The process that watches a worker. Its stdin is the worker's word, and the end of it the worker's death.
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Halt } from './attempt.js';
 import { now } from './clock.js';
 import type { Heir } from './heir.js';
 import type { Word } from './watchdog.js';
@@ -15,7 +14,7 @@ const worker = process.ppid;
 let until = Infinity;
 let timer: NodeJS.Timeout | undefined;
 let heir: Heir | undefined;
-let will: Record<number, Halt> = {};
+const reports: string[] = [];
 let isSettled = false;
 
 process.title = 'dtask-watchdog';
@@ -24,14 +23,23 @@ for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT', 'SIGUSR2']) proc
 
 createInterface({ input: process.stdin })
   .on('line', (line) => {
-    const word = JSON.parse(line) as Word;
+    const word = parse(line);
     if (word.until !== undefined) watch(word.until ?? Infinity);
     heir = word.heir ?? heir;
-    will = word.will ?? will;
+    if (word.report) reports.push(word.report);
     isSettled ||= word.isSettled === true;
   })
   .on('close', () => void bury());
 process.stdout.write('!');
+
+/** The last line is incomplete if the worker exited while writing it. */
+function parse(line: string): Word {
+  try {
+    return JSON.parse(line) as Word;
+  } catch {
+    return {};
+  }
+}
 
 function watch(moment: number): void {
   until = moment;
@@ -55,7 +63,7 @@ async function bury(): Promise<void> {
   while (process.ppid === worker && !isSettled && now() < patience) await sleep(5);
   if (process.ppid !== worker && !isSettled && heir) {
     const { speak } = await import('./heir.js');
-    await speak(heir, will);
+    await speak(heir, reports);
   }
   process.exit();
 }

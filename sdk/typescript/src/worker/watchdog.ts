@@ -3,7 +3,8 @@
 import { spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
-import type { Halt } from './attempt.js';
+import type { Draft } from '../wire/message.js';
+import { AttemptReport } from '../wire/schema.js';
 import type { Heir } from './heir.js';
 
 const PROGRAM = fileURLToPath(new URL('./watchdog-process.js', import.meta.url));
@@ -16,8 +17,8 @@ export interface Word {
   heir?: Heir;
   /** The process is dead by then, by `clock.now()`. Null: nothing runs. */
   until?: number | null;
-  /** What becomes of attempts whose functions end with the process. */
-  will?: Record<number, Halt>;
+  /** A report to deliver once the worker has exited: a serialized `AttemptReport` in base64. */
+  report?: string;
   /** The worker leaves nothing behind. */
   isSettled?: boolean;
 }
@@ -61,10 +62,11 @@ export class Watchdog {
   }
 
   /** The process is about to end, and functions with it. Resolves when that is told. */
-  async bequeath(will: Record<number, Halt>): Promise<void> {
+  async bequeath(reports: Draft<AttemptReport>[]): Promise<void> {
     await new Promise<void>((resolve) => {
       setTimeout(resolve, LAST_WORD_MAX);
-      this.#say({ will }, resolve);
+      for (const report of reports) this.#say({ report: AttemptReport.encode(report).toString('base64') });
+      this.#say({}, resolve);
     });
   }
 

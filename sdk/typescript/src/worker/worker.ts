@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { clusterOf } from '../access.js';
 import type { Runnable } from '../task.js';
-import type { AttemptAssignment, LeaderToWorker, WorkerHello } from '../wire/schema.js';
+import type { AttemptAssignment, AttemptOutcome, LeaderToWorker, WorkerHello } from '../wire/schema.js';
 import type { Draft } from '../wire/message.js';
 import { AttemptContext, type Attempt } from './attempt.js';
 import { Attempts } from './attempts.js';
@@ -21,6 +21,13 @@ const STUCK = 70;
 
 /** After a signal and the last task the process has this long for what else it does. */
 const EXIT_WAIT = 10_000;
+
+/** The outcomes that are logged, with their wording. */
+const FAILURES: Partial<Record<AttemptOutcome, string>> = {
+  failed: 'failed',
+  timed_out: 'timed out',
+  lost: 'was lost',
+};
 
 /** A shutdown on its way. */
 interface Drain {
@@ -153,7 +160,10 @@ export class Worker {
   }
 
   #open(assignments: AttemptAssignment[]): void {
-    const refusal = this.#drain && { outcome: 'interrupted' as const, why: 'the worker is shutting down' };
+    const isLeaving = this.#drain !== undefined || this.#isPerishing;
+    const refusal = isLeaving
+      ? { outcome: 'interrupted' as const, why: 'the worker is shutting down' }
+      : undefined;
     // The leader's lease of a new attempt begins after it answered the newest answered heartbeat.
     const arrival = { now: now(), leaseFrom: this.#link.answered, namedFrom: this.#seq + 1, refusal };
     const attempts = assignments
@@ -173,12 +183,19 @@ export class Worker {
     };
     const context = new AttemptContext(attempt, written, () => this.#sendSave(attempt));
     const ending = await invoke(this.#tasks.get(kind)!, payload, context);
+    attempt.returned(now());
     this.#sendOutput(attempt);
     if (attempt.output.isFollowed) {
       this.#link.send({ output: { token: attempt.token, offset: attempt.output.written, end: true } });
     }
-    this.#attempts.end(attempt, ending);
+    const { outcome, error } = this.#attempts.end(attempt, ending);
     this.#flushSoon();
+    const failure = outcome && FAILURES[outcome];
+    if (failure) {
+      this.#settings.notify(
+        `${attempt.describe()} ${failure}: ${error}${ending.stack ? `\n${ending.stack}` : ''}`,
+      );
+    }
   }
 
   /** Somebody reads an attempt's log from an offset on, or nobody any more. */
@@ -296,10 +313,7 @@ export class Worker {
       `did not end when its signal was aborted: ${names.join(', ')}. The process ends, since nothing else ` +
         'stops a function; hand context.signal to whatever it waits for',
     );
-    const running = [...this.#attempts.running.values()];
-    await this.#watchdog.bequeath(
-      Object.fromEntries(running.map(({ token, halt }) => [token, halt ?? 'interrupted'])),
-    );
+    await this.#watchdog.bequeath(this.#attempts.exitReports());
     process.exit(STUCK);
   }
 }
