@@ -7,8 +7,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-import dtask
 import pytest
+
+import dtask
 from dtask.testing import Scheduler
 
 app = dtask.App()

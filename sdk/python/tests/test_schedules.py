@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 
-import dtask
 import pytest
+
+import dtask
 from dtask.testing import Scheduler
 
 START = datetime(2020, 3, 2, tzinfo=timezone.utc)
