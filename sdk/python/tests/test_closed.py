@@ -39,6 +39,8 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     for role in ("submit", "read"):
         run("token", "create", role, "--role", role, *key, "--server", address, "--out", f"{role}.access")
     run("token", "create", "w", "--role", "worker", "--type", "mirror", *key, "--server", address, "--out", "w.access")
+    scope = ("--type", "mirror", "--namespace", "shop")
+    run("token", "create", "shop", "--role", "submit", *scope, *key, "--server", address, "--out", "shop.access")
     yield folder
     node.kill()
     node.wait()
@@ -74,3 +76,10 @@ def test_worker_with_another_role_is_refused_and_ends(folder: Path, monkeypatch:
     line = [sys.executable, "-m", "dtask", "work", "tasks:app", "--access", str(folder / "submit.access")]
     worker = subprocess.run(line, cwd=Path(__file__).parent, timeout=30, capture_output=True, text=True)
     assert worker.returncode == 4 and "error:" in worker.stderr
+
+
+def test_scoped_submit_token_can_declare_schedules(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("DTASK_SERVER", raising=False)
+    with dtask.Client(access=folder / "shop.access") as client:
+        tasks = [client.schedule("daily", mirror.call(Point(x, 0)), every="1d") for x in (1, 2, 1, 1)]
+    assert [task.message.revision for task in tasks] == [1, 2, 3, 3]
