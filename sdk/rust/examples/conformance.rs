@@ -83,6 +83,7 @@ async fn main() -> Result<(), dtask::Error> {
         .handle(Task::new("print"), print)
         .handle(Task::new("given"), given)
         .handle(Task::new("tell"), tell)
+        .handle(Task::new("zone"), async |(), it: Context| Ok(it.timezone().map(str::to_owned)))
         .handle(Task::new("bench"), async |IgnoredAny, _| Ok(()))
         .run()
         .await

@@ -8,10 +8,11 @@ use dtask_core::time::Timestamp;
 use dtask_process::serve::skipping::Calendar;
 use dtask_proto::v1::{self, TaskStatus};
 use dtask_runtime::api::when;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::line::Line;
-use crate::{Call, Error, environment, task};
+use crate::{Call, Error, environment, schedule, task};
 
 /// How long one question waits for a task's end before it is asked again.
 const WAIT: Duration = Duration::from_secs(20);
@@ -57,22 +58,32 @@ impl Client {
     }
 
     /// Makes a schedule, or changes the one of that id to what is said here: a program may say it
-    /// at each start.
+    /// at each start. Fails with `TERMINAL` if the schedule was cancelled, or has ended and cannot
+    /// take new fire times.
     pub async fn schedule<R>(&self, id: &str, call: Call<R>) -> Result<(), Error> {
         let spec = call.id(id).spec(self.now())?;
         if spec.cron_expr.is_empty() && spec.every.is_none() {
             let remedy = "a schedule has cron() or every(); what runs once is submitted";
             return Err(Error::new("FIELD_INVALID", remedy));
         }
-        match self.create(spec.clone()).await {
-            Err(error) if error.reason() == "ID_CONFLICT" => {}
-            made => return made.map(drop),
-        }
-        let edit = v1::UpdateTaskRequest { task: Some(spec), replace: true, ..Default::default() };
-        let edited = self
-            .line
-            .call(Repeat::SameId, async move |mut to| to.tasks.update_task(edit.clone()).await);
-        edited.await.map(drop)
+        schedule::declare(self, spec).await
+    }
+
+    /// Repeats a run that has ended: the given one, or else the latest.
+    pub async fn retry(&self, id: &str, run: Option<u32>) -> Result<(), Error> {
+        self.repeat_run(id, run, Vec::new()).await
+    }
+
+    /// As [`Client::retry`], with `payload` in place of the payload of that run.
+    pub async fn retry_with(
+        &self,
+        id: &str,
+        run: Option<u32>,
+        payload: &impl Serialize,
+    ) -> Result<(), Error> {
+        let wrong = |error| Error::new("JSON_INVALID", format!("the payload is not JSON: {error}"));
+        let payload = serde_json::to_vec(payload).map_err(wrong)?;
+        self.repeat_run(id, run, payload).await
     }
 
     /// Ends a task or a schedule. A function that runs is asked to end; that is not waited for.
@@ -118,16 +129,31 @@ impl Client {
         Ok(String::from_utf8_lossy(&log.await?).into_owned())
     }
 
-    fn now(&self) -> Timestamp {
+    pub(crate) fn now(&self) -> Timestamp {
         self.calendar.as_ref().map_or_else(when::now, Calendar::now)
     }
 
-    async fn create(&self, spec: v1::TaskSpec) -> Result<v1::SubmitTaskResponse, Error> {
+    pub(crate) async fn create(&self, spec: v1::TaskSpec) -> Result<v1::SubmitTaskResponse, Error> {
         let created = self.line.call(Repeat::SameId, async move |mut to| {
             let (task, retry) = (Some(Box::new(spec.clone())), to.again);
             to.tasks.submit_task(v1::SubmitTaskRequest { task, retry, ..Default::default() }).await
         });
         created.await
+    }
+
+    async fn repeat_run(&self, id: &str, run: Option<u32>, payload: Vec<u8>) -> Result<(), Error> {
+        let (id, request_id) = (id.to_owned(), uuid::Uuid::now_v7().to_string());
+        let request = v1::RetryTaskRequest {
+            id,
+            run,
+            request_id,
+            payload: payload.into(),
+            ..Default::default()
+        };
+        let retried = self.line.call(Repeat::SameId, async move |mut to| {
+            to.tasks.retry_task(v1::RetryTaskRequest { retry: to.again, ..request.clone() }).await
+        });
+        retried.await.map(drop)
     }
 
     async fn wait(&self, id: &str) -> Result<v1::Task, Error> {
@@ -149,6 +175,7 @@ impl Client {
             run: Some(run),
             order_by: "id desc".to_owned(),
             page_size: Some(1),
+            view: v1::View::Full.into(),
             ..Default::default()
         };
         let list = self.line.call(Repeat::Read, async move |mut to| {

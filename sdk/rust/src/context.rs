@@ -55,6 +55,11 @@ impl Context {
         system_time(self.handle.assignment.scheduled_for)
     }
 
+    /// The IANA time zone of the task's schedule, such as `Europe/Paris`, if it has one.
+    pub fn timezone(&self) -> Option<&str> {
+        Some(&*self.handle.assignment.timezone).filter(|zone| !zone.is_empty())
+    }
+
     /// When the attempt's timeout will have passed.
     pub fn deadline(&self) -> Option<Instant> {
         let ms = Some(self.handle.assignment.run_timeout_ms).filter(|ms| *ms > 0)?;
@@ -91,10 +96,10 @@ impl Context {
         Ok(())
     }
 
-    /// What an earlier attempt of this run saved.
+    /// What an earlier attempt of this run saved. Data that is not a `T` is a retryable failure.
     pub fn saved<T: DeserializeOwned>(&self) -> Result<Option<T>, Failure> {
         read(&self.handle.assignment.saved)
-            .map_err(|error| Failure::for_good(format!("the saved data: {error}")))
+            .map_err(|error| format!("the saved data: {error}").into())
     }
 
     /// The steps or tasks that this one has waited for, each with how it ended: `succeeded`,
@@ -107,14 +112,17 @@ impl Context {
     }
 
     /// The result of a step or task that this one has waited for; `None` if it did not succeed.
-    /// It fails for one that was too large to be handed on.
+    /// It fails for one that was too large to be handed on. A result that is not a `T` is a retryable
+    /// failure.
     pub fn upstream<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Failure> {
-        result_among(&self.handle.assignment.upstreams, name)
-            .map_err(|why| Failure::for_good(format!("the upstream {name}: {why}")))
+        let output = output_among(&self.handle.assignment.upstreams, name)
+            .map_err(|why| Failure::for_good(format!("the upstream {name}: {why}")))?;
+        let result = output.map(|output| read(output.as_bytes())).transpose();
+        result.map_err(|error| format!("the upstream {name}: {error}").into())
     }
 }
 
-fn result_among<T: DeserializeOwned>(upstreams: &[u8], name: &str) -> Result<Option<T>, String> {
+fn output_among(upstreams: &[u8], name: &str) -> Result<Option<String>, String> {
     let all: Value = read(upstreams).map_err(|error| error.to_string())?;
     let one = all.get(name).ok_or("this task has waited for none of that name")?;
     if one["status"] != "succeeded" {
@@ -123,7 +131,7 @@ fn result_among<T: DeserializeOwned>(upstreams: &[u8], name: &str) -> Result<Opt
     let Some(output) = one["output"].as_str() else {
         return Err(format!("its result was not handed on; execution {} has it", one["execution"]));
     };
-    read(output.as_bytes()).map(Some).map_err(|error| error.to_string())
+    Ok(Some(output.to_owned()))
 }
 
 pub(crate) fn system_time(moment: Timestamp) -> SystemTime {
@@ -137,8 +145,8 @@ mod tests {
     fn a_result_that_is_missing_is_told_from_an_upstream_that_failed() {
         let all = br#"{"a":{"status":"succeeded","output":"[7]"},"b":{"status":"failed"},
             "c":{"status":"succeeded","execution":17}}"#;
-        let of = |name| super::result_among::<Vec<u8>>(all, name);
-        assert_eq!((of("a"), of("b")), (Ok(Some(vec![7])), Ok(None)));
+        let of = |name| super::output_among(all, name);
+        assert_eq!((of("a"), of("b")), (Ok(Some("[7]".to_owned())), Ok(None)));
         assert!(of("c").is_err_and(|why| why.contains("execution 17")) && of("d").is_err());
     }
 }

@@ -7,8 +7,10 @@ mod client;
 mod context;
 mod environment;
 mod error;
+mod failure_log;
 mod fuse;
 mod line;
+mod schedule;
 mod task;
 pub mod testing;
 #[cfg(test)]

@@ -66,7 +66,7 @@ async fn a_panic_and_a_payload_of_another_type_fail_their_tasks_alone() -> Resul
     let (kit, _ran) = start(NEW_YEAR).await?;
     for (call, part) in [
         (HALVE.with(0).retries(0), "panicked: nothing to halve"),
-        (Task::new("halve").with("two"), "expected u32"),
+        (Task::new("halve").with("two").retries(0), "expected u32"),
     ] {
         let error = kit.client().submit(call).await?.result().await.expect_err(part);
         assert!(error.to_string().contains(part), "{error}");
@@ -93,6 +93,59 @@ async fn a_function_knows_its_deadline_and_cleans_up_when_it_is_cancelled() -> R
     kit.client().cancel(task.id()).await?;
     assert_eq!(task.result().await.expect_err("cancelled").reason(), "TASK_CANCELLED");
     assert_eq!(kit.client().log(task.id()).await?, "cleaned up\n");
+    Ok(())
+}
+
+#[tokio::test]
+async fn payload_of_another_type_is_retried() -> Result<(), Error> {
+    let (kit, _ran) = start(NEW_YEAR).await?;
+    let call = Task::<_, u32>::new("halve").with("two").option("backoff_base", "1h");
+    let task = kit.client().submit(call).await?;
+    kit.advance(Duration::from_secs(1)).await?;
+    // The cluster refuses to cancel a task that has already failed.
+    kit.client().cancel(task.id()).await?;
+    assert_eq!(task.result().await.expect_err("cancelled").reason(), "TASK_CANCELLED");
+    Ok(())
+}
+
+#[tokio::test]
+async fn schedule_rollback_restores_the_first_version() -> Result<(), Error> {
+    let (kit, _ran) = start(NEW_YEAR).await?;
+    for payload in [2, 4, 2] {
+        kit.client().schedule("rollback", HALVE.with(payload).every(HOUR)).await?;
+        kit.advance(HOUR).await?;
+        assert_eq!(kit.client().result::<u32>("rollback").await?, payload / 2);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn cancelled_schedule_is_an_error_and_a_completed_one_is_not() -> Result<(), Error> {
+    let (kit, ran) = start(NEW_YEAR).await?;
+    let client = kit.client();
+    let once = |payload| HALVE.with(payload).every(HOUR).option("max_runs", 1);
+    client.schedule("completed", once(2)).await?;
+    client.schedule("cancelled", once(2)).await?;
+    client.cancel("cancelled").await?;
+    for payload in [2, 4, 2] {
+        let error = client.schedule("cancelled", once(payload)).await.expect_err("cancelled");
+        assert!(error.to_string().contains("dtask task resume cancelled"), "{error}");
+        kit.advance(3 * HOUR).await?;
+        client.schedule("completed", once(payload)).await?;
+    }
+    assert_eq!(ran.try_iter().count(), 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn retry_repeats_a_run_with_its_payload_or_another() -> Result<(), Error> {
+    let (kit, ran) = start(NEW_YEAR).await?;
+    let task = kit.client().submit(HALVE.with(8)).await?;
+    assert_eq!(task.result().await?, 4);
+    kit.client().retry(task.id(), None).await?;
+    assert_eq!(task.result().await?, 4);
+    kit.client().retry_with(task.id(), None, &6).await?;
+    assert_eq!((task.result().await?, ran.try_iter().count()), (3, 3));
     Ok(())
 }
 

@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::failure_log::FailureLog;
 use crate::fuse::Fuse;
 use crate::task::read;
 use crate::{Context, Error, Failure, Task, environment};
@@ -53,8 +54,8 @@ impl Worker {
         }
     }
 
-    /// Runs tasks of this type by this function. A payload that is no `P` fails for good; a panic
-    /// fails one attempt.
+    /// Runs tasks of this type by this function. A panic fails one attempt. So does a payload that
+    /// is not a `P`, because during a rolling deploy another worker may be able to read it.
     pub fn handle<P, R, F>(
         mut self,
         task: Task<P, R>,
@@ -68,14 +69,23 @@ impl Worker {
         let (function, fuse) = (Arc::new(function), self.fuse.clone());
         let untyped = move |handle: TaskHandle| {
             let (function, fuse) = (function.clone(), fuse.clone());
+            let context = Context::new(handle.clone());
+            let log = FailureLog::new(handle.clone(), context.deadline());
             let attempt = async move {
                 let _armed = fuse;
-                let payload = read(&handle.assignment.payload).map_err(unfit("payload"))?;
-                let result = function(payload, Context::new(handle)).await.map_err(|it| it.0)?;
-                serde_json::to_vec(&result).map(Bytes::from).map_err(unfit("result"))
+                let payload = read(&handle.assignment.payload)
+                    .map_err(|error| TaskError::retry(unfit("payload", &error)))?;
+                let result = function(payload, context).await.map_err(|it| it.0)?;
+                serde_json::to_vec(&result)
+                    .map(Bytes::from)
+                    .map_err(|error| TaskError::fatal(unfit("result", &error)))
             };
             let caught = AssertUnwindSafe(attempt).catch_unwind();
-            async { caught.await.unwrap_or_else(|panic| Err(panicked(&*panic))) }
+            async {
+                let result = caught.await.unwrap_or_else(|panic| Err(panicked(&*panic)));
+                log.returned(result.as_ref().err());
+                result
+            }
         };
         self.handlers = self.handlers.and_then(|all| all.function(task.name, untyped));
         self
@@ -170,8 +180,8 @@ impl Default for Worker {
     }
 }
 
-fn unfit(what: &'static str) -> impl Fn(serde_json::Error) -> TaskError {
-    move |error| TaskError::fatal(format!("the {what} does not fit its type: {error}"))
+fn unfit(what: &str, error: &serde_json::Error) -> String {
+    format!("the {what} does not fit its type: {error}")
 }
 
 fn panicked(panic: &(dyn Any + Send)) -> TaskError {
