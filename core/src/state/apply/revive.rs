@@ -46,6 +46,10 @@ impl State {
             self.pinned.remove_record(record.body.bytes().len() as u64);
             self.live_tasks += 1;
         }
+        // History does not keep these, so they must not depend on whether the task had left memory.
+        if let Some(schedule) = self.schedules.at_mut(slot) {
+            schedule.notified = Default::default();
+        }
         self.set_clock(slot, Some(next));
         Ok(Applied::Done)
     }

@@ -45,6 +45,7 @@ impl Ledger {
             task.back_at = entry.index;
         }
         self.touched.tasks.insert(serial);
+        self.end_streaks(serial);
         Ok(Meaning::Revived)
     }
 }
