@@ -98,7 +98,7 @@ async fn retry_keeps_the_fire_time_and_own_payload_or_is_refused() {
 
     // A payload that was meant for one type must not become the command line of another.
     let edit =
-        v1::UpdateTaskRequest { task: Some(task("refund", "noop").into()), ..Default::default() };
+        v1::UpdateTaskRequest { task: Some(task("refund", "noop")), ..Default::default() };
     client.update_task(edit).await.expect("nothing runs");
     let refused = client.retry_task(retry("refund", Some(2), "")).await.expect_err("another type");
     assert_eq!(reason(&refused), "RUN_INPUT_UNKNOWN");
