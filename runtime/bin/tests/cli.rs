@@ -194,7 +194,7 @@ fn help_and_version_are_no_errors() {
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(output.status.success() && said.contains("Example"), "{words:?}: {said}");
     }
-    prints(&["--version"], &format!("dtask {}\n", env!("CARGO_PKG_VERSION")));
+    prints(&["-V"], &format!("dtask {}\n", env!("CARGO_PKG_VERSION")));
 }
 
 #[test]

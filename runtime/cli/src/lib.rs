@@ -57,8 +57,8 @@ pub fn command() -> clap::Command {
     Line::command()
 }
 
-/// Runs the program with the process's arguments.
-pub fn main(program: Program) -> ExitCode {
+/// Runs the program with the process's arguments. `--version` prints `version` after its name.
+pub fn main(program: Program, version: String) -> ExitCode {
     if let Some(code) = dtask_process::work::watchdog::intercept() {
         return code;
     }
@@ -71,7 +71,7 @@ pub fn main(program: Program) -> ExitCode {
     if let Some(verb) = verb {
         words.insert(words.len().min(1), verb.into());
     }
-    match run(&words) {
+    match run(&words, version) {
         Ok(()) => ExitCode::from(code::DONE),
         Err(failure) => {
             if !failure.message.is_empty() {
@@ -82,14 +82,14 @@ pub fn main(program: Program) -> ExitCode {
     }
 }
 
-fn run(words: &[OsString]) -> Result<(), Failure> {
+fn run(words: &[OsString], version: String) -> Result<(), Failure> {
     if let [_, ask, line] = words
         && ask == complete::ASK
     {
         return show::out::text(&complete::names(&line.to_string_lossy()));
     }
     let file = config::read(words, &Line::command())?;
-    let mut command = config::under(Line::command(), &file);
+    let mut command = config::under(Line::command().long_version(version), &file);
     let matches = match command.try_get_matches_from_mut(words) {
         Ok(matches) => matches,
         Err(error) => return usage::explain(&error, &file, words),
