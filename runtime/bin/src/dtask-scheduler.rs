@@ -1,8 +1,10 @@
 //! `dtask-scheduler`: `dtask serve`.
 
+mod version;
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    dtask_cli::main(dtask_cli::Program::Scheduler)
+    dtask_cli::main(dtask_cli::Program::Scheduler, version::text())
 }

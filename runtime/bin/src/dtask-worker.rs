@@ -1,8 +1,10 @@
 //! `dtask-worker`: `dtask work`.
 
+mod version;
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    dtask_cli::main(dtask_cli::Program::Worker)
+    dtask_cli::main(dtask_cli::Program::Worker, version::text())
 }
