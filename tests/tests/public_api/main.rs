@@ -1,0 +1,99 @@
+//! Compares the public API of this build with the baseline of each release in `tests/baselines`.
+//! Additions pass. A removal or a change fails. `cargo xtask baseline` records a new release.
+#![cfg(not(madsim))]
+
+mod surface;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use dtask_tests::process::binary;
+use dtask_tests::{files, text};
+
+use surface::{Binaries, SEPARATOR, Surface};
+
+fn parse(baseline: &str) -> Surface {
+    let mut surface = Surface::default();
+    for line in baseline.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let mut parts = line.split(SEPARATOR).map(str::to_owned);
+        surface.add(parts.next().unwrap_or_default(), parts);
+    }
+    surface
+}
+
+/// Returns a baseline's name and its contents, without the exceptions in the file beside it.
+fn load(path: &Path) -> (String, Surface) {
+    let (name, baseline) = text(path);
+    let mut released = parse(&baseline);
+    let exceptions = path.with_extension("exceptions");
+    if exceptions.exists() {
+        for (item, excused) in parse(&text(&exceptions).1).items {
+            let properties = released.items.remove(&item);
+            let properties = properties.unwrap_or_else(|| panic!("{name} has no item `{item}`"));
+            if !excused.is_empty() {
+                released.add(item, properties.difference(&excused).cloned());
+            }
+        }
+    }
+    (name, released)
+}
+
+/// One message for each item of `released` that `current` lacks or has changed.
+fn breaking_changes(released: &Surface, current: &Surface) -> Vec<String> {
+    let mut changes = Vec::new();
+    for (item, before) in &released.items {
+        match current.items.get(item) {
+            None => changes.push(format!("`{item}` was removed")),
+            Some(now) if now.is_superset(before) => {}
+            Some(now) => {
+                let lost: Vec<_> = before.difference(now).collect();
+                let gained: Vec<_> = now.difference(before).collect();
+                changes.push(format!("`{item}` was changed: lost {lost:?}, gained {gained:?}"));
+            }
+        }
+    }
+    changes
+}
+
+#[test]
+fn the_public_api_of_every_release_is_still_offered() -> Result<()> {
+    let baselines: Vec<_> = files("tests/baselines", "txt").iter().map(|path| load(path)).collect();
+    ensure!(!baselines.is_empty(), "tests/baselines has no baseline");
+    let changes = |current: &Surface| -> Vec<String> {
+        let of_each = baselines.iter().flat_map(|(name, released)| {
+            breaking_changes(released, current).into_iter().map(move |it| format!("{name}: {it}"))
+        });
+        of_each.collect()
+    };
+    let [dtask, scheduler, worker] = ["dtask", "dtask-scheduler", "dtask-worker"].map(binary);
+    let binaries = Binaries { dtask: &dtask, scheduler: &[&scheduler], worker: &[&worker] };
+    let current = Surface::read(&binaries, Duration::from_secs(30), |it| changes(it).is_empty())?;
+    let changes = changes(&current);
+    ensure!(
+        changes.is_empty(),
+        "this build breaks the API of a release; restore these items:\n{}",
+        changes.join("\n")
+    );
+    Ok(())
+}
+
+#[test]
+fn additions_are_compatible() {
+    let released = parse("cli dtask --output | accepts json\n");
+    let current = parse("cli dtask --output | accepts json | accepts yaml\nmetric dtask_new\n");
+    assert_eq!(breaking_changes(&released, &current), [""; 0]);
+}
+
+#[test]
+fn removals_and_changes_are_named() {
+    let released = parse("metric dtask_old | gauge\nproto Task.id | string = 1\n");
+    let current = parse("proto Task.id | string = 2\n");
+    assert_eq!(
+        breaking_changes(&released, &current),
+        [
+            "`metric dtask_old` was removed",
+            r#"`proto Task.id` was changed: lost ["string = 1"], gained ["string = 2"]"#,
+        ]
+    );
+}
