@@ -3,9 +3,14 @@
 //! Each stage is one or more commands that anyone can type; xtask prints them, times them, stops
 //! at the first failure and says how to repeat it.
 
+mod command;
 mod compat;
 mod fuzz;
+mod lint;
+mod packages;
+mod schedule;
 mod stages;
+mod suites;
 
 use std::process::ExitCode;
 
@@ -15,7 +20,8 @@ const HELP: &str = "\
 Usage: cargo xtask <COMMAND>
 
 Commands:
-  test [STAGE…]   everything, or only the named stages, in the order of `cargo xtask stages`
+  quick           formatting, lints and the tests that need no services
+  test [STAGE…]   everything, or only the named stages; with --serial, no two stages overlap
   stages          the stages of `test`, one a line
   mutants [NN…]   each seeded bug in sim/mutants against the World: all must be caught
   matrix [CASE…]  real faults against the release binaries, one table at the end; --list shows
@@ -26,6 +32,8 @@ Commands:
                   of README.md anew
   fuzz [TARGET…] [--minutes N]    campaigns, 10 minutes a target; needs a nightly and cargo-fuzz
   fuzz [TARGET…] --minimise       their inputs, minimised, become the committed corpora
+  baseline RELEASE [DTASK]    record the public API of a release in tests/baselines, from the given
+                  `dtask` binary or from a release build of this checkout
   help            this text
 
 Example: cargo xtask test fmt clippy";
@@ -44,6 +52,9 @@ fn run() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match words.as_slice() {
+        ["quick"] => stages::quick(),
+        ["quick", extra, ..] => anyhow::bail!("`cargo xtask quick` takes no arguments: `{extra}`"),
+        ["baseline", arguments @ ..] => stages::baseline(arguments),
         ["test", wanted @ ..] => stages::run(wanted),
         ["stages"] => {
             stages::list();

@@ -1,9 +1,16 @@
-//! The stages of `cargo xtask test`, in their order, and how one runs.
+//! The stages of `cargo xtask test` and `cargo xtask quick`, and the commands that each one runs.
 
+use std::path::absolute;
 use std::process::Command;
-use std::time::Instant;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
+
+pub(crate) use crate::command::check;
+use crate::command::{Lane, cargo, command, succeeds};
+use crate::schedule::Step::{Background, First, Foreground};
+use crate::schedule::{self, Stage};
+use crate::suites::{self, Group, WORKSPACE};
+use crate::{lint, packages};
 
 /// The flags that turn the workspace into its madsim build. A `RUSTFLAGS` variable would override
 /// them, so it is removed.
@@ -17,85 +24,141 @@ const SEEDS: &str = "200";
 /// Tests of `tests/` that tell one story each of real faults, too much its own for the matrix.
 const STORIES: &[&str] = &["kill", "history_postgres"];
 
-/// The features behind which the tests on real processes stand.
-const REAL: &str = "dtask-tests/real,dtask-runtime/real";
+const FMT: Stage =
+    Stage { name: "fmt", summary: "the sources are formatted", steps: &[First(fmt)] };
+const LINT: Stage = Stage {
+    name: "lint",
+    summary: "linters and type checkers for Python, JavaScript and TypeScript",
+    steps: &[First(lint::run)],
+};
+const CLIPPY: Stage = Stage { name: "clippy", summary: "Rust lints", steps: &[Background(clippy)] };
 
-struct Stage {
-    name: &'static str,
-    says: &'static str,
-    run: fn() -> Result<()>,
-}
+const QUICK: &[Stage] = &[
+    FMT,
+    LINT,
+    CLIPPY,
+    Stage {
+        name: "unit",
+        summary: "the tests that need neither PostgreSQL nor the release binaries",
+        steps: &[
+            First(|| suites::build(Group::Unit)),
+            First(suites::run_documentation),
+            Foreground(|| suites::run_timing_sensitive(false)),
+            Background(suites::run_deterministic),
+        ],
+    },
+];
 
+/// Within each lane, steps run in this order. `sdk` is last because it needs the most CPU time of
+/// the foreground stages, and the background is usually done by then.
 const STAGES: &[Stage] = &[
-    Stage { name: "fmt", says: "the sources are formatted", run: fmt },
-    Stage { name: "clippy", says: "lints and fences hold", run: clippy },
-    Stage { name: "deny", says: "licences, bans and sources of dependencies", run: deny },
-    Stage { name: "doc", says: "documentation builds without broken links", run: doc },
-    Stage { name: "build", says: "the release binaries", run: build },
-    Stage { name: "unit", says: "unit, property, transcript and architecture tests", run: unit },
-    Stage { name: "world", says: "the canary, and 200 seeds of the World", run: world },
+    FMT,
+    LINT,
+    CLIPPY,
+    Stage {
+        name: "deny",
+        summary: "licences, bans and sources of dependencies",
+        steps: &[First(deny)],
+    },
+    Stage { name: "build", summary: "the release binaries", steps: &[First(build)] },
+    Stage {
+        name: "unit",
+        summary: "unit, property, transcript and architecture tests",
+        steps: &[
+            First(|| packages::all().and_then(|()| suites::build(Group::Unit))),
+            First(suites::run_documentation),
+            Foreground(|| suites::run_timing_sensitive(true)),
+            Background(suites::run_deterministic),
+        ],
+    },
+    Stage {
+        name: "world",
+        summary: "the canary, and 200 seeds of the World",
+        steps: &[First(build), Background(world)],
+    },
     Stage {
         name: "madsim",
-        says: "the shells as a cluster under madsim: 120 seeds and three canaries",
-        run: madsim,
+        summary: "the shells as a cluster under madsim: 120 seeds and three canaries",
+        steps: &[Background(madsim)],
     },
-    Stage { name: "sdk", says: "workers and callers in Rust, Python and TypeScript", run: sdk },
-    Stage { name: "web", says: "the web page: types, form, units, what it carries", run: web },
+    Stage {
+        name: "doc",
+        summary: "documentation builds without broken links",
+        steps: &[Background(doc)],
+    },
+    Stage {
+        name: "web",
+        summary: "types, formatting and unit tests of the web UI",
+        steps: &[First(web_tools), Foreground(|| npm(&["run", "--silent", "check"]))],
+    },
     Stage {
         name: "real",
-        says: "real processes, killed, cut off and starved; the page in a browser",
-        run: real,
+        summary: "real processes under faults, the API of earlier releases, the web UI in a browser",
+        steps: &[First(prepare_real), Foreground(real)],
+    },
+    Stage {
+        name: "sdk",
+        summary: "workers and callers in Rust, Python and TypeScript",
+        steps: &[First(prepare_sdk), Foreground(sdk)],
     },
 ];
 
 /// Prints the stages, one a line.
 pub(crate) fn list() {
     for stage in STAGES {
-        println!("{:8} {}", stage.name, stage.says);
+        println!("{:8} {}", stage.name, stage.summary);
     }
 }
 
-/// Runs the wanted stages, or all of them.
-pub(crate) fn run(wanted: &[&str]) -> Result<()> {
-    for name in wanted {
+/// Runs the named stages, or all of them.
+pub(crate) fn run(arguments: &[&str]) -> Result<()> {
+    let (serial, wanted): (Vec<&str>, Vec<&str>) =
+        arguments.iter().partition(|argument| **argument == "--serial");
+    for name in &wanted {
         ensure!(
             STAGES.iter().any(|stage| stage.name == *name),
             "no stage `{name}`; `cargo xtask stages` lists them"
         );
     }
-    let begin = Instant::now();
-    let mut times = Vec::new();
-    for stage in STAGES.iter().filter(|s| wanted.is_empty() || wanted.contains(&s.name)) {
-        println!("\n=== {}: {}", stage.name, stage.says);
-        let start = Instant::now();
-        (stage.run)().with_context(|| {
-            format!("stage {} failed; repeat it with `cargo xtask test {}`", stage.name, stage.name)
-        })?;
-        times.push((stage.name, start.elapsed()));
-    }
-    println!("\nall stages passed in {} s", begin.elapsed().as_secs());
-    for (name, time) in times {
-        println!("  {name:8} {:4} s", time.as_secs());
-    }
-    Ok(())
+    let mut stages = STAGES.to_vec();
+    stages.retain(|stage| wanted.is_empty() || wanted.contains(&stage.name));
+    schedule::run(&stages, !serial.is_empty())
+}
+
+/// Runs formatting, lints and the tests that need no services.
+pub(crate) fn quick() -> Result<()> {
+    schedule::run(QUICK, false)
 }
 
 /// Runs the seeded bugs, all or the named ones.
 pub(crate) fn mutants(which: &[&str]) -> Result<()> {
     let mut words = vec!["run", "--release", "--quiet", "--package", "dtask-sim", "--", "mutants"];
     words.extend(which);
-    cargo(&words)
+    check(cargo(&words))
+}
+
+/// Records the public API of a release in `tests/baselines`.
+pub(crate) fn baseline(arguments: &[&str]) -> Result<()> {
+    let (release, dtask) = match *arguments {
+        [release, dtask] => (release, dtask),
+        [release] => build().map(|()| (release, "target/release/dtask"))?,
+        _ => bail!("usage: cargo xtask baseline RELEASE [DTASK]"),
+    };
+    packages::all()?;
+    let mut generator = cargo(&["build", "--example", "record_baseline"]);
+    generator.args(WORKSPACE);
+    check(generator)?;
+    check(command("target/debug/examples/record_baseline", &[release, dtask]))
 }
 
 fn fmt() -> Result<()> {
-    cargo(&["fmt", "--all", "--", "--check"])
+    check(cargo(&["fmt", "--all", "--", "--check"]))
 }
 
-fn clippy() -> Result<()> {
-    let mut words = vec!["clippy", "--workspace", "--all-targets"];
-    // What runs on real processes is linted too.
-    words.extend(["--features", REAL, "--", "-D", "warnings"]);
-    cargo(&words)
+fn clippy(lane: Lane) -> Result<()> {
+    let mut command = cargo(&["clippy", "--all-targets"]);
+    command.args(WORKSPACE).args(["--", "-D", "warnings"]);
+    lane.check(command)
 }
 
 fn deny() -> Result<()> {
@@ -106,56 +169,50 @@ fn deny() -> Result<()> {
         );
         return Ok(());
     }
-    cargo(&["deny", "--offline", "check", "licenses", "bans", "sources"])
+    check(cargo(&["deny", "--offline", "check", "licenses", "bans", "sources"]))
 }
 
-fn doc() -> Result<()> {
+fn doc(lane: Lane) -> Result<()> {
     let mut command =
-        cargo_command(&["doc", "--workspace", "--no-deps", "--document-private-items", "--quiet"]);
+        cargo(&["doc", "--workspace", "--no-deps", "--document-private-items", "--quiet"]);
     command.env("RUSTDOCFLAGS", "-D warnings");
+    lane.check(command)
+}
+
+/// Builds every release binary that a stage starts. One command builds them all, because each
+/// package alone would enable different features and rebuild shared dependencies.
+fn build() -> Result<()> {
+    let mut command = cargo(&["build", "--release", "--bins"]);
+    command.args(["--package=dtask-bin", "--package=dtask-sim", "--package=dtask-tests"]);
     check(command)
 }
 
-fn build() -> Result<()> {
-    cargo(&["build", "--release", "--workspace", "--bins"])
+fn world(lane: Lane) -> Result<()> {
+    lane.check(command("target/release/dtask-sim", &["canary"]))?;
+    lane.check(command("target/release/dtask-sim", &["run", "--seeds", SEEDS]))
 }
 
-/// With the tests of history that start a PostgreSQL: `real` then finds the runtime built.
-fn unit() -> Result<()> {
-    packages()?;
-    cargo(&["test", "--workspace", "--features", "dtask-runtime/real", "--no-fail-fast", "--quiet"])
+fn madsim(lane: Lane) -> Result<()> {
+    let mut command = cargo(&["test", "--package", "dtask-sim", "--test", "cluster"]);
+    command.args(MADSIM).args(["--", "--nocapture"]);
+    lane.check(command)
 }
 
-/// Asked for by itself, the simulator would be built once more, with fewer features.
-fn world() -> Result<()> {
+fn prepare_sdk() -> Result<()> {
+    packages::all()?;
     build()?;
-    for words in [&["canary"][..], &["run", "--seeds", SEEDS]] {
-        let mut command = Command::new("target/release/dtask-sim");
-        command.args(words);
-        check(command)?;
-    }
-    Ok(())
-}
-
-fn madsim() -> Result<()> {
-    let mut words = vec!["test", "--package", "dtask-sim", "--test", "cluster"];
-    words.extend(MADSIM);
-    words.extend(["--", "--nocapture"]);
-    cargo(&words)
+    suites::build_sdk_examples()
 }
 
 /// Each is built, installed as its users do, and tried there against the release binary; and each worker
 /// against a leader that plays foul. Then the examples, which use what was installed.
 fn sdk() -> Result<()> {
-    packages()?;
-    // As the unit tests have built them.
-    cargo(&["build", "--workspace", "--examples", "--features", "dtask-runtime/real"])?;
-    for check in ["sdk/rust/check", "sdk/python/check", "sdk/typescript/check"] {
-        self::check(Command::new(check))?;
+    for script in ["sdk/rust/check", "sdk/python/check", "sdk/typescript/check"] {
+        check(Command::new(script))?;
     }
     let mut own = Command::new("sdk/conformance/run");
-    own.args(["--only", "notes", "--"]).arg(std::path::absolute("sdk/conformance/dtask-work")?);
-    own.env("DTASK_BIN", std::path::absolute("target/release/dtask")?);
+    own.args(["--only", "notes", "--"]).arg(absolute("sdk/conformance/dtask-work")?);
+    own.env("DTASK_BIN", absolute("target/release/dtask")?);
     std::thread::scope(|scope| {
         let own = scope.spawn(|| check(own));
         check(Command::new("sdk/examples/check"))?;
@@ -163,65 +220,34 @@ fn sdk() -> Result<()> {
     })
 }
 
-/// The page itself needs no build; its checks are npm's.
-fn web() -> Result<()> {
-    packages()?;
-    page_tools()?;
-    npm(&["run", "--silent", "check"])
-}
-
-/// What the lock file of the page's checks names; axe-core is among it.
-fn page_tools() -> Result<()> {
-    npm(&["ci", "--silent", "--no-audit", "--no-fund"])
+/// Installs the tools that check the web UI, including axe-core for the browser test.
+fn web_tools() -> Result<()> {
+    packages::all()?;
+    let (pins, stamp) = ("tests/web/package-lock.json", "tests/web/node_modules/installed");
+    packages::install_if_changed(pins, stamp, || {
+        npm(&["ci", "--silent", "--no-audit", "--no-fund"])
+    })
 }
 
 fn npm(words: &[&str]) -> Result<()> {
-    let mut command = Command::new("npm");
-    command.args(["--prefix", "tests/web"]).args(words);
-    check(command)
+    check(command("npm", &[&["--prefix", "tests/web"], words].concat()))
 }
 
 /// Pictures of every page, for whoever changes one; or the one in README.md anew.
 pub(crate) fn screens(words: &[&str]) -> Result<()> {
-    packages()?;
+    packages::all()?;
     build()?;
-    let mut command = Command::new("target/release/dtask-screens");
-    command.args(words);
-    check(command)
+    check(command("target/release/dtask-screens", words))
+}
+
+fn prepare_real() -> Result<()> {
+    web_tools()?;
+    build()?;
+    suites::build(Group::Real)
 }
 
 fn real() -> Result<()> {
-    packages()?;
-    page_tools()?;
-    let mut words = vec!["test", "--workspace", "--no-fail-fast", "--features", REAL];
-    for test in [
-        "tour",
-        "apply",
-        "daily",
-        "week",
-        "wrong_input",
-        "threats",
-        "door",
-        "service",
-        "crowd",
-        "clients",
-        "browser",
-        "postgres",
-        "history_postgres",
-        "history_lost",
-        "output",
-        "watchdog",
-        "addresses",
-        "members",
-        "backup",
-        "releases",
-        "operating",
-        "kill",
-    ] {
-        words.extend(["--test", test]);
-    }
-    words.extend(["--", "--nocapture", "--test-threads", "1"]);
-    cargo(&words)?;
+    suites::run_real()?;
     faults(&["--short"])
 }
 
@@ -233,90 +259,12 @@ pub(crate) fn matrix(words: &[&str]) -> Result<()> {
     if !words.is_empty() {
         return Ok(());
     }
-    let mut stories =
-        cargo_command(&["test", "--package", "dtask-tests", "--features", "dtask-tests/real"]);
-    stories.args(STORIES.iter().flat_map(|test| ["--test", test]));
+    let mut stories = cargo(&["test"]);
+    stories.args(WORKSPACE).args(STORIES.iter().flat_map(|test| ["--test", test]));
     stories.args(["--", "--nocapture", "--test-threads", "1"]).env("DTASK_LONG", "1");
     check(stories)
 }
 
 fn faults(words: &[&str]) -> Result<()> {
-    let mut command = Command::new("target/release/dtask-matrix");
-    command.args(words);
-    check(command)
-}
-
-/// What clients in other languages, the database's tests and those of the web page need. On Debian as root it is
-/// installed; elsewhere it is said what to install.
-fn packages() -> Result<()> {
-    let missing: Vec<&str> = [
-        ("python3-venv", succeeds("python3", &["-c", "import ensurepip, venv"])),
-        ("nodejs", succeeds("node", &["--version"])),
-        ("npm", succeeds("npm", &["--version"])),
-        ("postgresql", has_postgresql()),
-        ("curl", succeeds("curl", &["--version"])),
-        ("openssl", succeeds("openssl", &["version"])),
-        ("chromium", succeeds("chromium", &["--version"])),
-        ("chromium-driver", succeeds("chromedriver", &["--version"])),
-    ]
-    .into_iter()
-    .filter_map(|(package, there)| (!there).then_some(package))
-    .collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let root = Command::new("id")
-        .arg("-u")
-        .output()
-        .is_ok_and(|output| String::from_utf8_lossy(&output.stdout).trim() == "0");
-    if !root || !succeeds("apt-get", &["--version"]) {
-        bail!("install {}: the tests on real processes need them", missing.join(", "));
-    }
-    let mut update = Command::new("apt-get");
-    update.args(["update", "--quiet"]);
-    check(update)?;
-    let mut install = Command::new("apt-get");
-    install.args(["install", "--yes", "--quiet", "--no-install-recommends"]).args(missing);
-    install.env("DEBIAN_FRONTEND", "noninteractive");
-    check(install)
-}
-
-/// Debian keeps the server's programs out of the path.
-fn has_postgresql() -> bool {
-    let packaged = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    packaged.into_iter().any(|version| version.path().join("bin/initdb").exists())
-        || succeeds("initdb", &["--version"])
-}
-
-fn cargo(words: &[&str]) -> Result<()> {
-    check(cargo_command(words))
-}
-
-fn cargo_command(words: &[&str]) -> Command {
-    let mut command = Command::new("cargo");
-    command.args(words).env_remove("RUSTFLAGS");
-    command
-}
-
-/// Prints a command, runs it, and fails when it does.
-pub(crate) fn check(mut command: Command) -> Result<()> {
-    let line = shown(&command);
-    println!("$ {line}");
-    let status = command.status().with_context(|| format!("cannot start `{line}`"))?;
-    if !status.success() {
-        bail!("`{line}` ended with {status}");
-    }
-    Ok(())
-}
-
-fn succeeds(program: &str, words: &[&str]) -> bool {
-    Command::new(program).args(words).output().is_ok_and(|output| output.status.success())
-}
-
-fn shown(command: &Command) -> String {
-    let words = command.get_args().map(|word| word.to_string_lossy());
-    core::iter::once(command.get_program().to_string_lossy())
-        .chain(words)
-        .collect::<Vec<_>>()
-        .join(" ")
+    check(command("target/release/dtask-matrix", words))
 }
