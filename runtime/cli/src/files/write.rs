@@ -46,6 +46,7 @@ pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, Fault> {
 ///
 /// # Errors
 /// Every wrong field.
+#[cfg(test)]
 pub(crate) fn document(task: &v1::TaskSpec) -> Result<String, Fault> {
     document_of(fields(task)?)
 }
