@@ -80,7 +80,7 @@ impl CronCommand {
             Self::Explain { expr } => {
                 check(expr)?;
                 let explanation = explain(expr).map_err(dtask_core::spec::FieldError::from)?;
-                warn_of_pitfalls(expr, zone::UTC);
+                warn(pitfalls::of_cron(expr, zone::UTC));
                 let explained = Explained { cron_expr: expr, explanation };
                 out.show(&explained, |explained| explained.explanation.clone())
             }
@@ -101,7 +101,7 @@ impl NextArgs {
             Some(after) => parse_time("after", after, Some(&self.timezone))?,
             None => super::now(),
         };
-        warn_of_pitfalls(&self.expr, &self.timezone);
+        warn(pitfalls::fixed_offset(&self.timezone));
         let moments = calendar.after(after).take(self.count as usize);
         let next = Next {
             cron_expr: &self.expr,
@@ -115,8 +115,8 @@ impl NextArgs {
     }
 }
 
-fn warn_of_pitfalls(expr: &str, timezone: &str) {
-    for note in pitfalls::of_cron(expr, timezone) {
+fn warn(notes: impl IntoIterator<Item = String>) {
+    for note in notes {
         out::note(&format!("note: {note}"));
     }
 }
