@@ -184,7 +184,7 @@ fn input_that_is_not_a_job_list_is_an_error() {
         ("[1, 2]", "not a list of Dkron jobs"),
         ("<html>", "no JSON"),
         ("", "empty"),
-        (&deep, "64"),
+        (&deep, "levels deep"),
     ] {
         let failure = import(text, "UTC", now()).expect_err(message);
         assert!(failure.message.contains(message), "{failure}");

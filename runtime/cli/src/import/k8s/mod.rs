@@ -49,7 +49,11 @@ pub(super) fn import(text: &str, timezone: &str) -> Result<Report, Failure> {
         found.add(document, "");
     }
     if found.cron_jobs.is_empty() && !(found.has_list && found.others.is_empty()) {
-        return Err(Failure::usage(format!("the input contains no CronJob{error}")).hint(HINT));
+        let detail = match found.others.first() {
+            Some(first) if error.is_empty() => format!("; its first object is {first}"),
+            _ => error,
+        };
+        return Err(Failure::usage(format!("the input contains no CronJob{detail}")).hint(HINT));
     }
     let mut report = Report::new(HEADER, &[WORKER_NOTE, STATUS_NOTE]);
     if !found.others.is_empty() {
@@ -116,7 +120,10 @@ impl Found {
             _ if kind.is_empty() => self.others.push("a document without `kind`".to_owned()),
             other => {
                 let name = other["metadata"]["name"].as_str().unwrap_or("without a name");
-                self.others.push(format!("{kind} {name}"));
+                self.others.push(match other["apiVersion"].as_str() {
+                    Some(version) => format!("{kind} {name} ({version})"),
+                    None => format!("{kind} {name}"),
+                });
             }
         }
     }

@@ -177,10 +177,11 @@ fn input_without_a_cron_job_is_an_error() {
     let deep = "[".repeat(100_000);
     for (text, message) in [
         (r#"{"kind":"Status","message":"Unauthorized"}"#, "but the error \"Unauthorized\""),
-        ("kind: Deployment", "no CronJob"),
+        ("kind: Deployment", "no CronJob; its first object is Deployment"),
+        ("kind: CronJob\napiVersion: example.com/v1", "(example.com/v1)"),
         ("", "no CronJob"),
         ("a: [", "cannot read the manifests"),
-        (&deep, "64"),
+        (&deep, "levels deep"),
     ] {
         let failure = import(text, "UTC").expect_err(message);
         assert!(failure.message.contains(message), "{failure}");
