@@ -240,14 +240,16 @@ fn history(option: &str, url: &str) -> Result<HistoryChoice, Failure> {
     }
 }
 
+/// The size limit of a file that holds one URL or secret.
+pub(super) const SECRET_FILE_BYTES_MAX: usize = 1 << 20;
+
 /// The URL of a history database in a file.
 ///
 /// # Errors
 /// The file cannot be read.
 pub(crate) fn read_url(path: &Path) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(path).map_err(|error| {
-        Failure::usage(format!("--history-file: cannot read {}: {error}", path.display()))
-    })?;
+    let text = crate::files::input::read_text_up_to(path, SECRET_FILE_BYTES_MAX)
+        .map_err(|why| Failure::usage(format!("--history-file: {why}")))?;
     Ok(text.trim().to_owned())
 }
 

@@ -155,8 +155,7 @@ impl WorkArgs {
 
     fn requests(&self) -> Result<Requests, Failure> {
         let read = |path: &PathBuf| {
-            std::fs::read_to_string(path)
-                .map_err(|error| format!("cannot read {}: {error}", path.display()))
+            crate::files::input::read_text_up_to(path, super::serve::SECRET_FILE_BYTES_MAX)
         };
         let mut requests = Requests::to(self.allow_http.clone());
         if let Some(path) = &self.http_secret {
