@@ -13,7 +13,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::failure_log::FailureLog;
 use crate::fuse::Fuse;
 use crate::task::read;
 use crate::{Context, Error, Failure, Task, environment};
@@ -69,23 +68,17 @@ impl Worker {
         let (function, fuse) = (Arc::new(function), self.fuse.clone());
         let untyped = move |handle: TaskHandle| {
             let (function, fuse) = (function.clone(), fuse.clone());
-            let context = Context::new(handle.clone());
-            let log = FailureLog::new(handle.clone(), context.deadline());
             let attempt = async move {
                 let _armed = fuse;
                 let payload = read(&handle.assignment.payload)
                     .map_err(|error| TaskError::retry(unfit("payload", &error)))?;
-                let result = function(payload, context).await.map_err(|it| it.0)?;
+                let result = function(payload, Context::new(handle)).await.map_err(|it| it.0)?;
                 serde_json::to_vec(&result)
                     .map(Bytes::from)
                     .map_err(|error| TaskError::fatal(unfit("result", &error)))
             };
             let caught = AssertUnwindSafe(attempt).catch_unwind();
-            async {
-                let result = caught.await.unwrap_or_else(|panic| Err(panicked(&*panic)));
-                log.returned(result.as_ref().err());
-                result
-            }
+            async { caught.await.unwrap_or_else(|panic| Err(panicked(&*panic))) }
         };
         self.handlers = self.handlers.and_then(|all| all.function(task.name, untyped));
         self

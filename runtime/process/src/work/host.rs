@@ -1,6 +1,7 @@
 //! The host of the Worker machine: feeds what has arrived, ends the turn, performs effects.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::pin::pin;
 
 use dtask_core::id::Token;
@@ -13,6 +14,7 @@ use dtask_core::worker::{
 };
 use dtask_runtime::clock::{Clock, SystemClock};
 use tokio::sync::mpsc;
+use tracing::subscriber::NoSubscriber;
 use tracing::{info, warn};
 
 use super::handlers::Handlers;
@@ -237,6 +239,16 @@ fn log_problem(problem: &AttemptProblem) {
             "attempt failed"
         }
     };
+    // A program that embeds the worker may have installed no subscriber. It must still hear of failures.
+    if tracing::dispatcher::get_default(tracing::Dispatch::is::<NoSubscriber>) {
+        let (task, kind, run, number) =
+            (&attempt.task_id, &attempt.kind, attempt.run, attempt.number);
+        let _nowhere_to_report = writeln!(
+            std::io::stderr(),
+            "dtask: task {task} (type {kind}, run {run}, attempt {number}): {message}: {error:?}"
+        );
+        return;
+    }
     // Text fields are logged as strings, so that line breaks and control characters are escaped.
     warn!(
         task = &*attempt.task_id,
