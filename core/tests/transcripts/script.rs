@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use dtask_core::ask::Request;
 use dtask_core::effect::Note;
-use dtask_core::frame::{Hello, Kept, LeaderFrame, Report, WorkerFrame};
+use dtask_core::frame::{Hello, Kept, LeaderFrame, WorkerFrame};
 use dtask_core::id::{InstanceId, NodeId, RunNumber, SessionId, Ticket, Token};
 use dtask_core::node::Input;
 use dtask_core::rng::Rng;
-use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::{Missed, Wish};
 use dtask_core::time::Timestamp;
 
@@ -350,30 +349,7 @@ impl Script {
 
     fn report(&mut self, words: &Words<'_>) {
         let now = self.world().now().wall;
-        let outcome = match words.plain(3) {
-            "ok" => AttemptOutcome::Succeeded,
-            "fails" => AttemptOutcome::Failed,
-            "interrupted" => AttemptOutcome::Interrupted,
-            "cancelled" => AttemptOutcome::Cancelled,
-            "timed_out" => AttemptOutcome::TimedOut,
-            word => panic!("{word} is no outcome"),
-        };
-        let report = Report {
-            token: Token(words.plain(2).parse().expect("a token")),
-            outcome,
-            started_at: words.pair("started").is_none().then_some(now),
-            finished_at: Some(now),
-            exit_code: None,
-            retryable: true,
-            output: Default::default(),
-            error: "".into(),
-            tail: words.pair("tail").unwrap_or_default().as_bytes().to_vec().into(),
-            again_after_ms: None,
-            retry_after_ms: words.millis("retry_after"),
-            not_started: words.pair("started") == Some("no"),
-            saved: None,
-        };
-        self.frame(words.plain(1), WorkerFrame::Reports(vec![report]));
+        self.frame(words.plain(1), WorkerFrame::Reports(vec![words.report(now)]));
     }
 
     /// What was seen since the last call.

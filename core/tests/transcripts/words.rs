@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtask_core::frame::{Hello, Pipe};
-use dtask_core::id::InstanceId;
+use dtask_core::frame::{Hello, Pipe, Report};
+use dtask_core::id::{InstanceId, Token};
 use dtask_core::limits;
 use dtask_core::spec::draft::{parse_word, words};
 use dtask_core::spec::{
-    About, Backoff, Details, DstFold, DstGap, Misfire, NewTask, Overlap, Profile, Recurrence,
-    Retry, Rule, Schedule,
+    About, AttemptOutcome, Backoff, Details, DstFold, DstGap, Misfire, NewTask, Overlap, Profile,
+    Recurrence, Retry, Rule, Schedule,
 };
 use dtask_core::time::Timestamp;
 
@@ -73,6 +73,33 @@ impl<'a> Words<'a> {
             tokens: Vec::new(),
             draining: false,
             lease: limits::LEASE_TTL_MIN,
+        }
+    }
+
+    /// The report that `report WORKER TOKEN OUTCOME` describes.
+    pub(crate) fn report(&self, now: Timestamp) -> Report {
+        let outcome = match self.plain(3) {
+            "ok" => AttemptOutcome::Succeeded,
+            "fails" => AttemptOutcome::Failed,
+            "interrupted" => AttemptOutcome::Interrupted,
+            "cancelled" => AttemptOutcome::Cancelled,
+            "timed_out" => AttemptOutcome::TimedOut,
+            word => panic!("{word} is no outcome"),
+        };
+        Report {
+            token: Token(self.plain(2).parse().expect("a token")),
+            outcome,
+            started_at: self.pair("started").is_none().then_some(now),
+            finished_at: Some(now),
+            exit_code: None,
+            retryable: true,
+            output: Default::default(),
+            error: "".into(),
+            tail: self.pair("tail").unwrap_or_default().as_bytes().to_vec().into(),
+            again_after_ms: None,
+            retry_after_ms: self.millis("retry_after"),
+            not_started: self.pair("started") == Some("no"),
+            saved: None,
         }
     }
 

@@ -150,7 +150,7 @@ mod tests {
             "curl -H 'Authorization: Bearer s3cret' https://host/",
             "curl -H \"X-Api-Key: s3cret\" https://host/",
             "curl https://host/cron?id=1&token=s3cret",
-            "curl https://hooks.slack.com/services/T0/B0/x",
+            "curl https://hooks.slack.com/services/team/bot/x",
             r#"{"user":"ann","password":"s3cret"}"#,
         ] {
             assert!(contains_secret(text), "{text}");
