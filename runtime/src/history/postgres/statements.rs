@@ -146,7 +146,7 @@ enum Column<'r> {
     Text(Vec<Option<Cow<'r, str>>>),
     Number(Vec<Option<i64>>),
     Flag(Vec<bool>),
-    Bytes(Vec<&'r [u8]>),
+    Bytes(Vec<Option<&'r [u8]>>),
     Time(Vec<Option<Moment>>),
 }
 
@@ -228,7 +228,7 @@ impl<'r> Values<'r> for Rows<'r> {
     fn bytes(&mut self, value: &'r [u8]) -> &mut Self {
         self.bytes += value.len();
         match self.column() {
-            Column::Bytes(values) => values.push(value),
+            Column::Bytes(values) => values.push(Some(value)),
             _ => unreachable!("rows bind columns in the table's order"),
         }
         self
@@ -248,7 +248,8 @@ impl<'r> Values<'r> for Rows<'r> {
                 Column::Text(values) => values.push(None),
                 Column::Number(values) => values.push(None),
                 Column::Time(values) => values.push(None),
-                Column::Flag(_) | Column::Bytes(_) => unreachable!("they are never NULL"),
+                Column::Bytes(values) => values.push(None),
+                Column::Flag(_) => unreachable!("a flag is never NULL"),
             }
         }
         self
