@@ -255,6 +255,12 @@ pub fn id_of(task: &str, run: Token, step: &str) -> Box<str> {
     format!("{task}~{run}~{step}").into()
 }
 
+/// The token of the run's attempt, if the id is a step's.
+pub fn run_token(id: &str) -> Option<Token> {
+    let (token, _) = id.split_once('~')?.1.split_once('~')?;
+    token.parse().ok().map(Token)
+}
+
 /// Task and step, if the id is a step's.
 pub fn named_by(id: &str) -> Option<(&str, &str)> {
     let (task, rest) = id.split_once('~')?;

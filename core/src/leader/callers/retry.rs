@@ -9,7 +9,7 @@ use crate::id::RunNumber;
 use crate::limits;
 use crate::member::SECOND;
 use crate::spec::steps;
-use crate::state::view::TaskView;
+use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Original, OwnPayload, RequestId, RunInput, State, Wish};
 
 /// The inputs that the retry in `errand` takes over. `None` for a trigger, and wherever `apply` answers
@@ -42,6 +42,17 @@ pub(super) fn inputs_to_keep(
     let live = state.find(&task.id);
     let is_unfinished = live.and_then(|live| state.live_run(live, run)).is_some();
     let last = task.last_run.as_ref().filter(|last| last.run == run);
+    // A run that hangs and then fails leaves skipped runs behind it. Repeating one of those would report
+    // success while the failed fire time stays undone.
+    let hides_a_failure = task.consecutive_failures > 0
+        && last.is_some_and(|last| last.status == TaskStatus::Skipped);
+    if *wish == Wish::RetryLatest && hides_a_failure {
+        let detail = format!(
+            "the latest run, {run}, was skipped, and an earlier one failed: name the run to repeat with \
+             --run; `dtask task runs` lists them"
+        );
+        return Err(Rejection::Invalid { field: "run".into(), detail: detail.into() });
+    }
     let known = [
         live.and_then(|live| state.run_input(live, run)),
         stored_run.as_deref().cloned(),

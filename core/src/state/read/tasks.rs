@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::queues::paused;
 use crate::frame::Assignment;
 use crate::id::{InstanceId, RecordRef, RunNumber, Token};
+use crate::member::SECOND;
 use crate::spec::{AttemptOutcome, Rule, steps};
 use crate::state::State;
 use crate::state::rows::attempts::{Attempt, Ending};
@@ -408,10 +409,11 @@ impl State {
             if record.has(flag::RUN) { record.body.run_head().number } else { RunNumber(1) };
         let (id, name) = (task.body.id(), task.body.name());
         let payload = self.payload_of(run.slot.0);
-        let (mut step, mut upstreams) = (None, Bytes::new());
+        let (mut step, mut upstreams, mut whole) = (None, Bytes::new(), None);
         if !self.courses.is_empty() {
             step = steps::named_by(id).map(|(_, step)| step);
             upstreams = self.upstreams_of(run, step.is_some()).into();
+            whole = self.run_of_step(id);
         }
         Some(Assignment {
             token,
@@ -421,23 +423,29 @@ impl State {
             attempt: attempt.number,
             kind: profile.kind.clone(),
             payload: Bytes::copy_from_slice(payload),
-            scheduled_for: record.scheduled_for,
+            // A step works on its run's fire time. That time is part of an `http` step's idempotency key,
+            // so it must not depend on the release of the leader.
+            scheduled_for: whole
+                .filter(|_| self.meta.level >= SECOND)
+                .and_then(|whole| self.record(whole))
+                .map_or(record.scheduled_for, |whole| whole.scheduled_for),
             run_timeout_ms: profile.run_timeout_ms,
             step: step.unwrap_or_default().into(),
             upstreams,
             saved: self.courses.at(run.slot.0).map(|it| it.head.saved.clone()).unwrap_or_default(),
-            timezone: self.zone_of(run, id).unwrap_or_default().into(),
+            timezone: self.zone_of(whole.unwrap_or(run)).unwrap_or_default().into(),
         })
     }
 
-    /// The time zone of the cron schedule that a run or step belongs to. `id` is its task's id.
-    fn zone_of(&self, run: RecordRef, id: &str) -> Option<&str> {
-        let step = if self.courses.is_empty() { None } else { steps::named_by(id) };
-        let task = match step {
-            Some((owner, _)) => self.find(owner)?,
-            None => self.parent_of(run.slot.0)?,
-        };
-        match &self.recurrence(task)?.rule {
+    /// The run that the step with this task id belongs to.
+    fn run_of_step(&self, id: &str) -> Option<RecordRef> {
+        let slot = self.attempts.open(steps::run_token(id)?.0)?.slot;
+        Some(self.slab.at(slot)?.named(slot))
+    }
+
+    /// The time zone of the cron schedule that a run belongs to.
+    fn zone_of(&self, run: RecordRef) -> Option<&str> {
+        match &self.recurrence(self.parent_of(run.slot.0)?)?.rule {
             Rule::Cron { zone, .. } => Some(zone),
             Rule::Every { .. } => None,
         }

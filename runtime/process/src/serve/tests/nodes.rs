@@ -186,7 +186,7 @@ impl Nodes {
     }
 
     /// A worker of type `noop`, of `hello`, which writes to its log, of `fails`, of `echo`, which returns
-    /// its payload and time zone, and of `stays`, which
+    /// its payload and time zone, of `clock`, which returns its fire time and zone, and of `stays`, which
     /// runs until it is stopped. It ends with the sender.
     pub(super) fn worker(&self) -> oneshot::Sender<()> {
         let (stop, stopping) = oneshot::channel::<()>();
@@ -204,6 +204,12 @@ impl Nodes {
                 all.function("echo", async |task: work::TaskHandle| {
                     let dtask_core::frame::Assignment { payload, timezone, .. } = &*task.assignment;
                     Ok(format!("{} {timezone}", String::from_utf8_lossy(payload)).into())
+                })
+            })
+            .and_then(|all| {
+                all.function("clock", async |task: work::TaskHandle| {
+                    let it = &task.assignment;
+                    Ok(format!("{} {}", it.scheduled_for.as_micros(), it.timezone).into())
                 })
             })
             .and_then(|all| {

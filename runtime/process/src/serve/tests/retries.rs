@@ -97,11 +97,59 @@ async fn retry_keeps_the_fire_time_and_own_payload_or_is_refused() {
     assert_eq!(reason(&refused), "RUN_INPUT_UNKNOWN");
 
     // A payload that was meant for one type must not become the command line of another.
-    let edit =
-        v1::UpdateTaskRequest { task: Some(task("refund", "noop")), ..Default::default() };
+    let edit = v1::UpdateTaskRequest { task: Some(task("refund", "noop")), ..Default::default() };
     client.update_task(edit).await.expect("nothing runs");
     let refused = client.retry_task(retry("refund", Some(2), "")).await.expect_err("another type");
     assert_eq!(reason(&refused), "RUN_INPUT_UNKNOWN");
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn steps_get_the_fire_time_and_zone_of_their_run() {
+    let cluster = Nodes::start(1, None);
+    let _worker = cluster.worker();
+    let mut client = at_level(&cluster, SECOND).await;
+    let step = v1::Step { name: "load".into(), r#type: "clock".into(), ..Default::default() };
+    let spec = v1::TaskSpec {
+        r#type: String::new(),
+        payload: "".into(),
+        steps: vec![step],
+        ..yearly("etl")
+    };
+    submit(&mut client, spec).await;
+    backfill_2020(&mut client, "etl").await;
+    for run in [1, 2] {
+        result(&cluster, &mut client, "etl", run).await;
+        let graph =
+            client.get_graph(v1::GetGraphRequest { id: "etl".into(), run: Some(run) }).await;
+        let step = graph.expect("it ran").into_inner().steps.remove(0).task_id;
+        assert_eq!(
+            result(&cluster, &mut client, &step, 1).await.1,
+            format!("{NEW_YEAR_2020} Asia/Tokyo")
+        );
+        client.retry_task(retry("etl", Some(1), "")).await.expect("its inputs are known");
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn retry_does_not_mistake_a_skipped_run_for_the_failed_one() {
+    let cluster = Nodes::start(1, None);
+    let _worker = cluster.worker();
+    let mut client = at_level(&cluster, SECOND).await;
+    let slow = v1::TaskSpec {
+        every: Some(1_000),
+        timeout: Some(3_500),
+        max_retries: Some(0),
+        pause_after_failures: Some(1),
+        ..task("slow", "stays")
+    };
+    submit(&mut client, slow).await;
+    result(&cluster, &mut client, "slow", 1).await;
+    let refused = client.retry_task(retry("slow", None, "")).await.expect_err("run 1 failed");
+    assert!(refused.message().contains("--run"), "{refused}");
+    client.retry_task(retry("slow", Some(1), "")).await.expect("the run is named");
+    cancel(&mut client, "slow").await;
     cluster.stop_all().await;
 }
 
