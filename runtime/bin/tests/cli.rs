@@ -366,7 +366,7 @@ fn other_schedulers_files_become_tasks() {
     let [out, said] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));
     assert!(output.status.success(), "{said}");
     assert!(
-        out.contains("\n---\nid: backup-d33bf44c\ncron_expr: 30 2 * * *\ntimezone: Europe/Paris\n"),
+        out.contains("\n---\nid: backup\ncron_expr: 30 2 * * *\ntimezone: Europe/Paris\n"),
         "{out}"
     );
     assert!(said.ends_with("1 of 2 entries is not carried over\n"), "{said}");

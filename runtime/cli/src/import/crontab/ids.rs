@@ -1,9 +1,8 @@
 //! Assigns ids to crontab entries, which have no names of their own.
 //!
-//! A derived id is a readable name and a hash of the user and the command. The hash is always there:
-//! if it were added only on a collision, a new line could rename an existing job, and two crontabs
-//! could overwrite each other's tasks. The schedule is not hashed, so a job keeps its id, history and
-//! pause when its time changes.
+//! A derived id is the name of the script or subcommand, so a job keeps its id, history and pause when its
+//! time or its options change. When entries share a name, each of them also gets a hash of its user and
+//! command. None keeps the bare name, so an id never passes from one job to another because of their order.
 
 use std::collections::{HashMap, HashSet};
 
@@ -78,19 +77,32 @@ pub(super) fn assign<'a>(
     let previous = options.previous.iter().map(|task| task.id.as_str());
     let unmatched = previous.filter(|id| !taken.contains(*id)).collect();
 
+    let previous_ids: HashSet<&str> =
+        options.previous.iter().map(|task| task.id.as_str()).collect();
     let derive = |identity: &Identity, extra: &str| {
         let stem = format!("{}{}", options.prefix, identity.name);
         names::with_hash(&stem, &format!("{}{extra}", identity.command))
     };
     tasks.retain(|(task, ..)| task.id.is_empty());
-    let mut uses: HashMap<String, usize> = HashMap::new();
+    let (mut uses, mut names) = (HashMap::<String, usize>::new(), HashMap::<&str, usize>::new());
     for (.., identity) in &tasks {
+        *names.entry(&identity.name).or_default() += 1;
         *uses.entry(derive(identity, "")).or_default() += 1;
     }
     let mut copies: HashMap<String, usize> = HashMap::new();
     for (task, notes, identity) in tasks {
+        task.id = format!("{}{}", options.prefix, identity.name);
+        let is_known = previous_ids.contains(task.id.as_str());
+        if names[identity.name.as_str()] == 1 && !taken.contains(&task.id) && !is_known {
+            continue;
+        }
         task.id = derive(identity, "");
         if uses[&task.id] == 1 && !taken.contains(&task.id) {
+            notes.push(format!(
+                "another job is also named {}, so the id has a hash of the command. If you applied this \
+                 entry under that name before, pass --keep-ids or apply with --prune",
+                identity.name
+            ));
             continue;
         }
         notes.push(format!(

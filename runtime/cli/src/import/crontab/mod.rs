@@ -31,7 +31,7 @@ const WORKER_NOTE: &str = "unlike under cron, a command runs on any one worker (
     are killed after `--child-grace`. Its output is stored (`dtask task logs ID`), not mailed";
 
 const IDS_NOTE: &str = "an id is derived from the command, so an edited command gets a new id, and \
-    DTask 0.1.0 derived other ids. If you have imported this crontab before, pass the earlier \
+    Give each crontab its own --prefix if you import several. DTask 0.1.0 derived some ids differently. If you have imported this crontab before, pass the earlier \
     output as `--keep-ids FILE` or apply with `--owner NAME --prune`; otherwise a job can run twice";
 
 /// Variables that configure cron itself. A command gets one only if it mentions the name.

@@ -22,7 +22,7 @@ fn commands(imported: &Imported) -> Vec<&str> {
 #[test]
 fn entry_becomes_a_task_with_the_behavior_of_cron() {
     let imported = run("# Every weekday\n30  2 * * 1-5\t/opt/backup.sh --all\n");
-    let expected = "\n---\n# Every weekday\nid: backup-4926dc20\ncron_expr: 30 2 * * 1-5\n\
+    let expected = "\n---\n# Every weekday\nid: backup\ncron_expr: 30 2 * * 1-5\n\
                     timezone: Europe/Paris\nmisfire: skip\noverlap: allow\ntype: exec\n\
                     payload:\n  argv:\n  - /bin/sh\n  - -c\n  - /opt/backup.sh --all\n  \
                     env:\n    SHELL: /bin/sh\nmax_retries: 0\n";
@@ -165,12 +165,18 @@ fn secrets_are_reported_without_their_values() {
 fn id_does_not_depend_on_other_entries_or_the_schedule() {
     let purge = "cd /srv/shop && python3 manage.py purge_accounts";
     let alone = run(&format!("0 2 * * * {purge}\n"));
-    let id = alone.ids()[0];
-    assert!(id.starts_with("purge_accounts-"), "{id}");
+    assert_eq!(alone.ids(), ["purge_accounts"]);
+    let edited =
+        run(&format!("A=1\n0 0 * * * ./manage.py warm_cache\n0 3 * * * {purge} --quiet\n"));
+    assert_eq!(edited.ids(), ["warm_cache", "purge_accounts"]);
+
+    // Entries with one name are told apart by their commands, and neither takes the bare name.
     let other_site = "0 2 * * * cd /srv/blog && python3 manage.py purge_accounts\n";
-    let edited = run(&format!("A=1\n{other_site}0 1 * * * {purge} --dry-run\n0 3 * * * {purge}\n"));
-    assert_eq!(edited.ids()[2], id);
-    assert_ne!(run(other_site).ids()[0], id);
+    let two = run(&format!("0 2 * * * {purge}\n{other_site}"));
+    let three = run(&format!("{other_site}0 1 * * * {purge} --dry-run\n0 3 * * * {purge}\n"));
+    assert_eq!(two.ids(), [three.ids()[2], three.ids()[0]]);
+    assert!(two.ids().iter().all(|id| id.starts_with("purge_accounts-")), "{:?}", two.ids());
+    two.assert_reports(&["another job is also named purge_accounts"]);
 }
 
 #[test]
@@ -187,7 +193,7 @@ fn comment_and_prefix_set_ids() {
     let crontab =
         "# dtask-id: nightly\n0 1 * * * ./a\n0 2 * * * ./b\n# dtask-id: nightly\n@daily ./c\n";
     let imported = Imported::new(import(crontab, &Options { prefix: "web1-", ..options() }));
-    assert!(matches!(imported.ids()[..], ["nightly", id] if id.starts_with("web1-b-")));
+    assert!(matches!(imported.ids()[..], ["nightly", id] if id == "web1-b"));
     imported
         .assert_reports(&["line 5: not carried over: an earlier entry also has the id nightly"]);
 }
@@ -207,7 +213,7 @@ fn ids_of_an_earlier_import_are_kept() {
     let crontab = "0 0 * * * ./manage warm\n0 3 * * * ./manage purge\n0 2 * * * ./manage purge\n\
                    0 9 * * * ./manage send\n";
     let imported = Imported::new(import(crontab, &Options { previous: &previous, ..options() }));
-    assert!(imported.ids()[0].starts_with("warm-"));
+    assert_eq!(imported.ids()[0], "warm");
     assert_eq!(imported.ids()[1..], ["manage-3", "manage-2", "manage"]);
     imported.assert_reports(&["prune them: gone"]);
 }
