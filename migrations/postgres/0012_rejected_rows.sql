@@ -20,5 +20,6 @@ CREATE TABLE dtask_rejected (
     PRIMARY KEY (change, table_name)
 );
 
-CREATE INDEX dtask_rejected_by_task ON dtask_rejected (task_id, change);
+CREATE INDEX dtask_rejected_by_task ON dtask_rejected (task_id, table_name, change);
+CREATE INDEX dtask_rejected_by_table ON dtask_rejected (table_name, change);
 CREATE INDEX dtask_rejected_by_execution ON dtask_rejected (execution_id);

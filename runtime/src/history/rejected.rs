@@ -76,6 +76,9 @@ pub(super) async fn store_accepted<T: Transaction>(
         }
     }
     for rows in rejected.chunks(RECORDED_AT_ONCE) {
+        for statement in delete_superseded(rows) {
+            transaction.run(statement).await?;
+        }
         transaction.run(insert_rejected(rows, now)).await?;
         transaction.run(insert_gaps(rows)).await?;
     }
@@ -146,6 +149,24 @@ impl Rejected {
         }
         part.acts.first().map(|act| row(ACTS.name, act.number, None))
     }
+}
+
+/// Deletes the earlier rejections of these task rows, and their gaps. A schedule's row changes with every
+/// run, so the table would otherwise grow without limit and crowd other tasks out of queries.
+fn delete_superseded(rows: &[Rejected]) -> Vec<Sql> {
+    let tasks = rows.iter().filter(|row| row.table == TASKS.name);
+    let tasks = tasks.filter_map(|row| Some((row.task.as_ref()?, row.change)));
+    let statements = tasks.flat_map(|((id, _), change)| {
+        let gaps = "DELETE FROM dtask_gaps WHERE first = last AND first IN (SELECT change FROM";
+        [(gaps, ")"), ("DELETE FROM", "")].map(|(head, tail)| {
+            let mut sql = Sql::new(format!(
+                "{head} dtask_rejected WHERE table_name = 'tasks' AND task_id = "
+            ));
+            sql.text(id.clone()).push(format_args!(" AND change < {}{tail}", signed(change)));
+            sql
+        })
+    });
+    statements.collect()
 }
 
 fn insert_rejected(rows: &[Rejected], now: Timestamp) -> Sql {

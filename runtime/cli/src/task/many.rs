@@ -220,7 +220,9 @@ fn summary(done: &v1::ActOnTasksResponse, word: &str) -> String {
 
 fn warn(answer: &v1::ActOnTasksResponse) {
     if answer.partial {
-        out::note("the history database is away or behind: tasks that have ended may be missing");
+        out::note(
+            "the history database is unavailable, behind or incomplete: ended tasks may be missing",
+        );
     }
 }
 

@@ -172,7 +172,9 @@ impl Calls {
             }
         }
         let next_page_token = next.map_or_else(String::new, |place| place.token(walk.fingerprint));
-        Ok(v1::ListTasksResponse { tasks, next_page_token, partial: unstored.behind })
+        // A rejected task that has left memory is in no list.
+        let partial = unstored.behind || !unstored.rejected.is_empty();
+        Ok(v1::ListTasksResponse { tasks, next_page_token, partial })
     }
 
     /// Live tasks alone, from slot `cursor` on.

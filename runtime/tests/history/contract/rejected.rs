@@ -66,7 +66,9 @@ pub(crate) async fn rejected_rows_are_recorded_and_all_other_rows_are_stored<B: 
 pub(crate) async fn rejected_row_is_no_longer_lost_once_a_later_row_is_stored<B: Backend>() {
     let mut db = strict::<B>().await;
     let reader = db.reader();
-    for (change, name, is_lost) in [(1, "good", false), (2, "bad", true), (3, "good", false)] {
+    for (change, name, is_lost) in
+        [(1, "good", false), (2, "bad", true), (3, "bad", true), (4, "good", false)]
+    {
         let mut row = one_shot(1);
         (row.number, row.view.name) = (change, name.into());
         let batch = HistoryBatch { tasks: vec![row], ..db.batch(change - 1, change) };

@@ -81,7 +81,7 @@ async fn every_node_says_why_a_task_waits() {
         let task = answered(async || client.get_task(look.clone()).await).await;
         assert_eq!(task.expect("it exists").wait.as_ref(), Some(&why));
         let listed = cluster.until("a list says why", async || {
-            let all = v1::ListTasksRequest::default();
+            let all = v1::ListTasksRequest { view: v1::View::Brief.into(), ..Default::default() };
             let page = answered(async || client.list_tasks(all.clone()).await).await;
             page.expect("any node lists").tasks.pop()?.wait
         });
