@@ -30,9 +30,10 @@ const WORKER_NOTE: &str = "unlike under cron, a command runs on any one worker (
     USER. It is stopped after 24h unless you set `timeout`, and processes that it leaves running \
     are killed after `--child-grace`. Its output is stored (`dtask task logs ID`), not mailed";
 
-const IDS_NOTE: &str = "an id is derived from the command, so an edited command gets a new id, and \
-    Give each crontab its own --prefix if you import several. DTask 0.1.0 derived some ids differently. If you have imported this crontab before, pass the earlier \
-    output as `--keep-ids FILE` or apply with `--owner NAME --prune`; otherwise a job can run twice";
+const IDS_NOTE: &str = "an id is the name of the script or subcommand, so give each crontab its own \
+    `--prefix` if you import several. An id can differ from that of an earlier import, also from DTask \
+    0.1.0: pass the earlier output as `--keep-ids FILE` or apply with `--owner NAME --prune`; otherwise a \
+    job can run twice";
 
 /// Variables that configure cron itself. A command gets one only if it mentions the name.
 const CRON_VARIABLES: [&str; 6] =
