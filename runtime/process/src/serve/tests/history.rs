@@ -69,7 +69,7 @@ async fn database_below_what_has_left_memory_is_unavailable_and_lists_show_live_
     submit(&mut cluster.tasks(0).await, task("live", "nobody")).await;
     all_stored(&cluster).await;
     // The state of a standby that has replayed none of it.
-    for table in ["tasks", "execution_logs"] {
+    for table in ["execution_logs", "tasks"] {
         cluster.change_history(&format!("DELETE FROM {table}"));
     }
     cluster.change_history("UPDATE dtask_cursor SET through = 0");

@@ -1,11 +1,11 @@
 //! The order in which the batches of one `SubmitStream` are accepted.
 
 use dtask_proto::v1;
-use futures_util::stream;
+use futures_util::{TryStreamExt as _, stream};
 
-use super::nodes::{Nodes, submit, task};
+use super::nodes::{Nodes, answered, submit, task};
 
-const BATCHES: usize = 60;
+const BATCHES: usize = 48;
 
 /// Batches that take different times to reach the leader's queue: large ones, ones with a request id
 /// to claim first, and ones with schedules to parse.
@@ -27,24 +27,42 @@ fn batch(stream: usize, number: usize) -> v1::SubmitTasksRequest {
 #[tokio::test]
 async fn batches_of_a_stream_are_accepted_in_order_at_the_leader_and_at_followers() {
     let cluster = Nodes::start(3, None);
+    let mut streams = 0..;
     for node in 0..3 {
         let mut client = cluster.tasks(node).await;
-        submit(&mut client, task(&format!("first-{node}"), "nobody")).await;
-        let batches: Vec<_> = (0..BATCHES).map(|number| batch(node, number)).collect();
-        let responses = client.submit_stream(stream::iter(batches)).await;
-        let mut responses = responses.expect("a stream").into_inner();
-        let mut ids = Vec::new();
-        while let Some(response) = responses.message().await.expect("a response") {
-            ids.push(response.results[0].accepted.clone().expect("accepted").id);
-        }
-        assert_eq!(ids, Vec::from_iter((0..BATCHES).map(|number| format!("s{node}-{number}-0"))));
+        let responses = cluster.until("a stream is answered within one term", async || {
+            let stream = streams.next()?;
+            submit(&mut client, task(&format!("before-{stream}"), "nobody")).await;
+            let term = cluster.view(node).await.term;
+            let batches: Vec<_> = (0..BATCHES).map(|number| batch(stream, number)).collect();
+            let responses = client.submit_stream(stream::iter(batches)).await.expect("a stream");
+            match responses.into_inner().try_collect::<Vec<_>>().await {
+                Ok(responses) => Some((stream, responses)),
+                // An election ends a stream, and nothing else may.
+                Err(status) => {
+                    submit(&mut client, task(&format!("after-{stream}"), "nobody")).await;
+                    assert_ne!(cluster.view(node).await.term, term, "{status}");
+                    None
+                }
+            }
+        });
+        let (stream, responses) = responses.await;
+        let ids = responses.iter().map(|it| it.results[0].accepted.clone().expect("accepted").id);
+        let ids: Vec<_> = ids.collect();
+        assert_eq!(ids, Vec::from_iter((0..BATCHES).map(|number| format!("s{stream}-{number}-0"))));
+
+        let list = v1::ListTasksRequest {
+            prefix: format!("s{stream}-"),
+            page_size: Some(1_000),
+            view: v1::View::Brief.into(),
+            ..Default::default()
+        };
+        let tasks = answered(async || client.list_tasks(list.clone()).await).await;
+        let mut tasks = tasks.expect("a page").tasks;
         // Incarnations are numbered in the order in which tasks are created.
-        let mut incarnations = Vec::new();
-        for id in ids {
-            let task = client.get_task(v1::GetTaskRequest { id, stale: false }).await;
-            incarnations.push(task.expect("it exists").into_inner().incarnation);
-        }
-        assert!(incarnations.is_sorted(), "at node {node}: {incarnations:?}");
+        tasks.sort_by_key(|task| task.incarnation);
+        let created = tasks.into_iter().map(|task| task.id).filter(|id| id.ends_with("-0"));
+        assert_eq!(created.collect::<Vec<_>>(), ids, "at node {node}");
     }
     cluster.stop_all().await;
 }

@@ -105,7 +105,7 @@ async fn batch_under_a_key_is_repeated_and_another_under_it_is_refused_as_a_whol
     let other = call(&cluster, 0, "POST /v1/tasks/batch", key, &longer).await;
     assert_eq!((other.status, &other.body["reason"]), (422, &json!("IDEMPOTENCY_KEY_REUSED")));
     assert_eq!(call(&cluster, 0, "GET /v1/tasks/more", "", "").await.status, 404);
-    let long = format!("Idempotency-Key: {}\r\n", "k".repeat(123));
+    let long = format!("Idempotency-Key: {}\r\n", "k".repeat(1_025));
     let long = call(&cluster, 0, "POST /v1/tasks/batch", &long, batch).await;
     assert_eq!((long.status, &long.body["errors"][0]["field"]), (400, &json!("Idempotency-Key")));
     cluster.stop_all().await;
