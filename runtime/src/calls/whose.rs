@@ -4,7 +4,6 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use dtask_core::ask::{ClusterView, Reply, Request};
-use dtask_core::id::ClusterId;
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -71,7 +70,8 @@ impl Calls {
         let (found, epoch) = found
             .map_err(|away| self.away(&away))?
             .ok_or_else(|| self.away(&HistoryAway("it belongs to no cluster".to_owned())))?;
-        let (ours, named) = self.known().await;
+        let view = self.own_view().await?;
+        let (ours, named) = (view.cluster, view.history_epoch);
         if ours != Some(found) {
             let text = format!("it belongs to cluster {:016x}", found.0);
             self.away(&HistoryAway(text));
@@ -85,11 +85,5 @@ impl Calls {
         }
         self.whose.see();
         Ok(Some(history))
-    }
-
-    /// What this node knows: the cluster, once it has formed one or found one, and the epoch of the
-    /// history database that the log names.
-    async fn known(&self) -> (Option<ClusterId>, u64) {
-        self.own_view().await.map_or((None, 0), |view| (view.cluster, view.history_epoch))
     }
 }
