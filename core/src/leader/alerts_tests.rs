@@ -48,10 +48,9 @@ impl Rig {
     fn one_offs(&mut self, count: usize, outcome: AttemptOutcome) -> Vec<RecordRef> {
         let one = |_| {
             let id = format!("t{}", self.state.attempts_opened() + 1);
-            let answer = self.apply(&Command::Create(create(&id, Some(WORKER))));
-            let Applied::Created { task, opened: Some(token) } = answer else {
-                panic!("{answer:?}")
-            };
+            self.apply(&Command::Create(create(&id, None)));
+            let task = self.state.find(&id).expect("it was just created");
+            let token = self.open(task, 1);
             self.close(token, outcome);
             task
         };

@@ -275,7 +275,8 @@ impl Chain {
             }
         }
         meanings.extend(self.ledger.entry_ends(&self.state, &self.changes)?);
-        if !(self.changes.closed.is_empty() && self.changes.finished.is_empty()) {
+        // The check scans all unfinished runs, which is too slow for every entry.
+        if index.is_multiple_of(16) {
             self.ledger.s46_failures_are_reported(&self.failures.failing(at, &self.state))?;
         }
         let acts: Vec<(u64, Act)> =
