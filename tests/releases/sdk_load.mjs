@@ -15,6 +15,17 @@ const record = task(
   { queue: "typescript" },
 );
 
+// A stopping node of e756e8d6 can report history as unavailable, and asks the client to try again.
+async function resultOf(accepted) {
+  try {
+    return await accepted.result();
+  } catch (error) {
+    if (error.reason !== "HISTORY_UNAVAILABLE") throw error;
+    await sleep(error.retryAfter);
+    return accepted.result();
+  }
+}
+
 if (process.argv[2] === "work") {
   await new Worker({ tasks: [record] }).run();
 } else {
@@ -22,7 +33,7 @@ if (process.argv[2] === "work") {
     const id = `typescript-${number}`;
     const accepted = await record.submit({ id }, { id });
     appendFileSync("accepted", `${id}\n`);
-    assert.equal(await accepted.result(), id);
+    assert.equal(await resultOf(accepted), id);
     await sleep(20);
   }
 }

@@ -22,6 +22,17 @@ def record(task_id: str) -> str:
     return task_id
 
 
+def result_of(submitted: dtask.Submitted[str]) -> str:
+    """Wait for a result. A stopping node of e756e8d6 can report history as unavailable."""
+    try:
+        return submitted.result(timeout=120)
+    except dtask.Unreachable as error:
+        if error.reason != "HISTORY_UNAVAILABLE":
+            raise
+    time.sleep(2)
+    return submitted.result(timeout=120)
+
+
 def submit_until_stopped() -> None:
     """Submit tasks one after another and check each result."""
     for number in itertools.count(1):
@@ -30,7 +41,7 @@ def submit_until_stopped() -> None:
         task_id = f"python-{number}"
         submitted = record.options(id=task_id).submit(task_id)
         append("accepted", task_id)
-        result = submitted.result(timeout=120)
+        result = result_of(submitted)
         if result != task_id:
             raise SystemExit(f"{task_id} returned {result!r}")
         time.sleep(0.02)

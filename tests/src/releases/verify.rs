@@ -49,19 +49,20 @@ pub fn upgrade(release: &str, layout: Layout, archive: &Path, dtask: &Path) -> R
 }
 
 /// Checks that `cluster backup --data` and `cluster recover` read each directory in `archive`
-/// without changing it, and that such a backup can be restored.
+/// without changing its log or snapshot, and that such a backup can be restored.
 pub fn offline_commands(archive: &Path, dtask: &Path) -> Result<()> {
     let cluster = unpack(Layout::ClusterSqlite, archive)?;
     for id in cluster.ids() {
         let before = files(&cluster.data(id))?;
         cluster.cli(dtask, &format!("cluster backup node{id}.dtask --data data/node{id}"))?;
         cluster.cli(dtask, &format!("cluster verify node{id}.dtask"))?;
-        // Without `--lost` the command only reports where the log ends.
+        // Without `--lost` the command only takes a backup and reports where the log ends.
         let mut recover = cluster.command(dtask);
         let report =
             recover.args(["cluster", "recover", "--data"]).arg(cluster.data(id)).output()?;
         let report = String::from_utf8_lossy(&report.stderr);
         ensure!(report.contains(&format!("the log of node {id} ends with entry")), "{report}");
+        fs::remove_file(cluster.data(id).join("before-recovery.dtask"))?;
         ensure!(files(&cluster.data(id))? == before, "the directory of node {id} was changed");
     }
     start_restored(&cluster.path("node1.dtask"), dtask)
@@ -142,6 +143,10 @@ fn compare_answers(site: &Deployment) -> Result<()> {
     let leader = site.leader()?;
     for (path, old) in &answers {
         if let Some(old) = old.as_str() {
+            // The attempt may have ended only after the archive was made. Its log is then still open.
+            if answers.get(path.trim_end_matches("/logs")).is_some_and(is_moving) {
+                continue;
+            }
             let (new, _) = site.request(leader, path)?;
             ensure!(new == old, "{path} was {old:?}, and is now {new:?}");
         } else if let Some(runs) = old["runs"].as_array() {
