@@ -46,6 +46,11 @@ impl Field {
         cluster.start_worker("w1", 8)?;
         cluster.start_worker("w2", 8)?;
         cluster.leader()?;
+        // The leader creates the tables after its election, and then claims the database.
+        cluster.until("the leader has claimed the database", Duration::from_secs(60), |_| {
+            let claims = server.psql("dtask", "SELECT count(*) FROM dtask_cursor");
+            Ok(claims.ok().filter(|claims| claims == "1"))
+        })?;
         let (runtime, stop) = (Runtime::new()?, Arc::default());
         Ok(Self { server, cluster, runtime, stop, load: None })
     }
