@@ -16,6 +16,8 @@ const DISPATCHERS: &str = "artisan console django-admin drush flask manage occ r
 const COMMON_PROGRAMS: &str = "aws cat certbot chmod chown cp curl date df docker du echo find git \
     gzip kubectl logger logrotate ls mail make mv mysql mysqldump npm pg_dump printf psql rclone \
     restic rm rsync run-parts scp service ssh su systemctl tar touch wget yarn";
+/// Programs that are also common user names.
+const ALSO_USERS: &str = "git mail mysql node";
 /// Programs that detach a process from the command.
 const DETACHERS: &str = "daemonize disown nohup setsid start-stop-daemon";
 /// How many levels of `sh -c '…'` are inspected.
@@ -125,6 +127,9 @@ fn program(word: &str) -> &str {
 
 /// Whether a word is a well-known program or shell keyword, and so probably not a user name.
 pub(super) fn is_known_program(word: &str) -> bool {
+    if is_in(ALSO_USERS, word) {
+        return false;
+    }
     let lists = [PREPARATIONS, WRAPPERS, DISPATCHERS, COMMON_PROGRAMS];
     lists.iter().any(|list| is_in(list, program(word)))
 }
@@ -163,6 +168,26 @@ fn detaches(words: &[String], depth: usize) -> bool {
 /// A short name for what a command line does, such as `backup` or `purge_accounts`.
 pub(super) fn describe(line: &str) -> String {
     describe_script(line, 0).unwrap_or_else(|| "task".to_owned())
+}
+
+/// Whether `name` leaves out no argument of the command line. Otherwise a similar command, such as the same
+/// script with another option, would get the same name.
+pub(super) fn is_fully_named(line: &str, name: &str) -> bool {
+    last_argument(line, 0).is_some_and(|last| {
+        let last = program(&last);
+        name == last || name.strip_suffix(last).is_some_and(|program| program.ends_with('-'))
+    })
+}
+
+/// The last word of the only real command of a script.
+fn last_argument(script: &str, depth: usize) -> Option<String> {
+    let mut commands = split(script, false);
+    commands.retain(|command| describe_command(&command.words, depth).is_some());
+    let [Command { words, .. }] = &commands[..] else { return None };
+    match inner_script(words).filter(|_| depth < DEPTH_MAX) {
+        Some(script) => last_argument(script, depth + 1),
+        None => words.last().cloned(),
+    }
 }
 
 fn describe_script(script: &str, depth: usize) -> Option<String> {

@@ -1,8 +1,9 @@
 //! Assigns ids to crontab entries, which have no names of their own.
 //!
-//! A derived id is the name of the script or subcommand, so a job keeps its id, history and pause when its
-//! time or its options change. When entries share a name, each of them also gets a hash of its user and
-//! command. None keeps the bare name, so an id never passes from one job to another because of their order.
+//! A derived id is the name of the script or subcommand. If the command has arguments that the name leaves
+//! out, the id also has a hash of the user and the command, so that a similar entry cannot take it. Entries
+//! that still share a name all get the hash. The schedule is not hashed, so a job keeps its id, history and
+//! pause when its time changes.
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,6 +25,8 @@ const NAME_CHARS_MAX: usize = 80;
 pub(super) struct Identity {
     explicit: Option<String>,
     name: String,
+    /// The name leaves out no argument of the command.
+    is_fully_named: bool,
     command: String,
 }
 
@@ -32,9 +35,11 @@ impl Identity {
         let explicit = comments.iter().rev().find_map(|comment| comment.strip_prefix(ID_COMMENT));
         let Command { user, text, stdin, .. } = command;
         let (user, stdin) = (user.unwrap_or_default(), stdin.as_deref().unwrap_or_default());
+        let name = shell::describe(text);
         Self {
+            is_fully_named: stdin.is_empty() && shell::is_fully_named(text, &name),
             explicit: explicit.map(|id| id.trim().to_owned()),
-            name: names::slug(&shell::describe(text), NAME_CHARS_MAX),
+            name: names::slug(&name, NAME_CHARS_MAX),
             command: format!("{user}\n{text}\n{stdin}"),
         }
     }
@@ -86,23 +91,24 @@ pub(super) fn assign<'a>(
     tasks.retain(|(task, ..)| task.id.is_empty());
     let (mut uses, mut names) = (HashMap::<String, usize>::new(), HashMap::<&str, usize>::new());
     for (.., identity) in &tasks {
-        *names.entry(&identity.name).or_default() += 1;
+        *names.entry(&identity.name).or_default() += usize::from(identity.is_fully_named);
         *uses.entry(derive(identity, "")).or_default() += 1;
     }
     let mut copies: HashMap<String, usize> = HashMap::new();
     for (task, notes, identity) in tasks {
         task.id = format!("{}{}", options.prefix, identity.name);
         let is_known = previous_ids.contains(task.id.as_str());
-        if names[identity.name.as_str()] == 1 && !taken.contains(&task.id) && !is_known {
+        let is_free = names[identity.name.as_str()] == 1 && !taken.contains(&task.id) && !is_known;
+        if identity.is_fully_named && is_free {
             continue;
         }
         task.id = derive(identity, "");
         if uses[&task.id] == 1 && !taken.contains(&task.id) {
-            notes.push(format!(
+            notes.extend(identity.is_fully_named.then(|| format!(
                 "another job is also named {}, so the id has a hash of the command. If you applied this \
                  entry under that name before, pass --keep-ids or apply with --prune",
                 identity.name
-            ));
+            )));
             continue;
         }
         notes.push(format!(

@@ -30,7 +30,7 @@ const WORKER_NOTE: &str = "unlike under cron, a command runs on any one worker (
     USER. It is stopped after 24h unless you set `timeout`, and processes that it leaves running \
     are killed after `--child-grace`. Its output is stored (`dtask task logs ID`), not mailed";
 
-const IDS_NOTE: &str = "an id is the name of the script or subcommand, so give each crontab its own \
+const IDS_NOTE: &str = "an id is derived from the command, so give each crontab its own \
     `--prefix` if you import several. An id can differ from that of an earlier import, also from DTask \
     0.1.0: pass the earlier output as `--keep-ids FILE` or apply with `--owner NAME --prune`; otherwise a \
     job can run twice";
@@ -151,7 +151,7 @@ pub(super) fn import(text: &str, options: &Options<'_>) -> Result<Report, Failur
 fn detect_system(text: &str, notes: &mut Vec<String>) -> Option<bool> {
     let users = || text.lines().filter_map(|line| Job::parse(line.trim())).map(|job| job.user());
     let obvious = users().flatten().find(|user| OBVIOUS_USERS.contains(user))?;
-    if users().any(|user| user.is_none()) {
+    if users().any(|user| user.is_none_or(shell::is_known_program)) {
         return None;
     }
     notes.push(format!(

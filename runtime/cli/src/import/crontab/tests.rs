@@ -22,7 +22,7 @@ fn commands(imported: &Imported) -> Vec<&str> {
 #[test]
 fn entry_becomes_a_task_with_the_behavior_of_cron() {
     let imported = run("# Every weekday\n30  2 * * 1-5\t/opt/backup.sh --all\n");
-    let expected = "\n---\n# Every weekday\nid: backup\ncron_expr: 30 2 * * 1-5\n\
+    let expected = "\n---\n# Every weekday\nid: backup-4926dc20\ncron_expr: 30 2 * * 1-5\n\
                     timezone: Europe/Paris\nmisfire: skip\noverlap: allow\ntype: exec\n\
                     payload:\n  argv:\n  - /bin/sh\n  - -c\n  - /opt/backup.sh --all\n  \
                     env:\n    SHELL: /bin/sh\nmax_retries: 0\n";
@@ -70,6 +70,10 @@ fn user_of_a_system_crontab_is_not_part_of_the_command() {
 
     let mixed = run("0 1 * * * root /opt/a\n0 2 * * * /opt/b --all\n0 3 * * * php c.php\n");
     assert_eq!(commands(&mixed), ["/opt/a", "/opt/b --all", "php c.php"]);
+
+    let personal = run("0 1 * * * root /opt/a\n0 2 * * * cd /a && ./b\n0 3 * * * php artisan x\n");
+    assert_eq!(commands(&personal), ["/opt/a", "cd /a && ./b", "php artisan x"]);
+    run("0 1 * * * mysql /usr/bin/mysqldump x\n").assert_reports(&["`mysql` is read as a program"]);
 
     for (path, expected) in [("/etc/crontab", true), ("cron.d/shop", true), ("crontab", false)] {
         assert_eq!(is_system_path(Path::new(path)), expected, "{path}");
@@ -167,8 +171,14 @@ fn id_does_not_depend_on_other_entries_or_the_schedule() {
     let alone = run(&format!("0 2 * * * {purge}\n"));
     assert_eq!(alone.ids(), ["purge_accounts"]);
     let edited =
-        run(&format!("A=1\n0 0 * * * ./manage.py warm_cache\n0 3 * * * {purge} --quiet\n"));
+        run(&format!("A=1\n0 0 * * * ./manage.py warm_cache\n0 3 * * * {purge} > /dev/null\n"));
     assert_eq!(edited.ids(), ["warm_cache", "purge_accounts"]);
+
+    // An entry with further arguments has a hash from the start, so a similar entry cannot displace it.
+    let prod = "0 1 * * * /opt/backup.sh --db prod\n";
+    let staging = "0 2 * * * /opt/backup.sh --db staging\n";
+    let both = run(&format!("{staging}{prod}"));
+    assert_eq!(both.ids(), [run(staging).ids()[0], run(prod).ids()[0]]);
 
     // Entries with one name are told apart by their commands, and neither takes the bare name.
     let other_site = "0 2 * * * cd /srv/blog && python3 manage.py purge_accounts\n";
