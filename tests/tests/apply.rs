@@ -143,6 +143,32 @@ fn what_is_exported_is_found_unchanged() -> Result<()> {
 }
 
 #[test]
+fn ended_schedules_are_not_reported_as_healthy_or_left_half_made() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    cluster.start_all()?;
+    cluster.leader()?;
+    let file = cluster.folder().join("tasks.yaml");
+    fs::write(&file, "id: tick\ntype: x\nevery: 1h\nqueue_timeout: 1s\n")?;
+    run(&cluster, "apply -f tasks.yaml", 0)?;
+    run(&cluster, "task cancel tick", 0)?;
+    // No worker takes the run, so it fails, and the task has that status instead of `cancelled`.
+    run(&cluster, "task trigger tick", 0)?;
+    run(&cluster, "task wait tick", 1)?;
+    let (out, _) = run(&cluster, "apply -f tasks.yaml", 1)?;
+    ensure!(out.contains("dtask task resume tick"), "{out}");
+    run(&cluster, "task resume tick", 0)?;
+    run(&cluster, "task cancel tick", 0)?;
+    run(&cluster, "task resume --status cancelled --yes", 0)?;
+    ensure!(run(&cluster, "apply -f tasks.yaml", 0)?.0 == "= 1 unchanged\n");
+
+    let past = "id: over\ntype: x\nevery: 1h\nends_at: 2020-01-01T00:00:00Z\npaused: true\n";
+    fs::write(&file, past)?;
+    run(&cluster, "apply -f tasks.yaml", 0)?;
+    ensure!(task(&cluster, "over")?["starts_at"].is_null());
+    Ok(())
+}
+
+#[test]
 fn paused_in_a_file_is_applied_and_exported() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.start_all()?;

@@ -58,13 +58,23 @@ impl Declared {
 
 const NO_VALUE_HINT: &str = "give it a value, or remove the field to use its default";
 
-/// The names of task fields that end a line somewhere in a text, as in `every:`. The YAML parser
+/// The names of task fields that have no value somewhere in a text, as in `every:`. The YAML parser
 /// reports a missing value and an explicit `null` alike; this tells them apart.
 pub(super) fn blank_keys(text: &str) -> BTreeSet<&str> {
-    let keys = text.lines().filter_map(|line| {
-        let (key, rest) = line.trim_start_matches([' ', '-']).split_once(':')?;
+    let is_content = |line: &&str| !matches!(line.trim_start().bytes().next(), None | Some(b'#'));
+    let lines = text.lines().filter(is_content);
+    let following = lines.clone().skip(1).chain([""]);
+    let keys = lines.zip(following).filter_map(|(line, next)| {
+        let entry = line.trim_start_matches([' ', '-']);
+        let (key, rest) = entry.split_once(':')?;
         let rest = rest.trim_start();
-        (rest.is_empty() || rest.starts_with('#')).then(|| key.trim_matches([' ', '"', '\'']))
+        // The value may begin on the next line: further right, or as a list at the key's own column.
+        let (column, next_column) =
+            (line.len() - entry.len(), next.len() - next.trim_start().len());
+        let continues =
+            next_column > column || next_column == column && next.trim_start().starts_with("- ");
+        let is_blank = (rest.is_empty() || rest.starts_with('#')) && !continues;
+        is_blank.then(|| key.trim_matches([' ', '"', '\'']))
     });
     keys.filter(|key| fields::NAMES.iter().any(|name| name == key)).collect()
 }

@@ -401,6 +401,8 @@ mod tests {
         let generated =
             r#"{"type":"x","cron_expr":"@daily","at":null,"every":null,"priority":null}"#;
         assert_eq!(only(generated).notes, [""; 0]);
+        let nested = "type: x\ntimeout: null\npayload:\n  timeout:\n    connect: 5\n";
+        assert_eq!(only(nested).spec.timeout, None);
         let notes = only("type: x\nevery: 1h\nends_at: null\nkey: ''\npayload:\n").notes;
         assert!(notes.len() == 3 && notes[0].contains("`ends_at`"), "{notes:?}");
     }

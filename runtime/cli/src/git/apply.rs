@@ -177,7 +177,11 @@ impl ApplyArgs {
         let seen = held.as_ref().map(|held| (held.incarnation, held.revision));
         let is_paused = paused.unwrap_or(held.as_ref().is_some_and(|it| it.paused.is_some()));
         let mut row = plan(held, &wanted, paused)?;
-        let placeholder = (row.result == Act::Created && paused == Some(true))
+        // A schedule without a fire time ends as it is created, and no update could make the placeholder one.
+        let is_recurring = wanted.every.is_some() || !wanted.cron_expr.is_empty();
+        let can_fire =
+            || !is_recurring || Timing::predicted(&wanted, crate::now(), false).next.is_some();
+        let placeholder = (row.result == Act::Created && paused == Some(true) && can_fire())
             .then(|| pause::placeholder(&wanted))
             .transpose()?;
         let timing = match row.result {
@@ -253,8 +257,16 @@ fn plan(
     let ended = held.finished_at.is_some().then(|| tables::status(held.status()));
     let begun = held.last_run.as_ref().is_some_and(|run| run.attempts > 0);
     let anew = format!("after `dtask task delete {}` it is made anew", held.id);
+    // After a manual run, a cancelled schedule has the status of that run. It still ended too early.
+    let was_cancelled = || {
+        let has_time_left = || Timing::predicted(wanted, crate::now(), false).next.is_some();
+        let same_clock = !changes.iter().any(|change| SCHEDULE_FIELDS.contains(&&*change.field));
+        let is_unlimited = held.ends_at.is_none() && wanted.ends_at.is_none();
+        held.status() == v1::TaskStatus::Cancelled
+            || held.max_runs.is_none() && (same_clock || is_unlimited) && has_time_left()
+    };
     match ended {
-        Some(how) if recurring && was_recurring && held.status() == v1::TaskStatus::Cancelled => {
+        Some(how) if recurring && was_recurring && was_cancelled() => {
             let note = format!(
                 "its schedule has ended ({how}); `dtask task resume {0}` revives it with its \
                  history, or `dtask task delete {0}` lets apply create a new one",

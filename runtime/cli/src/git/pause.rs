@@ -19,12 +19,16 @@ const NOTE: &str = "set by `paused: true` in a file";
 ///
 /// # Errors
 /// The task is debounced. Submitting it could replace another task, and make it inherit that
-/// task's due time.
+/// task's due time. Or it has `after_task`, which could end the placeholder.
 pub(super) fn placeholder(spec: &v1::TaskSpec) -> Result<v1::TaskSpec, Failure> {
     if spec.every.is_none() && spec.cron_expr.is_empty() {
         if spec.overlap() != v1::Overlap::Unspecified {
             let problem = "a task that runs once and has `overlap` cannot be created paused";
             return Err(Failure::usage(problem).hint("remove `paused` or `overlap`"));
+        }
+        if !spec.after_task.is_empty() {
+            let problem = "a task with `after_task` cannot be created paused";
+            return Err(Failure::usage(problem).hint("create it without `paused`, then pause it"));
         }
         return Ok(v1::TaskSpec { at: Some(PLACEHOLDER_START), ..spec.clone() });
     }
@@ -89,7 +93,8 @@ mod tests {
     }
 
     #[test]
-    fn debounced_task_cannot_be_created_paused() {
+    fn debounced_or_dependent_task_cannot_be_created_paused() {
+        assert!(placeholder(&spec(r#""after_task":["b"]"#)).is_err());
         assert!(placeholder(&spec(r#""key":"k","overlap":"buffer_latest""#)).is_err());
     }
 }

@@ -26,7 +26,8 @@ pub(super) async fn run(
     let task = cancel(calls, id, run).await?;
     if run.is_none() && is_schedule(&task) {
         out::note(&format!(
-            "the schedule {id} is cancelled and will not fire again; `dtask task resume {id}` revives it"
+            "the schedule {id} is cancelled and will not fire again; {}",
+            way_back(&task)
         ));
     }
     out.show(&task, brief)
@@ -49,11 +50,19 @@ async fn confirm_schedules(calls: &Calls, ids: &[String]) -> Result<(), Failure>
             any = true;
             out::note(&format!(
                 "{id} is a schedule: this cancels all its future runs. To stop one run, pass --run N; to \
-                 stop it for a while, use `dtask task pause {id}`"
+                 stop it for a while, use `dtask task pause {id}`. After a cancel, {}",
+                way_back(&task)
             ));
         }
     }
     if any { confirm("cancel the whole schedule?") } else { Ok(()) }
+}
+
+fn way_back(schedule: &v1::Task) -> String {
+    match schedule.max_runs {
+        Some(_) => "it cannot be revived, because it has max_runs".to_owned(),
+        None => format!("`dtask task resume {}` revives it", schedule.id),
+    }
 }
 
 const fn is_schedule(task: &v1::Task) -> bool {

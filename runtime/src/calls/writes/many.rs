@@ -332,7 +332,10 @@ fn changed_after((act, is_known): (Act, bool), task: &v1::Task, as_of: i64) -> b
 fn is_idle(act: Act, task: &v1::Task) -> bool {
     match act {
         Act::Pause => task.paused.is_some(),
-        Act::Resume => task.paused.is_none(),
+        Act::Resume => {
+            let is_schedule = task.every.is_some() || task.cron_expr.is_some();
+            task.paused.is_none() && !(is_schedule && task.status() == TaskStatus::Cancelled)
+        }
         // A step runs again with its task.
         Act::Retry => steps::named_by(&task.id).is_some(),
         Act::Unspecified | Act::Cancel | Act::Delete => false,
