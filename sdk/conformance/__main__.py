@@ -20,15 +20,16 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--list", action="store_true", help="print the checks and end")
     parser.add_argument("--only", default="", metavar="WORD", help="the checks whose name or rule has this word")
     parser.add_argument("--jobs", type=int, default=64, help="how many checks run at once")
+    parser.add_argument("--watchdog", action="store_true", help="require reports for a worker that has exited")
     parser.add_argument("command", nargs="*", metavar="COMMAND", help="starts one worker")
     return parser.parse_args()
 
 
-async def run(check: Check, command: list[str], jobs: asyncio.Semaphore) -> str:
+async def run(check: Check, command: list[str], jobs: asyncio.Semaphore, watchdog: bool) -> str:
     """One check: "passed", "skipped" or "FAILED", printed with what there is to say."""
     async with jobs:
         with tempfile.TemporaryDirectory(prefix="conformance-") as folder:
-            case = Case(command, Path(folder))
+            case = Case(command, Path(folder), watchdog)
             begun = time.monotonic()
             said = ""
             try:
@@ -59,7 +60,7 @@ async def main() -> int:
     jobs = asyncio.Semaphore(asked.jobs)
     # Those that wait for a lease take longest: they begin.
     chosen.sort(key=lambda check: check.rule != "3")
-    results = await asyncio.gather(*(run(check, asked.command, jobs) for check in chosen))
+    results = await asyncio.gather(*(run(check, asked.command, jobs, asked.watchdog) for check in chosen))
     counts = {name: results.count(name) for name in ("passed", "FAILED", "skipped")}
     print(", ".join(f"{count} {name.lower()}" for name, count in counts.items()))
     return 1 if counts["FAILED"] else 0

@@ -29,8 +29,9 @@ class Skipped(Exception):
 class Case:
     """One run of one check: a leader and a worker of its own."""
 
-    def __init__(self, command: list[str], folder: Path) -> None:
+    def __init__(self, command: list[str], folder: Path, has_watchdog: bool = False) -> None:
         self.folder = folder
+        self.has_watchdog = has_watchdog
         self.worker = Subject(command, folder)
         self.leaders: list[Leader] = []
         self._traces = itertools.count(1)

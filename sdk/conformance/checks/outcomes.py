@@ -6,7 +6,7 @@ import time
 from typing import Any
 
 from .. import protocol as p
-from ..case import Case, check, must, must_end
+from ..case import Case, Skipped, check, must, must_end
 from ..leader import Failed, Leader, Session
 from ..subject import SLOTS
 
@@ -46,6 +46,10 @@ async def final_reports(
     try:
         watchdog = await leader.session(within=WATCHDOG_WAIT)
     except Failed:
+        if it.has_watchdog:
+            raise
+        if not reports:
+            raise Skipped("the worker has no watchdog, and reported nothing") from None
         return reports
     # A real leader sends these before it answers the first heartbeat.
     watchdog.answers = False

@@ -84,6 +84,17 @@ def test_cancelled_schedule_raises_and_names_resume(client: dtask.Client, schedu
     assert client.schedule("cancelled", report.call(), cron=NIGHT).next_run_at
 
 
+def test_cancelled_schedule_still_raises_after_a_manual_run(client: dtask.Client) -> None:
+    client.schedule("rerun", report.call(), cron=NIGHT)
+    client.cancel("rerun")
+    client.trigger("rerun")
+    assert client.wait("rerun", 30).status == "succeeded"
+    with pytest.raises(dtask.Conflict, match="dtask task resume rerun"):
+        client.schedule("rerun", report.call(), cron=NIGHT)
+    client.resume("rerun")
+    assert client.schedule("rerun", report.call(), cron=NIGHT).next_run_at
+
+
 def test_ended_schedule_refuses_new_fire_times(client: dtask.Client, scheduler: Scheduler) -> None:
     client.schedule("spent", report.call(), every="1m", max_runs=1)
     scheduler.skip("5m")

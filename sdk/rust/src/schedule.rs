@@ -71,6 +71,14 @@ async fn update(client: &Client, spec: &v1::TaskSpec) -> Result<bool, Error> {
     if task.status() == TaskStatus::Cancelled || (refused && !ended) {
         return Err(cancelled(&spec.id));
     }
+    // After a manual run, a cancelled schedule has the status of that run. It still ended before its time.
+    let is_open_ended =
+        task.max_runs.is_none() && task.ends_at.is_none_or(|end| end > client.now().as_micros());
+    let cause = task.last_run.as_ref().map(|run| run.cause());
+    if ended && is_open_ended && matches!(cause, Some(v1::RunCause::Trigger | v1::RunCause::Retry))
+    {
+        return Err(cancelled(&spec.id));
+    }
     Ok(!refused || same_fire_times(&task, spec))
 }
 

@@ -41,6 +41,10 @@ async function update(calls: Calls, spec: Declared, options: CallOptions): Promi
   if (hasEnded && spec.endsAt !== undefined && spec.endsAt <= Date.now() * 1_000) return true;
   // A cancelled schedule refuses updates while its last run is still stopping.
   if (task.status === 'cancelled' || (!updated && !hasEnded)) throw cancelled(spec.id);
+  // After a manual run, a cancelled schedule has the status of that run. It still ended before its time.
+  const isOpenEnded = task.maxRuns === undefined && (task.endsAt ?? Infinity) > Date.now() * 1_000;
+  const ranByHand = task.lastRun?.cause === 'trigger' || task.lastRun?.cause === 'retry';
+  if (hasEnded && isOpenEnded && ranByHand) throw cancelled(spec.id);
   return updated !== undefined || hasSameFireTimes(task, spec);
 }
 

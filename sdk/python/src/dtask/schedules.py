@@ -20,6 +20,7 @@ Rpc = Callable[[str, Any, Any], Awaitable[Any]]
 # The cluster has no live task with this id.
 _NOT_LIVE = ("NOT_FOUND", "HISTORY_UNAVAILABLE", "HISTORY_GAP")
 _COMPLETED = (t.TASK_STATUS_SUCCEEDED, t.TASK_STATUS_FAILED, t.TASK_STATUS_SKIPPED)
+_MANUAL = (t.RUN_CAUSE_TRIGGER, t.RUN_CAUSE_RETRY)
 
 
 async def declare(rpc: Rpc, spec: t.TaskSpec) -> t.Task:
@@ -74,6 +75,11 @@ async def _update(rpc: Rpc, spec: t.TaskSpec) -> t.Task | None:
         return task
     # A cancelled schedule refuses updates while its last run is still stopping.
     if task.status == t.TASK_STATUS_CANCELLED or (refused and not task.HasField("finished_at")):
+        raise _cancelled(spec.id)
+    # After a manual run, a cancelled schedule has the status of that run. It still ended before its time.
+    has_time_left = not task.HasField("ends_at") or task.ends_at > time.time_ns() // 1000
+    is_open_ended = not task.HasField("max_runs") and has_time_left
+    if is_open_ended and task.HasField("finished_at") and task.last_run.cause in _MANUAL:
         raise _cancelled(spec.id)
     return None if refused and _fire_times(task) != _fire_times(spec) else task
 
