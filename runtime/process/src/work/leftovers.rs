@@ -20,6 +20,10 @@ const POLL_MAX: Duration = Duration::from_millis(50);
 /// Maximum number of program names in a message.
 const NAMES_MAX: usize = 5;
 
+/// The message for an attempt whose output was still held open after its process group had ended.
+pub(super) const ESCAPED: &str = "a process left the command's process group (as under `timeout` or \
+    `setsid`) and was still running: the worker could neither wait for it nor stop it, and closed its output";
+
 /// Waits until the rest of the group has exited, after its first process has. `signals` are the
 /// worker's requests to stop the attempt, and `received` is the last one so far.
 ///

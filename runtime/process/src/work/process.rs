@@ -8,7 +8,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -118,6 +118,8 @@ pub(super) struct ProcessControl {
 
 /// What both pipes of a process go through.
 struct Flow<'a> {
+    /// Set when a pipe is abandoned before its end, because a process outside the group holds it open.
+    is_cut_off: &'a AtomicBool,
     log: &'a Log,
     /// How much may be written altogether.
     allowed: watch::Receiver<u64>,
@@ -184,11 +186,19 @@ impl Launch {
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let mut kept = Kept::new(self.stdout);
         let mut again_after = None;
+        let is_cut_off = AtomicBool::new(false);
         let (status, killed) = {
             let (gone, over) = watch::channel(false);
             let read_bytes = if self.attached { READ_ATTACHED_BYTES } else { READ_BYTES };
             let written = AtomicU64::new(0);
-            let flow = Flow { log: events.log(), allowed, written, over, read_bytes };
+            let flow = Flow {
+                log: events.log(),
+                allowed,
+                written,
+                over,
+                read_bytes,
+                is_cut_off: &is_cut_off,
+            };
             let shown = (self.stdout == Stdout::Logged).then_some(Pipe::Stdout);
             let out = flow.read(stdout, shown, |data| kept.push(data));
             let err = flow.read(stderr, Some(Pipe::Stderr), |_| {});
@@ -228,10 +238,11 @@ impl Launch {
             Ok(status) => ending(status, result_of(kept.data.into()), again_after),
             Err(error) => Ending::failure(format!("cannot wait for the process: {error}"), true),
         };
-        if let Some(killed) = killed {
-            events.log().write(format!("[dtask: {killed}]\n").into()).await;
+        let escaped = is_cut_off.into_inner().then(|| leftovers::ESCAPED.to_owned());
+        for note in killed.into_iter().chain(escaped) {
+            events.log().write(format!("[dtask: {note}]\n").into()).await;
             let separator = if ending.error.is_empty() { "" } else { "; " };
-            ending.error = format!("{}{separator}{killed}", ending.error).into();
+            ending.error = format!("{}{separator}{note}", ending.error).into();
         }
         ending
     }
@@ -320,6 +331,7 @@ impl Flow<'_> {
                     _ = over.changed() => continue,
                 }
             };
+            self.is_cut_off.fetch_or(read.is_err(), Ordering::Relaxed);
             let Ok(Ok(n @ 1..)) = read else { return };
             let data = buffer.split().freeze();
             keep(&data);
@@ -329,7 +341,7 @@ impl Flow<'_> {
             if is_over {
                 left = left.saturating_sub(n);
                 if left == 0 {
-                    return;
+                    return self.is_cut_off.store(true, Ordering::Relaxed);
                 }
             }
         }

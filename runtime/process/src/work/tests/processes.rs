@@ -309,7 +309,10 @@ async fn a_process_that_left_the_group_with_the_pipe_does_not_hang_the_attempt()
         format!("setsid sh -c 'echo $$ > {}; exec sleep 60' & sleep 0.3; echo done", pid.display());
     let begin = Instant::now();
     let (ending, _) = Attempt::exec(script(&shell)).end().await;
-    assert!(ending.succeeded);
+    assert!(
+        ending.succeeded && ending.error.contains("left the command's process group"),
+        "{ending:?}"
+    );
     assert!(begin.elapsed() < Duration::from_secs(20), "{:?}", begin.elapsed());
     let left = appears(&pid).await;
     std::process::Command::new("kill").arg(left.trim()).status().expect("kill runs");
