@@ -118,7 +118,8 @@ fn request(notice: &Notice, task: &str, level: u32) -> String {
         Event::Late => format!("{task}: run {run} was due at {scheduled_for} and has not started"),
         Event::Missed => format!(
             "{task}: the fire time {scheduled_for} was missed ({reason}); \
-             `dtask task backfill {task} --from {scheduled_for} --to {}` runs it",
+             `dtask task backfill {task} --from {scheduled_for} --to {}` runs it, and a later \
+             --to also runs any further missed fire times",
             scheduled_for.plus_micros(1_000_000)
         ),
         Event::Overlap => format!(
