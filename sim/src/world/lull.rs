@@ -161,6 +161,15 @@ impl World {
             self.probes.hit(Probe::Filled);
             return Ok(Lull::Over);
         };
+        // The leader keeps a worker's slots free for a run that needs several of them.
+        let ledger = self.chain.ledger();
+        let awaits_slots = ledger.large().any(|run| {
+            let is_due = run.open.is_none() && run.not_before <= ledger.at();
+            is_due && short.serves(&run.profile.queue, &run.profile.kind)
+        });
+        if awaits_slots && self.at - since > FILLED_MICROS {
+            return Ok(Lull::Over);
+        }
         hold!(
             "L14",
             self.at - since <= FILLED_MICROS,
