@@ -44,7 +44,7 @@ const QUICK: &[Stage] = &[
             First(|| suites::build(Group::Unit)),
             First(suites::run_documentation),
             Foreground(|| suites::run_timing_sensitive(false)),
-            Background(suites::run_deterministic),
+            Background(|lane| suites::run_deterministic(lane, false)),
         ],
     },
 ];
@@ -68,7 +68,7 @@ const STAGES: &[Stage] = &[
             First(|| packages::all().and_then(|()| suites::build(Group::Unit))),
             First(suites::run_documentation),
             Foreground(|| suites::run_timing_sensitive(true)),
-            Background(suites::run_deterministic),
+            Background(|lane| suites::run_deterministic(lane, true)),
         ],
     },
     Stage {

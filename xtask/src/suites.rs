@@ -21,6 +21,9 @@ pub(crate) const WORKSPACE: &[&str] =
 /// Packages whose tests never depend on the wall clock.
 const DETERMINISTIC: &[&str] = &["dtask-core", "dtask-proto", "dtask-sim", "dtask-fuzz"];
 
+/// Test targets of `dtask-sim` that take minutes: the golden hashes and the regression seeds.
+const LONG_SIMULATIONS: &[&str] = &["determinism", "seeds"];
+
 /// Skips the integration tests of `dtask-runtime` that start a PostgreSQL server.
 const SKIP_POSTGRES: &[&str] = &["--skip", "postgres", "--skip", "tls::"];
 
@@ -65,9 +68,11 @@ pub(crate) fn build_sdk_examples() -> Result<()> {
     check(command)
 }
 
-/// Runs the unit tests that do not depend on the wall clock.
-pub(crate) fn run_deterministic(lane: Lane) -> Result<()> {
+/// Runs the unit tests that do not depend on the wall clock, with or without the long simulations.
+pub(crate) fn run_deterministic(lane: Lane, with_long: bool) -> Result<()> {
+    let is_long = |it: &Target| it.package == "dtask-sim" && LONG_SIMULATIONS.contains(&&*it.name);
     let suites = suites(Group::Unit)?.iter().filter(|suite| suite.is_deterministic());
+    let suites = suites.filter(|suite| with_long || !is_long(&suite.target));
     run(suites, lane, |_| vec!["--quiet"])
 }
 
