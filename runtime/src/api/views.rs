@@ -34,7 +34,7 @@ pub fn accepted(id: String, accepted: &Accepted) -> v1::SubmitTaskResponse {
 
 /// A task.
 pub fn task(view: TaskView) -> v1::Task {
-    let last_run = view.last_run.map(|last| run(&view.id, last));
+    let last_run = view.last_run.map(|last| latest_run(&view.id, last, view.finished_at));
     let schedule = match (view.recurrence, view.at) {
         (Some(recurrence), _) => Schedule::Recurring(Box::new(recurrence)),
         (None, Some(at)) => Schedule::At(at),
@@ -129,9 +129,17 @@ pub fn defined(spec: NewTask) -> v1::Task {
     task
 }
 
+/// A task's latest run. History stores no end time for a one-off task's only run, which ended with its task.
+fn latest_run(task_id: &str, mut last: RunView, task_ended: Option<Timestamp>) -> v1::Run {
+    if last.cause == RunCause::Submit {
+        last.finished_at = last.finished_at.or(task_ended);
+    }
+    run(task_id, last)
+}
+
 /// How a task stands.
 pub fn task_status(view: TaskView) -> v1::GetStatusResponse {
-    let last_run = view.last_run.map(|last| run(&view.id, last));
+    let last_run = view.last_run.map(|last| latest_run(&view.id, last, view.finished_at));
     v1::GetStatusResponse {
         id: view.id.into(),
         status: status(view.status).into(),
