@@ -96,6 +96,9 @@ fn a_day(closed: &Closed, team: &str) -> Result<()> {
         ("worker list", "-worker"),
     ] {
         let said = say(&format!("-o json {line}"))?;
+        // A notification's payload is for its receiver, and names the task with its namespace.
+        let own = format!(r#""task":"{team}/bad""#);
+        let said: String = said.split_inclusive('\n').filter(|it| !it.contains(&own)).collect();
         ensure!(said.contains(word) && is_short(team, &said), "{line}: {said}");
     }
     Ok(())

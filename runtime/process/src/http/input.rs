@@ -158,7 +158,7 @@ impl Sending {
 }
 
 /// The id of at most `max` characters that an `Idempotency-Key` stands for (P8.3): the key itself if
-/// it is a valid id, else its bytes in hexadecimal, or its SHA-256 if these do not fit. `None` without
+/// it is a valid id, else its bytes in hexadecimal, or a 128-bit hash if these do not fit. `None` without
 /// a key.
 ///
 /// # Errors
@@ -186,14 +186,14 @@ pub fn idempotency_id(headers: &HeaderMap, max: usize) -> Result<Option<String>,
     if KEY_PREFIX.len() + 2 * key.len() <= max {
         return Ok(Some(format!("{KEY_PREFIX}{}", hex(key))));
     }
-    let hash = ring::digest::digest(&ring::digest::SHA256, key);
-    Ok(Some(format!("{HASH_PREFIX}{}", hex(hash.as_ref()))))
+    // A caller who could forge a collision could as well send the other key, so the hash need not be cryptographic.
+    Ok(Some(format!("{HASH_PREFIX}{:032x}", xxhash_rust::xxh3::xxh3_128(key))))
 }
 
 /// Far more than any UUID, hash or signature that clients use as a key.
 const KEY_BYTES_MAX: usize = 1_024;
 const KEY_PREFIX: &str = "key-";
-const HASH_PREFIX: &str = "key-sha256-";
+const HASH_PREFIX: &str = "key-hash-";
 
 /// The content of a quoted string (RFC 8941), which is how the IETF draft writes the header's value.
 /// `None` for any other value.
@@ -215,7 +215,7 @@ fn unquote(value: &[u8]) -> Option<Vec<u8>> {
 fn is_derived(text: &str) -> bool {
     let is_hex = |rest: &str| rest.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     text.strip_prefix(KEY_PREFIX).is_some_and(|rest| rest.len().is_multiple_of(2) && is_hex(rest))
-        || text.strip_prefix(HASH_PREFIX).is_some_and(|rest| rest.len() == 64 && is_hex(rest))
+        || text.strip_prefix(HASH_PREFIX).is_some_and(|rest| rest.len() == 32 && is_hex(rest))
 }
 
 #[cfg(test)]
