@@ -240,7 +240,8 @@ fn log_problem(problem: &AttemptProblem) {
         }
     };
     // A program that embeds the worker may have installed no subscriber. It must still hear of failures.
-    if tracing::dispatcher::get_default(tracing::Dispatch::is::<NoSubscriber>) {
+    // The simulator has none either, and fails attempts on purpose.
+    if !cfg!(madsim) && tracing::dispatcher::get_default(tracing::Dispatch::is::<NoSubscriber>) {
         let (task, kind, run, number) =
             (&attempt.task_id, &attempt.kind, attempt.run, attempt.number);
         let _nowhere_to_report = writeln!(
