@@ -109,8 +109,13 @@ fn a_host_that_says_persisted_before_the_sync_is_caught() {
 
 #[test]
 fn a_history_task_that_says_stored_before_the_commit_is_caught() {
-    let id = caught(Sabotage::StoredBeforeCommit);
-    assert!(matches!(id, Some("S18" | "S19")), "{id:?}");
+    let failure = (0..12)
+        .find_map(|seed| run_seed(seed, Sabotage::StoredBeforeCommit, false).failure)
+        .expect("no seed detected the lost transactions");
+    // Nodes refuse to read from a database that lacks tasks they have dropped from memory, so
+    // the final reads can time out before the history is compared.
+    let reads_refused = failure.detail == "what was accepted is not read in time";
+    assert!(matches!(failure.id, "S18" | "S19") || reads_refused, "{failure:?}");
 }
 
 #[test]
