@@ -17,7 +17,7 @@ pub struct Rerun<'a> {
     pub beside: bool,
     /// What it carries instead of the task's payload.
     pub payload: Option<&'a [u8]>,
-    /// As in [`Create`], and as its bytes; empty for nearly all.
+    /// As in [`super::Create`], and as its bytes; empty for nearly all.
     pub recalled: &'a [u8],
     /// The run that a retry repeats. Required from level 2 on, and refused before.
     pub original: Option<Original<'a>>,
