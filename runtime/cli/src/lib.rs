@@ -263,11 +263,14 @@ mod tests {
         text.match_indices("dtask ")
             .filter(|(at, _)| !prose(&text[..*at]))
             .map(|(at, found)| {
-                let mut words = text[at + found.len()..].split(' ');
+                let line = text[at + found.len()..].split('`').next().unwrap_or_default();
+                let mut words = line.split(' ');
                 let mut next = || {
                     let word = words.next().unwrap_or_default();
-                    let end = word.find(|c: char| !c.is_ascii_lowercase()).unwrap_or(word.len());
-                    &word[..end]
+                    let in_name = |(at, c): &(usize, char)| {
+                        c.is_ascii_lowercase() || (*at > 0 && c.is_ascii_digit())
+                    };
+                    &word[..word.char_indices().take_while(in_name).count()]
                 };
                 (next(), next())
             })
