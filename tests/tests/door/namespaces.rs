@@ -96,9 +96,12 @@ fn a_day(closed: &Closed, team: &str) -> Result<()> {
         ("worker list", "-worker"),
     ] {
         let said = say(&format!("-o json {line}"))?;
-        // A notification's payload is for its receiver, and names the task with its namespace.
-        let own = format!(r#""task":"{team}/bad""#);
-        let said: String = said.split_inclusive('\n').filter(|it| !it.contains(&own)).collect();
+        // Payloads and outputs are returned as stored, so a notification's payload and the output
+        // of a run with steps name tasks with the team's own namespace.
+        let said = said
+            .replace(&format!(r#""task":"{team}/bad""#), "")
+            .replace(&format!(r#""text":"{team}/bad:"#), "")
+            .replace(&format!(r#""task_id":"{team}/nightly~"#), "");
         ensure!(said.contains(word) && is_short(team, &said), "{line}: {said}");
     }
     Ok(())
