@@ -109,13 +109,10 @@ fn a_host_that_says_persisted_before_the_sync_is_caught() {
 
 #[test]
 fn a_history_task_that_says_stored_before_the_commit_is_caught() {
-    let failure = (0..12)
-        .find_map(|seed| run_seed(seed, Sabotage::StoredBeforeCommit, false).failure)
-        .expect("no seed detected the lost transactions");
+    let id = caught(Sabotage::StoredBeforeCommit);
     // Nodes refuse to read from a database that lacks tasks they have dropped from memory, so
-    // the final reads can time out before the history is compared.
-    let reads_refused = failure.detail == "what was accepted is not read in time";
-    assert!(matches!(failure.id, "S18" | "S19") || reads_refused, "{failure:?}");
+    // a client's read can time out (L2) before the history is compared.
+    assert!(matches!(id, Some("S18" | "S19" | "L2")), "{id:?}");
 }
 
 #[test]
