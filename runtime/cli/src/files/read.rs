@@ -73,7 +73,7 @@ pub(crate) fn tasks(sources: &[Source]) -> Result<Vec<v1::TaskSpec>, Failure> {
 /// The one task of a text, which need have no id.
 ///
 /// # Errors
-/// As [`declared`]; or the text has another number of them.
+/// As [`declared()`]; or the text has another number of them.
 pub(crate) fn one(source: &Source) -> Result<Declared, Failure> {
     let (mut first, mut count) = (None, 0);
     for_each_task(source, |place, json| {
