@@ -102,7 +102,7 @@ impl Node {
         if makes && let Some(full) = self.pressure() {
             return out.push(Effect::Answer { ticket, reply: Reply::Rejected(full) });
         }
-        // P12.1: a leader that has not woken may not have heard yet whose pass was taken back.
+        // P12.1: a new leader may not have applied the latest token revocations yet.
         let deaf = self.leader.as_ref().is_some_and(|leader| !leader.is_awake());
         if deaf && !self.state.passes().is_empty() {
             return out

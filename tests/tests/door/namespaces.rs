@@ -95,14 +95,14 @@ fn a_day(closed: &Closed, team: &str) -> Result<()> {
         ("queue list", "notify"),
         ("worker list", "-worker"),
     ] {
-        let said = say(&format!("-o json {line}"))?;
+        let output = say(&format!("-o json {line}"))?;
         // Payloads and outputs are returned as stored, so a notification's payload and the output
         // of a run with steps name tasks with the team's own namespace.
-        let said = said
+        let output = output
             .replace(&format!(r#""task":"{team}/bad""#), "")
             .replace(&format!(r#""text":"{team}/bad:"#), "")
             .replace(&format!(r#""task_id":"{team}/nightly~"#), "");
-        ensure!(said.contains(word) && is_short(team, &said), "{line}: {said}");
+        ensure!(output.contains(word) && is_short(team, &output), "{line}: {output}");
     }
     Ok(())
 }

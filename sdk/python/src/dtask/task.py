@@ -144,6 +144,6 @@ def _failed(error: Exception, context: Context) -> Ending:
         lines = [lines[0], *traceback.format_list(frames[ours:]), *traceback.format_exception_only(type(error), error)]
     trace = "".join(lines)
     if isinstance(error, Fail):
-        return Ending(False, error=str(error) or "failed for good", retryable=False, traceback=trace)
+        return Ending(False, error=str(error) or "failed permanently", retryable=False, traceback=trace)
     context.write(trace)
     return Ending(False, error="".join(traceback.format_exception_only(type(error), error)).strip(), traceback=trace)
