@@ -34,7 +34,7 @@ impl Levels {
 /// The level at which a new cluster begins.
 pub const FIRST: u32 = 1;
 
-/// The level of release 0.2.0. docs/upgrades.md lists what it changes. Level 1 is frozen: any change to
+/// The level of release 0.2.0. docs/operations/upgrades.md lists what it changes. Level 1 is frozen: any change to
 /// `apply` or to stored bytes must check for this level.
 pub const SECOND: u32 = 2;
 

@@ -1,5 +1,5 @@
 //! Can the acknowledgement of an entry that was cut before it reached the disk complete a majority
-//! (docs/decisions/0011-no-acknowledgement-of-an-older-term.md)?
+//! (docs/internals/decisions/0011-stale-term-acknowledgements.md)?
 //!
 //! A model of raft, since the machines no longer send such acknowledgements: three nodes, two terms, logs of
 //! two entries, one crash, every order. What was sent stays, so it may arrive late, twice or never.

@@ -15,7 +15,7 @@ from pathlib import Path
 from dtask.testing import Scheduler
 
 ROOT = Path(__file__).resolve().parents[2]
-EXAMPLES = ROOT / "docs/examples"
+EXAMPLES = ROOT / "docs/guides/examples"
 PATIENCE = 90
 
 

@@ -1,5 +1,5 @@
 //! The World: a simulator of whole DTask clusters that finds bugs before users do and hands them
-//! over as seeds. docs/simulation.md says which faults it knows and how to repeat a seed.
+//! over as seeds. docs/internals/simulation.md says which faults it knows and how to repeat a seed.
 //!
 //! Under `--cfg madsim` the module `shells` runs the unchanged shells of the runtime as a cluster.
 

@@ -1,4 +1,4 @@
-//! All machines burn down, and a file brings the cluster back: by the words of docs/backups.md.
+//! All machines burn down, and a file brings the cluster back: by the words of docs/operations/backup-restore.md.
 
 use std::time::Duration;
 

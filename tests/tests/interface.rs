@@ -1,4 +1,4 @@
-//! docs/interface.md against the sources: whatever callers can name has its row there, and each row
+//! docs/reference/task.md against the sources: whatever callers can name has its row there, and each row
 //! names something that exists.
 #![cfg(not(madsim))]
 
@@ -141,12 +141,12 @@ fn same(code: Names, page: Names) {
     let wrong: Vec<_> = page.difference(&code).collect();
     assert!(
         missing.is_empty() && wrong.is_empty(),
-        "docs/interface.md lacks {missing:?} and lists {wrong:?}, which the sources do not have"
+        "docs/reference/task.md lacks {missing:?} and lists {wrong:?}, which the sources do not have"
     );
 }
 
 fn page() -> String {
-    text(&root().join("docs/interface.md")).1
+    text(&root().join("docs/reference/task.md")).1
 }
 
 fn schema(name: &str) -> String {

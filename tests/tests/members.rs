@@ -1,4 +1,4 @@
-//! Machines come and go on real processes: lost ones are replaced by the commands that docs/machines.md
+//! Machines come and go on real processes: lost ones are replaced by the commands that docs/operations/membership.md
 //! names, while callers submit and workers run.
 
 use std::sync::Arc;

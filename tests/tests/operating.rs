@@ -1,4 +1,4 @@
-//! docs/operating.md as it stands: three machines and a worker, each with a network and folders of its own,
+//! docs/operations/deploy.md as it stands: three machines and a worker, each with a network and folders of its own,
 //! and every line typed where its prompt says.
 
 use std::collections::BTreeMap;
@@ -132,7 +132,7 @@ impl Drop for Team {
 
 #[test]
 fn every_line_of_operating_runs_where_its_prompt_says() -> Result<()> {
-    let page = std::fs::read_to_string(root().join("docs/operating.md"))?;
+    let page = std::fs::read_to_string(root().join("docs/operations/deploy.md"))?;
     let mut team = Team::new()?;
     let file = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
     let file = team.here(file.context("a configuration")?);

@@ -1,4 +1,4 @@
-//! What a comment cites stands in `docs/rules.md` or `docs/invariants.md`, and what stands there is
+//! What a comment cites stands in `docs/internals/protocol-rules.md` or `docs/internals/invariants.md`, and what stands there is
 //! cited: whoever reads the one finds the other.
 
 use std::collections::BTreeSet;
@@ -51,7 +51,7 @@ fn every_invariant_has_its_checker() {
 /// The ids that begin a paragraph of the rules, or a row of the invariants' table.
 fn entries() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for (name, mark) in [("docs/rules.md", "**"), ("docs/invariants.md", "| ")] {
+    for (name, mark) in [("docs/internals/protocol-rules.md", "**"), ("docs/internals/invariants.md", "| ")] {
         let (_, document) = text(&root().join(name));
         for entry in document.lines().filter_map(|line| line.strip_prefix(mark)) {
             let id = entry.split(['*', ' ']).next().unwrap_or_default();

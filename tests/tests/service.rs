@@ -56,7 +56,7 @@ fn metrics_count_what_ran_without_history_too() -> Result<()> {
     Ok(())
 }
 
-/// docs/performance.md has the time that it takes to build.
+/// docs/reference/performance.md has the time that it takes to build.
 #[test]
 fn the_program_is_small() -> Result<()> {
     let bytes = dtask_tests::cluster::binary("dtask").metadata()?.len();

@@ -11,7 +11,7 @@ use dtask_tests::cluster::{binary, dtask};
 use dtask_tests::root;
 
 /// The pages whose commands run, in this order.
-const PAGES: [&str; 4] = ["README.md", "docs/interface.md", "docs/schedules.md", "docs/git.md"];
+const PAGES: [&str; 4] = ["README.md", "docs/reference/task.md", "docs/guides/schedules.md", "docs/guides/config-as-code.md"];
 
 /// The lines after `$ ` in the pages' console blocks, but for the two commands themselves.
 fn tour() -> Result<Vec<String>> {
@@ -24,7 +24,7 @@ fn tour() -> Result<Vec<String>> {
 
 /// Writes the files that the page about git shows, each under the name in its first line.
 fn write_files(folder: &Path) -> Result<()> {
-    let page = std::fs::read_to_string(root().join("docs/git.md"))?;
+    let page = std::fs::read_to_string(root().join("docs/guides/config-as-code.md"))?;
     for block in page.split("\n```yaml\n# ").skip(1) {
         let (name, text) = block.split_once('\n').context("a name")?;
         let path = folder.join(name);

@@ -53,7 +53,7 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
         );
     }
     let found = rows.iter().filter(|(_, figures)| figures.finding.is_some()).count();
-    ensure!(found == 0, "{found} targets found something: docs/fuzzing.md says what to do");
+    ensure!(found == 0, "{found} targets found something: docs/internals/fuzzing.md says what to do");
     Ok(())
 }
 

@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn only_source_outside_the_sdk_packages_is_type_checked_here() {
-        for file in ["docs/examples/new/app.ts", "sdk/python/tool.py", "docs/latest/contest.py"] {
+        for file in ["docs/guides/examples/new/app.ts", "sdk/python/tool.py", "docs/latest/contest.py"] {
             assert!(needs_type_check(file), "{file}");
         }
         for file in [
@@ -172,7 +172,7 @@ mod tests {
             "sdk/python/tests/helper.py",
             "sdk/typescript/test/new.ts",
             "sdk/conformance/checks/new.py",
-            "docs/examples/new/app.test.ts",
+            "docs/guides/examples/new/app.test.ts",
         ] {
             assert!(!needs_type_check(file), "{file}");
         }

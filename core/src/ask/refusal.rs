@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use crate::id::NodeId;
 use crate::state::view::TaskStatus;
 
-/// Why the answer is no. The reasons are the closed list of docs/interface.md.
+/// Why the answer is no. The reasons are the closed list of docs/reference/task.md.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rejection {
     /// The id names a task with another spec. HTTP 409.

@@ -201,7 +201,7 @@ impl Membership {
         32 + 17 * self.nodes.len()
     }
 
-    /// Appends it: docs/disk.md, "The table of members".
+    /// Appends it: docs/internals/storage.md, "The table of members".
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.put_u64(self.changes);
         out.put_u64(self.confirmed);

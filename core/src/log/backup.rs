@@ -1,4 +1,4 @@
-//! A backup: whose state it is, in front of a snapshot's bytes (docs/disk.md, "A backup").
+//! A backup: whose state it is, in front of a snapshot's bytes (docs/internals/storage.md, "A backup").
 
 use alloc::vec::Vec;
 

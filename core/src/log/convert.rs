@@ -1,4 +1,4 @@
-//! Converts a data directory of log format 1 (release a33e213): docs/disk.md, "Format 1".
+//! Converts a data directory of log format 1 (release a33e213): docs/internals/storage.md, "Format 1".
 //!
 //! The conversion has two steps, and one rename completes each: first the log, then the snapshot.
 //! Each file shows its own format, so a start after a crash repeats only the steps that remain.

@@ -1,4 +1,4 @@
-//! Headers and records as bytes: docs/disk.md, field for field.
+//! Headers and records as bytes: docs/internals/storage.md, field for field.
 
 use alloc::vec::Vec;
 

@@ -1,4 +1,4 @@
-//! The log's bytes, as pure functions over byte slices: docs/disk.md.
+//! The log's bytes, as pure functions over byte slices: docs/internals/storage.md.
 //!
 //! [`Writer`] turns [`Persist`]s into [`DiskOp`]s, [`recover()`] turns files into [`Recovered`]. The
 //! runtime's log thread and the simulated disk perform the same operations.

@@ -7,7 +7,7 @@ use super::text::outside_calendar;
 use crate::limits;
 use crate::time::Timestamp;
 
-/// Checks an id against the pattern of docs/interface.md.
+/// Checks an id against the pattern of docs/reference/task.md.
 ///
 /// # Errors
 /// Names `field` and the first character that does not fit.

@@ -245,7 +245,7 @@ impl Overlap {
     }
 }
 
-/// What a submit that does not say takes (docs/interface.md).
+/// What a submit that does not say takes (docs/reference/task.md).
 pub mod defaults {
     /// Further attempts after the first.
     pub const MAX_RETRIES: u16 = 3;

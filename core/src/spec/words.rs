@@ -1,4 +1,4 @@
-//! The words of docs/interface.md for each choice of a spec, for reading and for printing.
+//! The words of docs/reference/task.md for each choice of a spec, for reading and for printing.
 
 use alloc::format;
 use alloc::string::String;

@@ -11,7 +11,7 @@ use crate::spec::codec::{put_profile, put_recurrence};
 use crate::spec::{AttemptOutcome, Fate, Profile, Recurrence};
 use crate::time::Timestamp;
 
-/// A task's status (docs/interface.md). Derives from the task and its latest run.
+/// A task's status (docs/reference/task.md). Derives from the task and its latest run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum TaskStatus {
@@ -199,7 +199,7 @@ pub struct TaskGlance<'a> {
 /// Why a task is not running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitView {
-    /// The code of docs/interface.md.
+    /// The code of docs/reference/task.md.
     pub code: WaitCode,
     /// For people.
     pub message: String,
@@ -212,7 +212,7 @@ pub struct WaitView {
     pub position: Option<u32>,
 }
 
-/// Why a task does not run, as docs/interface.md lists it.
+/// Why a task does not run, as docs/reference/task.md lists it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum WaitCode {
     /// Its time has not come.

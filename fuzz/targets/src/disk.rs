@@ -1,5 +1,5 @@
 //! A disk that never loses anything, and the mending of logs whose bytes came from anywhere:
-//! docs/disk.md's places of lengths, checksums and links.
+//! docs/internals/storage.md's places of lengths, checksums and links.
 
 use std::collections::BTreeMap;
 

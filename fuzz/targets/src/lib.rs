@@ -1,6 +1,6 @@
 //! What the fuzz targets of DTask do with an input. Each is a plain function over bytes, so that
 //! the same body runs under libFuzzer (`fuzz/`, with the nightly) and in the replay of the
-//! committed corpora (`cargo test -p dtask-fuzz`, with the stable compiler). docs/fuzzing.md says
+//! committed corpora (`cargo test -p dtask-fuzz`, with the stable compiler). docs/internals/fuzzing.md says
 //! how to run and add one.
 
 mod apply;

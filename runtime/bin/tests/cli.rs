@@ -322,7 +322,7 @@ fn what_could_only_fail_later_is_told_at_submit() {
 /// A flag that is renamed would else be found out by a service that does not start.
 #[test]
 fn units_of_the_docs_start_what_there_is() {
-    let docs = include_str!("../../../docs/operations.md").replace("\\\n", " ");
+    let docs = include_str!("../../../docs/operations/systemd.md").replace("\\\n", " ");
     let starts: Vec<_> = docs.lines().filter_map(|line| line.strip_prefix("ExecStart=")).collect();
     assert_eq!(starts.len(), 2, "a scheduler and a worker");
     assert!(docs.contains("\nKillMode=mixed"), "SIGTERM would reach handlers that are to finish");

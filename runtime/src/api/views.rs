@@ -363,7 +363,7 @@ pub const fn status(status: TaskStatus) -> v1::TaskStatus {
     }
 }
 
-/// The word of docs/interface.md for a status.
+/// The word of docs/reference/task.md for a status.
 pub fn status_word(of: TaskStatus) -> &'static str {
     dtask_proto::json::names::name::<v1::TaskStatus>(status(of).into()).unwrap_or_default()
 }

@@ -8,7 +8,7 @@ use tonic::Code;
 
 use crate::api::{Fault, Reason};
 
-/// The exit codes of docs/interface.md.
+/// The exit codes of docs/reference/task.md.
 pub mod code {
     /// Done.
     pub const DONE: u8 = 0;

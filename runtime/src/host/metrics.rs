@@ -1,4 +1,4 @@
-//! What a node counts and measures (docs/interface.md).
+//! What a node counts and measures (docs/reference/task.md).
 //!
 //! Outcomes, waiting and running times are taken from the rows that the leader hands to history:
 //! each attempt passes there exactly once as closed, whatever way it went. Where there is no database

@@ -34,7 +34,7 @@ impl Error {
     }
 
     /// For programs: one of the cluster's reasons (`NOT_FOUND`, `ID_CONFLICT`, `OUTCOME_UNKNOWN` and
-    /// the others of docs/interface.md), or
+    /// the others of docs/reference/task.md), or
     ///
     /// - `UNREACHABLE`: no scheduler answered, and nothing was done;
     /// - `TASK_FAILED`, `TASK_CANCELLED`, `TASK_SKIPPED`: it ended without a result;

@@ -82,7 +82,7 @@ impl<R> Call<R> {
         self.option("every", format!("{}ms", period.as_millis()))
     }
 
-    /// Any field of a task, as docs/interface.md writes it in JSON: `option("priority", 9)`,
+    /// Any field of a task, as docs/reference/task.md writes it in JSON: `option("priority", 9)`,
     /// `option("key", "customer-7")`, `option("backoff_base", "10s")`.
     pub fn option(mut self, field: &str, value: impl Into<Value>) -> Self {
         self.fields.insert(field.to_owned(), value.into());

@@ -1,5 +1,5 @@
 //! The checkers: each invariant is one function with one id, judged from outside, by what the
-//! World saw leave a machine, what its disk holds and what the log says. docs/invariants.md lists
+//! World saw leave a machine, what its disk holds and what the log says. docs/internals/invariants.md lists
 //! them.
 
 pub mod age;

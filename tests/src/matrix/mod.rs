@@ -1,5 +1,5 @@
 //! The matrix of real faults: cases, each a load, a fault of real processes, networks, disks,
-//! clocks or databases, and one verdict. docs/real-faults.md says how to add one.
+//! clocks or databases, and one verdict. docs/internals/fault-injection.md says how to add one.
 
 mod database;
 mod field;

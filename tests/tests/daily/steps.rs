@@ -1,4 +1,4 @@
-//! What docs/steps.md and docs/conditions.md tell.
+//! What docs/guides/workflows.md and docs/guides/failures.md tell.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -36,7 +36,7 @@ fn a_pipeline_fails_cleans_up_and_goes_on_from_there_under_another_leader() -> R
     let mut cluster = cluster(3)?;
     let [file, ready] =
         ["nightly.yaml", "ready"].map(|it| cluster.folder().join(it).display().to_string());
-    let page = text(&root().join("docs/steps.md")).1;
+    let page = text(&root().join("docs/guides/workflows.md")).1;
     let yaml = page.split("```").nth(1).context("the page's example")?.trim_start_matches("yaml");
     // Whenever this test runs, the schedule does not fire by itself.
     std::fs::write(&file, yaml.replace("ready", &ready).replace("0 2 * * *", "0 0 2 1 1 * 2099"))?;

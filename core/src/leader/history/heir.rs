@@ -29,7 +29,7 @@ impl Leader {
         if state.pause_of("").is_none_or(|pause| *pause.note != note) {
             let text = format!(
                 "the cluster pauses, since {note}. If this one was restored of that one, its database \
-                 was put back to an older copy: docs/backups.md tells how to hand it over"
+                 was put back to an older copy: docs/operations/backup-restore.md tells how to hand it over"
             );
             out.push(Effect::Note(Note::Warning { text }));
             self.push(at, &Command::Valve { queue: "", pause: Some(&note) }, Origin::Heir);

@@ -88,7 +88,7 @@ impl Why {
         if matches!(fate, Fate::NotNeeded) { Self::NotNeeded } else { Self::Upstream }
     }
 
-    /// As docs/interface.md lists it.
+    /// As docs/reference/task.md lists it.
     pub(crate) const fn word(self) -> &'static str {
         match self {
             Self::QueueTimeout => "queue_timeout",

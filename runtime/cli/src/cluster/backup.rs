@@ -1,4 +1,4 @@
-//! `dtask cluster backup`, `verify`, `restore` and `recover` (docs/backups.md).
+//! `dtask cluster backup`, `verify`, `restore` and `recover` (docs/operations/backup-restore.md).
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

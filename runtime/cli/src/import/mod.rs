@@ -1,5 +1,5 @@
 //! `dtask import`: converts the jobs of another scheduler into a task file for `dtask apply`. Every
-//! field of a job is either carried over or reported on standard error (docs/import.md).
+//! field of a job is either carried over or reported on standard error (docs/guides/import.md).
 
 mod crontab;
 mod dkron;

@@ -370,7 +370,7 @@ fn level(cluster: &v1::Cluster) -> String {
     )
 }
 
-/// A status in the word of docs/interface.md.
+/// A status in the word of docs/reference/task.md.
 pub(crate) fn status(status: TaskStatus) -> String {
     name::<TaskStatus>(status.into())
 }

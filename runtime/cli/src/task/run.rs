@@ -197,7 +197,7 @@ async fn cancel(calls: &Calls, id: &str, signal: u8) -> Result<(), Failure> {
     }
 }
 
-/// The exit codes of `dtask run` (docs/interface.md).
+/// The exit codes of `dtask run` (docs/reference/task.md).
 fn outcome(ended: &wait::Ended, last: Option<&v1::Execution>) -> Result<(), Failure> {
     let id = &ended.task.id;
     let Some(last) = last else {

@@ -74,7 +74,7 @@ fn account(uid: u32) -> Option<Account> {
     Some(Account { name: text(entry.pw_name)?, home: text(entry.pw_dir)? })
 }
 
-/// The variables that describe an attempt (docs/interface.md).
+/// The variables that describe an attempt (docs/reference/task.md).
 pub(super) fn task_env(assignment: &Assignment) -> impl Iterator<Item = (String, OsString)> {
     let deadline = match assignment.run_timeout_ms {
         0 => String::new(),

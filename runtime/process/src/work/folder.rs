@@ -1,4 +1,4 @@
-//! The three files of a command (docs/handlers.md): what it is told, and what it reports. They lie
+//! The three files of a command (docs/guides/handlers.md): what it is told, and what it reports. They lie
 //! in a private folder that lasts as long as the attempt; that of a plain task stays empty.
 
 use std::ffi::OsString;

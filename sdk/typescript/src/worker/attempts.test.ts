@@ -16,7 +16,7 @@ function worker(slots = 4) {
   return { attempts, open, outcomes };
 }
 
-test('the moments of leases are those of docs/workers.md', () => {
+test('the moments of leases are those of docs/operations/workers.md', () => {
   const rounded = (lease: number) =>
     Object.values(fenceOf(lease)).map((moment) => Math.round(moment / 1_000));
   assert.deepEqual(

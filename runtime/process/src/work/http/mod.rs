@@ -1,4 +1,4 @@
-//! The type `http`: a request that the caller sends as payload (docs/handlers.md).
+//! The type `http`: a request that the caller sends as payload (docs/guides/handlers.md).
 //!
 //! `allow` says where it may go, `headers` what the worker adds, `send` carries it. This file
 //! follows redirects and judges the answer.
