@@ -178,10 +178,7 @@ fn mapping(message: &DescriptorProto, field: &FieldDescriptorProto) -> Option<St
         Type::Int64 if MOMENTS.contains(&name) || name.ends_with("_at") => "moment",
         Type::Int64 if DURATIONS.contains(&name) => "duration",
         Type::Int64 => {
-            panic!(
-                "{}.{name}: say in build.rs whether this is a moment or a duration",
-                message.name()
-            )
+            panic!("{}.{name}: add this field to MOMENTS or DURATIONS in build.rs", message.name())
         }
         _ => return None,
     };

@@ -95,7 +95,8 @@ fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
             > TOKENS_BYTES_MAX;
     if is_long || paths.iter().any(|path| parts(bytes, path) > PARTS_MAX) {
         return Err(Status::invalid_argument(format!(
-            "more than {PARTS_MAX} tasks, steps, reports and items of their lists: send them in parts"
+            "the message has more than {PARTS_MAX} tasks, steps, reports and list items in total; \
+             split it into smaller messages"
         )));
     }
     Ok(())

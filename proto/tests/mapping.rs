@@ -48,10 +48,10 @@ fn json_nested_deeper_than_readers_bear_travels_as_bytes() {
 #[test]
 fn wrong_values_say_what_to_write() {
     let cases = [
-        (r#"{"at":"2026-01-05 09:00"}"#, "not a time with an offset"),
+        (r#"{"at":"2026-01-05 09:00"}"#, "not an RFC 3339 time"),
         (r#"{"every":"5"}"#, "not a duration"),
         (r#"{"overlap":"never"}"#, "`never` is not one of allow, skip"),
-        (r#"{"payload":{"base64":"?"}}"#, "not base64"),
+        (r#"{"payload":{"base64":"?"}}"#, "not contain valid base64"),
         (r#"{"timeout":-5}"#, "expected a duration with its unit"),
         (r#"{"timeout":"-5s"}"#, "`-5s` is negative"),
         (r#"{"at":1767603600}"#, "expected a time, such as"),

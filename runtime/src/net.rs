@@ -128,7 +128,7 @@ pub fn connect(address: &str) -> BoxFuture<'_, Result<Channel, Status>> {
 
 async fn dial(address: &str) -> Result<Channel, Status> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| Status::invalid_argument(format!("address {address:?}: {error}")))?
+        .map_err(|error| Status::invalid_argument(format!("invalid address {address:?}: {error}")))?
         .connect_timeout(CONNECT_MAX)
         .tcp_nodelay(true)
         .initial_stream_window_size(WINDOW_BYTES)
@@ -145,7 +145,7 @@ async fn dial(address: &str) -> Result<Channel, Status> {
 /// reason that only HTTP/2 has a word for.
 pub fn said(status: &Status) -> &str {
     if is_closed(status) {
-        "it lets in whoever shows a token or the cluster's key"
+        "the node requires authentication; pass --access FILE or --cluster-key FILE"
     } else {
         status.message()
     }

@@ -74,7 +74,7 @@ impl<H: History + ?Sized> History for Box<H> {
 
 /// The history database cannot be read at the moment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the history database cannot be read: {0}")]
+#[error("cannot read the history database: {0}")]
 pub struct HistoryAway(pub String);
 
 /// What a read of history answers.

@@ -36,7 +36,7 @@ pub fn format(millis: i64) -> String {
 /// One sentence with the remedy.
 pub fn parse(text: &str) -> Result<i64, String> {
     total(text).ok_or_else(|| match text.starts_with('-') {
-        true => format!("`{text}` is negative; write zero or more, such as 30s"),
+        true => format!("`{text}` is negative; use a duration of 0s or more, such as 30s"),
         false => format!(
             "`{text}` is not a duration; write whole numbers with units (w d h m s ms) and no spaces, such as 30s or 1h30m"
         ),
@@ -128,6 +128,9 @@ mod tests {
         for text in ["", "5", "h", "1x", "1h 30m", "-1s", "99999999999999w", "1.5h"] {
             assert!(parse(text).is_err(), "{text}");
         }
-        assert_eq!(parse("-5s"), Err("`-5s` is negative; write zero or more, such as 30s".into()));
+        assert_eq!(
+            parse("-5s"),
+            Err("`-5s` is negative; use a duration of 0s or more, such as 30s".into())
+        );
     }
 }

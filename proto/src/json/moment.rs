@@ -17,9 +17,10 @@ pub fn format(micros: i64) -> String {
 /// One sentence with the remedy.
 pub fn parse(text: &str) -> Result<i64, String> {
     let moment: jiff::Timestamp = text.parse().map_err(|_| match is_too_late(text) {
-        true => format!("`{text}` lies outside the calendar; use a year from 1 to 9998"),
+        true => format!("`{text}` is out of range; use a year from 1 to 9998"),
         false => format!(
-            "`{text}` is not a time with an offset, such as 2026-01-05T09:00:00Z or 2026-01-05T09:00:00+01:00"
+            "`{text}` is not an RFC 3339 time with a UTC offset, such as 2026-01-05T09:00:00Z or \
+             2026-01-05T09:00:00+01:00"
         ),
     })?;
     Ok(moment.as_microsecond())
@@ -120,6 +121,8 @@ mod tests {
             let told = parse(text).expect_err(text);
             assert!(told.contains("use a year from 1 to 9998"), "{told}");
         }
-        assert!(parse("2026-13-01T00:00:00Z").is_err_and(|told| told.contains("not a time")));
+        assert!(
+            parse("2026-13-01T00:00:00Z").is_err_and(|told| told.contains("not an RFC 3339 time"))
+        );
     }
 }

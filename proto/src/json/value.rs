@@ -46,7 +46,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error
         (_, Some(text)) => STANDARD
             .decode(text)
             .map(Bytes::from)
-            .map_err(|_| de::Error::custom("the value of `base64` is not base64")),
+            .map_err(|_| de::Error::custom("the `base64` field does not contain valid base64")),
         (json, None) => Ok(Bytes::copy_from_slice(json.as_bytes())),
     }
 }

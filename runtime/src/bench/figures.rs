@@ -64,7 +64,11 @@ impl Figures {
 
 impl fmt::Display for Figures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{} tasks, batches of {}, {} at once", self.tasks, self.batch, self.clients)?;
+        writeln!(
+            f,
+            "{} tasks, batch size {}, {} concurrent clients",
+            self.tasks, self.batch, self.clients
+        )?;
         writeln!(f, "submitted  {:>9.0} /s", self.submitted_per_s)?;
         if self.memory_bytes_per_task.is_empty() {
             writeln!(f, "completed  {:>9.0} /s", self.completed_per_s)?;
@@ -75,17 +79,17 @@ impl fmt::Display for Figures {
             writeln!(f, "start      {start}")?;
         }
         for (process, micros) in &self.cpu_us_per_task {
-            writeln!(f, "cpu        {micros:>9.2} µs a task, {process}")?;
+            writeln!(f, "cpu        {micros:>9.2} µs per task, {process}")?;
         }
         if !self.cpu_us_per_task.is_empty() {
             let sum: f64 = self.cpu_us_per_task.values().sum();
-            writeln!(f, "cpu        {sum:>9.2} µs a task, sum")?;
+            writeln!(f, "cpu        {sum:>9.2} µs per task, total")?;
         }
         for (process, bytes) in &self.memory_bytes_per_task {
-            writeln!(f, "memory     {bytes:>9.0} bytes a waiting task, {process}")?;
+            writeln!(f, "memory     {bytes:>9.0} bytes per waiting task, {process}")?;
         }
         if let Some(gap) = self.failover_gap_ms {
-            writeln!(f, "failover   {gap:>9.0} ms between starts")?;
+            writeln!(f, "failover   {gap:>9.0} ms without a task starting")?;
         }
         Ok(())
     }

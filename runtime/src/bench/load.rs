@@ -42,7 +42,7 @@ struct Told {
 
 /// Submits `config.tasks` tasks at the leader.
 pub(crate) async fn submit(config: &BenchConfig, leader: &str) -> Result<Load> {
-    ensure!(config.clients > 0 && config.batch > 0, "clients and batch must be at least 1");
+    ensure!(config.clients > 0 && config.batch > 0, "--clients and --batch must be at least 1");
     let mut channels = Vec::new();
     for _ in 0..CONNECTIONS.min(config.clients) {
         channels.push(connect(leader).await?);
@@ -126,11 +126,11 @@ async fn send(
                 tonic::Code::ResourceExhausted | tonic::Code::Unavailable => {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
-                _ => return Err(status).context("a submit was refused"),
+                _ => return Err(status).context("the cluster rejected a submit request"),
             },
         }
     }
-    anyhow::bail!("a submit was refused {TRIES_MAX} times in a row")
+    anyhow::bail!("the cluster rejected a submit request {TRIES_MAX} times in a row")
 }
 
 fn in_an_hour() -> Result<i64> {

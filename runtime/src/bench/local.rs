@@ -48,7 +48,7 @@ impl Local {
         history: Option<&str>,
         closed: bool,
     ) -> Result<Self> {
-        ensure!((1..=7).contains(&nodes), "--local takes 1 to 7 schedulers, not {nodes}");
+        ensure!((1..=7).contains(&nodes), "--local must be 1 to 7 scheduler nodes, not {nodes}");
         let folder = std::env::temp_dir().join(format!("dtask-bench-{}", std::process::id()));
         std::fs::create_dir_all(&folder)?;
         let database = match history {
@@ -106,7 +106,7 @@ impl Local {
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()
-            .context("cannot start a process of the benchmark")
+            .context("cannot start a node or worker for the benchmark")
     }
 
     /// Where the schedulers listen.
@@ -129,8 +129,10 @@ impl Local {
             if Instant::now() >= deadline {
                 let log = std::fs::read_to_string(self.folder.join("worker1.log"));
                 let log = log.unwrap_or_default();
-                let last = log.lines().last().unwrap_or("nothing");
-                bail!("only {known} workers have connected in 30 s; the first one said: {last}");
+                let last = log.lines().last().unwrap_or("(empty)");
+                bail!(
+                    "only {known} workers connected within 30 s; last log line of worker 1: {last}"
+                );
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -199,14 +201,19 @@ impl Local {
     /// Kills the leader with -9 under a light load: milliseconds from the last start of a handler
     /// before it to the first one after it that was not already on its way.
     pub(crate) async fn failover_gap(&mut self, leader: &str) -> Result<f64> {
-        ensure!(self.nodes.len() >= 3, "a failover needs three schedulers");
+        ensure!(
+            self.nodes.len() >= 3,
+            "measuring failover requires at least 3 nodes; pass --local 3"
+        );
         let all = self.servers();
         let survivors: Vec<String> = all.into_iter().filter(|server| server != leader).collect();
         let load = tokio::spawn(trickle(survivors, Duration::from_secs(6)));
         tokio::time::sleep(Duration::from_secs(2)).await;
         let killed = SystemTime::now();
         let victim = self.nodes.iter_mut().find(|node| node.grpc.as_deref() == Some(leader));
-        let child = &mut victim.context("the leader is one of ours")?.child;
+        let child = &mut victim
+            .context("the leader is not one of the nodes that the benchmark started")?
+            .child;
         child.kill()?;
         child.wait()?;
         let mut starts = load.await??;
@@ -218,7 +225,7 @@ impl Local {
             .take_while(|pair| pair[0] < killed + 1_000_000)
             .map(|pair| pair[1] - pair[0])
             .max()
-            .context("no handler started after the kill")?;
+            .context("no handler started after the leader was killed")?;
         Ok(gap as f64 / 1_000.0)
     }
 }
@@ -269,7 +276,7 @@ async fn trickle(servers: Vec<String>, time: Duration) -> Result<Vec<i64>> {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let mut starts = Vec::new();
     for call in calls {
-        let id = call.await?.context("a submit was not accepted after the failover")?;
+        let id = call.await?.context("the cluster did not accept a task after the failover")?;
         let request = ListExecutionsRequest {
             task_id: id,
             view: dtask_proto::v1::View::Brief.into(),

@@ -118,7 +118,7 @@ async fn measure(config: BenchConfig) -> Result<Figures> {
 
 /// Where the leader listens, `host:port`.
 async fn leader(servers: &[String], within: Duration) -> Result<String> {
-    ensure!(!servers.is_empty(), "no server to ask");
+    ensure!(!servers.is_empty(), "no server address was given; pass --server or --local");
     let deadline = Instant::now() + within;
     loop {
         for server in servers {
@@ -129,7 +129,11 @@ async fn leader(servers: &[String], within: Duration) -> Result<String> {
                 return Ok(node.grpc.clone());
             }
         }
-        ensure!(Instant::now() < deadline, "no leader at {} within {within:?}", servers.join(","));
+        ensure!(
+            Instant::now() < deadline,
+            "no leader found at {} within {within:?}",
+            servers.join(",")
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -150,7 +154,8 @@ async fn until(
         }
         ensure!(
             Instant::now() < deadline,
-            "not done within {DRAIN:?}: {} executions opened, {} running, history lag {}",
+            "the benchmark did not finish within {DRAIN:?}: {} attempts started, {} still running, \
+             {} changes in the history backlog",
             view.executions_opened,
             view.executions_running,
             view.history_lag

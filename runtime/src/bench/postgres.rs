@@ -23,6 +23,6 @@ pub(crate) async fn first_process(url: &str) -> Result<Option<u32>> {
         asked.await.map_err(|error| anyhow::anyhow!("{url}: {}", url.hide(&error.to_string())));
     // Each connection has a process of its own, a child of the first one. It may be gone by now,
     // and may never have been of this machine.
-    let pid = pid.context("cannot ask the history database")?;
+    let pid = pid.context("cannot query the history database")?;
     Ok(process::parent(pid).filter(|first| process::name(*first).is_some_and(|n| n == "postgres")))
 }

@@ -54,5 +54,5 @@ pub(crate) fn name(pid: u32) -> Option<String> {
 pub(crate) fn memory(pid: u32) -> Result<u64> {
     let statm = std::fs::read_to_string(format!("/proc/{pid}/statm"))?;
     let pages = statm.split(' ').nth(1).and_then(|field| field.parse::<u64>().ok());
-    Ok(pages.context("an odd /proc/PID/statm")? * rustix::param::page_size() as u64)
+    Ok(pages.context("cannot parse /proc/PID/statm")? * rustix::param::page_size() as u64)
 }

@@ -33,7 +33,10 @@ impl Access {
     pub fn of(path: &Path, text: &str) -> Result<Self, String> {
         toml::from_str(text).map_err(|error| {
             let why = error.message();
-            format!("{} is no access file: {why}; `dtask token create` makes one", path.display())
+            format!(
+                "{} is not a valid access file: {why}; create one with `dtask token create`",
+                path.display()
+            )
         })
     }
 }

@@ -44,7 +44,7 @@ impl Door {
             return Err(beyond(&holder, least));
         }
         if everything && holder.pass.is_confined() {
-            return Err(outside(&holder, "this is about everything"));
+            return Err(outside(&holder, "this request needs a token without such limits"));
         }
         Ok(Caller::Holder(holder))
     }
@@ -96,15 +96,17 @@ pub fn unauthenticated() -> Fault {
     Fault::new(
         Code::Unauthenticated,
         Reason::Unauthenticated,
-        "this cluster lets in whoever shows a valid token, and there was none, or one that has expired or \
-         was taken back: name its access file (--access FILE or DTASK_ACCESS), or send `authorization: \
-         Bearer TOKEN`; `dtask token create` makes one",
+        "authentication required: the access token is missing, invalid, expired or revoked. Pass \
+         --access FILE, set DTASK_ACCESS, or send `Authorization: Bearer TOKEN`. Create a token \
+         with `dtask token create`",
     )
 }
 
 fn beyond(Holder { asker, pass }: &Holder, least: Role) -> Fault {
     let (name, has, needs) = (&asker.name, pass.role.name(), least.name());
-    let detail = format!("token {name} has the role {has}, and this takes the role {needs}");
+    let detail = format!(
+        "access token {name} has the {has} role, but this request requires the {needs} role"
+    );
     Fault::new(Code::PermissionDenied, Reason::Forbidden, detail)
 }
 
@@ -115,7 +117,7 @@ pub fn outside(Holder { asker, pass }: &Holder, why: &str) -> Fault {
     };
     let reach = [list("queue", &pass.queues), list("type", &pass.kinds)];
     let reach = reach.into_iter().flatten().collect::<Vec<_>>().join(" and ");
-    let detail = format!("token {} reaches {reach} alone, and {why}", asker.name);
+    let detail = format!("access token {} is limited to {reach}; {why}", asker.name);
     Fault::new(Code::PermissionDenied, Reason::Forbidden, detail)
 }
 

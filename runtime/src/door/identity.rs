@@ -62,8 +62,9 @@ impl Identity {
     /// In words: what is wrong with the access file.
     pub fn of_access(access: &Access) -> Result<Self, String> {
         let bearer = format!("Bearer {}", access.token).parse();
-        let mut bearer: MetadataValue<Ascii> =
-            bearer.map_err(|_| "the access file's token is none".to_owned())?;
+        let mut bearer: MetadataValue<Ascii> = bearer.map_err(|_| {
+            "the access token contains characters that are not allowed in an HTTP header".to_owned()
+        })?;
         bearer.set_sensitive(true);
         let encrypts = config(&access.authority, None)?;
         Ok(Self { encrypts, bearer: Some(bearer), authority: access.authority.clone() })
@@ -84,7 +85,7 @@ pub(super) fn config(
     authority: &str,
     shown: Option<Arc<Shown>>,
 ) -> Result<Arc<ClientConfig>, String> {
-    let wrong = |error: &dyn std::fmt::Display| format!("certificates: {error}");
+    let wrong = |error: &dyn std::fmt::Display| format!("cannot configure TLS: {error}");
     let builder = ClientConfig::builder_with_details(provider(), clock(authority)?)
         .with_protocol_versions(VERSIONS)
         .map_err(|error| wrong(&error))?
@@ -121,11 +122,18 @@ const GREETED_MAX: Duration = Duration::from_secs(2);
 /// Connects to a node, and believes nobody else to be one.
 pub(crate) async fn connect(uri: Uri) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
     let greeted = tokio::time::timeout(GREETED_MAX, greet(uri)).await;
-    greeted.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "it says nothing")))
+    greeted.unwrap_or_else(|_| {
+        Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            "timed out while connecting or during the TLS handshake",
+        ))
+    })
 }
 
 async fn greet(uri: Uri) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
-    let own = OWN.get().ok_or_else(|| io::Error::other("this process has no identity"))?;
+    let own = OWN.get().ok_or_else(|| {
+        io::Error::other("no access file, cluster key or node certificate is configured")
+    })?;
     let mut tcp = HttpConnector::new();
     tcp.set_nodelay(true);
     let stream = tcp.call(uri).await.map_err(|error| io::Error::other(cause(&error)))?.into_inner();
@@ -140,13 +148,17 @@ fn in_words(error: &io::Error) -> io::Error {
     let said = match cause {
         Some(Error::InvalidCertificate(
             CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. },
-        )) => "its certificate has expired, or a clock is wrong: renew its --node-cert".to_owned(),
+        )) => "the node's certificate has expired or is not valid yet; check the clocks of both \
+               machines, and renew the node's --node-cert"
+            .to_owned(),
         Some(Error::InvalidCertificate(_)) => {
-            "a node of another cluster answers there, or the key has changed since".to_owned()
+            "the node's certificate is not trusted: the node may belong to another cluster, or the \
+             cluster key may have been rotated"
+                .to_owned()
         }
         Some(Error::InvalidMessage(_)) => {
-            "it does not encrypt, as nodes with a key do: unset DTASK_ACCESS and DTASK_CLUSTER_KEY to \
-             speak to it"
+            "the node does not use TLS, but credentials were given; to connect to an \
+             unauthenticated cluster, omit them (unset DTASK_ACCESS and DTASK_CLUSTER_KEY)"
                 .to_owned()
         }
         Some(_) | None => error.to_string(),

@@ -47,7 +47,7 @@ impl std::fmt::Debug for Keys {
 /// # Errors
 /// In words, with the remedy.
 pub fn make(path: &Path) -> Result<(), String> {
-    let key = Keys::fresh().map_err(|error| format!("cannot make a key: {error}"))?;
+    let key = Keys::fresh().map_err(|error| format!("cannot generate a cluster key: {error}"))?;
     let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let written = file.and_then(|mut file| {
         file.write_all(key.as_bytes())?;
@@ -55,7 +55,7 @@ pub fn make(path: &Path) -> Result<(), String> {
     });
     written.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => {
-            format!("{} is there already, and is left as it is", path.display())
+            format!("{} already exists and was not overwritten", path.display())
         }
         _ => format!("cannot write {}: {error}", path.display()),
     })
@@ -75,8 +75,9 @@ impl Keys {
         let shown = path.display();
         let cannot = |error| format!("cannot read {shown}: {error}");
         secret(path)?;
-        Self::parse(&fs::read_to_string(path).map_err(cannot)?)
-            .map_err(|why| format!("{shown}: {why}; `dtask cluster key FILE` makes one"))
+        Self::parse(&fs::read_to_string(path).map_err(cannot)?).map_err(|why| {
+            format!("{shown}: {why}; create a cluster key with `dtask cluster key FILE`")
+        })
     }
 
     /// A new key, as it stands in a file.
@@ -89,8 +90,8 @@ impl Keys {
         let keys: Result<Vec<KeyPair>, _> = keys.map(|key| KeyPair::from_pem(key.trim())).collect();
         match keys {
             Ok(keys) if !keys.is_empty() => Ok(Self(keys)),
-            Ok(_) => Err("it is empty".to_owned()),
-            Err(error) => Err(format!("it is no cluster key: {error}")),
+            Ok(_) => Err("the file is empty".to_owned()),
+            Err(error) => Err(format!("the file is not a valid cluster key: {error}")),
         }
     }
 
@@ -141,7 +142,8 @@ pub(super) fn secret(path: &Path) -> Result<(), String> {
     let file = fs::metadata(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
     if file.permissions().mode() & 0o077 != 0 {
         return Err(format!(
-            "others can read {shown}, and whoever does commands the cluster: chmod 600 {shown}"
+            "{shown} is accessible to other users, and this key gives full control of the cluster; \
+             run `chmod 600 {shown}`"
         ));
     }
     Ok(())
@@ -160,9 +162,13 @@ pub fn trusted(authorities: &str) -> Result<RootCertStore, String> {
     for certificate in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
         let added = certificate.map_err(|error| error.to_string());
         let added = added.and_then(|it| store.add(it).map_err(|error| error.to_string()));
-        added.map_err(|error| format!("its authority is no certificate: {error}"))?;
+        added.map_err(|error| format!("invalid CA certificate: {error}"))?;
     }
-    if store.is_empty() { Err("it names no authority".to_owned()) } else { Ok(store) }
+    if store.is_empty() {
+        Err("no CA certificate in PEM format was found".to_owned())
+    } else {
+        Ok(store)
+    }
 }
 
 fn authority() -> CertificateParams {

@@ -48,7 +48,7 @@ impl Locks {
     /// # Errors
     /// In words: a key or certificate that cannot be used.
     pub fn new(papers: Papers, Outer { names, own }: Outer) -> Result<Self, String> {
-        let wrong = |error: &dyn std::fmt::Display| format!("certificates: {error}");
+        let wrong = |error: &dyn std::fmt::Display| format!("cannot configure TLS: {error}");
         let Papers { authorities, inner, keys } = papers;
         let mut watched = Vec::from_iter(keys.is_none().then(|| ("--node-cert", inner.clone())));
         let shown = match (own, keys) {
@@ -82,7 +82,7 @@ impl Locks {
     /// Certificates that somebody has to renew, a line each.
     pub fn troubles(&self) -> impl Iterator<Item = String> {
         self.watched.iter().filter_map(|(option, shown)| {
-            Some(format!("the certificate of {option} {}", shown.trouble(&*self.judge)?))
+            Some(format!("the {option} certificate {}", shown.trouble(&*self.judge)?))
         })
     }
 

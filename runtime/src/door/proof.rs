@@ -52,8 +52,12 @@ impl Proof {
             (None, [Some(chain), Some(key), Some(authorities)]) => {
                 Ok(Some(Self::Certificate { chain, key, authorities }))
             }
-            (None, _) => Err("--node-cert, --node-key and --node-ca go together: name all three"),
-            (Some(_), _) => Err("--cluster-key and --node-cert each make a node: name one of them"),
+            (None, _) => {
+                Err("--node-cert, --node-key and --node-ca must be used together; pass all three")
+            }
+            (Some(_), _) => {
+                Err("--cluster-key and --node-cert cannot be used together; pass only one of them")
+            }
         }
     }
 
@@ -75,12 +79,14 @@ impl Proof {
         let authorities = std::fs::read_to_string(&path).map_err(|error| wrong(&error))?;
         if authorities.contains("PRIVATE KEY") {
             return Err(wrong(
-                &"it holds a key, and goes into every access file: take the key out",
+                &"the file contains a private key; remove the key, because this file is copied \
+                  into every access file",
             ));
         }
         if are_derived(&trusted(&authorities).map_err(|error| wrong(&error))?) {
             return Err(wrong(
-                &"it has the name of those that are made of a cluster's key, whose dates do not count: give it another one",
+                &"the CA name `DTask cluster` is reserved for CAs derived from a cluster key, \
+                  whose validity dates are not checked; use a CA with another name",
             ));
         }
         let believed = authorities.clone();
@@ -89,8 +95,9 @@ impl Proof {
             let pair = read_pair(&chain, &key)?;
             check(&pair.cert, &believed).map_err(|why| {
                 format!(
-                    "{}: {why}; a node needs a valid certificate of --node-ca for the DNS name {NODE}, \
-                     with the uses serverAuth and clientAuth",
+                    "{}: {why}; a node needs a valid certificate that is signed by --node-ca, has \
+                     the DNS name {NODE}, and has the extended key usages serverAuth and \
+                     clientAuth",
                     chain.display()
                 )
             })?;
@@ -102,7 +109,9 @@ impl Proof {
 
 impl Papers {
     pub(super) fn of(keys: Keys) -> Result<Self, String> {
-        let wrong = |error: rcgen::Error| format!("the cluster's key: {error}");
+        let wrong = |error: rcgen::Error| {
+            format!("cannot derive certificates from the cluster key: {error}")
+        };
         let authorities = keys.authorities().map_err(wrong)?;
         let (certificate, key) = keys.inner().map_err(wrong)?;
         let inner = Shown::derived(move || Ok((certificate.clone(), key.clone_key())))?;
@@ -130,12 +139,12 @@ fn check(
     chain: &[CertificateDer<'_>],
     authorities: &str,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    let (own, between) = chain.split_first().ok_or("it holds no certificate")?;
+    let (own, between) = chain.split_first().ok_or("the file contains no certificate")?;
     let (roots, now) = (Arc::new(trusted(authorities)?), UnixTime::now());
     let callers = WebPkiServerVerifier::builder_with_provider(roots, provider()).build()?;
     callers.verify_server_cert(own, between, &ServerName::try_from(NODE)?, &[], now)?;
     if !names_a_node(own) {
-        return Err("a wildcard will not do".into());
+        return Err("wildcard certificates are not accepted".into());
     }
     judge(authorities)?.verify_client_cert(own, between, now)?;
     Ok(())

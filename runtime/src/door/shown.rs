@@ -57,7 +57,8 @@ impl Shown {
         sign: impl Fn() -> Result<Signed, rcgen::Error> + Send + Sync + 'static,
     ) -> Result<Arc<Self>, String> {
         let make = move || {
-            let (certificate, key) = sign().map_err(|error| format!("a certificate: {error}"))?;
+            let (certificate, key) =
+                sign().map_err(|error| format!("cannot sign a certificate: {error}"))?;
             CertifiedKey::from_der(vec![certificate], key, &provider()).map_err(|it| it.to_string())
         };
         Self::new(Box::new(make), DERIVED_KEPT)
@@ -74,10 +75,15 @@ impl Shown {
         let (first, last) = dates(current.pair.cert.first()?, judge).unwrap_or((0, u64::MAX));
         let now = UnixTime::now().as_secs();
         if now + WARNING.as_secs().min(last.saturating_sub(first) / 4) < last {
-            return current.stale.as_ref().map(|why| format!("is not renewed by its files: {why}"));
+            return current.stale.as_ref().map(|why| {
+                format!("could not be reloaded, so the previous one is still in use: {why}")
+            });
         }
-        let ends = if now > last { "has expired" } else { "expires" };
-        Some(format!("{ends} at {}: renew its files", Timestamp::from_seconds(last.cast_signed())))
+        let ends = if now > last { "expired" } else { "expires" };
+        Some(format!(
+            "{ends} at {}; replace its files with a renewed certificate and key",
+            Timestamp::from_seconds(last.cast_signed())
+        ))
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
@@ -113,8 +119,13 @@ pub(super) fn read_pair(chain: &Path, key: &Path) -> Result<CertifiedKey, String
     let own =
         PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{}: {error}", key.display()))?;
     // Whoever renews them writes one file after the other: a pair that does not fit is none yet.
-    CertifiedKey::from_der(all, own, &provider())
-        .map_err(|error| format!("{} and {} are no pair: {error}", chain.display(), key.display()))
+    CertifiedKey::from_der(all, own, &provider()).map_err(|error| {
+        format!(
+            "certificate {} and key {} are not a valid pair: {error}",
+            chain.display(),
+            key.display()
+        )
+    })
 }
 
 /// The first and the last second of a certificate. A judge looks at these before the issuer, and names

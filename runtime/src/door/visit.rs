@@ -33,15 +33,19 @@ impl Visit {
             check_namespace("namespace", said).map_err(|wrong| wrong_fields(&[wrong]))?;
             // Whoever pauses the cluster from inside a namespace may think that he pauses less.
             if matches!(needs, Needs::Everything(Role::Read | Role::Operate)) {
-                let hint = "leave it out, or say --namespace ''";
-                return Err(Fault::invalid("namespace", "this is about the whole cluster", hint));
+                let hint = "omit the namespace, or pass --namespace ''";
+                return Err(Fault::invalid(
+                    "namespace",
+                    "this request applies to the whole cluster, not to one namespace",
+                    hint,
+                ));
             }
         }
         if let Caller::Holder(holder) = &caller
             && let Some(own) = holder.pass.namespace()
         {
             if let Some(other) = namespace.filter(|said| **said != *own) {
-                return Err(outside(holder, &format!("not the namespace {other}")));
+                return Err(outside(holder, &format!("it cannot access namespace {other}")));
             }
             namespace = (!own.is_empty()).then(|| own.into());
         }

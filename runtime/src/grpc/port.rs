@@ -47,7 +47,7 @@ pub fn serve(socket: Socket, node: NodeHandle, calls: Arc<Calls>) -> BoxFuture<'
     // Boxed: so it is compiled here, beside the crate that awaits it and not in it.
     Box::pin(async move {
         if let Err(error) = accept(services(node, calls), socket).await {
-            tracing::error!(error = ?error, "gRPC ended");
+            tracing::error!(error = ?error, "the gRPC server failed");
         }
     })
 }
@@ -124,10 +124,10 @@ fn begin(server: Port, tasks: TaskServiceServer<TaskEdge>, calls: Arc<Calls>) ->
     let elsewhere = async move |request: Request| {
         let kind = request.headers().get(CONTENT_TYPE);
         if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
-            return tonic::Status::unimplemented("no such service").into_http();
+            return tonic::Status::unimplemented("unknown gRPC service").into_http();
         }
         let at = calls.other_port(|node| node.http).await;
-        let text = format!("this is a gRPC port; HTTP is at {at}\n");
+        let text = format!("this is the node's gRPC port; the HTTP API and web UI are at {at}\n");
         (StatusCode::MISDIRECTED_REQUEST, text).into_response()
     };
     let routes = tonic::service::Routes::from(axum::Router::new().fallback(elsewhere));

@@ -81,18 +81,30 @@ async fn listen(
             Ok(Some(message)) => message,
             Ok(None) => break,
             Err(status) => {
-                tracing::debug!(session = session.0, error = status.message(), "session broke");
+                tracing::debug!(
+                    session = session.0,
+                    error = status.message(),
+                    "worker session failed"
+                );
                 break;
             }
         };
         let mut frame = match codec::decode_worker_frame(message) {
             Ok((named, frame)) if belongs(session, greeted, named, &frame) => frame,
             Ok((named, _)) => {
-                tracing::warn!(session = session.0, ?named, "a frame of another session");
+                tracing::warn!(
+                    session = session.0,
+                    ?named,
+                    "closing a worker session: the worker sent a frame out of order or for another \
+                     session"
+                );
                 break;
             }
             Err(error) => {
-                tracing::warn!(session = session.0, %error, "a frame that cannot be read");
+                tracing::warn!(
+                    session = session.0, %error,
+                    "closing a worker session: cannot decode a frame from the worker"
+                );
                 break;
             }
         };
@@ -105,7 +117,7 @@ async fn listen(
         }
         if let (WorkerFrame::Hello(hello), Some(token)) = (&frame, &token) {
             // A worker calls itself what it likes: after a theft this tells whose it was.
-            tracing::info!(worker = &*hello.name, token = &**token, "a worker is let in");
+            tracing::info!(worker = &*hello.name, token = &**token, "worker authenticated");
         }
         if let (Some(tab), items @ 1..) = (&tab, effort(&frame)) {
             let _read = Weight::on(Some(tab), items * size_of::<Report>());
@@ -179,10 +191,16 @@ fn place(hello: &mut Hello, home: Option<&str>, pass: Option<&Pass>) -> Result<(
 /// Upholds P12.6: a worker serves what its token names. One that names no queue of its own serves those.
 fn confine(hello: &mut Hello, pass: &Pass) -> Result<(), String> {
     if let Some(kind) = hello.kinds.iter().find(|kind| !pass.starts(kind)) {
-        return Err(format!("its token does not name the type {kind}, which it serves"));
+        return Err(format!(
+            "the worker's access token does not allow task type {kind}; remove that handler, or \
+             use a token that allows the type"
+        ));
     }
     if let Some(queue) = hello.queues.iter().find(|queue| !pass.covers_queue(queue)) {
-        return Err(format!("its token does not name the queue {queue}, which it serves"));
+        return Err(format!(
+            "the worker's access token does not allow queue {queue}; remove that queue, or use a \
+             token that allows it"
+        ));
     }
     if hello.queues.is_empty() {
         hello.queues.clone_from(&pass.queues);

@@ -119,7 +119,7 @@ impl<S: Source> Reader<S> {
         );
         Box::pin(async move {
             let _until_its_caller_leaves = wanted;
-            told.await.map_err(|_| HistoryAway("its reader has ended".into()))?
+            told.await.map_err(|_| HistoryAway("the history reader has stopped".into()))?
         })
     }
 

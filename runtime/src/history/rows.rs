@@ -307,6 +307,9 @@ fn choice<T: Copy>(row: &dyn Columns, column: &str, words: &[(&'static str, T)])
 /// What this program did not write: a newer one did, or a person.
 fn odd(column: &str, found: &str) -> Error {
     Error::Decode(
-        format!("column {column} holds {found:?}, which this version does not know").into(),
+        format!(
+            "column {column} contains {found:?}, which this version of DTask does not recognize"
+        )
+        .into(),
     )
 }

@@ -74,12 +74,17 @@ impl Survivor {
     /// # Errors
     /// It cannot be read, is empty, or is a stranger's.
     pub async fn open(&mut self, cluster: ClusterId, epoch: u64) -> Result<Seen> {
-        let remedy = "name the one that the cluster wrote, or restore with --history none";
+        let remedy = "pass the history database that the original cluster used, or restore with \
+                      --history none";
         let claim = self.read().claim().await.map_err(|error| format!("{error}; {remedy}"))?;
-        let (found, its_epoch) = claim.ok_or_else(|| format!("it is empty; {remedy}"))?;
+        let (found, its_epoch) = claim.ok_or_else(|| format!("the database is empty; {remedy}"))?;
         if found != cluster && its_epoch != epoch {
             let (found, ours) = (cluster_text(found), cluster_text(cluster));
-            return Err(format!("it is of cluster {found}, the backup of {ours}; {remedy}").into());
+            return Err(format!(
+                "the database belongs to cluster {found}, but the backup is from cluster {ours}; \
+                 {remedy}"
+            )
+            .into());
         }
         let cursor = match &mut self.0 {
             Ends::Sqlite(_, writer) => writer.open(found).await?,
@@ -98,13 +103,15 @@ impl Survivor {
         let is_older = through < state.stored();
         let mut recall = Recall::begin(state, state::Survivor { epoch, through, token }, now)?;
         if self.highest("last", "dtask_gaps").await? > recall.after() {
-            let gap = "history has a gap after the backup (dtask_gaps): what ended in it runs again, and tokens \
-                 that were revoked in it are valid";
+            let gap = "the history database has a gap after the backup (see table dtask_gaps): \
+                       tasks that finished during the gap will run again, and access tokens \
+                       revoked during it are valid again";
             recall.doubt(gap.to_owned());
         }
         if is_older {
-            let doubt = "history is older than the backup: what ended since runs again, and tokens that \
-                 were revoked since are valid";
+            let doubt = "the history database is older than the backup: tasks that finished after \
+                         the backup will run again, and access tokens revoked after it are valid \
+                         again";
             recall.doubt(doubt.to_owned());
         }
         self.acts(&mut recall, then).await?;
@@ -174,7 +181,11 @@ impl Survivor {
             Ends::Sqlite(_, writer) => writer.execute(&sql)?,
             Ends::Postgres(_, writer) => writer.execute(sql).await?,
         };
-        if changed { Ok(()) } else { Err("the old cluster still writes to it: stop it".into()) }
+        if changed {
+            Ok(())
+        } else {
+            Err("the old cluster is still writing to this database; stop that cluster first".into())
+        }
     }
 
     /// Rows behind an id that are newer than the change `after`, and behind which id it goes on.

@@ -78,7 +78,9 @@ impl HistoryHandle {
         if self.orders.try_send(order).is_err() {
             // The node asks again when it hears nothing for long. So many wait only behind a change
             // of the tables that takes as long.
-            tracing::warn!("history takes long: the node asks again later");
+            tracing::warn!(
+                "the history writer is busy, possibly with a schema migration; the node will retry"
+            );
         }
     }
 }
@@ -118,7 +120,7 @@ fn give_way() {
     // Linux keeps a priority for each thread, and no process means the calling thread. One that
     // may not be lowered keeps its own: history is then as fast as the rest allows.
     if let Err(error) = rustix::process::setpriority_process(None, NICE) {
-        tracing::debug!(%error, "the history thread keeps its priority");
+        tracing::debug!(%error, "cannot lower the priority of the history thread");
     }
 }
 
@@ -175,7 +177,7 @@ impl<W: Writer> Tender<W> {
             match self.writer.open(cluster).await.and_then(Cursor::checked) {
                 Ok(cursor) => {
                     if self.opened.replace(cursor.epoch) != Some(cursor.epoch) {
-                        tracing::info!(cursor.epoch, cursor.through, "history is open");
+                        tracing::info!(cursor.epoch, cursor.through, "history database opened");
                     }
                     let ready =
                         Input::HistoryReady { epoch: cursor.epoch, through: cursor.through };
@@ -239,7 +241,12 @@ impl<W: Writer> Tender<W> {
     async fn sweep(&mut self) -> bool {
         let swept = self.writer.sweep(crate::api::when::now()).await;
         swept
-            .inspect_err(|error| tracing::warn!(%error, "old rows of history were not deleted"))
+            .inspect_err(|error| {
+                tracing::warn!(
+                    %error,
+                    "cannot delete expired rows from the history database; will retry"
+                )
+            })
             .unwrap_or(false)
     }
 
@@ -264,7 +271,10 @@ impl<W: Writer> Tender<W> {
     async fn complain(&mut self, error: &WriteError) {
         let text = error.to_string();
         if self.last_error.as_ref() != Some(&text) {
-            tracing::warn!(error = %text, "history is not written; accepted tasks run on");
+            tracing::warn!(
+                error = %text,
+                "history is not being written; accepted tasks keep running, and the node will retry"
+            );
             self.last_error = Some(text.clone());
         }
         self.opened = None;

@@ -23,7 +23,8 @@ impl Cursor {
         }
         let epoch = self.epoch;
         Err(WriteError::Away(format!(
-            "no node has written the epoch {epoch} in dtask_cursor: mend that row"
+            "table dtask_cursor contains the invalid epoch {epoch}, which DTask did not write; \
+             repair that row"
         )))
     }
 }
@@ -33,8 +34,8 @@ impl Cursor {
 pub enum WriteError {
     /// It belongs to another cluster; the operator's move.
     #[error(
-        "the history database belongs to cluster {found:016x}, this is cluster {ours:016x}: give \
-         this cluster a database of its own, or move that one away"
+        "the history database belongs to cluster {found:016x}, but this is cluster {ours:016x}; \
+         give this cluster its own database, or move the existing one out of the way"
     )]
     ForeignCluster {
         /// Whose it is.
@@ -45,7 +46,10 @@ pub enum WriteError {
         epoch: u64,
     },
     /// It is another database than the batch was made for: replaced, or restored.
-    #[error("the history database has epoch {found}, the batch was made for epoch {wanted}")]
+    #[error(
+        "the history database has epoch {found}, but the pending changes expect epoch {wanted}; \
+         the database was replaced or restored"
+    )]
     ForeignEpoch {
         /// The row's.
         found: u64,
@@ -53,7 +57,10 @@ pub enum WriteError {
         wanted: u64,
     },
     /// The cursor stands elsewhere: another leader wrote, or an older backup was restored.
-    #[error("the history cursor stands at change {found}, the batch follows change {after}")]
+    #[error(
+        "the history database is at change {found}, but this node expected change {after}; another \
+         leader wrote to it, or it was restored from an older backup"
+    )]
     Moved {
         /// The row's.
         found: u64,
@@ -61,7 +68,7 @@ pub enum WriteError {
         after: u64,
     },
     /// It cannot be reached, or refused a statement. Tried again.
-    #[error("the history database cannot be written: {0}")]
+    #[error("cannot write to the history database: {0}")]
     Away(String),
 }
 

@@ -1,4 +1,4 @@
-//! What a node counts and measures (docs/reference/task.md).
+//! What a node counts and measures (docs/reference/metrics.md).
 //!
 //! Outcomes, waiting and running times are taken from the rows that the leader hands to history:
 //! each attempt passes there exactly once as closed, whatever way it went. Where there is no database
@@ -270,43 +270,103 @@ impl Metrics {
     fn register(&self) {
         let mut guard = self.registry.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let r = &mut *guard;
-        r.register("build", "This program", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
+        r.register(
+            "build",
+            "Version of the DTask binary",
+            Info::new([("version", env!("CARGO_PKG_VERSION"))]),
+        );
         r.register("tasks_submitted", "Tasks accepted by this node", self.submitted.clone());
-        r.register("attempts", "Ended attempts", self.attempts.clone());
-        r.register("schedule_fires", "Fire times taken", self.fires.clone());
-        r.register("refused", "Refused calls", self.refused.clone());
+        r.register("attempts", "Finished attempts, by outcome", self.attempts.clone());
+        r.register(
+            "schedule_fires",
+            "Finished runs of schedules, including skipped ones, by result",
+            self.fires.clone(),
+        );
+        r.register("refused", "Rejected write requests, by error reason", self.refused.clone());
         let seconds = Unit::Seconds;
         let mut time = |name: &str, help: &str, histogram: &Histogram| {
             r.register_with_unit(name, help, seconds.clone(), histogram.clone());
         };
-        time("task_wait", "From due to opened, first attempts", &self.wait_seconds);
-        time("task_run", "From started to finished, every attempt", &self.run_seconds);
-        time("schedule_lateness", "From fire time to opened", &self.lateness_seconds);
-        time("raft_commit", "From a submit's arrival to its commit", &self.commit_seconds);
-        time("log_fsync", "From a record's writing to its durability", &self.fsync_seconds);
-        r.register("leases_expired", "Leases that ended unheard", self.leases_expired.clone());
-        r.register("results_fenced", "Stale reports refused", self.fenced.clone());
-        r.register("invariant_violations", "Must stay zero", self.violations.clone());
-        let help = "The wall clock, ahead of the voters' median";
+        time(
+            "task_wait",
+            "Time from when a run is due until its first attempt is assigned to a worker",
+            &self.wait_seconds,
+        );
+        time("task_run", "Time from the start of an attempt to its end", &self.run_seconds);
+        time(
+            "schedule_lateness",
+            "Time from a fire time until the run's first attempt is assigned to a worker",
+            &self.lateness_seconds,
+        );
+        time(
+            "raft_commit",
+            "Time from receiving a submit request until it is committed to the Raft log",
+            &self.commit_seconds,
+        );
+        time("log_fsync", "Time to write and fsync a Raft log record", &self.fsync_seconds);
+        r.register(
+            "leases_expired",
+            "Leases that expired because the worker did not renew them",
+            self.leases_expired.clone(),
+        );
+        r.register(
+            "results_fenced",
+            "Results rejected because their fencing token was stale",
+            self.fenced.clone(),
+        );
+        r.register(
+            "invariant_violations",
+            "Internal consistency violations; any value above 0 needs investigation",
+            self.violations.clone(),
+        );
+        let help = "Offset of this node's clock from the voters' median; positive means ahead";
         r.register_with_unit("clock_offset", help, seconds.clone(), self.clock_offset.clone());
-        let help = "For how long a change has waited to be stored";
+        let help = "Age of the history backlog (changes not yet written to the database)";
         r.register_with_unit("history_lag", help, seconds.clone(), self.history_age.clone());
-        let help = "For how long the oldest run waits for a worker";
+        let help = "Time that the oldest queued run has waited for a worker, by queue";
         r.register_with_unit("queue_oldest_age", help, seconds.clone(), self.queue_oldest.clone());
-        let (help, successes) = ("When a schedule last succeeded", self.successes.clone());
+        let (help, successes) = (
+            "Unix time of a schedule's last success, or of its creation if none",
+            self.successes.clone(),
+        );
         r.register_with_unit("schedule_last_success_timestamp", help, seconds, successes);
-        let help = "1: the state is not the majority's, the node serves nothing";
+        let help = "1 if this node stopped serving because its state differs from the majority's";
         r.register("state_diverged", help, self.diverged.clone());
         let bytes = Unit::Bytes;
-        r.register_with_unit("snapshot", "The newest snapshot", bytes, self.snapshot_bytes.clone());
-        r.register("raft_term", "The term", self.term.clone());
-        r.register("raft_is_leader", "1 on the leader", self.is_leader.clone());
-        r.register("raft_applied_index", "The applied index", self.applied_index.clone());
-        r.register("history_lag_changes", "Changes not stored yet", self.history_lag.clone());
-        r.register("live_tasks", "Tasks in memory", self.live_tasks.clone());
-        r.register("worker_slots", "Slots of connected workers", self.worker_slots.clone());
-        r.register("queue_depth", "Runs that wait for a worker", self.queue_depth.clone());
-        r.register("runs_waiting", "The same, by why they wait", self.waiting.clone());
+        r.register_with_unit(
+            "snapshot",
+            "Size of the latest snapshot",
+            bytes,
+            self.snapshot_bytes.clone(),
+        );
+        r.register("raft_term", "Current Raft term", self.term.clone());
+        r.register(
+            "raft_is_leader",
+            "1 if this node is the Raft leader, otherwise 0",
+            self.is_leader.clone(),
+        );
+        r.register(
+            "raft_applied_index",
+            "Index of the last Raft log entry that this node applied",
+            self.applied_index.clone(),
+        );
+        r.register(
+            "history_lag_changes",
+            "Changes not yet written to the history database",
+            self.history_lag.clone(),
+        );
+        r.register("live_tasks", "Tasks held in memory", self.live_tasks.clone());
+        r.register(
+            "worker_slots",
+            "Slots of connected workers, by state (taken or free)",
+            self.worker_slots.clone(),
+        );
+        r.register("queue_depth", "Runs waiting for a worker, by queue", self.queue_depth.clone());
+        r.register(
+            "runs_waiting",
+            "Runs waiting for a worker or a concurrency key, by wait reason",
+            self.waiting.clone(),
+        );
     }
 }
 

@@ -156,7 +156,7 @@ impl Peers {
         tokio::spawn(async move {
             let result = transfer(&addresses, head, index, term, file).await;
             if let Err(error) = &result {
-                tracing::warn!(to = to.0, index, %error, "a snapshot did not arrive");
+                tracing::warn!(to = to.0, index, %error, "cannot send a snapshot to a peer");
             }
             node.tell(Input::SnapshotSent { to, delivered: result.is_ok() }).await
         });
@@ -215,7 +215,7 @@ async fn run_lane(
         let result = match net::connect(&address).await {
             Ok(channel) => {
                 if std::mem::take(&mut broken) {
-                    tracing::info!(peer = to.0, %address, ?lane, "stream open again");
+                    tracing::info!(peer = to.0, %address, ?lane, "reconnected to peer");
                 }
                 let about = (&*status, &*place);
                 tokio::select! {
@@ -234,7 +234,7 @@ async fn run_lane(
         };
         if !broken && began.elapsed() > SETTLED {
             broken = true;
-            tracing::info!(peer = to.0, %address, ?lane, error, "stream broken");
+            tracing::info!(peer = to.0, %address, ?lane, error, "lost connection to peer");
         }
         if lane == Lane::Vote {
             status.troubles().meet(&format!("{place}{error}"));
@@ -290,12 +290,13 @@ fn why_stranger(to: NodeId, found: &v1::Cluster, own: &ClusterView) -> Option<St
         // Of two nodes with one id both may ask: neither is told that the other one is wrong.
         let is_gone = !found.nodes.is_empty() && found.nodes.iter().all(|node| node.id != to.0);
         return Some(match home(who, own) {
-            _ if is_gone => format!("node {who} answers there, and knows no node {to}"),
-            "" => format!("node {who} answers there"),
-            home => format!(
-                "node {who} answers there, and its place is {home}: each node needs an --id of \
-                 its own"
-            ),
+            _ if is_gone => {
+                format!("found node {who} instead, whose cluster has no node {to}")
+            }
+            "" => format!("found node {who} instead"),
+            home => {
+                format!("found node {who}, which should be at {home}; give each node a unique --id")
+            }
         });
     }
     if found.cluster_id.is_empty() {
@@ -304,14 +305,15 @@ fn why_stranger(to: NodeId, found: &v1::Cluster, own: &ClusterView) -> Option<St
     if let Some(cluster) = own.cluster {
         // One that joined is not known to all yet: that they are of one cluster is enough.
         let (cluster, found) = (format!("{:016x}", cluster.0), &found.cluster_id);
-        return (cluster != *found)
-            .then(|| format!("a node of cluster {found} answers there, this one is of {cluster}"));
+        return (cluster != *found).then(|| {
+            format!("found a node of cluster {found}, but this node is in cluster {cluster}")
+        });
     }
     if found.nodes.iter().all(|node| node.id != own.node.0) {
         // It has no way to this node, and so cannot say it itself.
         let nodes: Vec<String> = found.nodes.iter().map(|node| node.id.to_string()).collect();
         return Some(format!(
-            "its cluster has the nodes {}, and node {} is not one of them",
+            "that node's cluster has the members {} and does not include node {}",
             nodes.join(", "),
             own.node
         ));
@@ -327,8 +329,8 @@ fn namesake(found: &v1::Cluster, own: &ClusterView) -> Option<String> {
     (!there.is_empty() && there != here).then(|| {
         let id = own.node;
         format!(
-            "its cluster has node {id} at {there}, and this node {id} is at {here}: each needs an \
-             --id of its own"
+            "that node's cluster already has node {id} at {there}, but this node, at {here}, also \
+             has id {id}; give each node a unique --id"
         )
     })
 }
@@ -381,7 +383,7 @@ async fn is_at(node: NodeId, channel: Channel) -> Result<Channel, Status> {
     let mut there = ClusterServiceClient::new(channel.clone());
     match there.get_cluster(v1::GetClusterRequest {}).await?.into_inner().node_id {
         id if id == node.0 => Ok(channel),
-        other => Err(Status::unavailable(format!("node {other} answers there"))),
+        other => Err(Status::unavailable(format!("found node {other} at the peer's address"))),
     }
 }
 
@@ -393,7 +395,7 @@ async fn transfer(
     term: u64,
     mut file: Box<dyn SnapshotRead>,
 ) -> Result<(), Status> {
-    let mut channel = Err(Status::unavailable("nobody says where it is"));
+    let mut channel = Err(Status::unavailable("the peer's address is unknown"));
     for address in addresses.list() {
         channel = match net::connect(&address).await {
             Ok(channel) => is_at(head.to, channel).await,
@@ -429,7 +431,7 @@ async fn transfer(
     let both = async { tokio::try_join!(reader, async { call.await.map(drop) }) };
     match tokio::time::timeout(TRANSFER_MAX, both).await {
         Ok(result) => result.map(drop),
-        Err(_) => Err(Status::deadline_exceeded("the receiver did not take it in time")),
+        Err(_) => Err(Status::deadline_exceeded("the snapshot transfer timed out")),
     }
 }
 
@@ -438,7 +440,8 @@ pub(super) type Read = (Box<dyn SnapshotRead>, bytes::Bytes);
 
 pub(super) async fn read_piece(file: Box<dyn SnapshotRead>) -> Result<Read, Status> {
     let (file, piece) = off_the_loop(file).await?;
-    Ok((file, piece.map_err(|error| Status::internal(format!("snapshot file: {error}")))?))
+    let failed = |error| Status::internal(format!("cannot read the snapshot file: {error}"));
+    Ok((file, piece.map_err(failed)?))
 }
 
 /// What reading one piece gave.
@@ -486,12 +489,12 @@ mod tests {
         let why = why_stranger(NodeId(4), &them, &own(5, Some(8)));
         assert!(why.is_some_and(|why| why.contains("a node of cluster")));
         let why = why_stranger(NodeId(4), &them, &own(5, None));
-        assert!(why.is_some_and(|why| why.contains("has the nodes 1, 4")));
+        assert!(why.is_some_and(|why| why.contains("has the members 1, 4")));
     }
 
     #[test]
     fn another_node_in_its_place_is_one() {
         let why = why_stranger(NodeId(3), &found(4, &[1, 4]), &own(1, Some(7)));
-        assert_eq!(why.as_deref(), Some("node 4 answers there, and knows no node 3"));
+        assert_eq!(why.as_deref(), Some("found node 4 instead, whose cluster has no node 3"));
     }
 }

@@ -85,13 +85,13 @@ impl NodeStatus {
                 self.leads.store(true, Ordering::Relaxed);
                 self.leader.store(node, Ordering::Relaxed);
                 self.term.store(*term, Ordering::Relaxed);
-                tracing::info!(node, term, "this node leads");
+                tracing::info!(node, term, "became leader");
             }
             Note::Following { term, leader } => {
                 self.leads.store(false, Ordering::Relaxed);
                 self.leader.store(leader.map_or(0, |id| id.0), Ordering::Relaxed);
                 self.term.store(*term, Ordering::Relaxed);
-                tracing::info!(node, term, leader = leader.map(|id| id.0), "this node follows");
+                tracing::info!(node, term, leader = leader.map(|id| id.0), "became follower");
             }
             Note::Formed { cluster } => {
                 tracing::info!(
@@ -104,15 +104,23 @@ impl NodeStatus {
             Note::LeaseExpired { token, task, worker } => {
                 self.metrics.lease_expired();
                 let token = token.0;
-                tracing::warn!(node, %task, %worker, token, "a lease ended: its worker is silent");
+                tracing::warn!(
+                    node, %task, %worker, token,
+                    "lease expired because the worker did not renew it; check that the worker is \
+                     running and can reach the leader"
+                );
             }
             Note::Failed { task, run, attempts, why, untold } => {
                 let (run, untold) = (run.0, (*untold > 0).then_some(*untold));
-                tracing::info!(node, %task, run, attempts, why = &**why, untold, "a task failed");
+                tracing::info!(node, %task, run, attempts, why = &**why, untold, "task failed");
             }
             Note::Fenced { token } => {
                 self.metrics.fenced();
-                tracing::debug!(node, token = token.0, "a stale report was refused");
+                tracing::debug!(
+                    node,
+                    token = token.0,
+                    "rejected a result with a stale fencing token"
+                );
             }
             Note::SnapshotTaken { index } => tracing::info!(node, index, "snapshot taken"),
             Note::SnapshotInstalled { index } => tracing::info!(node, index, "snapshot installed"),
@@ -122,7 +130,7 @@ impl NodeStatus {
             }
             Note::HandsOn { to, why } => {
                 let why = why.reason();
-                tracing::warn!(node, to = to.0, why, "this node hands leadership on");
+                tracing::warn!(node, to = to.0, why, "transferring leadership to another node");
             }
             Note::HistoryRefused { text } => tracing::error!(node, "{text}"),
             Note::Warning { text } => self.troubles.tell(text),

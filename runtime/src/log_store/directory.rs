@@ -42,7 +42,7 @@ impl Directory {
         let failed = |doing| move |source| DiskError { doing, path: path.to_owned(), source };
         // Payloads are in it.
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-        made.map_err(failed("cannot make"))?;
+        made.map_err(failed("cannot create"))?;
         let lock = fs::OpenOptions::new()
             .create(true)
             .truncate(false)
@@ -210,7 +210,7 @@ fn preallocate(path: &Path, len: u64) -> io::Result<fs::File> {
 fn sync(file: &fs::File) -> io::Result<()> {
     file.sync_data()?;
     match file.metadata()?.nlink() {
-        0 => Err(io::Error::other("the file was deleted while this node wrote to it")),
+        0 => Err(io::Error::other("the file was deleted while this node was writing to it")),
         _ => Ok(()),
     }
 }

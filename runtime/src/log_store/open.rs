@@ -59,20 +59,24 @@ pub struct OpenedLog {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process has it open.
-    #[error("the data directory {} is in use by another dtask process: stop that one, or give --data another directory", .0.display())]
+    #[error("the data directory {} is in use by another DTask process; stop that process, or pass \
+             another directory to --data", .0.display())]
     InUse(PathBuf),
     /// It is not empty.
-    #[error("{} belongs to a node: name an empty directory", .0.display())]
+    #[error("{} already contains a node's data; use an empty directory", .0.display())]
     Taken(PathBuf),
     /// It holds a part of a backup.
-    #[error("a restore into {} was broken off: run `dtask cluster restore` again; after a `recover`, with the backup that it left there", .0.display())]
+    #[error("a restore into {} was interrupted; run `dtask cluster restore` again. If `dtask \
+             cluster recover` was interrupted, restore the backup before-recovery.dtask that it \
+             left in that directory", .0.display())]
     HalfRestored(PathBuf),
     /// The disk failed, or is full.
     #[error("{0}")]
     Disk(String),
     /// The directory is not this process's to use.
     #[error(
-        "{0}: give the directory to the user that runs this process, or name another by --data"
+        "{0}; make the user that runs this process the owner of the directory, or pass another \
+         directory to --data"
     )]
     Denied(String),
     /// The log cannot be continued.
@@ -180,7 +184,9 @@ fn find_or_make(path: &Path, options: &Options) -> Result<(Directory, Found), Op
     directory.perform(Writer::create(Identity { group, node, incarnation }, bytes))?;
     match find(&mut directory, path, options)? {
         Some(found) => Ok((directory, found)),
-        None => Err(OpenError::Disk("a log that was just made is not there".into())),
+        None => Err(OpenError::Disk(
+            "the Raft log is missing immediately after it was created; check the disk".into(),
+        )),
     }
 }
 

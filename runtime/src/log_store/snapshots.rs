@@ -108,7 +108,7 @@ pub(super) fn put(
 fn finish(path: &Path, growing: Option<Growing>, index: u64) -> Result<bool, DiskError> {
     let temp = path.join(File::SnapshotTemp(index).name());
     let place = path.join(File::Snapshot(index).name());
-    let failed = |error| DiskError::new("cannot put in place", &place, error);
+    let failed = |error| DiskError::new("cannot finish writing", &place, error);
     let Some(growing) = growing else { return Ok(false) };
     growing.file.sync_all().map_err(failed)?;
     fs::rename(&temp, &place).map_err(failed)?;

@@ -33,7 +33,7 @@ impl Durable {
 
     /// Upholds S26: after a failed write or fsync nothing is acknowledged again in this life.
     pub(super) fn fail(&self, error: &DiskError) {
-        tracing::error!("{error}; the node stops");
+        tracing::error!("{error}; stopping the node");
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }

@@ -165,10 +165,15 @@ impl Call {
     /// A message of so many bytes begins.
     fn expect(&self, bytes: usize) -> Result<(), Status> {
         if matches!(self.kind, Kind::Plain | Kind::Stream) && bytes > PLAIN_REQUEST_BYTES_MAX {
-            let detail = format!("it has {bytes} bytes, at most {PLAIN_REQUEST_BYTES_MAX}");
-            return Err(
-                Fault::invalid("request", detail, "this call takes no payload").into_status()
+            let detail = format!(
+                "the request has {bytes} bytes, but the limit is {PLAIN_REQUEST_BYTES_MAX}"
             );
+            return Err(Fault::invalid(
+                "request",
+                detail,
+                "send a smaller request; this method does not accept a payload",
+            )
+            .into_status());
         }
         // What is longer than any is refused where it is read.
         let Some(tab) = self.tab.as_ref().filter(|_| bytes <= MESSAGE_BYTES_MAX) else {
@@ -193,7 +198,11 @@ impl Call {
 
     fn refuse(&self, crowded: Crowded) -> Crowded {
         if let Some(token) = self.visit.caller.name().filter(|_| self.guest.room.may_tell()) {
-            tracing::warn!(token, ?crowded, "a call finds no room");
+            tracing::warn!(
+                token,
+                ?crowded,
+                "request rejected: a node limit or an access token's quota was reached"
+            );
         }
         *self.refused.get_or_init(|| crowded)
     }

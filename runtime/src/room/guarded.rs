@@ -53,7 +53,7 @@ pub async fn accept(listener: &TcpListener, room: &Arc<Room>) -> Guarded {
             // The caller has left before it was let in.
             Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
             Err(error) => {
-                tracing::warn!(%error, "no connection can be taken");
+                tracing::warn!(%error, "cannot accept a connection; retrying");
                 tokio::time::sleep(RETRY).await;
             }
         }
@@ -71,7 +71,7 @@ pub async fn accept_admin(listener: &UnixListener, room: &Arc<Room>) -> Line {
                 return Line::Admin(stream, guest);
             }
             Ok(_) if room.may_tell() => {
-                tracing::warn!("another user is turned away at the admin socket")
+                tracing::warn!("rejected a connection to the admin socket from another user")
             }
             Ok(_) => {}
             Err(_) => tokio::time::sleep(RETRY).await,
@@ -106,7 +106,7 @@ const GO_AWAY: &[u8] = b"\0\0\x08\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0c";
 const UNENCRYPTED_BYTES_MAX: u64 = 128 << 10;
 const GO_BY_HTTPS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
-    this node speaks https alone\n";
+    this node requires TLS; use https://\n";
 
 /// Greets whoever has connected as the node's door does; `None` when they do not come to terms.
 pub async fn greet(connection: Guarded) -> Option<Line> {
@@ -116,7 +116,7 @@ pub async fn greet(connection: Guarded) -> Option<Line> {
         let first = poll_fn(|context| connection.poll_first(context)).await?;
         if first != TLS {
             send_away(connection).await?;
-            return Err(io::Error::new(ErrorKind::InvalidData, "it does not encrypt"));
+            return Err(io::Error::new(ErrorKind::InvalidData, "the client does not use TLS"));
         }
         locks.open(connection).await
     };
@@ -128,7 +128,7 @@ pub async fn greet(connection: Guarded) -> Option<Line> {
             Some(Line::Encrypted(Box::new(stream)))
         }
         Ok(Err(error)) => {
-            tracing::debug!(%error, "a caller was not let in");
+            tracing::debug!(%error, "TLS handshake failed");
             None
         }
         Err(_) => None,

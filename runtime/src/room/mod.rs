@@ -245,7 +245,8 @@ impl Room {
             Some((_, guest)) => guest.leave(),
             None => tracing::warn!(
                 connections = self.connections_max,
-                "every connection is at work; give the process more open files (LimitNOFILE)"
+                "connection limit reached and no connection is idle; raise the open file limit \
+                 (LimitNOFILE)"
             ),
         }
         true
@@ -356,14 +357,14 @@ impl Guest {
         });
         let mut visit = visit.inspect_err(|fault| {
             if self.room.may_tell() {
-                tracing::warn!(%method, path, why = fault.0.detail, "a call is turned away");
+                tracing::warn!(%method, path, why = fault.0.detail, "request denied");
             }
         })?;
         visit.tab = self.tab(&visit.caller);
         let caller = &visit.caller;
         let grave = matches!(needs, Needs::Everything(Role::Operate | Role::Admin));
         if let Some(actor) = caller.name().filter(|_| grave && !passed_on) {
-            tracing::info!(actor, %method, path, "a call about the whole cluster is let in");
+            tracing::info!(actor, %method, path, "cluster-wide request authorized");
         }
         if matches!(caller, Caller::Holder(_)) && !passed_on {
             let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -384,26 +385,27 @@ impl From<Crowded> for Fault {
     fn from(crowded: Crowded) -> Self {
         let detail = match crowded {
             Crowded::Connections(count) => format!(
-                "{count} connections have calls under way, which is all that this node takes from \
-                 callers; nothing was done: try again, or ask another node"
+                "this node has reached its limit of {count} client connections with requests in \
+                 progress; nothing was done. Retry later, or use another node"
             ),
             Crowded::Share => format!(
-                "the requests of this token that are under way weigh {} MiB, which is its share; nothing \
-                 was done: try again",
+                "this access token has reached its quota of {} MiB for requests in progress; \
+                 nothing was done. Retry later",
                 SHARE_BYTES_MAX >> 20
             ),
             Crowded::Held => format!(
-                "the calls of this token, and answers that it has not read, hold nearly {} MiB, which \
-                 is its share; nothing was done: try again, or give each program a token of its own",
+                "requests in progress and unread responses use nearly all of this access token's \
+                 {} MiB memory quota; nothing was done. Retry later, or give each client its own \
+                 token",
                 TOKEN_HELD_BYTES_MAX >> 20
             ),
             Crowded::Streams(count) => format!(
-                "this token follows {count} logs and events at this node, which is its share; ask \
-                 another node, or give each program a token of its own"
+                "this access token has reached its quota of {count} log and event streams on this \
+                 node; use another node, or give each client its own token"
             ),
             Crowded::Bytes => format!(
-                "the requests under way weigh {} MiB, which is all that this node holds; nothing was \
-                 done: try again",
+                "this node has reached its limit of {} MiB for requests in progress; nothing was \
+                 done. Retry later",
                 REQUESTS_BYTES_MAX >> 20
             ),
         };

@@ -69,8 +69,8 @@ impl Room {
             if self.may_tell() {
                 tracing::warn!(
                     token = &*token,
-                    "a token holds more than its share of memory, by calls that do not end or answers \
-                     that are not read: its heaviest connections are ended"
+                    "an access token exceeded its memory quota with unfinished requests or unread \
+                     responses; closing its largest connections"
                 );
             }
         }

@@ -13,15 +13,15 @@ pub(super) fn prepare(dir: &Path, nodes: u32, fresh: bool) -> Result<bool, Serve
     let mark = dir.join(MARK);
     let known = mark.exists();
     if fresh && known {
-        fs::remove_dir_all(dir).map_err(|error| cannot("empty", dir, &error))?;
+        fs::remove_dir_all(dir).map_err(|error| cannot("remove", dir, &error))?;
     } else if known {
         let stored = stored_nodes(&mark)?;
         if stored != nodes {
             return Err(ServeError::Option {
                 option: "--nodes",
                 detail: format!(
-                    "{} holds a cluster of {stored} and cannot become one of {nodes}: say \
-                     --nodes {stored}, name another --dir, or throw it away by --fresh",
+                    "{} contains a {stored}-node cluster, which cannot be resized to {nodes}; pass \
+                     --nodes {stored}, use another --dir, or delete its data with --fresh",
                     dir.display()
                 ),
             });
@@ -31,12 +31,12 @@ pub(super) fn prepare(dir: &Path, nodes: u32, fresh: bool) -> Result<bool, Serve
         return Err(ServeError::Option {
             option: "--dir",
             detail: format!(
-                "{} holds something that `dtask dev` did not make; name an empty or new directory",
+                "{} contains files that `dtask dev` did not create; use an empty or new directory",
                 dir.display()
             ),
         });
     }
-    fs::create_dir_all(dir).map_err(|error| cannot("make", dir, &error))?;
+    fs::create_dir_all(dir).map_err(|error| cannot("create", dir, &error))?;
     let text = serde_json::json!({ "nodes": nodes }).to_string();
     fs::write(&mark, text).map_err(|error| cannot("write to", dir, &error))?;
     Ok(true)
@@ -44,13 +44,16 @@ pub(super) fn prepare(dir: &Path, nodes: u32, fresh: bool) -> Result<bool, Serve
 
 fn stored_nodes(mark: &Path) -> Result<u32, ServeError> {
     let broken = |detail: String| {
-        ServeError::Data(format!("{}: {detail}; --fresh throws the directory away", mark.display()))
+        ServeError::Data(format!(
+            "{}: {detail}; pass --fresh to delete the directory and start over",
+            mark.display()
+        ))
     };
     let text = fs::read_to_string(mark).map_err(|error| broken(error.to_string()))?;
     let value: serde_json::Value =
         serde_json::from_str(&text).map_err(|error| broken(error.to_string()))?;
     let nodes = value["nodes"].as_u64().and_then(|nodes| u32::try_from(nodes).ok());
-    nodes.ok_or_else(|| broken("it names no number of nodes".to_owned()))
+    nodes.ok_or_else(|| broken("the number of nodes is missing or invalid".to_owned()))
 }
 
 fn cannot(what: &str, dir: &Path, error: &std::io::Error) -> ServeError {

@@ -80,7 +80,8 @@ const DRAIN: Duration = Duration::from_secs(3);
 pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
     let new = directory::prepare(&config.dir, config.nodes, config.fresh)?;
     if config.clock.is_some() && (!new || config.nodes > 1) {
-        let remedy = "--clock needs one node and a new directory: add --fresh, leave out --nodes";
+        let remedy =
+            "--clock requires a single node and a new directory; pass --fresh and omit --nodes";
         return Err(ServeError::Data(remedy.to_owned()));
     }
     let (mut nodes, calendar) = start_nodes(&config)?;
@@ -103,13 +104,13 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
             () = &mut life => None,
         }
     };
-    say("\nstopping: attempts that run get 3 seconds; Ctrl-C again kills");
+    say("\nStopping. Running attempts have 3 seconds to finish; press Ctrl-C again to exit now.");
     stop.send_replace(true);
     while workers.join_next().await.is_some() {}
     stop_nodes(nodes).await?;
     match ended {
         None => Ok(()),
-        Some(at) => Err(ServeError::Halted(format!("node {} ended by itself", at + 1))),
+        Some(at) => Err(ServeError::Halted(format!("node {} stopped unexpectedly", at + 1))),
     }
 }
 
@@ -174,7 +175,7 @@ fn start_workers(
         let handlers = match guarded_handlers(config) {
             Ok(handlers) => handlers,
             Err(error) => {
-                tracing::error!(%error, "the workers have no exec");
+                tracing::error!(%error, "cannot start the workers: handler setup failed");
                 return workers;
             }
         };
@@ -196,7 +197,7 @@ fn start_workers(
                 let _or_dropped = stopping.wait_for(|stop| *stop).await;
             });
             if let Err(error) = life.await {
-                tracing::error!(number, %error, "a worker ended");
+                tracing::error!(number, %error, "a worker stopped unexpectedly");
             }
         });
     }
@@ -239,10 +240,10 @@ fn say_where(config: &DevConfig, nodes: &[Running]) {
     let count =
         |number: u32, word: &str| format!("{number} {word}{}", if number == 1 { "" } else { "s" });
     if let Some(node) = nodes.first() {
-        say(&format!("The web page is at http://{}", node.http));
+        say(&format!("Web UI: http://{}", node.http));
     }
     say(&format!(
-        "DTask runs {} and {} in {}",
+        "DTask is running {} and {}, with data in {}",
         count(config.nodes, "scheduler node"),
         count(config.workers, "worker"),
         config.dir.display()
@@ -256,7 +257,7 @@ fn say_where(config: &DevConfig, nodes: &[Running]) {
     ] {
         let Some(got) = got.map(|address| address.to_string()) else { continue };
         if wished.movable && wished.address != got {
-            say(&format!("  {} was taken: {word} is at {got}", wished.address));
+            say(&format!("  {} is in use, so {word} is listening on {got}", wished.address));
         }
     }
     say(&format!("  history  {}", config.dir.join("history.db").display()));
@@ -270,9 +271,10 @@ fn commands(config: &DevConfig, servers: &[String]) -> String {
         all => format!(" --server {}", all.join(",")),
     };
     format!(
-        "\nTry, in another terminal:\n  {program} run{server} -- echo hello\n  \
+        "\nTry these in another terminal:\n  {program} run{server} -- echo hello\n  \
          {program} submit{server} --every 10s --id tick -- date\n  \
-         {program} task list{server}\nCtrl-C stops; starting again goes on where it was.\n"
+         {program} task list{server}\n\
+         Press Ctrl-C to stop. Your tasks are kept for the next start.\n"
     )
 }
 

@@ -39,7 +39,7 @@ fn first(option: &'static str, address: &str) -> Result<SocketAddr, ServeError> 
     let found = address.to_socket_addrs().map(|mut found| found.next());
     found.ok().flatten().ok_or_else(|| ServeError::Option {
         option,
-        detail: format!("{address} is not an address; write HOST:PORT"),
+        detail: format!("invalid address {address}; use HOST:PORT"),
     })
 }
 

@@ -21,9 +21,12 @@ pub(super) async fn greet(servers: &[String], runs: bool) -> String {
     match tokio::time::timeout(PATIENCE, submit(server, runs)).await {
         Ok(Ok(Some(output))) => {
             let millis = began.elapsed().as_millis();
-            format!("\nwelcome task: succeeded after {millis} ms, and said:\n  {}", output.trim())
+            format!(
+                "\nwelcome task: succeeded in {millis} ms with this output:\n  {}",
+                output.trim()
+            )
         }
-        Ok(Ok(None)) => "\nwelcome task: submitted; it waits for a worker".to_owned(),
+        Ok(Ok(None)) => "\nwelcome task: submitted and waiting for a worker".to_owned(),
         Ok(Err(status)) => format!("\nwelcome task: {}", status.message()),
         Err(_) => format!("\nwelcome task: no result within {} s", PATIENCE.as_secs()),
     }
@@ -64,7 +67,7 @@ async fn result(client: &mut TaskServiceClient<Channel>) -> Result<String, Statu
                     break;
                 }
                 let reason = task.last_run.map_or_else(String::new, |run| run.reason);
-                return Err(Status::unknown(format!("it did not succeed: {reason}")));
+                return Err(Status::unknown(format!("did not succeed: {reason}")));
             }
             Ok(v1::WaitTaskResponse { .. }) => {}
             Err(status) => {

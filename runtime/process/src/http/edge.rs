@@ -53,17 +53,17 @@ pub(super) fn answer_with(
 ) -> Answer {
     let short = door::namespace().map(|_| shortened(message.clone()));
     let body = serde_json::to_vec(short.as_ref().unwrap_or(message))
-        .map_err(|error| Fault::internal(format!("the answer cannot be written: {error}")))?;
+        .map_err(|error| Fault::internal(format!("cannot serialize the response: {error}")))?;
     Ok((status, [(CONTENT_TYPE, "application/json")], body).into_response())
 }
 
 pub(super) async fn no_such_path(uri: Uri) -> Problem {
-    let detail = format!("there is nothing at {}", uri.path());
+    let detail = format!("no route matches {}", uri.path());
     Problem(Fault::new(Code::NotFound, Reason::NotFound, detail))
 }
 
 pub(super) async fn no_such_method(method: Method, uri: Uri) -> Response {
-    let detail = format!("{} does not take {method}", uri.path());
+    let detail = format!("{} does not support the {method} method", uri.path());
     let problem = Problem(Fault::new(Code::Unimplemented, Reason::MethodNotAllowed, detail));
     let mut response = problem.into_response();
     *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
@@ -74,8 +74,12 @@ pub(super) async fn no_such_method(method: Method, uri: Uri) -> Response {
 fn check_condition(request: &Request) -> Result<(), Fault> {
     let heeded = [Method::GET, Method::HEAD, Method::PUT, Method::PATCH];
     if request.headers().contains_key(IF_MATCH) && !heeded.contains(request.method()) {
-        let hint = "leave it out; PATCH and PUT heed it";
-        return Err(Fault::invalid("If-Match", "this call knows no conditions", hint));
+        let hint = "remove the header; the only writes that support it are PATCH and PUT";
+        return Err(Fault::invalid(
+            "If-Match",
+            "this route does not support conditional requests",
+            hint,
+        ));
     }
     Ok(())
 }
@@ -132,7 +136,7 @@ async fn misdirected(surface: &Surface) -> Response {
     Fault::new(
         Code::FailedPrecondition,
         Reason::WrongPort,
-        format!("this is an HTTP port; gRPC is at {at}"),
+        format!("this is the node's HTTP port; its gRPC address is {at}"),
     )
     .into_status()
     .into_http()

@@ -42,9 +42,11 @@ pub(super) async fn text(body: Body, wanted: Wanted) -> Result<Vec<u8>, Fault> {
     let body = bytes(body, wanted).await?;
     match body.trim_ascii_start().first() {
         None => Ok(b"{}".to_vec()),
-        Some(b'[') => {
-            Err(Fault::invalid("body", "a list where an object belongs", wanted.for_a_list))
-        }
+        Some(b'[') => Err(Fault::invalid(
+            "body",
+            "expected a JSON object, but found an array",
+            wanted.for_a_list,
+        )),
         Some(_) => Ok(body),
     }
 }
@@ -53,11 +55,11 @@ async fn bytes(body: Body, wanted: Wanted) -> Result<Vec<u8>, Fault> {
     let (mut pieces, mut whole) = (body.into_data_stream(), Vec::new());
     while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(|error| {
-            let detail = format!("the body did not arrive whole: {}", cause(&error));
+            let detail = format!("cannot read the complete request body: {}", cause(&error));
             Fault::new(Code::InvalidArgument, Reason::JsonInvalid, detail)
         })?;
         if whole.len() + piece.len() > wanted.max {
-            let detail = format!("the body has more than {} bytes", wanted.max);
+            let detail = format!("the request body exceeds the limit of {} bytes", wanted.max);
             return Err(Fault::new(Code::InvalidArgument, wanted.too_large, detail));
         }
         whole.extend_from_slice(&piece);
@@ -88,8 +90,8 @@ pub(super) fn of_path(field: &str, said: &mut String, word: String) -> Result<()
         *said = word;
         return Ok(());
     }
-    let detail = format!("the path names {word:?}, and the body {said:?}");
-    Err(Fault::invalid(field, detail, "leave it out of the body"))
+    let detail = format!("the URL path has {word:?}, but the body has {said:?}");
+    Err(Fault::invalid(field, detail, "omit this field from the body"))
 }
 
 /// What `If-Match` names: a task's `ETag`, as it came. `*` is any.
@@ -117,8 +119,8 @@ pub(super) fn if_match(headers: &HeaderMap) -> Result<Tag, Fault> {
     match (incarnation, revision.parse()) {
         (Ok(incarnation), Ok(revision)) => Ok(Tag { incarnation, revision: Some(revision) }),
         (Err(_), _) | (_, Err(_)) => {
-            let hint = "send the ETag of the task's last answer, such as \"17.3\"";
-            Err(Fault::invalid("If-Match", "it is no ETag of a task", hint))
+            let hint = "send the ETag from the latest response for this task, such as \"17.3\"";
+            Err(Fault::invalid("If-Match", "not a valid task ETag", hint))
         }
     }
 }
@@ -142,7 +144,7 @@ impl Sending {
             None | Some(b"false") => false,
             Some(b"true") => true,
             Some(_) => {
-                return Err(Fault::invalid("Idempotency-Retry", "is neither true nor false", ""));
+                return Err(Fault::invalid("Idempotency-Retry", "must be true or false", ""));
             }
         };
         Ok(Self { key: idempotency_id(headers, max)?, retry })

@@ -175,7 +175,7 @@ pub async fn serve(
                     routes.clone().oneshot(request.map(|body| Body::new(rest::Rest::new(body))))
                 });
             if let Err(error) = server.serve_connection(TokioIo::new(connection), service).await {
-                tracing::debug!(%error, "an HTTP connection broke");
+                tracing::debug!(%error, "HTTP connection failed");
             }
         });
     }
@@ -204,7 +204,7 @@ pub async fn serve(
         tokio::spawn(async move {
             let connection = hyper::server::conn::http1::Builder::new();
             if let Err(error) = connection.serve_connection(TokioIo::new(stream), service).await {
-                tracing::debug!(%error, "an HTTP connection broke");
+                tracing::debug!(%error, "HTTP connection failed");
             }
         });
     }

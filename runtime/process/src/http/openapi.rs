@@ -69,14 +69,16 @@ fn operation(schema: &Schema, route: &Route, path: &str) -> Value {
         "operationId": id,
         "parameters": parameters,
         "responses": {
-            "200": {"description": "Done.", "content": told},
-            "default": {"description": "Refused, and why.", "content": wrong},
+            "200": {"description": "The request succeeded.", "content": told},
+            "default": {"description": "The request failed. The body is an RFC 9457 problem \
+                                        document.", "content": wrong},
         },
     });
     if route.call == "SubmitTask" {
         operation["responses"]["201"] = operation["responses"]["200"].clone();
-        operation["responses"]["201"]["description"] = "Accepted, and new.".into();
-        operation["responses"]["200"]["description"] = "Accepted before.".into();
+        operation["responses"]["201"]["description"] = "The task was created.".into();
+        operation["responses"]["200"]["description"] =
+            "The task had already been accepted, so no new task was created.".into();
     }
     if let Some(call) = call.filter(|call| !call.says.is_empty()) {
         operation["description"] = call.says.as_str().into();

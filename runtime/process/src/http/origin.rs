@@ -112,8 +112,11 @@ fn check_site(headers: &HeaderMap, hosts: &[&[u8]]) -> Result<(), Fault> {
         Code::PermissionDenied,
         Reason::CrossSite,
         "Origin",
-        format!("a web page of another site ({page}) asks for a change; nothing was done"),
-        "change tasks from a page that this node itself serves, or from a program outside a browser",
+        format!(
+            "cross-site write requests are not allowed (this one came from {page}); nothing was \
+             done"
+        ),
+        "use this node's web UI, or a client that is not a browser",
     ))
 }
 
@@ -123,8 +126,8 @@ fn foreign_host(host: &str) -> Fault {
         Code::PermissionDenied,
         Reason::CrossSite,
         "Host",
-        format!("this node does not go by the name `{name}`; nothing was done"),
-        &format!("ask by IP address or localhost, or start the node with --http-name {name}"),
+        format!("`{name}` is not an allowed host name for this node; nothing was done"),
+        &format!("use an IP address or localhost, or start the node with --http-name {name}"),
     )
 }
 
@@ -138,9 +141,9 @@ fn no_json(headers: &HeaderMap) -> Fault {
     let detail = match headers.get(CONTENT_TYPE) {
         Some(kind) => {
             let kind = shown(&String::from_utf8_lossy(kind.as_bytes()));
-            format!("the body says that it is {kind}; nothing was done")
+            format!("the media type {kind} is not supported; nothing was done")
         }
-        None => "the body does not say what it is; nothing was done".to_owned(),
+        None => "the header is missing; nothing was done".to_owned(),
     };
     let hint = "send JSON with the header `Content-Type: application/json`";
     refusal(Code::InvalidArgument, Reason::MediaTypeUnsupported, "Content-Type", detail, hint)
@@ -241,8 +244,8 @@ mod tests {
             &[("sec-fetch-site", "same-site"), ("origin", "http://localhost:7180")],
         ] {
             let headers = [&[host, JSON], page].concat();
-            refused(POST, &headers, "CROSS_SITE", 403, "outside a browser");
-            refused("DELETE", &headers, "CROSS_SITE", 403, "outside a browser");
+            refused(POST, &headers, "CROSS_SITE", 403, "not a browser");
+            refused("DELETE", &headers, "CROSS_SITE", 403, "not a browser");
         }
         // A link in a chat leads here: what only looks passes.
         assert_eq!(asked("GET", &[host, ("sec-fetch-site", "cross-site")]), Ok(()));

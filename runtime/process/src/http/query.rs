@@ -56,8 +56,8 @@ fn stale(value: &str) -> Result<bool, Fault> {
         "stale" => Ok(true),
         "linearizable" => Ok(false),
         other => {
-            let detail = format!("there is no consistency {other:?}");
-            Err(Fault::invalid("consistency", detail, "`stale` or `linearizable`"))
+            let detail = format!("unknown consistency level {other:?}");
+            Err(Fault::invalid("consistency", detail, "use `stale` or `linearizable`"))
         }
     }
 }
@@ -80,7 +80,9 @@ impl Words {
 
     fn number<N: FromStr>(self) -> Result<N, Error> {
         let word = self.last();
-        word.parse().map_err(|_| Error::custom(format!("{word:?} is not a number from 0 on")))
+        word.parse().map_err(|_| {
+            Error::custom(format!("{word:?} is not a non-negative integer, or is too large"))
+        })
     }
 }
 
@@ -116,7 +118,7 @@ impl<'de> Deserializer<'de> for Words {
         match word.as_str() {
             "" | "true" | "1" => visitor.visit_bool(true),
             "false" | "0" => visitor.visit_bool(false),
-            _ => Err(Error::custom(format!("{word:?} is neither true nor false"))),
+            _ => Err(Error::custom(format!("expected true or false, but found {word:?}"))),
         }
     }
 
@@ -151,7 +153,8 @@ impl<'de> Deserializer<'de> for Words {
 fn parse(query: &str) -> Result<Vec<(String, String)>, Fault> {
     let mut pairs = Vec::new();
     for part in query.split('&').filter(|part| !part.is_empty()) {
-        let wrong = || Fault::invalid("query", format!("{part:?} is not percent-encoded"), "");
+        let wrong =
+            || Fault::invalid("query", format!("{part:?} is not correctly percent-encoded"), "");
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
         let key = decode(key).ok_or_else(wrong)?;
         let values = if key == TAG { tags(value) } else { decode(value).map(|value| vec![value]) };
@@ -223,9 +226,9 @@ mod tests {
     #[test]
     fn wrong_words_name_their_field_and_what_belongs_there() {
         for (text, field, detail) in [
-            ("page_size=-1", "page_size", "\"-1\" is not a number from 0 on"),
-            ("recurring=yes", "recurring", "neither true nor false"),
-            ("created_after=soon", "created_after", "is not a time"),
+            ("page_size=-1", "page_size", "\"-1\" is not a non-negative integer"),
+            ("recurring=yes", "recurring", "expected true or false"),
+            ("created_after=soon", "created_after", "is not an RFC 3339 time"),
             ("status=done", "status", "`done` is not one of"),
         ] {
             let fault = query::<v1::ListTasksRequest>(&pairs(text), &[]).expect_err(text);

@@ -22,21 +22,22 @@ use super::{Surface, input};
 const TASK: Wanted = Wanted {
     max: limits::MESSAGE_BYTES_MAX,
     too_large: Reason::PayloadTooLarge,
-    for_a_list: "this call takes one task; many go to POST /v1/tasks/batch, as {\"tasks\":[…]}",
+    for_a_list: "this route accepts one task; to submit several, send {\"tasks\":[…]} to POST \
+                 /v1/tasks/batch",
 };
 /// A body with many tasks.
 const BATCH: Wanted = Wanted {
     max: limits::BATCH_BYTES_MAX,
     too_large: Reason::BatchTooLarge,
-    for_a_list: "write {\"tasks\":[…]}",
+    for_a_list: "send {\"tasks\":[…]}",
 };
 /// A body that names many tasks.
-const MANY: Wanted = Wanted { for_a_list: "write {\"ids\":[…]}, or {\"filter\":{…}}", ..BATCH };
+const MANY: Wanted = Wanted { for_a_list: "send {\"ids\":[…]} or {\"filter\":{…}}", ..BATCH };
 /// A body that says little.
 pub(super) const ACT: Wanted = Wanted {
     max: 64 << 10,
     too_large: Reason::PayloadTooLarge,
-    for_a_list: "write {}, or nothing",
+    for_a_list: "send a JSON object or an empty body",
 };
 
 pub(super) async fn submit(
@@ -89,7 +90,12 @@ pub(super) async fn many(
 async fn act_on_many(surface: &Surface, act: i32, headers: &HeaderMap, body: Body) -> Answer {
     let mut request: v1::ActOnTasksRequest = input::message(body, MANY).await?;
     if request.act != 0 && request.act != act {
-        return Err(Fault::invalid("act", "the path names another", "leave it out").into());
+        return Err(Fault::invalid(
+            "act",
+            "does not match the action in the URL path",
+            "omit this field",
+        )
+        .into());
     }
     request.act = act;
     let sending = Sending::read(headers, REQUEST_ID_OF_MANY_MAX)?;
@@ -163,7 +169,7 @@ async fn edit(
     if let Err(Fault(error)) = &mut edited
         && error.reason == Reason::NotFound.word()
     {
-        error.detail = format!("{}; POST /v1/tasks makes a new one", error.detail);
+        error.detail = format!("{}; to create a task, use POST /v1/tasks", error.detail);
     }
     tagged(edited)
 }
@@ -315,8 +321,12 @@ async fn nothing_but(body: Body, known: &[&str]) -> Result<(), Fault> {
     let unknown =
         value.as_object().and_then(|map| map.keys().find(|k| !known.contains(&k.as_str())));
     match unknown {
-        Some(key) => Err(Fault::invalid(key, "no such field", "this call takes no body")),
+        Some(key) => Err(Fault::invalid(key, "unknown field", "this route needs no request body")),
         None if value.is_object() || value.is_null() => Ok(()),
-        None => Err(Fault::invalid("body", "is not an object", "this call takes no body")),
+        None => Err(Fault::invalid(
+            "body",
+            "expected a JSON object",
+            "this route needs no request body",
+        )),
     }
 }

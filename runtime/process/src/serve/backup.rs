@@ -23,7 +23,7 @@ use dtask_runtime::log_store;
 pub fn read(path: &Path) -> Result<Backup, String> {
     let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
     let spoilt = |error: &dyn std::fmt::Display| {
-        format!("{}: this backup cannot be used, take another one: {error}", path.display())
+        format!("{}: this backup is unusable ({error}); use another backup", path.display())
     };
     let mut file = BufReader::new(fs::File::open(path).map_err(|error| wrong(&error))?);
     let mut begin = Vec::new();
@@ -43,7 +43,7 @@ pub fn read(path: &Path) -> Result<Backup, String> {
     let state = loader.finish().map_err(|error| spoilt(&error))?;
     state.audit().map_err(|error| spoilt(&error))?;
     if state.applied_index() != head.meta.index {
-        return Err(spoilt(&"its beginning is of another state than the rest"));
+        return Err(spoilt(&"its header does not match its contents"));
     }
     Ok(Backup { head, state })
 }
@@ -57,7 +57,10 @@ pub fn take(data: &Path, file: &Path) -> Result<(NodeId, Backup, Tail), String> 
     let (found, mut backup) = agreed(data)?;
     let tail = backup.take_tail(&found)?;
     if backup.head.meta.index == 0 || backup.head.meta.term == 0 {
-        return Err(format!("{}: nothing was agreed on there yet", data.display()));
+        return Err(format!(
+            "{}: the Raft log has no committed entries to back up",
+            data.display()
+        ));
     }
     let mut growing = Growing::new(file)?;
     growing.push(&backup.head.encode())?;
@@ -68,7 +71,9 @@ pub fn take(data: &Path, file: &Path) -> Result<(NodeId, Backup, Tail), String> 
 /// All that a directory holds, and what its node knew to be agreed.
 pub(super) fn agreed(data: &Path) -> Result<(Recovered, Backup), String> {
     let found = log_store::look(data).map_err(|error| error.to_string())?;
-    let mut found = found.ok_or_else(|| format!("{}: no node's directory", data.display()))?;
+    let mut found = found.ok_or_else(|| {
+        format!("{} is not the data directory of a cluster member", data.display())
+    })?;
     let backup = Backup::agreed(&found, Levels::OWN, &State::new)?;
     found.snapshot.clear();
     Ok((found, backup))
@@ -119,19 +124,26 @@ impl Growing {
                 fs::canonicalize(place).unwrap_or_else(|_| place.to_owned())
             }
             Some(_) => {
-                let whose = "another user's link, or one that he could change";
-                return Err(format!("{}: it is {whose}: name a file", place.display()));
+                let whose = "a symbolic link that another user owns or could change";
+                return Err(format!(
+                    "{} is {whose}; give the path of a regular file",
+                    place.display()
+                ));
             }
         };
         let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", place.display());
         if fs::metadata(&place).is_ok_and(|there| !there.is_file()) || place.as_os_str() == "-" {
-            return Err(wrong(&"no file that could be replaced: name one, or a new one"));
+            return Err(wrong(
+                &"not a regular file; give the path of a new file or of an earlier backup",
+            ));
         }
         let mut begins = [0; 8];
         let read = fs::File::open(&place).and_then(|mut there| there.read_exact(&mut begins));
         let is_short = fs::metadata(&place).is_ok_and(|there| (1..8).contains(&there.len()));
         if is_short || read.is_ok() && BackupHead::decode(&begins) == Err(BackupError::NotOne) {
-            return Err(wrong(&"it is there, and is no backup: name another file"));
+            return Err(wrong(
+                &"the file exists and is not a backup, so it was not overwritten; use another path",
+            ));
         }
         let mut temp = place.as_os_str().to_owned();
         temp.push(".part");
@@ -143,7 +155,7 @@ impl Growing {
                 fresh.or_else(|_| open_private(&temp, false)).map_err(|error| wrong(&error))?;
             // File systems without locks have others by their own names.
             if matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) {
-                return Err(wrong(&"another backup is being written to it"));
+                return Err(wrong(&"another backup is being written to this file"));
             }
             // Another one may have given its own file the name since it was opened.
             if is_at(&file, &temp) {

@@ -112,11 +112,12 @@ pub enum ServeError {
     #[error("{0}")]
     Halted(String),
     /// It was to form a cluster that is there already.
-    #[error("the cluster was formed without this node, which joins it when it is started again")]
+    #[error("the cluster was formed without this node; start the node again to join it")]
     LeftOut,
     /// The disk could not persist: a crash, by design (P4.4).
     #[error(
-        "the log under {data} cannot be written; free its disk or replace it, then start again"
+        "cannot write the Raft log in {data}; free up disk space or replace the disk, then restart \
+         the node"
     )]
     Disk {
         /// The data directory.
@@ -126,12 +127,15 @@ pub enum ServeError {
     #[error("{0}")]
     DiskAtStart(String),
     /// A fault of ours: the node's thread panicked, and has said where.
-    #[error("node {0} broke an invariant and stopped; started again it goes on from its log")]
+    #[error(
+        "node {0} stopped because of an internal error (see the panic message above); restart it \
+         to resume from its Raft log"
+    )]
     Broken(NodeId),
     /// The system gives too few open files.
     #[error(
-        "this process may open {files} files, and needs {needed}: raise the hard limit (`ulimit -Hn`, or \
-         LimitNOFILE in its unit)"
+        "the open file limit is {files}, but at least {needed} is required; raise the hard limit \
+         (`ulimit -Hn`, or LimitNOFILE in the systemd unit)"
     )]
     Files {
         /// How many there are.
@@ -175,9 +179,11 @@ pub fn connections(nodes: usize, others: usize) -> Result<usize, ServeError> {
 
 fn remedy(error: &std::io::Error) -> &'static str {
     match error.kind() {
-        ErrorKind::AddrInUse => " (another process listens there; choose another port)",
-        ErrorKind::AddrNotAvailable => " (this machine has no such address, or not yet)",
-        ErrorKind::PermissionDenied => " (ports below 1024 need a privilege)",
+        ErrorKind::AddrInUse => " (another process is using this port; choose another one)",
+        ErrorKind::AddrNotAvailable => {
+            " (this address is not assigned to this machine, or its interface is not up yet)"
+        }
+        ErrorKind::PermissionDenied => " (ports below 1024 require root or CAP_NET_BIND_SERVICE)",
         _ => "",
     }
 }
@@ -191,23 +197,28 @@ impl ServeConfig {
         }
         if let Some(wrong) = self.join.iter().find(|it| !address::is_one(it)) {
             let meant = address::meant_by(wrong, GRPC);
-            return Err(option("--join", format!("{wrong}: write HOST:PORT, such as {meant}")));
+            return Err(option(
+                "--join",
+                format!("invalid address {wrong}; use HOST:PORT, such as {meant}"),
+            ));
         }
         if joins && !is_somewhere(&self.reached_at()) {
-            let detail = "say where the others reach this node: HOST:PORT";
+            let detail = "required with --join here; pass the HOST:PORT at which other nodes can \
+                          reach this node";
             return Err(option("--advertise-grpc", detail));
         }
         let mut ids: Vec<NodeId> = self.peers.iter().map(|(id, _)| *id).collect();
         ids.sort_unstable();
         if let Some(pair) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Err(option("--peer", format!("node {} is named twice", pair[0])));
+            return Err(option("--peer", format!("node {} is listed twice", pair[0])));
         }
         if ids.first() == Some(&NodeId(0)) {
-            return Err(option("--peer", "0 names no node; ids start at 1"));
+            return Err(option("--peer", "0 is not a valid node id; ids start at 1"));
         }
         if let Some((id, wrong)) = self.peers.iter().find(|(_, a)| !address::is_one(a)) {
             let meant = address::meant_by(wrong, GRPC);
-            let detail = format!("{id}={wrong}: write ID=HOST:PORT, such as {id}={meant}");
+            let detail =
+                format!("invalid peer {id}={wrong}; use ID=HOST:PORT, such as {id}={meant}");
             return Err(option("--peer", detail));
         }
         for (name, given, port) in [
@@ -216,15 +227,21 @@ impl ServeConfig {
         ] {
             if let Some(wrong) = given.as_ref().filter(|given| !address::is_one(given)) {
                 let meant = address::meant_by(wrong, port);
-                return Err(option(name, format!("{wrong}: write HOST:PORT, such as {meant}")));
+                return Err(option(
+                    name,
+                    format!("invalid address {wrong}; use HOST:PORT, such as {meant}"),
+                ));
             }
         }
         if let Some(name) = self.http_names.iter().find(|name| !is_host(name)) {
-            let detail = format!("`{name}` is not a host name; write one without scheme and port");
+            let detail = format!("`{name}` is not a host name; omit the scheme and the port");
             return Err(option("--http-name", detail));
         }
         if self.own_certificate.is_some() && self.proof.is_none() {
-            return Err(option("--tls-cert", "it needs --cluster-key FILE, which closes the door"));
+            return Err(option(
+                "--tls-cert",
+                "requires a secured cluster; also pass --cluster-key FILE or --node-cert FILE",
+            ));
         }
         let far = self.insecure || self.proof.is_some();
         self.grpc.check("--grpc", far)?;
@@ -236,10 +253,12 @@ impl ServeConfig {
     pub(super) fn check_founder(&self) -> Result<(), ServeError> {
         let id = self.id;
         if id.0 == 0 {
-            return Err(option("--id", "0 names no node; ids start at 1"));
+            return Err(option("--id", "0 is not a valid node id; ids start at 1"));
         }
         if self.peers.iter().all(|(peer, _)| *peer != id) {
-            let detail = format!("every voter is named, this node too: add --peer {id}=HOST:PORT");
+            let detail = format!(
+                "the list must include every voter, including this node; add --peer {id}=HOST:PORT"
+            );
             return Err(option("--peer", detail));
         }
         Ok(())
@@ -254,7 +273,7 @@ impl ServeConfig {
             Some(why) if is_new => {
                 let path = path.display();
                 Err(ServeError::History(format!(
-                    "{path}: {why}; name another file, or one that is not there yet"
+                    "{path}: {why}; use an existing SQLite database or the path of a new file"
                 )))
             }
             Some(_) | None => Ok(()),
@@ -303,7 +322,7 @@ impl Listen {
             Self::Address(address) => match address.to_socket_addrs() {
                 Ok(found) => found.collect(),
                 Err(source) => {
-                    let detail = format!("{address}: {source}; write HOST:PORT");
+                    let detail = format!("invalid address {address}: {source}; use HOST:PORT");
                     return Err(option(option_name, detail));
                 }
             },
@@ -312,9 +331,9 @@ impl Listen {
             Some(address) if !far => Err(option(
                 option_name,
                 format!(
-                    "{address} can be reached from other machines, and this node has no key: give it \
-                     --cluster-key FILE (`dtask cluster key FILE` makes one), listen on 127.0.0.1, or \
-                     say --insecure in a network you trust"
+                    "{address} is reachable from other machines, but authentication is not \
+                     enabled; pass --cluster-key FILE (create one with `dtask cluster key FILE`), \
+                     listen on 127.0.0.1, or pass --insecure on a trusted network"
                 ),
             )),
             Some(_) | None => Ok(()),
@@ -376,7 +395,7 @@ fn why_no_database(path: &Path) -> Option<String> {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         Err(error) => Some(error.to_string()),
         Ok(_) if begin.is_empty() || begin == BEGIN => None,
-        Ok(_) => Some("it is no SQLite database".to_owned()),
+        Ok(_) => Some("not an SQLite database".to_owned()),
     }
 }
 
@@ -433,7 +452,7 @@ mod tests {
         config.peers[0].0 = NodeId(2);
         refused(&config, &["--peer 1=HOST:PORT"]);
         config.peers = vec![(NodeId(1), "a:1".to_owned()), (NodeId(1), "b:1".to_owned())];
-        refused(&config, &["--peer", "node 1 is named twice"]);
+        refused(&config, &["--peer", "node 1 is listed twice"]);
         config.peers = vec![(NodeId(1), "localhost".to_owned())];
         refused(&config, &["--peer", "1=localhost", "HOST:PORT"]);
         config.peers[0].1 = "http://10.0.0.1:7100".to_owned();
@@ -449,7 +468,7 @@ mod tests {
         config.http_names = vec!["dtask.example.com".to_owned(), "node_1".to_owned()];
         assert!(config.check().is_ok());
         config.http_names.push("https://dtask.example.com".to_owned());
-        refused(&config, &["--http-name", "https://dtask.example.com", "without scheme"]);
+        refused(&config, &["--http-name", "https://dtask.example.com", "omit the scheme"]);
     }
 
     #[test]
@@ -459,7 +478,7 @@ mod tests {
         std::fs::write(&file, "buy milk").expect("it writes");
         let mut config = config();
         (config.data, config.history) = (data.clone(), HistoryChoice::Sqlite(file.clone()));
-        refused(&config, &["--history", "notes.txt", "no SQLite database"]);
+        refused(&config, &["--history", "notes.txt", "not an SQLite database"]);
         std::fs::write(&file, "").expect("it writes");
         assert!(config.check().is_ok(), "an empty one is filled");
         std::fs::write(&file, "spoilt since").expect("it writes");

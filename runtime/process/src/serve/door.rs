@@ -22,8 +22,9 @@ pub(super) fn of(config: &ServeConfig) -> Result<Arc<Door>, ServeError> {
         if mark.exists() {
             let data = config.data.display();
             return Err(wrong(format!(
-                "the cluster of {data} has a key, and this node was given none: name its file, or --node-cert (to open \
-                 the cluster for good, remove {} on all nodes)",
+                "{data} belongs to a secured cluster, but this node has no credentials; pass \
+                 --cluster-key FILE or --node-cert FILE (to turn off TLS and authentication \
+                 permanently, remove {} on every node)",
                 mark.display()
             )));
         }
@@ -42,7 +43,10 @@ pub(super) fn of(config: &ServeConfig) -> Result<Arc<Door>, ServeError> {
 
 /// Not every file system has sockets, and a node serves without one: the key opens the same.
 pub(super) fn admin_socket(data: &Path) -> Option<UnixListener> {
-    socket::bind(data).inspect_err(|error| tracing::warn!(%error, "there is no admin socket")).ok()
+    socket::bind(data).inspect_err(|error| tracing::warn!(
+        %error,
+        "cannot create the admin socket; use --cluster-key or --access to administer this node"
+    )).ok()
 }
 
 fn set(mark: &Path) -> std::io::Result<()> {

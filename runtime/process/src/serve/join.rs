@@ -81,7 +81,7 @@ pub(super) async fn enter(config: &mut ServeConfig) -> Result<Entered, ServeErro
     let founders = joined.founders.into_iter().map(founder).collect();
     let (id, cluster) = (NodeId(joined.id), ClusterId(joined.cluster_id));
     opened(log_store::join(&config.data, &options, id, (cluster, founders)))?;
-    tracing::info!(node = id.0, "this node has joined the cluster");
+    tracing::info!(node = id.0, "joined the cluster");
     let met = joined.nodes.into_iter().map(|node| (NodeId(node.id), node.grpc));
     config.peers.retain(|(peer, _)| *peer == config.id);
     config.peers.extend(met.filter(|(peer, _)| *peer != config.id));
@@ -155,7 +155,7 @@ async fn ask(
                         said => said.to_owned(),
                     },
                 },
-                Err(_) => "it does not answer".to_owned(),
+                Err(_) => "the request timed out".to_owned(),
             };
             let line = format!("{address}: {why}");
             if line != said {

@@ -134,6 +134,6 @@ async fn until_stopped(
     // What was answered still has to leave; open event streams do not keep a node that stops.
     tokio::time::sleep(LAST_WORDS).await;
     if let Err(error) = served {
-        tracing::error!(%error, "HTTP ended");
+        tracing::error!(%error, "the HTTP server failed");
     }
 }

@@ -72,7 +72,7 @@ pub async fn run(
         () = left_out => {
             node.stop();
             node.ended().await;
-            tracing::info!("the cluster was formed without this node, which now joins it");
+            tracing::info!("the cluster was formed without this node; joining it as a new member");
             return node.join().and(Err(ServeError::LeftOut));
         }
         () = shutdown => {

@@ -44,8 +44,8 @@ pub async fn restore(
 ) -> Result<Restored, String> {
     if !log_store::is_empty(data) {
         return Err(format!(
-            "--data: {} is in use, or has been: name an empty directory; before you empty this one, move \
-             a {BEFORE} out of it",
+            "--data: {} is not empty; use an empty directory. If it contains {BEFORE}, move that \
+             backup elsewhere before you empty it",
             data.display()
         ));
     }
@@ -57,7 +57,8 @@ pub async fn restore(
 fn check_owner(data: &Path) -> Result<(), String> {
     match std::fs::metadata(data).map(|about| about.uid()) {
         Ok(owner) if owner != 0 && owner != rustix::process::geteuid().as_raw() => Err(format!(
-            "--data: {} belongs to user {owner}: do this as that user, who should be the scheduler's",
+            "--data: {} is owned by uid {owner}; run this command as that user, which should be \
+             the user that runs the scheduler node",
             data.display()
         )),
         Ok(_) | Err(_) => Ok(()),
@@ -80,35 +81,37 @@ pub async fn recover(
     if let Ok(earlier) = backup::read(&file)
         && earlier.head.cluster != backup::agreed(data)?.1.head.cluster
     {
-        let remedy = "restore it to do that one anew, or move it away";
-        return Err(format!("{} is of an earlier recovery: {remedy}", file.display()));
+        let remedy = "restore that backup to repeat the earlier recovery, or move it elsewhere";
+        return Err(format!("{} was left by an earlier recovery; {remedy}", file.display()));
     }
     let (own, backup, tail) = backup::take(data, &file)?;
     if let Some((address, found)) = living(&backup.state, backup.head.cluster).await?.pop() {
         let remedy = match found.leader {
-            Some(_) => "it knows a leader, so nothing is to be recovered: start this node again",
-            None => "start this node again if that makes a majority; else stop that one too",
+            Some(_) => "it has a leader, so no recovery is needed. Restart this node instead",
+            None => "restart this node if that restores a quorum, or else stop that node too",
         };
-        return Err(format!("node {} answers at {address}; {remedy}", found.node_id));
+        return Err(format!("node {} is still running at {address}; {remedy}", found.node_id));
     }
     let others: Vec<NodeId> = backup.head.meta.members.ids().filter(|id| *id != own).collect();
     if others.is_empty() {
-        return Err(format!("node {own} is the only member, and has lost nobody: start it again"));
+        return Err(format!(
+            "node {own} is the only member of its cluster, so no recovery is needed; restart it \
+             instead"
+        ));
     }
     if others.iter().any(|id| !lost.contains(&id.0)) {
         let others: Vec<String> = others.iter().map(ToString::to_string).collect();
         let SnapshotMeta { index, term, .. } = backup.head.meta;
         return Err(format!(
-            "--lost: the log of node {own} ends with entry {index} of term {term}. What only the others \
-             had is lost, and if they come back tasks run twice: switch them off for good, then say \
-             --lost {}",
+            "--lost: the log of node {own} ends with entry {index} of term {term}. Recovery loses \
+             any data that only the other nodes have, and tasks run twice if those nodes come \
+             back. Shut them down permanently, then pass --lost {}",
             others.join(",")
         ));
     }
     let begun = begin(backup, data, history, now, Some(tail)).await;
-    begun.map_err(|why| {
-        format!("{why} (all that the node held is in the backup {})", file.display())
-    })
+    begun
+        .map_err(|why| format!("{why} (the node's data is saved in the backup {})", file.display()))
 }
 
 /// The database is handed over last, and no node starts with the directory before that: whatever fails
@@ -125,8 +128,12 @@ async fn begin(
     let note = format!("restored from a backup of {}", state.at());
     let survivor = match history {
         HistoryChoice::Unsaid if state.history_epoch() != 0 => {
-            return Err("--history: name the old cluster's history database, which knows what came later, or \
-                        say --history none if it is lost or this is a rehearsal".to_owned());
+            return Err(
+                "--history: pass the old cluster's history database to recover changes made after \
+                 the backup, or pass --history none if the database is lost or this is a test \
+                 restore"
+                    .to_owned(),
+            );
         }
         HistoryChoice::None | HistoryChoice::Unsaid => None,
         HistoryChoice::Sqlite(path) => Some(Survivor::sqlite(path)),
@@ -138,8 +145,8 @@ async fn begin(
             let seen = survivor.open(head.cluster, state.history_epoch()).await.map_err(wrong)?;
             if let Some((address, _)) = living(&state, seen.cluster).await?.pop() {
                 return Err(format!(
-                    "--history: its cluster still answers at {address}: stop that, or rehearse with \
-                     --history none"
+                    "--history: the cluster that uses this database is still running at {address}; \
+                     stop it, or pass --history none for a test restore"
                 ));
             }
             if let Some(tail) = &tail
@@ -178,8 +185,9 @@ async fn living(state: &State, cluster: ClusterId) -> Result<Vec<(String, v1::Cl
     for address in addresses.iter().filter(|it| found.iter().all(|(told, _)| told != *it)) {
         if let Ok(Ok(_)) = timeout(join::LOOK_MAX, TcpStream::connect(address)).await {
             return Err(format!(
-                "something listens at {address}, where a member was, and does not say who it is: stop it, \
-                 or show --cluster-key"
+                "cannot identify the process listening at {address}, the address of a member of \
+                 the old cluster; stop that process, or pass --cluster-key FILE if the cluster is \
+                 secured"
             ));
         }
     }

@@ -29,8 +29,9 @@ pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_uns
 fn lost_history(cluster: &ClusterView) -> Option<String> {
     (cluster.history_epoch != 0).then(|| {
         format!(
-            "node {} has no --history, and its cluster has a database: nothing is stored while it \
-             leads; name that database, or say --history none",
+            "node {} was started without --history, but the cluster has a history database, so no \
+             history is written while this node is the leader; restart it with that database, or \
+             with --history none",
             cluster.node
         )
     })
@@ -41,8 +42,9 @@ fn full_namespaces(cluster: &ClusterView) -> impl Iterator<Item = String> {
     let leads = cluster.leader == Some(cluster.node);
     cluster.full_namespaces.iter().filter(move |_| leads).map(|name| {
         format!(
-            "the namespace {name} is full, and takes no new tasks: `dtask queue list --namespace {name}` \
-             shows what waits there; give it workers, or cancel what nobody needs"
+            "namespace {name} has reached its quota and rejects new tasks; see its backlog with \
+             `dtask queue list --namespace {name}`, then add workers or cancel tasks that you do \
+             not need"
         )
     })
 }
@@ -61,8 +63,9 @@ fn laggards(cluster: &ClusterView, agreed: &mut VecDeque<u64>) -> Vec<String> {
     let behind = living.filter(|node| node.match_index.is_some_and(|has| has < then));
     let tell = |id| {
         format!(
-            "node {id} answers, and lacks what was agreed {LOOKS} s ago: do not count on it before it has \
-             caught up; if its MATCH stands still, look at its log and its disk, or replace it"
+            "node {id} is reachable but more than {LOOKS} s behind the leader's Raft log; do not \
+             rely on it for a quorum until it catches up. If its MATCH index in `dtask cluster \
+             status` does not advance, check its logs and disk, or replace it"
         )
     };
     behind.map(|node| tell(node.id)).collect()

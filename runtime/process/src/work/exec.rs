@@ -28,7 +28,7 @@ impl Runner for ExecRunner {
             // Another attempt would meet it again.
             Err(wrong) => {
                 events.unused();
-                let text = format!("the payload of an exec task: {wrong}; expected {EXAMPLE}");
+                let text = format!("invalid payload for an exec task: {wrong}; expected {EXAMPLE}");
                 return Begun::Ended(Ending::failure(text, false));
             }
         };

@@ -53,7 +53,11 @@ impl Folder {
             Ok(()) => Self { path: Some(path) },
             Err(error) if upstreams.is_empty() && saved.is_empty() => {
                 WARNED.call_once(|| {
-                    tracing::warn!(%error, "what commands report is lost: set a writable TMPDIR");
+                    tracing::warn!(
+                        %error,
+                        "cannot create a temporary directory, so commands cannot report through \
+                         DTASK_TASK_REPORT; set TMPDIR to a writable directory"
+                    );
                 });
                 Self { path: None }
             }
@@ -171,8 +175,9 @@ impl Lines {
         } else if !line.trim_ascii().is_empty()
             && let Err(wrong) = self.obey(&line, log).await
         {
-            let said =
-                format!("[DTASK_TASK_REPORT: a line is ignored: {wrong}; append {EXAMPLE}]\n");
+            let said = format!(
+                "[DTASK_TASK_REPORT: ignored an invalid line: {wrong}; expected {EXAMPLE}]\n"
+            );
             log.write(said.into()).await;
         }
     }

@@ -40,7 +40,7 @@ impl Group {
         let pid = child
             .id()
             .and_then(|id| Pid::from_raw(id.cast_signed()))
-            .ok_or_else(|| io::Error::other("the process has no number"))?;
+            .ok_or_else(|| io::Error::other("the child process has no process id"))?;
         if let Some(watchdog) = &watchdog {
             watchdog.started(pid);
         }

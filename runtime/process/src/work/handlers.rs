@@ -22,10 +22,10 @@ pub const OWN_PROGRAM: &str = "/proc/self/exe";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandlerError {
     /// Two handlers for one type.
-    #[error("two handlers are given for the type {0:?}")]
+    #[error("more than one handler is registered for task type {0:?}")]
     Twice(String),
     /// Not `TYPE=COMMAND`.
-    #[error("{0:?} is not TYPE=COMMAND (for instance resize=./resize.sh)")]
+    #[error("invalid handler {0:?}; use TYPE=COMMAND, such as resize=./resize.sh")]
     Malformed(String),
 }
 
@@ -214,7 +214,8 @@ impl Handlers {
             Some(runner) => runner.begin(assignment, events),
             None => {
                 events.unused();
-                let text = format!("this worker does not run the type {:?}", assignment.kind);
+                let text =
+                    format!("this worker has no handler for task type {:?}", assignment.kind);
                 Begun::Ended(Ending::failure(text, true))
             }
         }

@@ -58,7 +58,10 @@ pub(super) async fn run(
             biased;
             () = &mut shutdown, if !draining => {
                 draining = true;
-                info!(within = ?host.drain_timeout, "draining");
+                info!(
+                    within = ?host.drain_timeout,
+                    "draining: accepting no new attempts and waiting for running ones to finish"
+                );
                 let within = host.drain_timeout;
                 host.driver.feed(host.clock.now(), Input::Drain { within });
             }
@@ -209,7 +212,11 @@ impl Host {
                 Ok(Drained { unacknowledged: 0 })
             }
             Farewell::Unacknowledged { results } => {
-                warn!(results, "no leader acknowledged these results; their leases will end");
+                warn!(
+                    results,
+                    "exiting with results that no leader acknowledged; those attempts will count \
+                     as lost when their leases expire"
+                );
                 Ok(Drained { unacknowledged: results })
             }
             Farewell::Refused { reason } => Err(WorkError::Refused { reason: reason.into() }),
@@ -219,12 +226,20 @@ impl Host {
 
 fn log(note: &Note) {
     match note {
-        Note::Joined { server, session } => info!(%server, %session, "joined"),
-        Note::Parted { server, why } => warn!(%server, why, "session ended"),
-        Note::Fenced { token } => warn!(%token, "lease over, stopping the handler"),
-        Note::Aborted { token } => warn!(%token, "no longer ours, stopping the handler"),
-        Note::Dismissed => info!("asked to end: finishing what runs"),
-        Note::Declined { token, why } => info!(%token, why, "attempt handed back"),
+        Note::Joined { server, session } => info!(%server, %session, "connected to the leader"),
+        Note::Parted { server, why } => warn!(%server, why, "disconnected from the leader"),
+        Note::Fenced { token } => warn!(%token, "lease expired; stopping the handler"),
+        Note::Aborted { token } => warn!(
+            %token,
+            "the attempt is no longer assigned to this worker; stopping the handler"
+        ),
+        Note::Dismissed => info!(
+            "the leader asked this worker to drain; finishing running attempts before exiting"
+        ),
+        Note::Declined { token, why } => info!(
+            %token, why,
+            "declined an attempt and returned it to the leader"
+        ),
         Note::Problem(problem) => log_problem(problem),
     }
 }

@@ -103,7 +103,7 @@ pub enum WorkError {
     #[error("{0}")]
     Config(String),
     /// The leader refused the worker for good.
-    #[error("the cluster refuses this worker: {reason}")]
+    #[error("the cluster rejected this worker: {reason}")]
     Refused {
         /// By its word.
         reason: String,
@@ -159,7 +159,7 @@ fn check(config: &WorkConfig) -> Result<(), WorkError> {
     }
     if config.slots == 0 || config.slots > limits::WORKER_SLOTS_MAX {
         return fault(format!(
-            "--slots is {}, it must be 1 to {}",
+            "--slots is {}, but must be 1 to {}",
             config.slots,
             limits::WORKER_SLOTS_MAX
         ));
@@ -167,7 +167,7 @@ fn check(config: &WorkConfig) -> Result<(), WorkError> {
     let fits = limits::LEASE_TTL_MIN..=limits::LEASE_TTL_MAX;
     if !fits.contains(&config.lease) {
         let (given, low, high) = (config.lease, fits.start(), fits.end());
-        return fault(format!("--lease is {given:?}, it must be {low:?} to {high:?}"));
+        return fault(format!("--lease is {given:?}, but must be {low:?} to {high:?}"));
     }
     let grace = config.handlers.grace;
     if grace.lease_min() > config.lease {
@@ -181,8 +181,8 @@ fn check(config: &WorkConfig) -> Result<(), WorkError> {
     let kinds = config.handlers.kinds();
     if kinds.is_empty() {
         return fault(
-            "the worker has nothing to run: give --handler TYPE=COMMAND, --allow-exec or \
-             --allow-http URL-PREFIX"
+            "the worker has no handlers; pass --handler TYPE=COMMAND, --allow-exec or --allow-http \
+             URL-PREFIX"
                 .into(),
         );
     }
@@ -193,7 +193,7 @@ fn check(config: &WorkConfig) -> Result<(), WorkError> {
         ("labels", config.labels.len(), limits::WORKER_LABELS_MAX),
     ] {
         if count > most {
-            return fault(format!("the worker names {count} {what}, it may name {most}"));
+            return fault(format!("the worker has {count} {what}, but the limit is {most}"));
         }
     }
     let names = std::iter::once(&config.name).chain(&config.queues).chain(&config.labels);
@@ -202,17 +202,22 @@ fn check(config: &WorkConfig) -> Result<(), WorkError> {
     if bytes > limits::WORKER_NAMES_BYTES_MAX {
         let most = limits::WORKER_NAMES_BYTES_MAX;
         return fault(format!(
-            "its types, queues and labels weigh {bytes} bytes, they may weigh {most}"
+            "the worker's name, types, queues and labels total {bytes} bytes, but the limit is \
+             {most}"
         ));
     }
     for name in names {
         if name.contains(char::is_control) {
-            return fault(format!("{name:?} has a control character, which no name may"));
+            return fault(format!(
+                "{name:?} contains a control character, which is not allowed in a worker name, \
+                 type, queue or label"
+            ));
         }
         let chars = name.chars().count();
         if chars == 0 || chars > limits::NAME_CHARS_MAX {
             return fault(format!(
-                "{name:?} has {chars} characters, names, types, queues and labels have 1 to {}",
+                "{name:?} has {chars} characters, but a worker name, type, queue or label must \
+                 have 1 to {}",
                 limits::NAME_CHARS_MAX
             ));
         }

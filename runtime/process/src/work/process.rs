@@ -168,7 +168,9 @@ impl Launch {
         let (folder, files) = match Folder::make(&stem, &self.upstreams, &self.saved) {
             Ok(made) => made,
             Err(error) => {
-                let text = format!("cannot write its files: {error}; look at the worker's TMPDIR");
+                let text = format!(
+                    "cannot write the attempt's temporary files: {error}; check the worker's TMPDIR"
+                );
                 return Ending::failure(text, true);
             }
         };
@@ -224,7 +226,9 @@ impl Launch {
                     }
                 }
             };
-            let Some(ended) = ended else { return Ending::failure("the worker ended", true) };
+            let Some(ended) = ended else {
+                return Ending::failure("the worker stopped before the command finished", true);
+            };
             gone.send_replace(true);
             if !piped {
                 pipes.await;
@@ -437,7 +441,7 @@ fn not_started(program: &str, cwd: Option<&str>, error: &io::Error) -> Ending {
     };
     let text = match cwd {
         Some(cwd) if !Path::new(cwd).is_dir() => {
-            format!("cannot start {program:?}: there is no directory {cwd:?}")
+            format!("cannot start {program:?}: working directory {cwd:?} does not exist")
         }
         _ => format!("cannot start {program:?}: {error}"),
     };

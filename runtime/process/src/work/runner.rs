@@ -118,7 +118,10 @@ impl Drop for Events {
         if self.told {
             return;
         }
-        let ending = Ending::failure("the handler ended without a word (panicked or killed)", true);
+        let ending = Ending::failure(
+            "the handler exited without a result (it panicked or was killed)",
+            true,
+        );
         let input = Input::Ended { token: self.log.token, ending };
         if let Err(mpsc::error::TrySendError::Full(input)) = self.log.inbox.try_send(input) {
             let inbox = self.log.inbox.clone();

@@ -79,7 +79,7 @@ impl Search {
             return Some(due - now);
         }
         self.said = Some(now);
-        tracing::warn!("no scheduler takes this worker: {}", self.findings.list());
+        tracing::warn!("cannot connect to a leader; still trying: {}", self.findings.list());
         Some(SAY_EVERY)
     }
 }

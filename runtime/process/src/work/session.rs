@@ -37,7 +37,7 @@ impl Session {
     ) -> Self {
         let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
         let task = tokio::spawn(async move {
-            findings.note(&server, "no answer");
+            findings.note(&server, "no response");
             let ended = converse(connection, &server, queue, &findings, &inbox).await;
             if let Err(status) = ended {
                 findings.note(&server, net::said(&status));
@@ -87,8 +87,10 @@ async fn converse(
             findings.note(
                 server,
                 match leader {
-                    Some((leader, address)) => format!("it follows node {leader} at {address}"),
-                    None => "it knows no leader".to_owned(),
+                    Some((leader, address)) => {
+                        format!("not the leader (the leader is node {leader} at {address})")
+                    }
+                    None => "no leader is known".to_owned(),
                 },
             );
         }

@@ -58,7 +58,9 @@ impl Decode<'_, Postgres> for Moment {
                 let micros = i64::from_be_bytes(bytes.try_into()?);
                 Ok(Self(Timestamp::from_micros(micros.saturating_add(EPOCH_MICROS))))
             }
-            PgValueFormat::Text => Err("a moment as text was not asked for".into()),
+            PgValueFormat::Text => {
+                Err("expected a timestamp in binary format, but received text".into())
+            }
         }
     }
 }
@@ -83,7 +85,9 @@ impl Columns for PgRow {
             "INT8" => self.try_get(column),
             "INT4" => self.try_get::<i32, _>(column).map(|number| Some(number.into())),
             "INT2" => self.try_get::<i16, _>(column).map(|number| Some(number.into())),
-            other => Err(Error::Decode(format!("column {column} is a {other}").into())),
+            other => Err(Error::Decode(
+                format!("column {column} has the unexpected type {other}").into(),
+            )),
         }
     }
 

@@ -127,7 +127,7 @@ impl Questions {
             Ok(answer) => answer,
             Err(_) => {
                 connection.close_on_drop();
-                let detail = format!("no answer within {} s", ANSWER_MAX.as_secs());
+                let detail = format!("no response within {} s", ANSWER_MAX.as_secs());
                 Err(Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, detail)))
             }
         }

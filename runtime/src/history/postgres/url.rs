@@ -62,7 +62,7 @@ impl FromStr for PostgresUrl {
     fn from_str(text: &str) -> Result<Self, UrlError> {
         let (shown, mut secrets) = redact(text);
         if !Self::is_one(text) {
-            return Err(UrlError("write postgres://USER@HOST:PORT/DATABASE".to_owned()));
+            return Err(UrlError("expected postgres://USER@HOST:PORT/DATABASE".to_owned()));
         }
         let mut url = Url::parse(text).map_err(|error| UrlError(error.to_string()))?;
         let default_mode = std::env::var("PGSSLMODE").ok();

@@ -172,7 +172,7 @@ impl PostgresWriter {
         };
         let claim = in_time(self.statement_max, read_claim(&mut connection)).await;
         let Some(CursorRow { cluster, cursor }) = claim.map_err(|error| self.away(&error))? else {
-            return Err(self.away_because("its cursor row is gone"));
+            return Err(self.away_because("the row in table dtask_cursor is missing"));
         };
         check_cluster(&cluster, cursor.epoch, batch.cluster)?;
         if cursor.epoch != batch.epoch {
@@ -217,7 +217,7 @@ impl Writer for PostgresWriter {
         self.connection = None;
         let (connection, claim) = self.claim(cluster).await.map_err(|error| self.away(&error))?;
         let Some(claim) = claim else {
-            return Err(self.away_because("its cursor row is gone"));
+            return Err(self.away_because("the row in table dtask_cursor is missing"));
         };
         check_cluster(&claim.cluster, claim.cursor.epoch, cluster)?;
         self.connection = Some(connection);
@@ -226,7 +226,7 @@ impl Writer for PostgresWriter {
 
     async fn store(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
         let Some(mut connection) = self.connection.take() else {
-            return Err(self.away_because("it is not open"));
+            return Err(self.away_because("no connection is open"));
         };
         match self.attempt(&mut connection, batch).await {
             Ok(Some(rejected)) => {
@@ -261,14 +261,14 @@ impl Writer for PostgresWriter {
 
     async fn look(&mut self) -> Result<(), WriteError> {
         let Some(mut connection) = self.connection.take() else {
-            return Err(self.away_because("it is not open"));
+            return Err(self.away_because("no connection is open"));
         };
         match in_time(self.statement_max, read_claim(&mut connection)).await {
             Ok(Some(_)) => {
                 self.connection = Some(connection);
                 Ok(())
             }
-            Ok(None) => Err(self.away_because("its cursor row is gone")),
+            Ok(None) => Err(self.away_because("the row in table dtask_cursor is missing")),
             Err(error) => Err(self.away(&error)),
         }
     }
@@ -290,7 +290,10 @@ impl Writer for PostgresWriter {
         if let Some(connection) = self.connection.take()
             && let Err(error) = in_time(CONNECT_TIMEOUT, connection.close()).await
         {
-            tracing::debug!(error = %self.away(&error), "history was not closed cleanly");
+            tracing::debug!(
+                error = %self.away(&error),
+                "the history database was not closed cleanly"
+            );
         }
     }
 }
@@ -317,7 +320,7 @@ pub(super) async fn in_time<T>(
     answer: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     tokio::time::timeout(max, answer).await.unwrap_or_else(|_| {
-        let detail = format!("no answer within {} s", max.as_secs());
+        let detail = format!("no response within {} s", max.as_secs());
         Err(Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, detail)))
     })
 }

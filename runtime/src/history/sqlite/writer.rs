@@ -124,7 +124,7 @@ impl SqliteWriter {
         };
         let claim = read_claim(&open.connection).map_err(away)?;
         let Some(CursorRow { cluster, cursor }) = claim else {
-            return Err(WriteError::Away("its cursor row is gone".into()));
+            return Err(WriteError::Away("the row in table dtask_cursor is missing".into()));
         };
         check_cluster(&cluster, cursor.epoch, batch.cluster)?;
         if cursor.epoch != batch.epoch {
@@ -233,7 +233,7 @@ impl Writer for SqliteWriter {
             )
             .map_err(away)?;
         let Some(claim) = read_claim(&open.connection).map_err(away)? else {
-            return Err(WriteError::Away("its cursor row is gone".into()));
+            return Err(WriteError::Away("the row in table dtask_cursor is missing".into()));
         };
         check_cluster(&claim.cluster, claim.cursor.epoch, cluster)?;
         let latest = open.connection.query_row(rejected::LATEST, [], |row| row.get(0));
@@ -244,7 +244,7 @@ impl Writer for SqliteWriter {
 
     async fn store(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
         let Some(mut open) = self.open.take() else {
-            return Err(WriteError::Away("it is not open".into()));
+            return Err(WriteError::Away("no connection is open".into()));
         };
         match Self::attempt(&mut open.connection, batch).await {
             Ok(Some(rejected)) => {
@@ -334,7 +334,9 @@ async fn migrate(path: &Path) -> Result<(), WriteError> {
         // `run` asks for a bound that a future across threads cannot meet (rust-lang 100013).
         .run_direct(None, &mut connection, false)
         .await
-        .map_err(|error| WriteError::Away(format!("its tables cannot be made: {error}")))?;
+        .map_err(|error| {
+            WriteError::Away(format!("cannot create or migrate the tables: {error}"))
+        })?;
     connection.close().await.map_err(away)
 }
 
@@ -350,7 +352,7 @@ fn read_claim(connection: &Connection) -> rusqlite::Result<Option<CursorRow>> {
 
 fn gone(path: &Path) -> WriteError {
     let path = path.display();
-    WriteError::Away(format!("{path} was deleted or replaced; what is there now is opened"))
+    WriteError::Away(format!("{path} was deleted or replaced; reopening it"))
 }
 
 fn away(error: impl std::fmt::Display) -> WriteError {

@@ -15,9 +15,12 @@ impl FromStr for UrlPrefix {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let url = address(None, text).map_err(|wrong| format!("it {wrong}"))?;
+        let url = address(None, text).map_err(|wrong| format!("the URL {wrong}"))?;
         if text.contains(['?', '#', '*']) {
-            return Err("write scheme, host, port and path alone, without ?, # or *".to_owned());
+            return Err(
+                "a URL prefix cannot contain ?, # or *; give only a scheme, host, port and path"
+                    .to_owned(),
+            );
         }
         Ok(Self(url))
     }

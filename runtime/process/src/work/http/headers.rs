@@ -21,7 +21,10 @@ pub(super) fn secrets(text: &str) -> Result<Vec<hmac::Key>, String> {
         (secret.len() >= SECRET_BYTES_MIN).then(|| hmac::Key::new(hmac::HMAC_SHA256, &secret))
     });
     keys.collect::<Option<Vec<_>>>().filter(|keys| !keys.is_empty()).ok_or_else(|| {
-        format!("each line must be {SECRET_BYTES_MIN} or more bytes in base64; `openssl rand -base64 32` makes one")
+        format!(
+            "each line must be a base64-encoded secret of at least {SECRET_BYTES_MIN} bytes; \
+             generate one with `openssl rand -base64 32`"
+        )
     })
 }
 

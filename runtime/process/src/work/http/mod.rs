@@ -71,7 +71,8 @@ impl Requests {
         let mut call = match parse(&assignment.payload) {
             Ok(call) => call,
             Err(wrong) => {
-                let error = format!("the payload of an http task: {wrong}; expected {EXAMPLE}");
+                let error =
+                    format!("invalid payload for an http task: {wrong}; expected {EXAMPLE}");
                 return Ending::failure(error, false);
             }
         };
@@ -84,7 +85,8 @@ impl Requests {
             let host = call.url.origin().ascii_serialization();
             if !self.allowed.iter().any(|prefix| prefix.covers(&call.url)) {
                 let error = format!(
-                    "URL_NOT_ALLOWED: no --allow-http of this worker covers the URL at {host}"
+                    "URL_NOT_ALLOWED: the URL at {host} does not match any --allow-http prefix of \
+                     this worker"
                 );
                 return Ending::failure(error, false);
             }
@@ -97,13 +99,18 @@ impl Requests {
             let response = match sent {
                 Some(Ok(response)) => response,
                 Some(Err(error)) => {
-                    let error = format!("no answer from {host}: {}", cause(&*error));
+                    let error = format!("no response from {host}: {}", cause(&*error));
                     return Ending::failure(error, true);
                 }
-                None => return Ending::failure("the request was broken off", true),
+                None => {
+                    return Ending::failure(
+                        "the request was aborted because the attempt was stopped",
+                        true,
+                    );
+                }
             };
             let status = response.head.status;
-            let summary = format!("{host} answered {status}");
+            let summary = format!("{host} returned {status}");
             log.write(format!("{}: {summary}\n", call.method).into()).await;
             let expected = &call.expect_status;
             if expected.contains(&status.as_u16()) || expected.is_empty() && status.is_success() {
@@ -119,10 +126,16 @@ impl Requests {
                 return ending;
             };
             if let Err(wrong) = follow(&mut call, status, location) {
-                return Ending::failure(format!("the location of a redirect {wrong}"), false);
+                return Ending::failure(
+                    format!("cannot follow a redirect: its Location {wrong}"),
+                    false,
+                );
             }
         }
-        Ending::failure(format!("more than {REDIRECTS_MAX} redirects; name the last URL"), false)
+        Ending::failure(
+            format!("more than {REDIRECTS_MAX} redirects; use the final URL in the task"),
+            false,
+        )
     }
 }
 

@@ -106,7 +106,7 @@ pub(super) async fn send(
     *request.uri_mut() = call.url[Position::BeforePath..Position::AfterQuery].parse()?;
     *request.headers_mut() = headers;
     let stream = tokio::time::timeout(CONNECT_MAX, connect(tls, &call.url)).await;
-    let stream = stream.map_err(|_| format!("no connection within {CONNECT_MAX:?}"))??;
+    let stream = stream.map_err(|_| format!("cannot connect within {CONNECT_MAX:?}"))??;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let mut connection = Connection(Some(Box::pin(connection)));

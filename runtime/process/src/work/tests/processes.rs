@@ -387,7 +387,7 @@ async fn a_function_that_panics_is_reported() {
 #[tokio::test]
 async fn an_unknown_type_is_told_apart() {
     let (ending, _) = Attempt::begin(&Handlers::new(), assignment(5, "nope", "")).end().await;
-    assert!(ending.error.contains("does not run the type \"nope\""));
+    assert!(ending.error.contains("has no handler for task type \"nope\""));
 }
 
 #[test]

@@ -68,7 +68,7 @@ async fn a_client_error_fails_for_good_unless_it_says_later() {
         let url = format!("{host}/status/{status}");
         let (ending, log) = begin(to(&[&host]), request(&json!({"url": url}))).end().await;
         assert_eq!((ending.succeeded, ending.retryable), (false, retryable), "{status}");
-        assert!(ending.error.contains(&format!("answered {status}")) && log.ends_with("said"));
+        assert!(ending.error.contains(&format!("returned {status}")) && log.ends_with("said"));
         let expected = run(to(&[&host]), json!({"url": url, "expect_status": [status]})).await;
         assert_eq!(expected.output, r#""said""#);
     }

@@ -100,7 +100,7 @@ async fn unexpected_2xx_is_retried_only_for_a_safe_method() {
 #[tokio::test]
 async fn status_of_a_failure_counts_even_if_its_body_is_broken() {
     let (ending, log) = attempt(1, post(), "400 Bad\r\nContent-Length: 99\r\n\r\nreason").await;
-    assert!(!ending.retryable && ending.error.contains("answered 400"), "{ending:?}");
+    assert!(!ending.retryable && ending.error.contains("returned 400"), "{ending:?}");
     assert!(log.ends_with("reason"), "{log}");
 }
 

@@ -255,7 +255,7 @@ async fn a_refusal_for_good_is_an_error() {
     session.hello().await;
     session.say(LeaderFrame::Refused { reason: "too many workers".into() }).await;
     let error = worker.await.expect("no panic").expect_err("refused");
-    assert_eq!(error.to_string(), "the cluster refuses this worker: too many workers");
+    assert_eq!(error.to_string(), "the cluster rejected this worker: too many workers");
 }
 
 #[tokio::test]
@@ -272,5 +272,5 @@ async fn a_worker_with_nothing_to_run_is_told_so() {
     let (address, _sessions, _server) = server().await;
     let (worker, _stop) = work(&[address], Handlers::new());
     let error = worker.await.expect("no panic").expect_err("no handler");
-    assert!(error.to_string().contains("nothing to run"), "{error}");
+    assert!(error.to_string().contains("has no handlers"), "{error}");
 }

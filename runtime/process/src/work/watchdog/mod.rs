@@ -170,7 +170,7 @@ impl Watchdog {
     fn tell(&self, state: &mut State, frame: Frame) {
         state.unsent.push_back(frame);
         if let Err(error) = state.send() {
-            warn!(%error, "the watchdog of handlers does not hear, starting another");
+            warn!(%error, "the watchdog process is not responding; starting a new one");
             // Dead, or frozen: then it may not wake up beside the next one with an old deadline.
             let _already_over = state.process.kill().and_then(|()| state.process.wait());
             match spawn(&self.program, &self.stem, self.heir.as_ref()) {
@@ -183,7 +183,10 @@ impl Watchdog {
                     state.unsent.extend(state.groups.iter().map(|&group| Frame::Watch(group)));
                     let _next_time = state.send();
                 }
-                Err(error) => warn!(%error, "no other watchdog: no handler can start"),
+                Err(error) => warn!(
+                    %error,
+                    "cannot restart the watchdog process; handlers cannot start without it"
+                ),
             }
         }
     }
@@ -228,7 +231,7 @@ fn spawn(program: &Path, stem: &Path, heir: Option<&Heir>) -> io::Result<(Child,
     // This side's copies of the watchdog's ends go with it.
     drop(command);
     match ready.read(&mut [0])? {
-        0 => Err(io::Error::other("the watchdog ended before its first word")),
+        0 => Err(io::Error::other("the watchdog process exited during startup")),
         _ => Ok((child, write)),
     }
 }
