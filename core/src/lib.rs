@@ -27,6 +27,7 @@ pub mod pass;
 pub mod rng;
 pub mod spec;
 pub mod state;
+pub mod stored_text;
 pub mod tail;
 pub mod time;
 pub mod wire;

@@ -17,7 +17,17 @@ struct House {
 const CORE: House = House {
     folders: &["core/src"],
     prefixes: &["crate::"],
-    ground: &["id", "time", "limits", "rng", "machine", "member", "namespace", "pass"],
+    ground: &[
+        "id",
+        "time",
+        "limits",
+        "rng",
+        "machine",
+        "member",
+        "namespace",
+        "pass",
+        "stored_text",
+    ],
     rooms: &[
         ("cursor", &[]),
         ("tail", &[]),

@@ -22,6 +22,7 @@ use crate::spec::schedule::searches;
 use crate::spec::{AttemptOutcome, NewTask, Profile, Schedule};
 use crate::state::view::TaskStatus;
 use crate::state::{Close, Command, Create, DueHand, DueSchedule, Open, RaiseLevel, Start, State};
+use crate::stored_text;
 use crate::time::{Now, Timestamp};
 use crate::{limits, member};
 
@@ -188,7 +189,7 @@ impl Leader {
                         exit_code: None,
                         retryable: true,
                         output: &[],
-                        error: "the worker was not heard of until its lease ended",
+                        error: stored_text::LEASE_EXPIRED,
                         tail: &[],
                         again_after_ms: None,
                     };

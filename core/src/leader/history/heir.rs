@@ -8,6 +8,7 @@ use crate::leader::Leader;
 use crate::leader::draft::Origin;
 use crate::machine::Outbox;
 use crate::state::{Command, State};
+use crate::stored_text;
 use crate::time::Timestamp;
 
 impl Leader {
@@ -24,12 +25,14 @@ impl Leader {
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        let Some(ClusterId(heir)) = self.heir.take() else { return };
-        let note = format!("cluster {heir:016x} was restored in its place: switch this one off");
+        let Some(heir) = self.heir.take() else { return };
+        let note = stored_text::superseded_note(heir);
         if state.pause_of("").is_none_or(|pause| *pause.note != note) {
             let text = format!(
-                "the cluster pauses, since {note}. If this one was restored of that one, its database \
-                 was put back to an older copy: docs/operations/backup-restore.md tells how to hand it over"
+                "pausing the cluster: its history database now belongs to cluster {:016x}, which \
+                 was restored from a backup of this one. Stop this cluster. If this is the restored \
+                 cluster, the database was rolled back; see docs/operations/backup-restore.md",
+                heir.0
             );
             out.push(Effect::Note(Note::Warning { text }));
             self.push(at, &Command::Valve { queue: "", pause: Some(&note) }, Origin::Heir);

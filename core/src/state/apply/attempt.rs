@@ -18,6 +18,7 @@ use crate::state::rows::course::Why;
 use crate::state::rows::record::{Phase, Record, flag};
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Close, Open, Refusal, State, digest};
+use crate::stored_text;
 
 /// Hand-backs after which a run stands in line at once. Then it waits, or a worker that declines everything
 /// would make it spin (P17.5).
@@ -322,8 +323,7 @@ fn bounded<'a>(close: &'a Close<'a>) -> Bounded<'a> {
             told: close,
             outcome: AttemptOutcome::Failed,
             retryable: false,
-            error: "RESULT_TOO_LARGE: the result exceeds 1 MiB; store it elsewhere and return its \
-                    address",
+            error: stored_text::RESULT_TOO_LARGE,
             output: &[],
             tail,
         };
@@ -338,7 +338,7 @@ fn bounded<'a>(close: &'a Close<'a>) -> Bounded<'a> {
     }
 }
 
-/// The reason of a run that was skipped, for people.
+/// The reason of a skipped run. The wording is frozen, like everything in [`stored_text`].
 pub(super) fn skip_reason(why: &str, also_missed: u32) -> Box<str> {
     let why = &why[..why.floor_char_boundary(limits::ERROR_BYTES_MAX)];
     match also_missed {

@@ -13,6 +13,7 @@ use crate::state::index::ready::{ClassId, ReadyClass};
 use crate::state::rows::limits::ANY;
 use crate::state::rows::record::flag;
 use crate::state::view::{PauseView, TaskStatus, TaskView, WaitCode, WaitView};
+use crate::stored_text;
 use crate::time::Timestamp;
 
 /// A queue as it stands.
@@ -291,7 +292,7 @@ impl State {
 pub(super) fn paused(code: WaitCode, what: &str, pause: &PauseView) -> WaitView {
     let message = match &*pause.note {
         "" => format!("{what} is paused"),
-        note => format!("{what} is paused: {note}"),
+        note => format!("{what} is paused: {}", stored_text::display(note)),
     };
     WaitView { code, message, since: pause.since, until: None, position: None }
 }

@@ -56,8 +56,8 @@ fn view(row: ActedRow) -> v1::AuditEntry {
     v1::AuditEntry {
         at: at.as_micros(),
         actor: actor.into(),
+        detail: dtask_core::stored_text::display_audit(&act, &detail).into_owned(),
         act: act.into(),
         target: target.into(),
-        detail: detail.into(),
     }
 }

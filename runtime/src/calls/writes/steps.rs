@@ -60,11 +60,13 @@ impl Calls {
             }
         }
         match newest {
-            Some(it) if it.worker_id.is_empty() && !it.output.is_empty() => Ok(Some(v1::Graph {
-                task_id: it.task_id,
-                run: Some(it.run),
-                ..json::read(&it.output)?
-            })),
+            Some(it) if it.worker_id.is_empty() && !it.output.is_empty() => {
+                let mut graph: v1::Graph = json::read(&it.output)?;
+                for step in &mut graph.steps {
+                    step.reason = dtask_core::stored_text::display(&step.reason).into_owned();
+                }
+                Ok(Some(v1::Graph { task_id: it.task_id, run: Some(it.run), ..graph }))
+            }
             Some(_) | None => Ok(None),
         }
     }

@@ -109,7 +109,8 @@ impl State {
     }
 }
 
-/// The payload of the task that tells of it.
+/// The payload of a notification task. It is replicated state, so its wording is frozen like
+/// everything in [`crate::stored_text`].
 fn request(notice: &Notice, task: &str, level: u32) -> String {
     let Notice { event, url, run: RunView { run, scheduled_for, reason, .. }, .. } = notice;
     let text = match event {

@@ -19,6 +19,7 @@ use crate::spec::{AttemptOutcome, Conditions, Fate, Handed, Needs, Profile, Stop
 use crate::state::apply::Changes;
 use crate::state::rows::course::{Course, Part, Why};
 use crate::state::{Applied, Close, Refusal, State};
+use crate::stored_text;
 
 /// What becomes of a step whose turn has come.
 enum Turn {
@@ -117,8 +118,8 @@ impl State {
         // The name is the same in each run.
         let (id, name) = (steps::id_of(task, token, &part.name), format!("{task}~{}", part.name));
         let made = match self.overflows(slot) {
-            true => Err("its namespace is full"),
-            false => self.make_task((&id, &name), work, changes).or(Err("the cluster is full")),
+            true => Err(stored_text::NAMESPACE_FULL),
+            false => self.make_task((&id, &name), work, changes).or(Err(stored_text::CLUSTER_FULL)),
         };
         match made {
             Ok(made) => self.set_part(slot, place, Part { task: Some(made), ..part }),
@@ -147,7 +148,7 @@ impl State {
         let steps = self.steps_of(slot);
         let bad = steps.iter().find(|step| !step.fate().is_some_and(Fate::is_good));
         let (outcome, error) = match (bad, stop) {
-            (None, _) if steps.is_empty() => (AttemptOutcome::Failed, "it has no steps".into()),
+            (None, _) if steps.is_empty() => (AttemptOutcome::Failed, stored_text::NO_STEPS.into()),
             // As of any attempt, the real outcome counts if it came before the stop.
             (None, _) => (AttemptOutcome::Succeeded, String::new()),
             (Some(_), Some(StopWhy::TimedOut)) => (AttemptOutcome::TimedOut, String::new()),
@@ -196,7 +197,7 @@ fn turns(rows: &[Row<'_>], steps: &[Part], stopped: bool) -> Vec<(usize, Turn)> 
             None => match row.work() {
                 Ok(Work { taken_over: Some(end), .. }) => Turn::Ends(end, "taken_over"),
                 Ok(work) => Turn::Begins(Box::new(work)),
-                Err(_) => Turn::Ends(Handed::bare(Fate::Failed), "it cannot be read"),
+                Err(_) => Turn::Ends(Handed::bare(Fate::Failed), stored_text::STEP_UNREADABLE),
             },
         };
         if let Turn::Ends(end, _) = &turn {

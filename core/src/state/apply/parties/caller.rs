@@ -16,6 +16,7 @@ use crate::state::rows::acts::{Act, Verb, put_act};
 use crate::state::rows::codec::kind;
 use crate::state::rows::record::flag;
 use crate::state::{Applied, Backfill, By, Command, Refusal, Rerun, Start, State, Wish};
+use crate::stored_text;
 
 /// What a command reaches.
 enum Reach<'a> {
@@ -205,7 +206,9 @@ impl State {
                 let (verb, detail) = wish(rerun);
                 (verb, past.id.into(), detail)
             }
-            Command::Revive { past, .. } => (Verb::Resume, past.id.into(), "after a cancel".into()),
+            Command::Revive { past, .. } => {
+                (Verb::Resume, past.id.into(), stored_text::AUDIT_REVIVED.into())
+            }
             Command::DeletePast { past, .. } => (Verb::Delete, past.id.into(), nothing()),
             Command::Backfill(backfill) => {
                 let detail = match &backfill.hand {
@@ -225,7 +228,7 @@ impl State {
                 (verb, (*queue).into(), pause.unwrap_or_default().into())
             }
             Command::SkipAhead => {
-                (Verb::ResumeCluster, Box::default(), "what it missed is skipped".into())
+                (Verb::ResumeCluster, Box::default(), stored_text::AUDIT_SKIPPED_AHEAD.into())
             }
             Command::Limit { queue, .. } => (Verb::LimitQueue, (*queue).into(), nothing()),
             Command::Pass { name, pass } => match pass {
@@ -302,6 +305,6 @@ fn wish(rerun: &Rerun<'_>) -> (Verb, String) {
     };
     // Else any command would pass for a run of a task that somebody has reviewed. A table is a node's work.
     let own = rerun.own_payload().filter(|own| !steps::is_table(own));
-    let own = own.map(|own| format!("with a payload of its own, of {} bytes", own.len()));
+    let own = own.map(|own| stored_text::own_payload_detail(own.len()));
     (verb, run.into_iter().chain(own).collect::<alloc::vec::Vec<_>>().join(", "))
 }

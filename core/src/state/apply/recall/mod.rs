@@ -26,6 +26,7 @@ use crate::limits;
 use crate::state::outbox::{AttemptRow, Change, HistoryOutbox, RunRow, TaskRow};
 use crate::state::view::TaskView;
 use crate::state::{Changes, RebornError, State, Verb};
+use crate::stored_text;
 use crate::time::Timestamp;
 
 /// No number that users see comes this far, and as many again fit into JSON. An epoch is any of both.
@@ -201,12 +202,12 @@ impl Recall {
             // Its row was deleted, or never written: to run it and to drop it may both be wrong.
             (None, Some(task)) => {
                 let view = self.state.task_brief(task);
-                let note = "history has no row of it: unless it has ended and was forgotten (retain), resume it";
+                let note = stored_text::RESTORED_WITHOUT_ROW;
                 if view.is_some_and(|view| plan::outlives(&self.state, &view, self.taken))
                     && self.state.pause(task, note, &mut Changes::default()).is_ok()
                 {
                     self.state.settle_keys();
-                    self.doubt(format!("task {id}: it is paused, since {note}"));
+                    self.doubt(format!("task {id}: {}", stored_text::display(note)));
                 }
             }
             (Some(_), Some(_)) | (None, None) => {}

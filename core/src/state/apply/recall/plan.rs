@@ -12,6 +12,7 @@ use crate::state::State;
 use crate::state::outbox::{AttemptRow, RunRow, TaskRow};
 use crate::state::rows::schedules::Series;
 use crate::state::view::{AttemptView, PauseView, RunCause, RunView, TaskStatus, TaskView};
+use crate::stored_text;
 use crate::time::Timestamp;
 
 /// A task that is to be made again.
@@ -113,8 +114,8 @@ impl Plan {
         let wound =
             view.next_run_at.is_none() && (schedule.next_run_at.is_some() || schedule.rests);
         if wound && !row.deleted && !runs.is_empty() && runs.iter().all(stops) {
-            let note = "it may have been cancelled before the restore: cancel it, or resume it";
-            doubt(note);
+            let note = stored_text::RESTORED_MAYBE_CANCELLED;
+            doubt(&stored_text::display(note));
             row.view.paused = Some(PauseView { since: state.at(), note: note.into() });
         }
         Ok(Self { row, schedule: Some(Box::new(schedule)), runs })

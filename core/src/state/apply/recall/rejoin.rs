@@ -13,6 +13,7 @@ use crate::state::State;
 use crate::state::rows::course::{Course, Head, Part};
 use crate::state::rows::record::NONE;
 use crate::state::view::{TaskStatus, TaskView};
+use crate::stored_text;
 
 /// What is kept while tasks leave and are made again.
 #[derive(Debug, Default)]
@@ -65,7 +66,8 @@ impl Ties {
             let (serial, end) = self.news.get(id).cloned().or_else(remembered)?;
             let end = end.unwrap_or(Handed::bare(Fate::Cancelled));
             let reason =
-                if end.fate == Fate::Failed { "it failed before the restore" } else { "" }.into();
+                if end.fate == Fate::Failed { stored_text::FAILED_BEFORE_RESTORE } else { "" }
+                    .into();
             Some(Part {
                 task: Some(RecordRef { slot: Slot(NONE), serial }),
                 end: Some(end),

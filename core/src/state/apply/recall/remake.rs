@@ -11,10 +11,9 @@ use crate::state::rows::ended::Ended;
 use crate::state::rows::record::{Body, Phase, Record, flag};
 use crate::state::view::TaskStatus;
 use crate::state::{Changes, State};
+use crate::stored_text;
 
 const FULL: &str = "there is no room for it";
-/// Why a run is skipped whose payload is not known.
-const VOID: &str = "restored: its payload is not known, or was meant for another type or queue";
 
 impl State {
     pub(super) fn remake(&mut self, plan: &Plan) -> Result<(), &'static str> {
@@ -92,7 +91,7 @@ impl State {
 
     fn remake_run(&mut self, task: u32, run: &Run) -> Result<u32, &'static str> {
         let (view, parent) = (&run.view, self.slab.at(task).ok_or(FULL)?);
-        let why = if run.void { VOID } else { "" };
+        let why = if run.void { stored_text::RESTORED_WITHOUT_PAYLOAD } else { "" };
         let body = Body::run(parent.named(task), view.run, (view.cause, view.retry_of), why);
         let body = match &run.recorded {
             Some(own) => body.recording(own),

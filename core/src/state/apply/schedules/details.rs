@@ -2,8 +2,6 @@
 //! after failures, and runs that do not all start at once. All follow from agreed rows and the entry's
 //! time.
 
-use alloc::format;
-
 use crate::id::RecordRef;
 use crate::rng::mix;
 use crate::spec::{Details, Recurrence, Rule};
@@ -11,6 +9,7 @@ use crate::state::apply::Changes;
 use crate::state::rows::record::flag;
 use crate::state::rows::schedules::Series;
 use crate::state::{State, digest};
+use crate::stored_text;
 use crate::time::Timestamp;
 
 impl Series {
@@ -107,7 +106,7 @@ impl State {
         let Some(schedule) = self.schedules.at(task.slot.0) else { return };
         let most = schedule.details().and_then(|details| details.pause_after_failures);
         if !schedule.stands && most.is_some_and(|most| schedule.failures >= most) {
-            let note = format!("{} runs in a row have failed", schedule.failures);
+            let note = stored_text::failures_note(schedule.failures);
             // One that has ended, or is stopping, is refused.
             let _ = self.pause(task, &note, changes);
         }

@@ -9,6 +9,7 @@ use crate::state::apply::attempt::skip_reason;
 use crate::state::rows::record::{Body, Phase, Record, flag};
 use crate::state::view::{RunCause, TaskStatus};
 use crate::state::{Applied, Fire, Refusal, Rerun, Reschedule, State, Wish};
+use crate::stored_text;
 use crate::time::Timestamp;
 
 /// A child run about to be made.
@@ -92,9 +93,9 @@ impl State {
         } else if overlaps {
             Some(skip_reason("overlap", fire.also_missed))
         } else if unfinished >= limits::UNFINISHED_RUNS_MAX {
-            Some(skip_reason("too many unfinished runs", fire.also_missed))
+            Some(skip_reason(stored_text::TOO_MANY_RUNS, fire.also_missed))
         } else if self.overflows(slot) {
-            Some(skip_reason("its namespace is full", fire.also_missed))
+            Some(skip_reason(stored_text::NAMESPACE_FULL, fire.also_missed))
         } else {
             None
         };
