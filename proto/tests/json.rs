@@ -443,6 +443,7 @@ fn workers_and_cluster_match_their_golden_files() {
         closed: true,
         seats: 3,
         spare: Some(1),
+        superseded_by: Some("00000000000000ab".into()),
     };
     let token = AccessToken {
         name: "w7".into(),

@@ -37,8 +37,7 @@ async function done(act, wish, key) {
   while (answer?.next_page_token) {
     const body = { ...wish.body, page_token: answer.next_page_token };
     const rest = await send({ ...wish, body }, key).catch((problem) => {
-      const why = problem.message.replace('; nothing was done', '');
-      throw Object.assign(problem, { message: `${answer.done} are done, and others may be: ${why}` });
+      throw Object.assign(problem, { message: `${answer.done} are done, and others may be: ${problem.message}` });
     });
     for (const sum of ['done', 'refused', 'left']) rest[sum] += answer[sum];
     answer = rest;

@@ -15,6 +15,8 @@ export const always = ({ wrong }) => ({
  * @property {string | null} since
  * @property {number} count
  * @property {string} message
+ * @property {string} [summary]
+ * @property {string} [error]
  * @property {string[]} task_ids
  */
 
@@ -52,16 +54,18 @@ const APART_MAX = 5;
 /** Rows for people: a few tasks that fail alike each have one, with their own runs. @param {Trouble[]} rows */
 export const apart = (rows) =>
   rows.flatMap((trouble) => {
-    const { kind, count, task_ids: ids, message } = trouble;
+    const { kind, count, task_ids: ids, error } = trouble;
     if (kind !== 'failing' || count < 2 || count > APART_MAX || ids.length < count) return [trouble];
     return ids.map((id) => ({
       ...trouble,
       count: 1,
       task_ids: [id],
-      message: message.replace(/^schedules fail/, 'fails'),
+      summary: error ? `latest run failed: ${error}` : 'latest run failed',
     }));
   });
 
-/** What is wrong, without the command that shows more: the page has a button for it. @param {string} message */
-export const wrong = (message) =>
-  message.replace(/; `dtask [^;]*$/, '').replace(/^(a run waits|runs wait): /, '');
+/** Kinds whose advice is a command for which the UI has a button. */
+const WITH_BUTTON = ['failing', 'skipping', 'paused'];
+
+/** The text of a trouble's row. @param {Trouble} trouble */
+export const wrong = ({ kind, message, summary }) => (WITH_BUTTON.includes(kind) && summary) || message;

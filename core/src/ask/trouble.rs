@@ -32,8 +32,12 @@ pub struct Trouble {
     pub since: Timestamp,
     /// How many tasks, or waiting runs, it concerns.
     pub count: u64,
-    /// What is wrong and what to do.
-    pub message: String,
+    /// What is wrong.
+    pub summary: String,
+    /// What to do about it.
+    pub advice: String,
+    /// The first line of the latest error, for [`TroubleKind::Failing`].
+    pub error: String,
     /// Some of the tasks.
     pub tasks: Vec<Box<str>>,
 }

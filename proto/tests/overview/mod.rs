@@ -87,7 +87,9 @@ fn troubles() {
         kind: TroubleKind::NoWorker.into(),
         since: NINE,
         count: 3,
-        message: "no connected worker runs type pdf".into(),
+        message: "no worker handles type pdf; start one".into(),
+        summary: "no worker handles type pdf".into(),
+        error: String::new(),
         task_ids: vec!["report".into()],
     };
     golden("Trouble", &trouble);

@@ -56,7 +56,7 @@ impl Fault {
 
     /// Nobody leads; nothing was done.
     pub fn no_leader() -> Self {
-        Self::new(Code::Unavailable, Reason::NoLeader, "no leader is known; nothing was done")
+        Self::new(Code::Unavailable, Reason::NoLeader, "the cluster has no leader")
             .retry_after_ms(ELECTION_RETRY_MS)
     }
 
@@ -106,17 +106,13 @@ impl Fault {
 
     /// The node is going down; nothing was done.
     pub fn stopping() -> Self {
-        Self::new(
-            Code::Unavailable,
-            Reason::Unavailable,
-            "the node is shutting down; nothing was done",
-        )
-        .retry_after_ms(ELECTION_RETRY_MS)
+        Self::new(Code::Unavailable, Reason::Unavailable, "the node is shutting down")
+            .retry_after_ms(ELECTION_RETRY_MS)
     }
 
     /// Others were in the way all the time; nothing was done.
     pub fn busy(why: &str) -> Self {
-        let detail = format!("{why}; nothing was done, try again");
+        let detail = format!("{why}; try again");
         Self::new(Code::Unavailable, Reason::Unavailable, detail).retry_after_ms(100)
     }
 

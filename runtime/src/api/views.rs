@@ -13,6 +13,7 @@ use dtask_core::state::view::{
     AttemptView, BackfillView, PauseView, RunCause, RunView, TaskStatus, TaskView, WaitCode,
     WaitView,
 };
+use dtask_core::stored_text;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, EveryFrom};
 
@@ -160,7 +161,7 @@ pub fn run(task_id: &str, view: RunView) -> v1::Run {
         cause: cause(view.cause).into(),
         scheduled_for: view.scheduled_for.as_micros(),
         status: status(view.status).into(),
-        reason: view.reason.into(),
+        reason: shown(view.reason),
         attempts: view.attempts.into(),
         retry_of: view.retry_of.map(|run| run.0),
         execution_id: view.token.map(|token| token.0),
@@ -180,7 +181,7 @@ pub fn execution(task_id: &str, view: AttemptView) -> v1::Execution {
         worker_id: view.worker.into(),
         status: execution_status(view.outcome).into(),
         output: view.output,
-        error: view.error.into(),
+        error: shown(view.error),
         progress: None,
         exit_code: view.exit_code.filter(|code| *code >= 0),
         signal: view.exit_code.filter(|code| *code < 0).map(i32::saturating_abs),
@@ -235,7 +236,9 @@ pub fn queue(view: QueueView) -> v1::Queue {
 /// The cluster.
 pub fn cluster(view: ClusterView) -> v1::Cluster {
     let (spare, trouble) = (view.spare(), view.trouble());
+    let superseded_by = view.paused.as_ref().and_then(|it| stored_text::superseded_by(&it.note));
     v1::Cluster {
+        superseded_by: superseded_by.map(|id| format!("{:016x}", id.0)),
         seats: view.members.seats,
         spare,
         // The door's affair.
@@ -312,7 +315,12 @@ fn backfill(view: BackfillView) -> v1::Backfill {
 }
 
 fn pause(view: PauseView) -> v1::Pause {
-    v1::Pause { since: view.since.as_micros(), note: view.note.into() }
+    v1::Pause { since: view.since.as_micros(), note: shown(view.note) }
+}
+
+/// A stored error, reason or note in its display wording.
+fn shown(stored: Box<str>) -> String {
+    stored_text::display(&stored).into_owned()
 }
 
 /// The word for why something waits.

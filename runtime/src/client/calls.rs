@@ -51,9 +51,6 @@ const HEDGE_MAX: Duration = Duration::from_secs(3);
 /// Whoever waits this long for a leader is told so.
 const QUIET: Duration = Duration::from_secs(3);
 
-/// How the failure to connect begins.
-const CANNOT_REACH: &str = "cannot reach";
-
 /// The services of one node.
 #[derive(Clone, Debug)]
 pub struct Services {
@@ -218,7 +215,7 @@ impl Calls {
                         && !std::mem::replace(&mut is_told, true)
                     {
                         let left = (PATIENCE + wait).saturating_sub(begun.elapsed()).as_secs();
-                        let cause = why.cause();
+                        let cause = &why.message;
                         let _unseen = writeln!(stderr(), "note: {cause}; trying for {left} s more");
                     }
                     driver.feed(self.now(), Input::Ended { attempt, verdict: ending.verdict });
@@ -297,8 +294,13 @@ impl Calls {
         let services = match self.services(&server).await {
             Ok(services) => services,
             Err(why) => {
-                let why = format!("{CANNOT_REACH} {server}: {why}");
-                let result = Err(Failure::new(code::UNREACHABLE, why));
+                let why = format!("cannot reach {server}: {why}");
+                let hint = format!(
+                    "check that a scheduler is running at {}; start a local one with `dtask dev`, \
+                     or set the address with --server",
+                    self.servers.borrow().join(", ")
+                );
+                let result = Err(Failure::new(code::UNREACHABLE, why).hint(hint));
                 return Ending { verdict: Verdict::Unreachable, result };
             }
         };
@@ -346,20 +348,16 @@ impl Calls {
             }
             (Outcome::Busy, Err(why)) => Err(Failure { code: code::REFUSED, ..why }),
             (Outcome::Unreachable, Err(why)) => {
-                let said = why.cause();
-                let failure = Failure::new(code::UNREACHABLE, format!("{said}; nothing was done"));
-                let servers = self.servers.borrow().join(", ");
-                Err(failure.hint(if socket_of(&servers).is_some() {
-                    "a node with a key listens there while it runs, for its own user and root"
-                        .to_owned()
-                } else if said.starts_with(CANNOT_REACH) {
-                    format!(
-                        "is a scheduler running at {servers}? `dtask dev` starts one, --server \
-                         names others"
-                    )
+                let hint = if socket_of(&self.servers.borrow().join(", ")).is_some() {
+                    "the admin socket exists only while a secured node is running, and only that \
+                     node's user and root can connect"
+                } else if why.hint.is_empty() {
+                    "run `dtask cluster status` to see which nodes are up"
                 } else {
-                    "`dtask cluster status` shows which nodes are alive".to_owned()
-                }))
+                    &why.hint
+                };
+                let failure = Failure::new(code::UNREACHABLE, &why.message).hint(hint);
+                Err(Failure { no_effect: true, ..failure })
             }
             (Outcome::Busy | Outcome::Unreachable, Ok(answer)) => Ok(answer),
         }

@@ -45,12 +45,14 @@ pub struct Failure {
     pub message: String,
     /// What to do about it; empty when there is nothing to say.
     pub hint: String,
+    /// The request certainly had no effect. The printed error says so after the message.
+    pub no_effect: bool,
 }
 
 impl Failure {
     /// A failure with its exit code.
     pub fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), hint: String::new() }
+        Self { code, message: message.into(), hint: String::new(), no_effect: false }
     }
 
     /// Wrong usage.
@@ -71,11 +73,6 @@ impl Failure {
         Self::new(code, "")
     }
 
-    /// What went wrong, for whoever has done something before that.
-    pub fn cause(&self) -> &str {
-        self.message.trim_end_matches("; nothing was done")
-    }
-
     /// The same, with a remedy.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
@@ -88,6 +85,9 @@ impl fmt::Display for Failure {
     /// `error: …` and, on a line of its own, `hint: …`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error: {}", self.message)?;
+        if self.no_effect {
+            f.write_str("; nothing was changed")?;
+        }
         if !self.hint.is_empty() {
             write!(f, "\nhint: {}", self.hint)?;
         }

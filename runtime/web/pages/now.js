@@ -19,12 +19,12 @@ const TROUBLES = 20;
 
 /** Kinds of troubles: their shape, and what many of them are together. @type {Record<string, [string, string, string]>} */
 const KINDS = {
-  failing: ['failed', 'fails', 'fail'],
-  late: ['late', 'is late', 'are late'],
-  no_worker: ['late', 'waits for a worker that nobody runs', 'wait for workers that nobody runs'],
-  overrunning: ['running', 'runs into its next time', 'run into their next time'],
-  skipping: ['skipped', 'skips fire times', 'skip fire times'],
-  paused: ['paused', 'is paused for long', 'are paused for long'],
+  failing: ['failed', 'task is failing', 'tasks are failing'],
+  late: ['late', 'run is late', 'runs are late'],
+  no_worker: ['late', 'run has no matching worker', 'runs have no matching worker'],
+  overrunning: ['running', 'schedule is running past its next fire time', 'schedules are running past their next fire time'],
+  skipping: ['skipped', 'schedule is skipping runs', 'schedules are skipping runs'],
+  paused: ['paused', 'pause has lasted over a day', 'pauses have lasted over a day'],
 };
 
 /** @param {Trouble} trouble */
@@ -46,23 +46,23 @@ function sentence(at) {
     const words = KINDS[kind];
     if (!words) return [];
     const why =
-      kind === 'failing' && sum.reasons > 1 && sum.reasons < sum.count ? ` for ${sum.reasons} reasons` : '';
+      kind === 'failing' && sum.reasons > 1 && sum.reasons < sum.count ? ` with ${sum.reasons} different errors` : '';
     return [
-      `${kind === 'failing' ? count(sum.count, 'task') : number(sum.count)} ${words[sum.count === 1 ? 1 : 2]}${why}`,
+      `${number(sum.count)} ${words[sum.count === 1 ? 1 : 2]}${why}`,
     ];
   });
   const others = rows.filter(({ kind }) => !KINDS[kind]).length;
   if (others)
-    said.push(`${count(others, 'thing')} of the cluster ${others === 1 ? 'needs' : 'need'} somebody`);
+    said.push(`${count(others, 'cluster problem')} ${others === 1 ? 'needs' : 'need'} attention`);
   const running = at.got.cluster?.executions_running ?? 0;
   const next = fromTasks(at.got.schedules)[0]?.next_run_at;
-  const goes = [running ? `${number(running)} ${running === 1 ? 'is' : 'are'} running` : 'Nothing runs'];
-  if (next) goes.push(`the next fires at ${clock(next, at.zone)} ${letters(next, at.zone)}`);
+  const goes = [running ? `${count(running, 'execution')} running` : 'Nothing is running'];
+  if (next) goes.push(`next scheduled run at ${clock(next, at.zone)} ${letters(next, at.zone)}`);
   const wrong = said.length > 0;
   return html`<h1 class="sentence ${wrong ? 'bad' : 'fine'}">
     ${shape(wrong ? 'failed' : 'fine', false)}
     <span
-      >${wrong ? `${said.join(', ')}.` : 'All is well.'} <span class="muted">${goes.join('; ')}.</span></span
+      >${wrong ? `${said.join(', ')}.` : 'No problems.'} <span class="muted">${goes.join('; ')}.</span></span
     >
   </h1>`;
 }
@@ -93,7 +93,7 @@ function troubleRow(trouble, at) {
       }
     </td>
     <td class="grow" colspan=${of?.length ? 1 : 2}>
-      <span class="reason">${line(wrong(trouble.message), 240) || 'no reason was given'}</span>
+      <span class="reason">${line(wrong(trouble), 240) || 'no error message'}</span>
     </td>
     ${of?.length ? html`<td class="strips">${strip(of, at)}</td>` : nothing}
     <td class="since">
@@ -108,9 +108,9 @@ function troubleRow(trouble, at) {
                 >Log</a
               ><button @click=${() => at.act(retry(id))}>Retry</button>`
           : one
-            ? html`<a class="button" href="/tasks/${part(id)}">Look</a>`
+            ? html`<a class="button" href="/tasks/${part(id)}">View</a>`
             : list
-              ? html`<a class="button" href=${list}>Look</a>`
+              ? html`<a class="button" href=${list}>View</a>`
               : nothing
       }
     </td>
@@ -124,7 +124,7 @@ function troubleTable(at) {
   return html` ${
     paused
       ? html`<p class="notice">
-          ${shape('paused')} The whole cluster is paused since ${when(paused.since, at)}. ${line(paused.note)}
+          ${shape('paused')} The cluster has been paused since ${when(paused.since, at)}. ${line(paused.note)}
           <button @click=${() => at.act(restOfCluster().resume)}>Resume</button>
         </p>`
       : nothing
@@ -133,8 +133,8 @@ function troubleTable(at) {
     rows.length
       ? html`<table class="troubles">
             <caption class="unseen">
-              Troubles
-            </caption>
+              Problems
+</caption>
             <tbody>
               ${rows.slice(0, at.ui.all ? rows.length : TROUBLES).map((row) => troubleRow(row, at))}
             </tbody>
@@ -148,7 +148,7 @@ function troubleTable(at) {
                     at.draw();
                   }}
                 >
-                  ${number(rows.length - TROUBLES)} more
+                  Show ${number(rows.length - TROUBLES)} more
                 </button>`
               : nothing
           }`
@@ -185,7 +185,7 @@ function running(at) {
               )}
             </tbody>
           </table>`
-        : html`<p class="muted">Nothing runs.</p>`
+        : html`<p class="muted">No running executions.</p>`
     }
   </section>`;
 }
@@ -194,13 +194,13 @@ function running(at) {
 function next(at) {
   const rows = fromTasks(at.got.schedules).slice(0, ROWS);
   return html`<section>
-    <h2><a href="/fires">Upcoming</a></h2>
+    <h2><a href="/fires">Upcoming runs</a></h2>
     ${
       rows.length
         ? html`<table>
             <caption class="unseen">
-              Next fire times
-            </caption>
+              Upcoming runs
+</caption>
             <tbody>
               ${rows.map(
                 (/** @type {any} */ task) =>
@@ -212,7 +212,7 @@ function next(at) {
               )}
             </tbody>
           </table>`
-        : html`<p class="muted">No schedule has a next time.</p>`
+        : html`<p class="muted">No upcoming runs.</p>`
     }
   </section>`;
 }
@@ -223,12 +223,12 @@ function errors(at) {
   if (!rows.length) return nothing;
   return html`<section class="wide">
     <h2>
-      <a href="/errors?from=-24h">Errors</a>
-      <span class="muted">24 h, grouped${more ? ` · of the latest ${number(looked)} failures` : ''}</span>
+      <a href="/errors?from=-24h">Recent failures</a>
+      <span class="muted">last 24 h, by error${more ? ` · latest ${number(looked)} only` : ''}</span>
     </h2>
     <table>
       <caption class="unseen">
-        Errors of the last 24 hours
+        Failures in the last 24 hours
       </caption>
       <tbody>
         ${rows.slice(0, 8).map(
@@ -271,9 +271,9 @@ export default {
   view(at) {
     const cluster = at.got.cluster;
     if (cluster && !cluster.executions_opened && !cluster.live_tasks) {
-      return html`<h1 class="sentence fine">${shape('fine', false)} <span>Ready for a first task.</span></h1>
-        ${nothingHere('Run a command on a worker, and see what it prints:', 'dtask run -- echo hello')}
-        ${nothingHere('Run one every ten seconds:', 'dtask submit --every 10s --id tick -- date')}`;
+      return html`<h1 class="sentence fine">${shape('fine', false)} <span>No tasks yet.</span></h1>
+        ${nothingHere('Run a command on a worker and see its output:', 'dtask run -- echo hello')}
+        ${nothingHere('Run a command every 10 seconds:', 'dtask submit --every 10s --id tick -- date')}`;
     }
     return html`${sentence(at)}${troubleTable(at)}
       <div class="columns">
@@ -282,8 +282,8 @@ export default {
           at.got.stats
             ? html`<section class="wide">
                 <h2>
-                  <a href="/executions?from=-24h">Runs by hour</a>
-                  <span class="muted">24 h</span>
+                  <a href="/executions?from=-24h">Runs per hour</a>
+                  <span class="muted">last 24 h</span>
                 </h2>
                 ${bars(at.got.stats, at.now - DAY, at.now, at)}
               </section>`

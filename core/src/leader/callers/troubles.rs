@@ -14,6 +14,7 @@ use crate::spec::text::quoted;
 use crate::spec::{Needs, steps};
 use crate::state::view::{PauseView, TaskStatus, WaitCode};
 use crate::state::{ReadyClass, ReadyRun, State};
+use crate::stored_text;
 use crate::time::{Now, Timestamp};
 
 /// Tasks that one trouble names.
@@ -54,20 +55,37 @@ impl Group {
         }
     }
 
-    /// The trouble, told by `one` of a single task and by `many` of several.
+    /// The trouble, with the summary and advice from `one` for a single task or `many` for several.
     fn told(
         self,
         kind: TroubleKind,
-        one: impl FnOnce(&str) -> String,
-        many: impl FnOnce(u64) -> String,
+        one: impl FnOnce(&str) -> Text,
+        many: impl FnOnce(u64) -> Text,
     ) -> Option<Trouble> {
         let Self { since, count, tasks } = self;
-        let message = match (count, tasks.first()) {
+        let text = match (count, tasks.first()) {
             (0, _) | (_, None) => return None,
             (1, Some(id)) => one(id),
             (_, Some(_)) => many(count),
         };
-        Some(Trouble { kind, since, count, message, tasks })
+        Some(Trouble { tasks, ..text.trouble(kind, since, count) })
+    }
+}
+
+/// The wording of a trouble.
+struct Text {
+    summary: String,
+    advice: String,
+}
+
+impl Text {
+    fn new(summary: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { summary: summary.into(), advice: advice.into() }
+    }
+
+    fn trouble(self, kind: TroubleKind, since: Timestamp, count: u64) -> Trouble {
+        let Self { summary, advice } = self;
+        Trouble { kind, since, count, summary, advice, error: String::new(), tasks: Vec::new() }
     }
 }
 
@@ -104,50 +122,50 @@ impl Leader {
             .collect();
         let left = self.schedules_left();
         if left > 0 {
-            let message = format!(
-                "{left} schedules are due and do not fire: the leader's program does not know their \
-                 time zones; upgrade it"
+            let text = Text::new(
+                format!("{left} due schedules use time zones that the leader does not know"),
+                "upgrade DTask on the leader so that they fire",
             );
-            let since = state.next_fire().unwrap_or(now.wall);
-            let kind = TroubleKind::Late;
-            troubles.push(Trouble { kind, since, count: left, message, tasks: Vec::new() });
+            troubles.push(text.trouble(
+                TroubleKind::Late,
+                state.next_fire().unwrap_or(now.wall),
+                left,
+            ));
         }
         troubles
     }
 
     fn line(&self, class: &ReadyClass<'_>, since: Timestamp, state: &State) -> Trouble {
         let (queue, kind) = (class.queue, class.kind);
-        let runs = if class.len == 1 { "a run waits" } else { "runs wait" };
+        let runs = match class.len {
+            1 => "1 run is waiting".into(),
+            count => format!("{count} runs are waiting"),
+        };
         let (lack, why) = self.lack(queue, kind, class.needs);
-        let (trouble, message) = if lack == WaitCode::NoWorkerForLabels {
-            (
-                TroubleKind::NoWorker,
-                format!("{runs}: {why}; start one with such --label and --slots"),
-            )
+        let (trouble, text) = if lack == WaitCode::NoWorkerForLabels {
+            let advice = "start a worker with matching --label and --slots";
+            (TroubleKind::NoWorker, Text::new(format!("{runs} because {why}"), advice))
         } else if lack == WaitCode::NoFreeSlot {
-            let why = format!(
-                "{runs} in queue {queue}: every worker that runs type {kind} is busy, or does not \
-                 answer; start more workers, or give them more --slots"
+            let summary = format!(
+                "{runs} in queue {queue} because every worker for type {kind} is busy or not \
+                 responding"
             );
-            (TroubleKind::Late, why)
+            (TroubleKind::Late, Text::new(summary, "start more workers or raise their --slots"))
         } else {
             let start = match kind {
                 "exec" => "--allow-exec".into(),
                 "http" => "--allow-http URL-PREFIX".into(),
                 other => format!("--handler {}=COMMAND", quoted(other)),
             };
-            let why = format!(
-                "{runs}: no connected worker runs type {kind} in queue {queue}; start one with \
-                 {start}"
-            );
-            (TroubleKind::NoWorker, why)
+            let advice = format!("start a worker with {start}");
+            (TroubleKind::NoWorker, Text::new(format!("{runs} because {why}"), advice))
         };
         let free = |run: &ReadyRun| !state.is_key_full(run.key);
         let named = state.ready(class.class).filter(free).take(NAMED_MAX);
         let mut tasks: Vec<Box<str>> =
             named.filter_map(|run| state.id_of(run.target)).map(Into::into).collect();
         tasks.dedup();
-        Trouble { kind: trouble, since, count: class.len as u64, message, tasks }
+        Trouble { tasks, ..text.trouble(trouble, since, class.len as u64) }
     }
 
     /// Whether this turn may still ask [what workers lack](Self::lack): thousands of runs may wait for none of
@@ -163,28 +181,25 @@ impl Leader {
         let mut serving = workers.map(|(_, it)| it).filter(serves).peekable();
         let (served, met) = (serving.peek().is_some(), serving.any(|it| it.meets(needs)));
         if met && needs.broadcast {
-            (WaitCode::NoFreeSlot, "it begins when the workers have found the leader".into())
-        } else if kind == steps::KIND {
-            (WaitCode::NoFreeSlot, "its steps are about to begin".into())
-        } else if met {
             (
                 WaitCode::NoFreeSlot,
-                "every worker that could run it is busy, or does not answer".into(),
+                "the broadcast starts once workers have connected to the new leader".into(),
             )
+        } else if kind == steps::KIND {
+            (WaitCode::NoFreeSlot, "the workflow is about to start".into())
+        } else if met {
+            (WaitCode::NoFreeSlot, "every matching worker is busy or not responding".into())
         } else if served {
             let slots = (needs.more_slots > 0).then(|| format!("{} slots", needs.slots()).into());
             let all: Vec<Box<str>> = needs.require.iter().cloned().chain(slots).collect();
             (
                 WaitCode::NoWorkerForLabels,
-                format!(
-                    "no worker that runs type {kind} in queue {queue} has {}",
-                    all.join(" and ")
-                ),
+                format!("no worker for type {kind} in queue {queue} has {}", all.join(" and ")),
             )
         } else {
             (
                 WaitCode::NoWorkerForType,
-                format!("no connected worker runs type {kind} in queue {queue}"),
+                format!("no connected worker handles type {kind} in queue {queue}"),
             )
         }
     }
@@ -192,28 +207,30 @@ impl Leader {
 
 /// Schedules that fail, those with the same error together.
 fn failing(state: &State) -> Vec<Trouble> {
-    let mut groups: BTreeMap<String, (Group, String)> = BTreeMap::new();
+    let mut groups: BTreeMap<String, (Group, u32, String)> = BTreeMap::new();
     for schedule in state.failing().take(LOOK_MAX) {
         let failed = schedule.last_run.filter(|run| run.status == TaskStatus::Failed);
-        let reason = failed.map_or("", |run| &*run.reason).lines().next().unwrap_or_default();
-        let times = match schedule.failures {
-            1 => String::from("its latest run failed"),
-            times => format!("failed {times} times in a row"),
-        };
-        let (group, said) = groups
-            .entry(pattern(reason))
-            .or_insert_with(|| (Group::new(), format!("{times}{}", because(reason))));
+        let error = failed.map_or("", |run| &*run.reason).lines().next().unwrap_or_default();
+        let (group, _, _) = groups
+            .entry(pattern(error))
+            .or_insert_with(|| (Group::new(), schedule.failures, error.into()));
         group.add(schedule.since, schedule.id);
-        if group.count == 2 {
-            *said = format!("schedules fail{}", because(reason));
-        }
     }
-    let told = groups.into_values().filter_map(|(group, said)| {
-        group.told(
+    let told = groups.into_values().filter_map(|(group, failures, error)| {
+        let why = because(&error);
+        let one = match failures {
+            1 => format!("the latest run failed{why}"),
+            times => format!("failed {times} times in a row{why}"),
+        };
+        let trouble = group.told(
             TroubleKind::Failing,
-            |id| format!("{said}; `dtask task logs {id}` shows what it printed"),
-            |_| format!("{said}; `dtask task list --failing` lists them"),
-        )
+            |id| Text::new(one, format!("see the output with `dtask task logs {id}`")),
+            |count| {
+                let summary = format!("{count} schedules are failing{why}");
+                Text::new(summary, "list them with `dtask task list --failing`")
+            },
+        )?;
+        Some(Trouble { error: stored_text::display(&error).into(), ..trouble })
     });
     told.collect()
 }
@@ -227,15 +244,19 @@ fn failing_type(failing: &FailingType<'_>) -> Trouble {
         (0, _) => "failed and will be retried".into(),
         (_, _) => format!("failed in the last hour, of which {retrying} will be retried"),
     };
-    let message = format!(
-        "{count} of {} one-off tasks of type {kind} in queue {queue} {what}{}; `dtask task logs \
-         {task}` shows the latest failure and `dtask errors --queue {} --type {}` groups the errors",
+    let summary = format!(
+        "{count} of {} one-off tasks of type {kind} in queue {queue} {what}{}",
         count + succeeded,
-        because(error),
+        because(error)
+    );
+    let advice = format!(
+        "see the latest failure with `dtask task logs {task}`, or all errors with `dtask errors \
+         --queue {} --type {}`",
         quoted(queue),
         quoted(kind)
     );
-    Trouble { kind: TroubleKind::Failing, since, count, message, tasks: [task.into()].into() }
+    let trouble = Text::new(summary, advice).trouble(TroubleKind::Failing, since, count);
+    Trouble { error: stored_text::display(error).into(), tasks: [task.into()].into(), ..trouble }
 }
 
 /// Schedules whose latest fire time was skipped by `misfire` or `catch_up`.
@@ -250,21 +271,23 @@ fn missed(now: Now, state: &State) -> Option<Trouble> {
     group.told(
         TroubleKind::Skipping,
         |id| {
-            format!(
-                "the fire time {since} was missed and did not run; `dtask task backfill {id} --from \
-                 {since}` runs it"
+            Text::new(
+                format!("the fire time {since} was missed and did not run"),
+                format!("run it with `dtask task backfill {id} --from {since}`"),
             )
         },
-        |_| {
-            "schedules missed their latest fire time; `dtask task runs ID` shows it and `dtask task \
-             backfill ID --from TIME` runs it"
-                .into()
+        |count| {
+            Text::new(
+                format!("{count} schedules missed their latest fire time"),
+                "find it with `dtask task runs ID` and run it with `dtask task backfill ID --from \
+                 TIME`",
+            )
         },
     )
 }
 
 fn because(reason: &str) -> String {
-    if reason.is_empty() { String::new() } else { format!(": {reason}") }
+    if reason.is_empty() { String::new() } else { format!(": {}", stored_text::display(reason)) }
 }
 
 /// Schedules that do not keep up with their fire times.
@@ -277,24 +300,36 @@ fn busy(state: &State) -> Vec<Trouble> {
             overrunning.add(schedule.since, schedule.id);
         }
     }
-    let remedy = "give them more time between fire times, or a --timeout";
+    let advice = "lengthen the interval or set a --timeout";
     let overrunning = overrunning.told(
         TroubleKind::Overrunning,
-        |_| format!("its next fire time came while it runs; {remedy}"),
-        |_| format!("schedules still ran when their next fire time came; {remedy}"),
+        |_| Text::new("the previous run was still running at the next fire time", advice),
+        |count| {
+            Text::new(
+                format!("{count} schedules were still running at their next fire time"),
+                advice,
+            )
+        },
     );
     let skipping = skipping.told(
         TroubleKind::Skipping,
         |id| {
-            format!(
-                "one fire time after the other is skipped, since an earlier run has not ended; \
-                 `dtask task runs {id}` shows it, `dtask task cancel {id} --run N` ends it"
+            Text::new(
+                "fire times are being skipped because an earlier run has not finished",
+                format!(
+                    "find that run with `dtask task runs {id}` and stop it with `dtask task cancel \
+                     {id} --run N`"
+                ),
             )
         },
-        |_| {
-            "schedules skip one fire time after the other, since earlier runs have not ended; \
-             `dtask task runs ID` shows them"
-                .into()
+        |count| {
+            Text::new(
+                format!(
+                    "{count} schedules are skipping fire times because earlier runs have not \
+                     finished"
+                ),
+                "find those runs with `dtask task runs ID`",
+            )
         },
     );
     overrunning.into_iter().chain(skipping).collect()
@@ -309,9 +344,9 @@ fn paused(now: Now, state: &State) -> (Vec<Trouble>, bool) {
             "" => ("the cluster".into(), "dtask cluster resume".into()),
             queue => (format!("queue {queue}"), format!("dtask queue resume {}", quoted(queue))),
         };
-        let message = format!("{what} is paused{}; `{remedy}` lets it go on", note(pause));
-        let (kind, since) = (TroubleKind::Paused, pause.since);
-        Trouble { kind, since, count: 1, message, tasks: Vec::new() }
+        let summary = format!("{what} is paused{}", note(pause));
+        let text = Text::new(summary, format!("resume it with `{remedy}`"));
+        text.trouble(TroubleKind::Paused, pause.since, 1)
     });
     let mut troubles: Vec<Trouble> = queues.collect();
     let (tasks, more) = state.paused_tasks(LOOK_MAX);
@@ -322,8 +357,15 @@ fn paused(now: Now, state: &State) -> (Vec<Trouble>, bool) {
     }
     troubles.extend(group.told(
         TroubleKind::Paused,
-        |id| format!("it is paused{why}; `dtask task resume {id}` lets it go on"),
-        |_| "tasks are paused; `dtask task resume ID` lets one go on".into(),
+        |id| {
+            Text::new(
+                format!("the task is paused{why}"),
+                format!("resume it with `dtask task resume {id}`"),
+            )
+        },
+        |count| {
+            Text::new(format!("{count} tasks are paused"), "resume one with `dtask task resume ID`")
+        },
     ));
     (troubles, more)
 }
@@ -374,9 +416,9 @@ mod tests {
         let [stuck] = &late[..] else { panic!("{late:?}") };
         assert_eq!((stuck.kind, stuck.since, stuck.count), (TroubleKind::NoWorker, at(0).wall, 1));
         assert_eq!(stuck.tasks, ["stuck".into()]);
-        assert!(stuck.message.contains("--allow-exec"), "{}", stuck.message);
+        assert!(stuck.advice.contains("--allow-exec"), "{}", stuck.advice);
         let forgotten = told(86_401).pop().expect("both");
         assert_eq!((forgotten.kind, &*forgotten.tasks[0]), (TroubleKind::Paused, "paused"));
-        assert!(forgotten.message.contains("holidays"), "{}", forgotten.message);
+        assert!(forgotten.summary.contains("holidays"), "{}", forgotten.summary);
     }
 }

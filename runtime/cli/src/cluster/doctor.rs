@@ -4,6 +4,7 @@ use std::fmt;
 
 use dtask_core::ask::{Ailment, NodeSigns, Signs};
 use dtask_core::id::NodeId;
+use dtask_core::stored_text;
 use dtask_proto::v1;
 use dtask_runtime::api::{REMEDY, behind};
 
@@ -88,12 +89,22 @@ fn word(ailment: Ailment<'_>, cluster: &v1::Cluster) -> Finding {
         }
         Ailment::HistoryLate => say(true, behind(cluster).unwrap_or_default(), REMEDY),
         Ailment::Paused => {
-            let pause = cluster.paused.as_ref().filter(|pause| !pause.note.is_empty());
-            let note = pause.map(|pause| format!(": {}", pause.note)).unwrap_or_default();
-            let what = format!("the cluster is paused, and nothing starts{note}");
-            // Beside its heir it would run everything a second time.
-            let is_old = note.ends_with("switch this one off");
-            say(is_old, what, if is_old { "" } else { "dtask cluster resume" })
+            let note = cluster.paused.as_ref().map_or("", |pause| &pause.note);
+            // Nodes of release e756e8d6 send no `superseded_by`, but the stored note unchanged.
+            let from_note = || stored_text::superseded_by(note).map(|id| format!("{:016x}", id.0));
+            if let Some(other) = cluster.superseded_by.clone().or_else(from_note) {
+                let what = format!(
+                    "this cluster is paused because cluster {other} was restored from its backup \
+                     and has replaced it"
+                );
+                return say(true, what, "stop this cluster; resuming it would run tasks twice");
+            }
+            let note = if note.is_empty() { String::new() } else { format!(": {note}") };
+            say(
+                false,
+                format!("the cluster is paused, so no task starts{note}"),
+                "dtask cluster resume",
+            )
         }
         Ailment::Told(trouble) => say(false, trouble.to_owned(), ""),
         Ailment::NoSpare => {
@@ -118,6 +129,19 @@ mod tests {
         let found = findings(cluster);
         let first = found.first().expect("something is wrong");
         assert!(first.what.contains(what) && first.remedy.contains(remedy), "{found:?}");
+    }
+
+    #[test]
+    fn superseded_cluster_is_never_advised_to_resume() {
+        let paused = |note: &str, by: Option<&str>| v1::Cluster {
+            paused: Some(v1::Pause { since: 0, note: note.into() }),
+            superseded_by: by.map(Into::into),
+            ..cluster(Some(1), Some(true))
+        };
+        finds(&paused("any wording", Some("00ab")), "cluster 00ab", "stop this cluster");
+        let from_old_node = stored_text::superseded_note(dtask_core::id::ClusterId(0xab));
+        finds(&paused(&from_old_node, None), "00000000000000ab", "stop this cluster");
+        finds(&paused("db work: switch this one off", None), "db work", "dtask cluster resume");
     }
 
     #[test]

@@ -44,26 +44,27 @@ const SCHEDULE_FIELDS: [&str; 10] = [
 
 /// `dtask apply`
 #[derive(Args, Debug)]
-#[command(
-    after_help = "Examples:\n  dtask apply -f schedules --dry-run\n  dtask apply -f nightly.yaml mail.yaml\n  dtask apply -f schedules --owner ops --prune\n  dtask export | dtask apply -f -"
-)]
+#[command(after_help = "Examples:\n  dtask apply -f schedules --dry-run\n  \
+    dtask apply -f nightly.yaml mail.yaml\n  dtask apply -f schedules --owner ops --prune\n  \
+    dtask export | dtask apply -f -\n\n\
+    Output: + created, ~ updated, - deleted, ! not applied, = unchanged.")]
 pub(crate) struct ApplyArgs {
-    /// YAML or JSON files with tasks, folders of them, or - for standard input
+    /// Task files in YAML or JSON, directories to search recursively, or - for standard input
     #[arg(short, long, value_name = "FILE", required = true, num_args = 1..)]
     file: Vec<PathBuf>,
-    /// Whose they are: no task of another owner is changed
+    /// Owner to set on the tasks, such as a team; tasks of other owners are never changed
     #[arg(long, value_name = "NAME", value_parser = crate::task::filter::not_empty)]
     owner: Option<String>,
-    /// With --owner: remove the owner's schedules that the files no longer name
+    /// Delete the owner's schedules that are not in the files (requires --owner)
     #[arg(long, requires = "owner")]
     prune: bool,
-    /// With --prune: also when the files name no task at all
+    /// Allow --prune to delete all of the owner's schedules when the files contain no tasks
     #[arg(long, requires = "prune")]
     yes: bool,
-    /// Change nothing; print what would change
+    /// Print the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    /// With --dry-run: end with 1 if anything would change
+    /// Exit with status 1 if anything would change (requires --dry-run)
     #[arg(long, requires = "dry_run")]
     exit_code: bool,
 }
@@ -110,10 +111,10 @@ impl ApplyArgs {
         let none_is_meant = self.yes || self.prune && self.dry_run;
         let mut wanted = files::read::declared(&files::sources(&self.file, none_is_meant)?)?;
         if wanted.is_empty() && !none_is_meant {
-            let none = Failure::usage("no task is in the files");
+            let none = Failure::usage("the files contain no tasks");
             return Err(match self.prune {
-                true => none.hint("--yes removes all schedules of the owner"),
-                false => none.hint("a task has at least an id and a type: dtask export shows some"),
+                true => none.hint("pass --yes to delete all of the owner's schedules"),
+                false => none.hint("a task needs an `id` and a `type`; see `dtask export`"),
             });
         }
         if let Some(owner) = &self.owner {
@@ -189,7 +190,7 @@ impl ApplyArgs {
             _ if self.dry_run => Some(Timing::predicted(&wanted, crate::now(), is_paused)),
             Act::Created => {
                 let Some(timing) = create(calls, &wanted, placeholder).await? else {
-                    let note = "it was accepted before; apply once more to see how it stands";
+                    let note = "the task was already submitted; apply again to compare it";
                     return Ok(Row { result: Act::Left, note: note.to_owned(), ..row });
                 };
                 Some(timing)
@@ -216,11 +217,11 @@ impl ApplyArgs {
                 return Err(away);
             }
             let wrong = match all.saturating_sub(tasks.len()) {
-                0 => "what the files no longer name may still be there".to_owned(),
-                left => format!("{left} of {all} tasks may not be applied"),
+                0 => "some schedules may not have been pruned".to_owned(),
+                left => format!("{left} of {all} tasks may not have been applied"),
             };
-            let wrong = format!("{wrong}: {}", away.cause());
-            return Err(Failure::new(code::TASK_FAILED, wrong).hint("apply once more"));
+            let wrong = format!("{wrong}: {}", away.message);
+            return Err(Failure::new(code::TASK_FAILED, wrong).hint("run `dtask apply` again"));
         }
         let failed: Vec<_> = of(Act::Failed).map(|row| &*row.id).collect();
         if !failed.is_empty() {
@@ -256,7 +257,7 @@ fn plan(
     let was_recurring = held.every.is_some() || held.cron_expr.is_some();
     let ended = held.finished_at.is_some().then(|| tables::status(held.status()));
     let begun = held.last_run.as_ref().is_some_and(|run| run.attempts > 0);
-    let anew = format!("after `dtask task delete {}` it is made anew", held.id);
+    let anew = format!("to recreate it, run `dtask task delete {}` and apply again", held.id);
     // After a manual run, a cancelled schedule has the status of that run. It still ended too early.
     let was_cancelled = || {
         let has_time_left = || Timing::predicted(wanted, crate::now(), false).next.is_some();
@@ -268,26 +269,24 @@ fn plan(
     match ended {
         Some(how) if recurring && was_recurring && was_cancelled() => {
             let note = format!(
-                "its schedule has ended ({how}); `dtask task resume {0}` revives it with its \
-                 history, or `dtask task delete {0}` lets apply create a new one",
+                "the schedule has ended ({how}); run `dtask task resume {0}` to restart it with \
+                 its history, or `dtask task delete {0}` and apply again to recreate it",
                 held.id
             );
             row(Act::Failed, changes, note)
         }
         Some(how) if recurring && !changes.is_empty() => {
-            let note = format!("its schedule has ended ({how}); {anew}");
+            let note = format!("the schedule has ended ({how}) and cannot be updated; {anew}");
             row(Act::Failed, changes, note)
         }
         _ if changes.is_empty() => row(Act::Unchanged, changes, String::new()),
-        Some(how) => {
-            row(Act::Left, changes, format!("it has ended ({how}) and stays as it was; {anew}"))
-        }
+        Some(how) => row(Act::Left, changes, format!("the task has finished ({how}); {anew}")),
         None if recurring != was_recurring => {
-            let note = format!("what runs once cannot become a schedule, nor the reverse; {anew}");
+            let note = format!("cannot convert between a one-off task and a schedule; {anew}");
             row(Act::Failed, changes, note)
         }
         None if !recurring && begun && !same_spec => {
-            row(Act::Left, changes, "it has begun, and goes on as it was".to_owned())
+            row(Act::Left, changes, "not updated: the task has already started".to_owned())
         }
         None => row(Act::Updated, changes, String::new()),
     }
@@ -369,7 +368,7 @@ async fn update(
 
 /// What is not known can be asked: by another apply.
 fn again(failure: Failure) -> Failure {
-    if failure.code == code::UNKNOWN { failure.hint("apply once more") } else { failure }
+    if failure.code == code::UNKNOWN { failure.hint("run `dtask apply` again") } else { failure }
 }
 
 impl Row {
@@ -452,9 +451,9 @@ mod tests {
         let (file, owner, prune) = (Vec::new(), None, true);
         let args = ApplyArgs { file, owner, prune, yes: false, dry_run: false, exit_code: false };
         let rows = ["a", "b"].map(|id| Row::new(id.to_owned(), Act::Removed));
-        let away = Failure::new(code::UNREACHABLE, "a node did not answer; nothing was done");
+        let away = Failure::new(code::UNREACHABLE, "a node did not answer");
         let told = args.outcome(&rows, 1, Some(away)).expect_err("others may be there");
-        let why = "what the files no longer name may still be there: a node did not answer";
+        let why = "some schedules may not have been pruned: a node did not answer";
         assert_eq!((told.code, &*told.message), (code::TASK_FAILED, why));
     }
 
@@ -465,12 +464,12 @@ mod tests {
         assert_eq!(planned(begun.clone(), ONCE).0, Act::Unchanged);
         let (act, lines) = planned(begun.clone(), OTHER);
         assert_eq!(act, Act::Left);
-        assert_eq!(lines, "! a: it has begun, and goes on as it was\n    priority 5 -> 7");
+        assert_eq!(lines, "! a: not updated: the task has already started\n    priority 5 -> 7");
         let status = v1::TaskStatus::Succeeded.into();
         let ended = v1::Task { finished_at: Some(1), status, ..begun };
         assert_eq!(planned(ended.clone(), ONCE).0, Act::Unchanged);
         let (act, lines) = planned(ended, OTHER);
-        assert!(act == Act::Left && lines.contains("it has ended (succeeded)"), "{lines}");
+        assert!(act == Act::Left && lines.contains("has finished (succeeded)"), "{lines}");
     }
 
     #[test]

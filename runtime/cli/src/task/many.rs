@@ -134,8 +134,8 @@ fn cut_short(done: u32, failure: Failure) -> Failure {
     if done == 0 {
         return failure;
     }
-    let message = format!("{done} are done, and others may be: {}", failure.cause());
-    Failure { code: code::UNKNOWN, message, ..failure }
+    let message = format!("{done} are done, and others may be: {}", failure.message);
+    Failure { code: code::UNKNOWN, message, no_effect: false, ..failure }
 }
 
 async fn ask(
@@ -259,10 +259,12 @@ mod tests {
 
     #[test]
     fn whoever_was_cut_short_is_not_told_that_nothing_was_done() {
-        let away = || Failure::new(code::UNREACHABLE, "no leader is known; nothing was done");
+        let away =
+            || Failure { no_effect: true, ..Failure::new(code::UNREACHABLE, "no leader is known") };
         assert_eq!(cut_short(0, away()), away());
         let after = cut_short(1_000, away());
         assert_eq!(after.code, code::UNKNOWN);
+        assert!(!after.no_effect);
         assert_eq!(after.message, "1000 are done, and others may be: no leader is known");
     }
 }

@@ -98,8 +98,8 @@ async fn attend(calls: &Calls, id: &str, once: bool) -> Result<(), Failure> {
                 // It may have ended meanwhile.
                 let _ = task::cancel(calls, id, None).await;
             }
-            let (ended, last, Flaws { missing, twice }) = ended.map_err(|it| own(wait::left_alone(id, it)))?;
-            let mut outcome = outcome(&ended, last.as_ref());
+            let (ended, last, Flaws { missing, twice, printed }) = ended.map_err(|it| own(wait::left_alone(id, it)))?;
+            let mut outcome = outcome(&ended, last.as_ref(), printed);
             // Whoever asks for retries knows that output begins anew.
             if twice && once {
                 outcome = outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)));
@@ -144,6 +144,8 @@ struct Flaws {
     missing: u64,
     /// It has begun more than once.
     twice: bool,
+    /// The last attempt printed something.
+    printed: bool,
 }
 
 /// Prints the output of every attempt until the task has ended.
@@ -154,6 +156,7 @@ async fn stream(calls: &Calls, id: &str) -> Result<Flaws, Failure> {
             Stop::Broken => continue,
             Stop::End | Stop::Nothing => {}
         }
+        flaws.printed = place.offset > 0;
         let Some(next) = next_attempt(calls, id, place.execution).await? else { return Ok(flaws) };
         if place.offset > 0 {
             flaws.twice = true;
@@ -197,8 +200,12 @@ async fn cancel(calls: &Calls, id: &str, signal: u8) -> Result<(), Failure> {
     }
 }
 
-/// The exit codes of `dtask run` (docs/reference/task.md).
-fn outcome(ended: &wait::Ended, last: Option<&v1::Execution>) -> Result<(), Failure> {
+/// The exit codes of `dtask run` (docs/reference/errors.md).
+fn outcome(
+    ended: &wait::Ended,
+    last: Option<&v1::Execution>,
+    printed: bool,
+) -> Result<(), Failure> {
     let id = &ended.task.id;
     let Some(last) = last else {
         let why = match ended.status() {
@@ -225,8 +232,10 @@ fn outcome(ended: &wait::Ended, last: Option<&v1::Execution>) -> Result<(), Fail
         )),
         (ExecutionStatus::Failed, Some(exit), _) if exit != 0 => {
             let code = u8::try_from(exit).unwrap_or(code::RUN_FAILED);
-            // A command speaks for itself; one that could not be started cannot.
-            let message = if why.contains("cannot start") { why } else { String::new() };
+            // A command prints its own errors. For one that cannot be started, the worker reports
+            // a shell's status (126 or 127) and there is no output.
+            let not_started = matches!(exit, 126 | 127) && !printed;
+            let message = if not_started { why } else { String::new() };
             Err(Failure::new(code, message))
         }
         (ExecutionStatus::Failed, _, Some(signal)) => {
@@ -251,11 +260,23 @@ mod tests {
     fn exit(execution: v1::Execution) -> u8 {
         let task = v1::Task { id: "a".into(), ..v1::Task::default() };
         let ended = wait::Ended::of(task);
-        outcome(&ended, Some(&execution)).map_or_else(|failure| failure.code, |()| 0)
+        outcome(&ended, Some(&execution), true).map_or_else(|failure| failure.code, |()| 0)
     }
 
     fn attempt(status: ExecutionStatus) -> v1::Execution {
         v1::Execution { status: status.into(), ..v1::Execution::default() }
+    }
+
+    #[test]
+    fn error_is_printed_only_for_a_command_that_did_not_start() {
+        let ended = wait::Ended::of(v1::Task::default());
+        let message = |exit_code, printed| {
+            let failed = attempt(ExecutionStatus::Failed);
+            let last = v1::Execution { exit_code: Some(exit_code), error: "why".into(), ..failed };
+            outcome(&ended, Some(&last), printed).expect_err("it failed").message
+        };
+        assert_eq!([message(127, false), message(126, false)], ["why", "why"]);
+        assert_eq!([message(127, true), message(1, false)], ["", ""]);
     }
 
     #[test]

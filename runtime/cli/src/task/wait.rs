@@ -101,7 +101,7 @@ pub(crate) fn left_alone(id: &str, failure: Failure) -> Failure {
     if failure.code != code::UNREACHABLE {
         return failure;
     }
-    Failure::new(code::UNKNOWN, format!("{}; task {id} was accepted", failure.cause()))
+    Failure::new(code::UNKNOWN, format!("{}; task {id} was accepted", failure.message))
         .hint(format!("dtask task wait {id}"))
 }
 

@@ -107,12 +107,17 @@ fn shown(told: Trouble) -> v1::Trouble {
         TroubleKind::Paused => v1::TroubleKind::Paused,
     };
     let task_ids = told.tasks.into_iter().map(Into::into).collect();
-    let of_nobody = trouble(kind, told.since.as_micros(), told.count, told.message);
-    v1::Trouble { task_ids, ..of_nobody }
+    v1::Trouble {
+        message: format!("{}; {}", told.summary, told.advice),
+        task_ids,
+        error: told.error,
+        ..trouble(kind, told.since.as_micros(), told.count, told.summary)
+    }
 }
 
 fn trouble(kind: v1::TroubleKind, since: i64, count: u64, message: String) -> v1::Trouble {
-    v1::Trouble { kind: kind.into(), since, count, message, task_ids: Vec::new() }
+    let summary = message.clone();
+    v1::Trouble { kind: kind.into(), since, count, message, summary, ..v1::Trouble::default() }
 }
 
 #[cfg(test)]
