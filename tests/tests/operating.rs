@@ -1,5 +1,5 @@
-//! docs/operations/deploy.md as it stands: three machines and a worker, each with a network and folders of its own,
-//! and every line typed where its prompt says.
+//! Runs the commands of docs/operations/deploy.md and then troubleshooting.md. Each command runs on
+//! the machine that its prompt names, and each machine has its own network and directories.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -132,14 +132,15 @@ impl Drop for Team {
 
 #[test]
 fn every_line_of_operating_runs_where_its_prompt_says() -> Result<()> {
-    let page = std::fs::read_to_string(root().join("docs/operations/deploy.md"))?;
+    let read = |name: &str| std::fs::read_to_string(root().join("docs/operations").join(name));
+    let page = read("deploy.md")? + &read("troubleshooting.md")?;
     let mut team = Team::new()?;
     let file = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
     let file = team.here(file.context("a configuration")?);
     std::fs::write(team.path("one", "etc").join("dtask.toml"), file)?;
     let begun = Instant::now();
     let mut typed = 0;
-    for line in page.lines() {
+    for line in page.lines().map(str::trim_start) {
         let prompt = MACHINES.iter().find_map(|machine| {
             let rest = line.strip_prefix(machine)?;
             let rest = rest.strip_prefix("# ").or_else(|| rest.strip_prefix("$ "))?;
@@ -151,7 +152,7 @@ fn every_line_of_operating_runs_where_its_prompt_says() -> Result<()> {
         }
     }
     println!("{typed} lines took {} s", begun.elapsed().as_secs());
-    ensure!(typed > 20, "the page has only {typed} commands");
+    ensure!(typed > 20, "the pages have only {typed} commands");
     // The machine that took the place of the dead one votes.
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
@@ -177,7 +178,7 @@ fn doctor_says(cluster: &Cluster, all: &[&str]) -> Result<()> {
     said.context(last)
 }
 
-const WELL: &str = "nothing is wrong";
+const WELL: &str = "no problems found";
 
 #[test]
 fn doctor_names_what_lasts_and_nothing_once_it_is_mended() -> Result<()> {
@@ -201,7 +202,7 @@ fn doctor_names_what_lasts_and_nothing_once_it_is_mended() -> Result<()> {
     say(&cluster.servers(), &["submit", "effect"])?;
     say(&cluster.servers(), &["cluster", "pause"])?;
     let remove = format!("dtask cluster remove {dead}");
-    doctor_says(&cluster, &[&remove, "no voter may fail", "history", "dtask cluster resume"])?;
+    doctor_says(&cluster, &[&remove, "no fault tolerance", "history", "dtask cluster resume"])?;
     cluster.kill(3)?;
     doctor_says(&cluster, &["no leader", "dtask cluster recover"])?;
 
