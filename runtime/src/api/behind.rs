@@ -5,8 +5,9 @@ use dtask_proto::json::duration;
 use dtask_proto::v1;
 
 /// What helps.
-pub const REMEDY: &str = "accepted tasks run on; bring the history database back, or put an empty \
-                          one in its place: it will name what it lacks";
+pub const REMEDY: &str = "accepted tasks keep running; bring the history database back online, or \
+                          replace it with an empty one (missing changes are then recorded as a \
+                          gap)";
 
 /// Why history is late, if it is.
 pub fn behind(cluster: &v1::Cluster) -> Option<String> {
@@ -15,12 +16,12 @@ pub fn behind(cluster: &v1::Cluster) -> Option<String> {
     }
     let age = duration::format(cluster.history_age / 1_000 * 1_000);
     let lag = cluster.history_lag;
-    let refused = if cluster.history_full { ", so many that new tasks are refused" } else { "" };
+    let refused = if cluster.history_full { ", and new tasks are being rejected" } else { "" };
     let why = match cluster.history_trouble.as_str() {
-        "" => "the database takes them too slowly, or the leader's log says why",
+        "" => "the database is slow or failing (see the leader's logs)",
         why => why,
     };
-    Some(format!("history is {age} behind, {lag} changes wait{refused}: {why}"))
+    Some(format!("history is {age} behind with a backlog of {lag} changes{refused}: {why}"))
 }
 
 #[cfg(test)]
@@ -34,9 +35,9 @@ mod tests {
         assert_eq!(behind(&cluster), None);
         cluster.history_age = 35_400;
         cluster.history_trouble = "it is unplugged".into();
-        let said = "history is 35s behind, 7 changes wait: it is unplugged";
+        let said = "history is 35s behind with a backlog of 7 changes: it is unplugged";
         assert_eq!(behind(&cluster).as_deref(), Some(said));
         cluster.history_full = true;
-        assert!(behind(&cluster).is_some_and(|said| said.contains("new tasks are refused")));
+        assert!(behind(&cluster).is_some_and(|said| said.contains("new tasks are being rejected")));
     }
 }

@@ -32,8 +32,10 @@ pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSp
     edit.task.iter().try_for_each(check_lists)?;
     let bytes = edit.encoded_len() - edit.task.as_ref().map_or(0, |task| task.payload.len());
     if bytes > TEXT_BYTES_MAX {
-        let detail = format!("{bytes} bytes beside its payload, at most {TEXT_BYTES_MAX}");
-        return Err(Fault::invalid("task", detail, "shorten its names, lists or steps"));
+        let detail = format!(
+            "the update has {bytes} bytes excluding the payload, but the limit is {TEXT_BYTES_MAX}"
+        );
+        return Err(Fault::invalid("task", detail, "shorten the task's names, lists or steps"));
     }
     let change = edit.task.clone().unwrap_or_default();
     if edit.replace {
@@ -87,9 +89,12 @@ fn check_lists(spec: &v1::TaskSpec) -> Result<(), Fault> {
     if spec.steps.len() <= limits::STEPS_MAX && items <= ITEMS_MAX {
         return Ok(());
     }
-    let detail = format!("{} steps, and {items} items in all its lists", spec.steps.len());
+    let detail = format!(
+        "the task is too large, with {} steps and {items} list items in total",
+        spec.steps.len()
+    );
     let hint =
-        format!("a task has {} steps at most, and fewer than {ITEMS_MAX} items", limits::STEPS_MAX);
+        format!("a task can have at most {} steps and {ITEMS_MAX} list items", limits::STEPS_MAX);
     Err(Fault::invalid("task", detail, hint))
 }
 
@@ -126,7 +131,11 @@ fn drop_all(from: &mut Fields, fields: &[&str]) {
 /// Takes a field out, so that its default counts.
 fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), Fault> {
     match field {
-        "id" | "type" => Err(Fault::invalid(field, "it has no default", "leave it out")),
+        "id" | "type" => Err(Fault::invalid(
+            field,
+            "cannot be reset because it has no default",
+            "omit this field",
+        )),
         "payload" => {
             payload.clear();
             Ok(())
@@ -150,11 +159,15 @@ fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), Faul
 pub fn check_note(note: &str) -> Result<(), Fault> {
     let (bytes, max) = (note.len(), limits::NOTE_BYTES_MAX);
     if bytes > max {
-        return Err(Fault::invalid("note", format!("{bytes} bytes, at most {max}"), "shorten it"));
+        return Err(Fault::invalid(
+            "note",
+            format!("has {bytes} bytes, but the limit is {max}"),
+            "shorten it",
+        ));
     }
     if note.contains(char::is_control) {
-        let hint = "write one line of printable characters";
-        return Err(Fault::invalid("note", "it holds a control character", hint));
+        let hint = "use a single line of printable characters";
+        return Err(Fault::invalid("note", "contains a control character", hint));
     }
     Ok(())
 }
@@ -255,7 +268,8 @@ mod tests {
             ..v1::TaskSpec::default()
         };
         assert_eq!(after(full.clone(), v1::TaskSpec::default(), &all), task(plain));
-        for (field, hint) in [("type", "leave it out"), ("priorty", "did you mean `priority`?")] {
+        for (field, hint) in [("type", "omit this field"), ("priorty", "did you mean `priority`?")]
+        {
             let reset = vec![field.to_owned()];
             let edit = v1::UpdateTaskRequest { reset, ..Default::default() };
             let wrong = edited(task(full.clone()), &edit).expect_err(field);

@@ -36,20 +36,20 @@ pub struct Payload {
 /// What no process could be started with, without the [`EXAMPLE`].
 pub fn parse(payload: &[u8]) -> Result<Payload, String> {
     if payload.is_empty() {
-        return Err("it is empty".to_owned());
+        return Err("the payload is empty".to_owned());
     }
-    let payload: Payload =
-        serde_json::from_slice(payload).map_err(|error| format!("it is malformed: {error}"))?;
+    let payload: Payload = serde_json::from_slice(payload)
+        .map_err(|error| format!("malformed JSON payload: {error}"))?;
     if payload.argv.first().is_none_or(String::is_empty) {
-        return Err("it names no program in argv".to_owned());
+        return Err("argv must start with the program to run".to_owned());
     }
     let words = payload.argv.iter().chain(&payload.cwd);
     let words = words.chain(payload.env.iter().flat_map(|(name, value)| [name, value]));
     if let Some(word) = words.into_iter().find(|word| word.contains('\0')) {
-        return Err(format!("it holds a NUL byte in {word:?}"));
+        return Err(format!("{word:?} contains a NUL byte"));
     }
     if let Some(name) = payload.env.keys().find(|name| name.is_empty() || name.contains('=')) {
-        return Err(format!("it names a variable {name:?}"));
+        return Err(format!("{name:?} is not a valid environment variable name"));
     }
     Ok(payload)
 }
@@ -72,12 +72,12 @@ mod tests {
         for (text, part) in [
             ("", "empty"),
             ("[]", "malformed"),
-            (r#"{"argv":[]}"#, "names no program"),
-            (r#"{"argv":[""]}"#, "names no program"),
+            (r#"{"argv":[]}"#, "must start with the program"),
+            (r#"{"argv":[""]}"#, "must start with the program"),
             (r#"{"argv":["a"],"evn":{}}"#, "unknown field `evn`"),
             (r#"{"argv":"ls -l"}"#, "expected a sequence"),
             ("{\"argv\":[\"a\\u0000b\"]}", "NUL"),
-            (r#"{"argv":["a"],"env":{"A=B":""}}"#, "variable \"A=B\""),
+            (r#"{"argv":["a"],"env":{"A=B":""}}"#, "\"A=B\" is not a valid environment variable"),
         ] {
             let error = parse(text.as_bytes()).expect_err(text);
             assert!(error.contains(part), "{text}: {error}");

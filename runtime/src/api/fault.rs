@@ -51,7 +51,7 @@ impl Fault {
     /// Nothing is known by this id.
     pub fn not_found(what: &str, id: &str) -> Self {
         let id = &id[..id.floor_char_boundary(1_000)];
-        Self::new(Code::NotFound, Reason::NotFound, format!("no {what} has the id {id:?}"))
+        Self::new(Code::NotFound, Reason::NotFound, format!("{what} {id:?} not found"))
     }
 
     /// Nobody leads; nothing was done.
@@ -62,45 +62,43 @@ impl Fault {
 
     /// The leader was lost on the way.
     pub fn outcome_unknown() -> Self {
-        let detail = "the leader was lost before it answered; repeat with the same id to learn \
-                      whether it was done";
+        let detail = "the leader became unavailable before it responded, so the request may or may \
+                      not have been applied; retry with the same id to find out";
         Self::new(Code::Unknown, Reason::OutcomeUnknown, detail).retry_after_ms(ELECTION_RETRY_MS)
     }
 
     /// A re-send whose id may have been forgotten: final, so there is no time to retry after.
     fn forgotten() -> Self {
-        let detail = "this id is not known, and may be one of those that had to be forgotten early: \
-                      it may have run, and is not run again";
+        let detail = "this id may have been evicted early from the deduplication window, so the \
+                      task may already have run; it was not submitted again";
         Self::new(Code::Unknown, Reason::OutcomeUnknown, detail)
     }
 
     /// The history database is away (P8.6: never "not found").
     pub fn history_unavailable() -> Self {
-        let detail = "the history database cannot be reached, and the task is not in memory";
+        let detail = "the history database is unavailable, and the task is not in memory";
         Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
     }
 
     /// `--history none`: there is no database that could be asked.
     pub fn no_history() -> Self {
-        let detail = "this cluster keeps no history (--history none): executions are found by their \
-                      task only";
+        let detail = "this request needs a history database, but the cluster runs with --history \
+                      none; you can still list the executions of a single task";
         Self::new(Code::Unimplemented, Reason::HistoryUnavailable, detail)
     }
 
     /// The history database is not this cluster's: as good as away (P9.2).
     pub fn history_foreign(found: ClusterId) -> Self {
-        let detail = format!(
-            "the history database belongs to cluster {:016x}, which is another one",
-            found.0
-        );
+        let detail =
+            format!("the history database belongs to a different cluster ({:016x})", found.0);
         Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
     }
 
     /// The history database is this cluster's, and not the one that is written: as good as away.
     pub fn history_elsewhere() -> Self {
-        let detail = "this node was given another history database than the cluster writes to, and \
-                      the task is not in memory; if that lasts, start it with the same --history as \
-                      the others";
+        let detail = "the task is not in memory, and this node's history database is not the one \
+                      that the cluster writes to; if this persists, restart the node with the same \
+                      --history as the other nodes";
         Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
     }
 
@@ -235,20 +233,21 @@ impl From<Rejection> for Fault {
                 Code::AlreadyExists,
                 Reason::IdConflict,
                 format!(
-                    "the id {id:?} names a task with another specification (a delay is another \
-                     moment each time): change that task, delete it first, or take another id"
+                    "task {id:?} already exists with a different specification (a relative delay \
+                     differs on every submit); update or delete that task, or use another id"
                 ),
             ),
             Rejection::RequestReused => Self::new(
                 Code::AlreadyExists,
                 Reason::IdempotencyKeyReused,
-                "the request id came before, with another request: take a new one",
+                "this idempotency key (request id) was already used for a different request; use a \
+                 new one",
             ),
             Rejection::NotFound { id } => Self::not_found("task", &id),
             Rejection::Terminal { status } => Self::new(
                 Code::FailedPrecondition,
                 Reason::Terminal,
-                format!("the task has already ended: {}", views::status_word(status)),
+                format!("the task has already finished with status {}", views::status_word(status)),
             ),
             Rejection::Running => {
                 Self::new(Code::FailedPrecondition, Reason::Running, "the task is running")
@@ -256,37 +255,42 @@ impl From<Rejection> for Fault {
             Rejection::Revision { is } => Self::new(
                 Code::Aborted,
                 Reason::RevisionMismatch,
-                format!("the task has revision {is} by now: look at it, and change that one"),
+                format!(
+                    "the task has changed and is now at revision {is}; read it again, then repeat \
+                     your change"
+                ),
             ),
             Rejection::Forbidden => Self::new(
                 Code::PermissionDenied,
                 Reason::Forbidden,
-                "the token does not reach the queue or type of the task, of a step or of `notify` (`exec` and \
-                 `http` must be named), or has been taken back: an administrator's `dtask token list` tells",
+                "the access token was revoked, or does not allow the queue or type of the task, a \
+                 step or `notify` (the types `exec` and `http` must be allowed explicitly); an \
+                 administrator can check with `dtask token list`",
             ),
             Rejection::UpstreamUnknown => Self::new(
                 Code::NotFound,
                 Reason::UpstreamUnknown,
-                "after_task names a task that does not exist, or was deleted: submit that one first",
+                "after_task refers to a task that does not exist or was deleted; submit that task \
+                 first",
             ),
             Rejection::Begun => Self::new(
                 Code::FailedPrecondition,
                 Reason::Begun,
-                "the task's only run has begun and keeps what it began with: cancel it and submit \
-                 another one",
+                "the task's only run has already started, so the task cannot be changed; cancel it \
+                 and submit a new task",
             ),
             Rejection::Backfilling => Self::new(
                 Code::FailedPrecondition,
                 Reason::BackfillUnderWay,
-                "another backfill of the task is under way: wait for its end, or stop it",
+                "a backfill of this task is already in progress; wait for it to finish, or stop it",
             ),
             Rejection::NeedsLevel { feature, needed, level } => Self::new(
                 Code::FailedPrecondition,
                 Reason::FeatureLevelTooLow,
                 format!(
-                    "{feature} needs feature level {needed}, and the cluster is at level {level}: upgrade \
-                     every scheduler and restart any that has --max-level without it; `dtask cluster \
-                     status` shows which nodes hold the level"
+                    "{feature} requires feature level {needed}, but the cluster is at level \
+                     {level}; upgrade every node and remove --max-level from any that has it. \
+                     `dtask cluster status` shows which nodes are holding the level back"
                 ),
             ),
             Rejection::RunInputUnknown { detail } => {
@@ -302,16 +306,16 @@ impl From<Rejection> for Fault {
                 Code::NotFound,
                 Reason::Deleted,
                 format!(
-                    "the task {id:?} was accepted when this was first sent, and deleted since; \
-                     nothing was submitted now"
+                    "task {id:?} was accepted when this request was first sent and has since been \
+                     deleted; it was not submitted again"
                 ),
             ),
             Rejection::InGap => Self::new(
                 Code::FailedPrecondition,
                 Reason::HistoryGap,
-                "the history database was restored from an older backup, or was away for too long, \
-                 after it heard of this task: what became of the task since is lost, so it is left \
-                 as it is; submit a new one instead",
+                "the task's current state is unknown because the history has a gap (the database \
+                 was restored from an older backup, or was unavailable for too long); the task was \
+                 not changed. Submit a new task instead",
             ),
             Rejection::Full { what, retry_after_ms } => {
                 Self::new(Code::ResourceExhausted, Reason::QueueFull, what)
@@ -459,7 +463,7 @@ mod tests {
     fn taken_id_names_the_ways_out() {
         let fault = Fault::from(Rejection::IdConflict { id: "a".into() });
         let detail = &fault.0.detail;
-        assert!(detail.contains("change that task") && detail.contains("another id"), "{detail}");
+        assert!(detail.contains("update or delete") && detail.contains("another id"), "{detail}");
     }
 
     #[test]

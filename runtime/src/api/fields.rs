@@ -45,7 +45,7 @@ pub fn held(task: &v1::Task) -> Result<Fields, Fault> {
 
 fn all(message: &impl Serialize) -> Result<Fields, Fault> {
     let text = serde_json::to_vec(message)
-        .map_err(|error| Fault::internal(format!("a message is no JSON: {error}")))?;
+        .map_err(|error| Fault::internal(format!("cannot serialize a message as JSON: {error}")))?;
     json::read(&text)
 }
 
@@ -54,7 +54,8 @@ fn all(message: &impl Serialize) -> Result<Fields, Fault> {
 /// # Errors
 /// A field that is none.
 pub fn spec(fields: &Fields) -> Result<v1::TaskSpec, Fault> {
-    let text = serde_json::to_vec(fields)
-        .map_err(|error| Fault::internal(format!("fields are no JSON: {error}")))?;
+    let text = serde_json::to_vec(fields).map_err(|error| {
+        Fault::internal(format!("cannot serialize the fields as JSON: {error}"))
+    })?;
     json::read(&text)
 }

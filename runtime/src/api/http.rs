@@ -70,21 +70,22 @@ struct Written<'a> {
 /// What no request could be made of, without the [`EXAMPLE`].
 pub fn parse(payload: &[u8]) -> Result<Payload, String> {
     if payload.is_empty() {
-        return Err("it is empty".to_owned());
+        return Err("the payload is empty".to_owned());
     }
     let Written { url, method, headers, body, expect_status, upstreams } =
-        serde_json::from_slice(payload).map_err(|error| format!("it is malformed: {error}"))?;
-    let url = address(None, &url).map_err(|wrong| format!("its url {wrong}"))?;
+        serde_json::from_slice(payload)
+            .map_err(|error| format!("malformed JSON payload: {error}"))?;
+    let url = address(None, &url).map_err(|wrong| format!("url {wrong}"))?;
     let body = body.map(RawValue::get).or(upstreams.then_some("{}"));
     if upstreams && body.is_some_and(|body| !body.starts_with('{')) {
-        return Err("with upstreams its body must be an object".to_owned());
+        return Err("body must be a JSON object when upstreams is true".to_owned());
     }
     let method = method.as_deref().unwrap_or(if body.is_some() { "POST" } else { "GET" });
     let Some(method) = method.parse().ok().filter(|_| METHODS.contains(&method)) else {
-        return Err(format!("its method is none of {}", METHODS.join(", ")));
+        return Err(format!("method must be one of {}", METHODS.join(", ")));
     };
     if let Some(status) = expect_status.iter().find(|status| !(200..600).contains(*status)) {
-        return Err(format!("its expect_status holds {status}, which is not 200 to 599"));
+        return Err(format!("expect_status contains {status}, but each status must be 200 to 599"));
     }
     let mut headers = header_map(&headers)?;
     let body = body.map_or_else(String::new, |json| {
@@ -101,29 +102,36 @@ pub fn parse(payload: &[u8]) -> Result<Payload, String> {
 /// The end of a sentence about it.
 pub fn address(base: Option<&Url>, text: &str) -> Result<Url, String> {
     let url = Url::options().base_url(base).parse(text);
-    let url = url.map_err(|error| format!("is not like https://host/path: {error}"))?;
+    let url =
+        url.map_err(|error| format!("is not a valid URL such as https://host/path: {error}"))?;
     if !matches!(url.scheme(), "http" | "https") {
-        return Err("begins with neither http:// nor https://".to_owned());
+        return Err("must start with http:// or https://".to_owned());
     }
     if !url.username().is_empty() || url.password().is_some() {
-        return Err("names a user, which belongs into a header Authorization".to_owned());
+        return Err(
+            "must not contain a user name or password; use an Authorization header instead"
+                .to_owned(),
+        );
     }
     Ok(url)
 }
 
 fn header_map(written: &BTreeMap<String, String>) -> Result<HeaderMap, String> {
     if written.len() > HEADERS_MAX {
-        return Err(format!("it has {} headers, and may have {HEADERS_MAX}", written.len()));
+        return Err(format!(
+            "the payload has {} headers, but the limit is {HEADERS_MAX}",
+            written.len()
+        ));
     }
     let mut headers = HeaderMap::new();
     for (name, value) in written {
         let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse()) else {
-            return Err(format!("its header {name:?} holds characters that no header may"));
+            return Err(format!("header {name:?} has an invalid character in its name or value"));
         };
         // Some servers make no difference between the two.
         let plain = name.as_str().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         if FRAMING.contains(&&*plain) || OWN.iter().any(|own| plain.starts_with(own)) {
-            return Err(format!("its header {name:?} is the worker's to set"));
+            return Err(format!("header {name:?} is set by the worker and cannot be overridden"));
         }
         headers.insert(name, value);
     }
@@ -138,15 +146,15 @@ mod tests {
     fn a_malformed_payload_is_refused_at_submit() {
         for (fields, part) in [
             ("", "missing field `url`"),
-            (r#""url":"a.example/x""#, "is not like"),
-            (r#""url":"file:///etc/passwd""#, "neither"),
-            (r#""url":"http://a.example@b.example""#, "names a user"),
-            (r#""url":"http://a","method":"CONNECT""#, "its method"),
-            (r#""url":"http://a","headers":{"Host":"b"}"#, "the worker's"),
-            (r#""url":"http://a","headers":{"DTask_Task_Run":"9"}"#, "the worker's"),
-            (r#""url":"http://a","headers":{"a":"b\r\nc: d"}"#, "characters"),
-            (r#""url":"http://a","expect_status":[20]"#, "holds 20"),
-            (r#""url":"http://a","body":[],"upstreams":true"#, "an object"),
+            (r#""url":"a.example/x""#, "is not a valid URL"),
+            (r#""url":"file:///etc/passwd""#, "must start with http"),
+            (r#""url":"http://a.example@b.example""#, "user name or password"),
+            (r#""url":"http://a","method":"CONNECT""#, "method must be"),
+            (r#""url":"http://a","headers":{"Host":"b"}"#, "set by the worker"),
+            (r#""url":"http://a","headers":{"DTask_Task_Run":"9"}"#, "set by the worker"),
+            (r#""url":"http://a","headers":{"a":"b\r\nc: d"}"#, "invalid character"),
+            (r#""url":"http://a","expect_status":[20]"#, "contains 20"),
+            (r#""url":"http://a","body":[],"upstreams":true"#, "a JSON object"),
             (r#""url":"http://a","bdoy":1"#, "unknown field"),
         ] {
             let wrong = wrong_payload("http", format!("{{{fields}}}").as_bytes()).expect(fields);

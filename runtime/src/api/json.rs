@@ -39,7 +39,11 @@ pub fn read_task(body: &[u8]) -> Result<v1::TaskSpec, Fault> {
     let fields: BTreeMap<String, &RawValue> = read_raw(body)?;
     for word in WORDS {
         if fields.get(word).is_some_and(|value| value.get() == "\"\"") {
-            return Err(Fault::invalid(word, "it is empty", "leave it out for its default"));
+            return Err(Fault::invalid(
+                word,
+                "must not be empty",
+                "omit the field to use its default",
+            ));
         }
     }
     Ok(task)
@@ -79,14 +83,14 @@ fn apart(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), Fault> {
     let (reset, given): (BTreeMap<_, _>, BTreeMap<_, _>) =
         fields.into_iter().partition(|(_, value)| value.get() == "null");
     let given = serde_json::to_vec(&given)
-        .map_err(|error| Fault::internal(format!("the body cannot be taken apart: {error}")))?;
+        .map_err(|error| Fault::internal(format!("cannot process the request body: {error}")))?;
     Ok((given, reset.into_keys().collect()))
 }
 
 fn fault(path: &str, error: &serde_json::Error) -> Fault {
     let text = error.to_string();
     if !error.is_data() {
-        let detail = format!("the body is not JSON: {text}");
+        let detail = format!("the request body is not valid JSON: {text}");
         return Fault::new(Code::InvalidArgument, Reason::JsonInvalid, detail);
     }
     let place = format!(" at line {} column {}", error.line(), error.column());
@@ -110,9 +114,9 @@ pub fn wrong(path: &str, detail: &str) -> Fault {
     };
     let hint = match nearest(key, &known) {
         Some(near) => format!("did you mean `{near}`?"),
-        None => format!("known are {}", known.join(", ")),
+        None => format!("valid fields are {}", known.join(", ")),
     };
-    let detail = if key.is_empty() { "an empty key" } else { "no such field" };
+    let detail = if key.is_empty() { "empty field name" } else { "unknown field" };
     Fault::invalid(&field, detail, hint)
 }
 
@@ -126,9 +130,9 @@ fn wrong_kind(detail: &str) -> Option<(String, String)> {
     let value = found.split('`').nth(1);
     let (expected, hint) = match (expected, value) {
         ("a string", Some(value)) => ("a string", format!("write \"{value}\"")),
-        ("a string", None) if found == "null" => ("a string", "leave it out".to_owned()),
-        ("u32" | "u64", _) => ("a number from 0 on", String::new()),
-        ("i32" | "i64", _) => ("a whole number", String::new()),
+        ("a string", None) if found == "null" => ("a string", "omit this field".to_owned()),
+        ("u32" | "u64", _) => ("a non-negative integer", String::new()),
+        ("i32" | "i64", _) => ("an integer", String::new()),
         ("a boolean", _) => ("true or false", String::new()),
         ("a sequence", _) => ("a list", String::new()),
         (expected, _) if expected.starts_with("struct ") => ("an object", String::new()),
@@ -136,8 +140,8 @@ fn wrong_kind(detail: &str) -> Option<(String, String)> {
     };
     // A file that is no task at all may be a secret, and what is said of it may stand in the log of a pipeline.
     let found =
-        if expected == "an object" && found.starts_with("string ") { "a text" } else { found };
-    Some((format!("{found} where {expected} belongs"), hint))
+        if expected == "an object" && found.starts_with("string ") { "a string" } else { found };
+    Some((format!("expected {expected}, but found {found}"), hint))
 }
 
 /// serde's sentence about an unknown key, taken apart: the key, and the keys that it knows.
@@ -218,16 +222,19 @@ mod tests {
     #[test]
     fn a_key_that_is_like_none_lists_the_known_ones() {
         let error = refused(r#"{"zzz":[]}"#);
-        assert_eq!(error.errors[0].hint, "known are tasks, request_id, retry");
+        assert_eq!(error.errors[0].hint, "valid fields are tasks, request_id, retry");
     }
 
     #[test]
     fn a_key_with_a_quote_or_without_a_letter_is_named() {
         let error = refused(r#"{"`v`":1}"#);
         assert_eq!(error.errors[0].field, "`v`");
-        assert_eq!(error.errors[0].hint, "known are tasks, request_id, retry");
+        assert_eq!(error.errors[0].hint, "valid fields are tasks, request_id, retry");
         let error = refused(r#"{"":1}"#);
-        assert_eq!((&*error.errors[0].field, &*error.errors[0].detail), ("body", "an empty key"));
+        assert_eq!(
+            (&*error.errors[0].field, &*error.errors[0].detail),
+            ("body", "empty field name")
+        );
     }
 
     #[test]
@@ -240,12 +247,12 @@ mod tests {
     #[test]
     fn a_value_of_another_kind_is_told_what_belongs_there() {
         for (task, field, detail, hint) in [
-            (r#"{"id":5}"#, "id", "integer `5` where a string belongs", r#"write "5""#),
-            (r#"{"name":null}"#, "name", "null where a string belongs", "leave it out"),
-            (r#"{"max_retries":-1}"#, "max_retries", "`-1` where a number from 0 on belongs", ""),
-            (r#"{"timeout":-5}"#, "timeout", "where a duration with its unit, such as", ""),
-            (r#"{"no_retry_exit":2}"#, "no_retry_exit", "where a list belongs", ""),
-            (r#""exec""#, "", "where an object belongs", ""),
+            (r#"{"id":5}"#, "id", "expected a string, but found integer `5`", r#"write "5""#),
+            (r#"{"name":null}"#, "name", "expected a string, but found null", "omit this field"),
+            (r#"{"max_retries":-1}"#, "max_retries", "expected a non-negative integer", ""),
+            (r#"{"timeout":-5}"#, "timeout", "expected a duration with its unit, such as", ""),
+            (r#"{"no_retry_exit":2}"#, "no_retry_exit", "expected a list", ""),
+            (r#""exec""#, "", "expected an object", ""),
         ] {
             let error = refused(&format!(r#"{{"tasks":[{task}]}}"#));
             let wrong = &error.errors[0];
@@ -262,7 +269,7 @@ mod tests {
         let graph = format!(r#"{{"steps":{}}}"#, list("[]", 999));
         for tasks in [list("{}", 200_001), list(&graph, 201)] {
             let error = refused(&format!(r#"{{"tasks":{tasks}}}"#));
-            assert!(error.detail.contains("send them in parts"), "{}", error.detail);
+            assert!(error.detail.contains("split it into smaller requests"), "{}", error.detail);
         }
     }
 

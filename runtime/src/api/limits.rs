@@ -19,21 +19,25 @@ pub fn limits(asked: &v1::LimitQueueRequest) -> Result<NewLimits, Fault> {
             "rate" => new.rate = Becomes::Lifted,
             "per_key" => new.per_key = Becomes::Lifted,
             other => {
-                let detail = format!("{other:?} is no limit of a queue");
-                return Err(Fault::invalid("reset", detail, "reset concurrency, rate or per_key"));
+                let detail = format!("{other:?} is not a queue limit");
+                return Err(Fault::invalid("reset", detail, "use concurrency, rate or per_key"));
             }
         }
     }
     if let Some(most) = asked.concurrency {
         if most == 0 {
-            let remedy = "to let a queue start nothing, pause it";
-            return Err(Fault::invalid("concurrency", "it is zero", remedy));
+            let remedy = "to stop a queue from starting runs, pause it";
+            return Err(Fault::invalid("concurrency", "must be at least 1", remedy));
         }
         new.concurrency = Becomes::Is(most);
     }
     if let Some(most) = asked.per_key {
         if most == 0 {
-            return Err(Fault::invalid("per_key", "it is zero", "give one or more, or lift it"));
+            return Err(Fault::invalid(
+                "per_key",
+                "must be at least 1",
+                "use 1 or more, or remove the limit",
+            ));
         }
         new.per_key = Becomes::Is(most);
     }

@@ -95,14 +95,14 @@ pub fn wrong_payload(kind: &str, payload: &[u8]) -> Option<FieldError> {
         return None;
     }
     let (wrong, what, example) = match kind {
-        exec::EXEC => (exec::parse(payload).err()?, "a command line", exec::EXAMPLE),
+        exec::EXEC => (exec::parse(payload).err()?, "a command", exec::EXAMPLE),
         #[cfg(not(madsim))]
         super::http::HTTP => {
-            (super::http::parse(payload).err()?, "a request", super::http::EXAMPLE)
+            (super::http::parse(payload).err()?, "an HTTP request", super::http::EXAMPLE)
         }
         _ => return None,
     };
-    let hint = format!("a task of type {kind} is {what}: {example}");
+    let hint = format!("the payload of an {kind} task describes {what}, such as {example}");
     Some(match unquoted(payload) {
         Some((path, value)) => FieldError::invalid(
             "payload",
@@ -185,8 +185,8 @@ pub fn statuses(numbers: &[i32]) -> Result<Vec<TaskStatus>, Fault> {
             Ok(v1::TaskStatus::Unspecified) | Err(_) => {
                 return Err(Fault::invalid(
                     "status",
-                    format!("{number} is not a status that this node knows"),
-                    "upgrade the node, or leave the status out",
+                    format!("this node does not recognize status {number}"),
+                    "upgrade the node, or omit the status",
                 ));
             }
         }
@@ -204,8 +204,8 @@ pub fn task_filter(request: &v1::ListTasksRequest) -> Result<TaskFilter, Fault> 
     if request.tag.len() > limits::TAGS_MAX {
         return Err(Fault::invalid(
             "tag",
-            format!("no task has more than {}", limits::TAGS_MAX),
-            "name fewer",
+            format!("too many tags; a task has at most {}", limits::TAGS_MAX),
+            "filter by fewer tags",
         ));
     }
     let statuses = statuses(&request.status)?;
@@ -240,7 +240,7 @@ pub fn tag<T: From<String>>(field: &str, text: &str) -> Result<(T, T), Fault> {
             Ok((name.to_owned().into(), value.to_owned().into()))
         }
         Some(_) | None => {
-            Err(Fault::invalid(field, format!("{text:?} is no tag"), "write NAME=VALUE"))
+            Err(Fault::invalid(field, format!("{text:?} is not a valid tag"), "use NAME=VALUE"))
         }
     }
 }
@@ -259,8 +259,12 @@ pub(super) fn choice<W: TryFrom<i32>, T>(
     match W::try_from(number) {
         Ok(word) => domain(word),
         Err(_) => {
-            let detail = format!("{number} is not a choice that this node knows");
-            unknown.push(FieldError::invalid(field, detail, "upgrade the node, or leave it out"));
+            let detail = format!("this node does not recognize the value {number}");
+            unknown.push(FieldError::invalid(
+                field,
+                detail,
+                "upgrade the node, or omit this field",
+            ));
             None
         }
     }

@@ -20,15 +20,15 @@ pub(super) fn task(mut spec: v1::TaskSpec, id: &str) -> Result<NewTask, Vec<Fiel
     if given.is_empty() {
         return wrong(
             "steps",
-            "the type is steps, and there is none",
-            "give steps, or another type",
+            "a task of type steps must have at least 1 step",
+            "add steps, or use another type",
         );
     }
     if !spec.payload.is_empty() || !["", steps::KIND].contains(&spec.r#type.as_str()) {
         return wrong(
             "steps",
-            "the task has a type or a payload as well",
-            "give these to its steps",
+            "a workflow cannot have its own type or payload",
+            "set the type and payload on each step",
         );
     }
     steps::at_most(given.len(), "steps", limits::STEPS_MAX).map_err(|fault| vec![fault])?;
@@ -59,20 +59,25 @@ fn step(step: v1::Step, task: &v1::Task) -> Result<Step, Vec<FieldError>> {
     if rule.is_some() && step.after.is_empty() {
         wrong.push(FieldError::invalid(
             "on_upstream_failure",
-            "it comes after nothing",
-            "give after, or leave it out",
+            "has no effect because the step does not depend on another step",
+            "set `after`, or omit this field",
         ));
     }
     if step.r#type == steps::KIND {
         wrong.push(FieldError::invalid(
             "type",
-            "a step has no steps",
-            "make them steps of the task",
+            "workflows cannot be nested",
+            "add the nested steps to the parent workflow",
         ));
     }
     if !step.key.is_empty() && step.key == task.key {
-        let detail = "its own run holds that key, so it would never start";
-        wrong.push(FieldError::invalid("key", detail, "leave it out, or give another one"));
+        let detail =
+            "the step has the same concurrency key as its workflow, so it could never start";
+        wrong.push(FieldError::invalid(
+            "key",
+            detail,
+            "omit the step's key, or use a different one",
+        ));
     }
     let delivery = or(step.delivery, &task.delivery);
     let base = step.backoff_base.unwrap_or(task.backoff_base);

@@ -33,7 +33,8 @@ fn absolute(field: &str, text: &str) -> Result<Timestamp, FieldError> {
     let text = text.trim();
     parse_time(field, text, None).map_err(|error| {
         if parse_duration_ms(field, text).is_ok() {
-            let hint = format!("write -{text} for that long ago, or +{text} for that far ahead");
+            let hint =
+                format!("use -{text} for a time in the past, or +{text} for a time in the future");
             return FieldError { hint, ..error };
         }
         match text.parse() {

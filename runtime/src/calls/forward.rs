@@ -94,7 +94,10 @@ impl Leaders {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let Ok(place) = self.streams.clone().try_acquire_owned() else {
-            let detail = format!("this node passes on as many outputs as it can; ask {address}");
+            let detail = format!(
+                "this node has reached its limit of output streams proxied from the leader; \
+                 connect to the leader at {address}"
+            );
             let full = Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail);
             return Err(full.retry_after_ms(1_000));
         };
@@ -119,7 +122,11 @@ impl Leaders {
         }
         // The connection broke, not the node's word: a write may have reached the log.
         self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
-        tracing::debug!(address, error = status.message(), "forwarding was cut off");
+        tracing::debug!(
+            address,
+            error = status.message(),
+            "lost the connection while forwarding a request to the leader"
+        );
         match kind {
             Kind::Read => Err(Fault::no_leader()),
             Kind::Write => Err(Fault::outcome_unknown()),
@@ -141,8 +148,8 @@ impl Leaders {
         }
         let mut fault = Fault::no_leader();
         fault.0.detail = format!(
-            "the leader says that it is reached at {address}, where another cluster answers; nothing \
-             was done: mend its --advertise-grpc or --peer"
+            "the leader advertises the address {address}, but a node of another cluster is \
+             listening there; fix the leader's --advertise-grpc or --peer"
         );
         Err(fault)
     }

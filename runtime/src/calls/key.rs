@@ -30,8 +30,8 @@ impl Idempotency {
         }
         check_whole_id("request_id", request_id).map_err(|wrong| wrong_fields(&[wrong]))?;
         if request_id.len() > max {
-            let detail = format!("it has {} characters, at most {max} fit", request_id.len());
-            return Err(Fault::invalid("request_id", detail, "a UUID will do"));
+            let detail = format!("has {} characters, but the limit is {max}", request_id.len());
+            return Err(Fault::invalid("request_id", detail, "use a shorter id, such as a UUID"));
         }
         Ok(Self(Some(request_id.to_owned())))
     }

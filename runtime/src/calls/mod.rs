@@ -169,7 +169,10 @@ impl Calls {
     fn who(&self, request: &Request) -> Result<Option<Arc<Asker>>, Fault> {
         let by = door::asker();
         if by.is_none() && request.is_change() && self.status.door().locks().is_some() {
-            return Err(Fault::internal("a change came without a name where names are asked for"));
+            return Err(Fault::internal(
+                "internal error: a write request on a secured cluster has no authenticated \
+                 identity",
+            ));
         }
         Ok(by)
     }
@@ -236,6 +239,6 @@ fn refusal(call: Call, rejection: Rejection) -> No {
 
 /// The node answered what the question does not have.
 fn odd(reply: &Reply) -> Fault {
-    tracing::error!(?reply, "an answer that its question does not have");
-    Fault::internal("the node gave an answer that the question does not have")
+    tracing::error!(?reply, "internal error: unexpected type of reply to a request");
+    Fault::internal("internal error: the node returned an unexpected type of reply")
 }

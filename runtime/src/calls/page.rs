@@ -61,8 +61,8 @@ pub(super) fn size(asked: Option<u32>) -> Result<u32, Fault> {
         None | Some(0) => Ok(PAGE_DEFAULT),
         Some(size) if size <= PAGE_MAX => Ok(size),
         Some(size) => {
-            let detail = format!("{size} rows are too many");
-            Err(Fault::invalid("page_size", detail, format!("at most {PAGE_MAX}")))
+            let detail = format!("too many rows per page ({size})");
+            Err(Fault::invalid("page_size", detail, format!("use at most {PAGE_MAX}")))
         }
     }
 }
@@ -75,8 +75,8 @@ pub(super) fn newest_first(order: &str, column: &str, usual: bool) -> Result<boo
         Some("" | " asc") => Ok(false),
         Some(" desc") => Ok(true),
         None | Some(_) => {
-            let hint = format!("`{column}` or `{column} desc`");
-            Err(Fault::invalid("order_by", format!("there is no order {order:?}"), hint))
+            let hint = format!("use `{column}` or `{column} desc`");
+            Err(Fault::invalid("order_by", format!("unsupported sort order {order:?}"), hint))
         }
     }
 }
@@ -87,8 +87,8 @@ pub(super) fn is_full(view: i32) -> Result<bool, Fault> {
         Ok(v1::View::Brief) => Ok(false),
         Ok(v1::View::Unspecified | v1::View::Full) => Ok(true),
         Err(_) => {
-            let detail = format!("{view} is not a view that this node knows");
-            Err(Fault::invalid("view", detail, "upgrade the node, or leave the view out"))
+            let detail = format!("this node does not recognize view {view}");
+            Err(Fault::invalid("view", detail, "upgrade the node, or omit the view"))
         }
     }
 }
@@ -148,8 +148,8 @@ impl Place {
         let foreign = || {
             Fault::invalid(
                 "page_token",
-                "it does not belong to this list and these filters",
-                "start again without it",
+                "does not match this list and its filters",
+                "omit the page token to start from the first page",
             )
         };
         let rest = token.strip_prefix(&format!("{fingerprint:08x}.")).ok_or_else(foreign)?;

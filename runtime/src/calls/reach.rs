@@ -27,7 +27,7 @@ impl Calls {
         if dtask_core::spec::steps::each_class(&task.profile, &task.payload, sees) {
             return Ok(());
         }
-        Err(door::outside(&holder, "this task is another one's"))
+        Err(door::outside(&holder, "it cannot access this task"))
     }
 
     /// Whether whoever asks may look at what a task has done; and at which incarnation alone, since history
@@ -78,7 +78,7 @@ impl Calls {
         if within(&mut filter.kind, holder.pass.only_kinds()) && queue {
             return Ok(());
         }
-        Err(door::outside(&holder, "this list has others too: name one of its own"))
+        Err(door::outside(&holder, "filter the list by a queue and type that the token allows"))
     }
 
     /// The same for executions of all tasks, which are known by their queue.
@@ -89,9 +89,10 @@ impl Calls {
         let mut filter = TaskFilter { queue, ..TaskFilter::default() };
         self.narrow(&mut filter)?;
         match (filter.kind, door::confined()) {
-            (Some(_), Some(holder)) => {
-                Err(door::outside(&holder, "executions are listed by task or queue: name a task"))
-            }
+            (Some(_), Some(holder)) => Err(door::outside(
+                &holder,
+                "executions cannot be filtered by type, so specify a task",
+            )),
             _ => Ok(filter.queue),
         }
     }

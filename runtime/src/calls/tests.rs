@@ -311,7 +311,7 @@ async fn rows_of_another_cluster_are_not_shown_as_ours() {
     let request = || v1::GetTaskRequest { id: "a".into(), ..Default::default() };
     let fault = calls.task(request()).await.expect_err("it is not our task");
     assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");
-    assert!(fault.0.detail.contains("belongs to cluster 000000000000beef"), "{}", fault.0.detail);
+    assert!(fault.0.detail.contains("different cluster (000000000000beef)"), "{}", fault.0.detail);
     let request = v1::GetExecutionRequest { id: 3, ..Default::default() };
     let fault = calls.execution(request).await.expect_err("nor our execution");
     assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");

@@ -51,7 +51,7 @@ impl Turns {
         let parts = parts.saturating_sub(FREE_PARTS);
         self.places.try_acquire_many(parts.min(PARTS_MAX) as u32).map(Some).map_err(|_| {
             let detail =
-                "too many schedules and steps wait to be checked; nothing was done: try again";
+                "too many schedules and workflow steps are waiting for validation; retry later";
             Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail).retry_after_ms(1_000)
         })
     }

@@ -39,8 +39,8 @@ impl Calls {
         if history.covers(view.changes.saturating_sub(view.history_lag), LEVEL_MAX).await {
             return Ok(Some(history));
         }
-        let detail = "the history database is behind or cannot be reached, and the answer is no \
-                      longer in memory; try again later";
+        let detail = "the history database is behind or unavailable, and the requested data is no \
+                      longer in memory; retry later";
         Err(Fault::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000))
     }
 
@@ -67,9 +67,9 @@ impl Calls {
         if seen.is_none() && !matches!(found, Ok(Some(_))) && history.covers(0, LEVEL_MAX).await {
             found = history.claim().await;
         }
-        let (found, epoch) = found
-            .map_err(|away| self.away(&away))?
-            .ok_or_else(|| self.away(&HistoryAway("it belongs to no cluster".to_owned())))?;
+        let (found, epoch) = found.map_err(|away| self.away(&away))?.ok_or_else(|| {
+            self.away(&HistoryAway("no cluster has initialized it yet".to_owned()))
+        })?;
         let view = self.own_view().await?;
         let (ours, named) = (view.cluster, view.history_epoch);
         if ours != Some(found) {
@@ -79,7 +79,9 @@ impl Calls {
         }
         // An earlier one of this cluster's, or one so new that the log does not name it yet.
         if named != 0 && named != epoch {
-            let text = format!("its epoch is {epoch}, the cluster writes to epoch {named}");
+            let text = format!(
+                "it has epoch {epoch}, but the cluster writes to the database with epoch {named}"
+            );
             self.away(&HistoryAway(text));
             return Err(Fault::history_elsewhere());
         }

@@ -150,7 +150,9 @@ impl Calls {
             })
         };
         self.begin(wait, repeat, &keep).await?;
-        answer.take().ok_or_else(|| Failure::new(code::UNREACHABLE, "no node was asked"))
+        answer
+            .take()
+            .ok_or_else(|| Failure::new(code::UNREACHABLE, "the request was not sent to any node"))
     }
 
     /// Boxed, since an `async fn` is compiled anew in each crate that awaits it, with all that it awaits.
@@ -180,7 +182,8 @@ impl Calls {
         }));
         let mut sending: Option<(TryId, Boxed<'_, Ending>)> = None;
         // What the latest sending brought: the answer, or why there is none.
-        let mut latest = Err(Failure::new(code::UNREACHABLE, "no node was asked"));
+        let mut latest =
+            Err(Failure::new(code::UNREACHABLE, "the request was not sent to any node"));
         let (begun, mut is_told) = (std::time::Instant::now(), self.quiet);
         driver.wake(self.now());
         loop {
@@ -192,7 +195,8 @@ impl Calls {
                     }
                     Effect::Abandon { attempt: _ } => {
                         sending = None;
-                        latest = Err(Failure::new(code::UNREACHABLE, "a node did not answer"));
+                        latest =
+                            Err(Failure::new(code::UNREACHABLE, "a node did not respond in time"));
                     }
                     Effect::Done(outcome) => return self.done(outcome, repeat, latest),
                 }
@@ -216,7 +220,8 @@ impl Calls {
                     {
                         let left = (PATIENCE + wait).saturating_sub(begun.elapsed()).as_secs();
                         let cause = &why.message;
-                        let _unseen = writeln!(stderr(), "note: {cause}; trying for {left} s more");
+                        let _unseen = writeln!(stderr(), "note: {cause}; retrying for up to {left} \
+                            more seconds");
                     }
                     driver.feed(self.now(), Input::Ended { attempt, verdict: ending.verdict });
                 }
@@ -343,7 +348,8 @@ impl Calls {
                 let failure = Failure::from(Fault::outcome_unknown());
                 Err(match repeat {
                     Repeat::Read | Repeat::SameId => failure,
-                    Repeat::Once => failure.hint("`dtask task get ID` shows whether it was done"),
+                    Repeat::Once => failure
+                        .hint("run `dtask task get ID` to check whether the request was applied"),
                 })
             }
             (Outcome::Busy, Err(why)) => Err(Failure { code: code::REFUSED, ..why }),
@@ -402,8 +408,9 @@ fn judge(status: &Status) -> (Verdict, Failure) {
         return (verdict, fault.into());
     }
     if net::is_closed(status) {
-        let failure = Failure::new(code::REFUSED, "this cluster lets in whoever shows a token");
-        let hint = "name its access file: --access FILE, or DTASK_ACCESS; on a node's machine, --socket DATA-DIRECTORY";
+        let failure = Failure::new(code::REFUSED, "this cluster requires authentication");
+        let hint = "pass --access FILE or set DTASK_ACCESS; on a node's machine, you can also use \
+                    --socket DATA-DIRECTORY";
         return (Verdict::Answered, failure.hint(hint));
     }
     let text = status.message();
@@ -429,7 +436,7 @@ fn judge(status: &Status) -> (Verdict, Failure) {
         | Code::Unimplemented
         | Code::Unauthenticated => {
             let message = format!("{:?}: {text}", status.code());
-            let hint = "is this a DTask scheduler of the same version?";
+            let hint = "check that the server is a DTask node of the same version";
             (Verdict::Answered, Failure::new(code::REFUSED, message).hint(hint))
         }
     }
@@ -440,7 +447,7 @@ async fn connect(address: &str) -> Result<Channel, String> {
     let path = socket_of(address);
     let host = if path.is_some() { "localhost" } else { address };
     let endpoint = Endpoint::from_shared(format!("http://{host}"))
-        .map_err(|_| "not an address; write HOST:PORT".to_owned())?;
+        .map_err(|_| "invalid address; use HOST:PORT".to_owned())?;
     let endpoint = endpoint
         .connect_timeout(CONNECT)
         .http2_keep_alive_interval(KEEP_ALIVE)

@@ -118,14 +118,14 @@ impl From<Fault> for Failure {
         let hint = match fault.reason() {
             // No time to retry after: a repeat would be told the same.
             Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_none() => {
-                "`dtask task get ID` shows whether it ran; under another --id it runs anew"
+                "run `dtask task get ID` to check whether it ran; to run it again, use a new --id"
                     .to_owned()
             }
             Some(Reason::OutcomeUnknown) => "repeat the command with the same --id".to_owned(),
             Some(Reason::IdConflict) => {
-                "`dtask task update ID` changes a task that is there".to_owned()
+                "to change an existing task, use `dtask task update ID`".to_owned()
             }
-            Some(Reason::Deleted) => "run the command again to submit it anew".to_owned(),
+            Some(Reason::Deleted) => "run the command again to submit it as a new task".to_owned(),
             _ => hints.join("; "),
         };
         Self::new(exit, fault.0.detail).hint(hint)

@@ -386,17 +386,16 @@ impl From<Crowded> for Fault {
         let detail = match crowded {
             Crowded::Connections(count) => format!(
                 "this node has reached its limit of {count} client connections with requests in \
-                 progress; nothing was done. Retry later, or use another node"
+                 progress; retry later, or use another node"
             ),
             Crowded::Share => format!(
-                "this access token has reached its quota of {} MiB for requests in progress; \
-                 nothing was done. Retry later",
+                "this access token has reached its quota of {} MiB for requests in progress; retry \
+                 later",
                 SHARE_BYTES_MAX >> 20
             ),
             Crowded::Held => format!(
                 "requests in progress and unread responses use nearly all of this access token's \
-                 {} MiB memory quota; nothing was done. Retry later, or give each client its own \
-                 token",
+                 {} MiB memory quota; retry later, or give each client its own token",
                 TOKEN_HELD_BYTES_MAX >> 20
             ),
             Crowded::Streams(count) => format!(
@@ -404,8 +403,7 @@ impl From<Crowded> for Fault {
                  node; use another node, or give each client its own token"
             ),
             Crowded::Bytes => format!(
-                "this node has reached its limit of {} MiB for requests in progress; nothing was \
-                 done. Retry later",
+                "this node has reached its limit of {} MiB for requests in progress; retry later",
                 REQUESTS_BYTES_MAX >> 20
             ),
         };

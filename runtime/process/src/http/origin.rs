@@ -112,10 +112,7 @@ fn check_site(headers: &HeaderMap, hosts: &[&[u8]]) -> Result<(), Fault> {
         Code::PermissionDenied,
         Reason::CrossSite,
         "Origin",
-        format!(
-            "cross-site write requests are not allowed (this one came from {page}); nothing was \
-             done"
-        ),
+        format!("cross-site write requests are not allowed (this one came from {page})"),
         "use this node's web UI, or a client that is not a browser",
     ))
 }
@@ -126,7 +123,7 @@ fn foreign_host(host: &str) -> Fault {
         Code::PermissionDenied,
         Reason::CrossSite,
         "Host",
-        format!("`{name}` is not an allowed host name for this node; nothing was done"),
+        format!("`{name}` is not an allowed host name for this node"),
         &format!("use an IP address or localhost, or start the node with --http-name {name}"),
     )
 }
@@ -141,9 +138,9 @@ fn no_json(headers: &HeaderMap) -> Fault {
     let detail = match headers.get(CONTENT_TYPE) {
         Some(kind) => {
             let kind = shown(&String::from_utf8_lossy(kind.as_bytes()));
-            format!("the media type {kind} is not supported; nothing was done")
+            format!("the media type {kind} is not supported")
         }
-        None => "the header is missing; nothing was done".to_owned(),
+        None => "the header is missing".to_owned(),
     };
     let hint = "send JSON with the header `Content-Type: application/json`";
     refusal(Code::InvalidArgument, Reason::MediaTypeUnsupported, "Content-Type", detail, hint)

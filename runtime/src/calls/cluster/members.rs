@@ -77,8 +77,9 @@ impl Calls {
     async fn let_in(&self, call: Call, request: &v1::JoinRequest) -> Result<v1::JoinResponse, No> {
         let v1::JoinRequest { incarnation, grpc, http, level_from, level_to, was } = request;
         if !address::is_one(grpc) {
-            let detail = format!("`{grpc}` is no address by which others reach the node");
-            return Err(Fault::invalid("grpc", detail, "write HOST:PORT").into());
+            let detail =
+                format!("`{grpc}` is not an address at which other nodes can reach this node");
+            return Err(Fault::invalid("grpc", detail, "use HOST:PORT").into());
         }
         let levels = Levels { from: *level_from, to: *level_to };
         let (grpc, http) = (grpc.as_str().into(), http.as_str().into());

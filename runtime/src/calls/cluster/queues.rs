@@ -185,10 +185,14 @@ fn note_workers(queues: &mut [v1::Queue], workers: &[v1::Worker]) {
 
 fn check_queue(name: &str) -> Result<(), Fault> {
     if name.is_empty() {
-        return Err(Fault::invalid("name", "it is empty", "name the queue"));
+        return Err(Fault::invalid("name", "must not be empty", "specify a queue name"));
     }
     if namespace::stem(name).is_some() {
-        return Err(Fault::invalid("name", "it stands for a whole namespace", "name one queue"));
+        return Err(Fault::invalid(
+            "name",
+            "refers to a whole namespace, not to a queue",
+            "specify a single queue",
+        ));
     }
     check_name("name", name).map_err(|wrong| wrong_fields(&[wrong]))
 }

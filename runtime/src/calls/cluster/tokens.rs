@@ -41,8 +41,9 @@ impl Calls {
         request: &v1::CreateTokenRequest,
     ) -> Result<v1::CreateTokenResponse, No> {
         let Some(locks) = self.status.door().locks() else { return Err(stands_open().into()) };
-        let secret =
-            door::fresh_token().ok_or_else(|| Fault::internal("there is no randomness"))?;
+        let secret = door::fresh_token().ok_or_else(|| {
+            Fault::internal("cannot generate a token: the random number generator failed")
+        })?;
         let pass = Pass { hash: door::sha256(&secret), ..asked_for(request)? };
         let name = &request.name;
         let question = Request::Pass { name: (**name).into(), pass: Some(Box::new(pass.clone())) };
@@ -84,7 +85,7 @@ impl Calls {
         self.applied().await?;
         let passes = self.status.door().passes();
         let Some(pass) = passes.get(name) else {
-            let detail = format!("there is no token of the name {name:?}");
+            let detail = format!("access token {name:?} not found");
             return Err(Fault::new(Code::NotFound, Reason::NotFound, detail).into());
         };
         match self.put(call, Request::Pass { name: name.into(), pass: None }).await? {
@@ -98,14 +99,18 @@ impl Calls {
 fn asked_for(request: &v1::CreateTokenRequest) -> Result<Pass, Fault> {
     let check = |field, word: &str| {
         if word.is_empty() {
-            return Err(Fault::invalid(field, "it is empty", "write a word"));
+            return Err(Fault::invalid(field, "must not be empty", "specify a name"));
         }
         check_name(field, word).map_err(|wrong| wrong_fields(&[wrong]))
     };
     check("name", &request.name)?;
     if request.name == "key" {
-        let hint = "choose another one";
-        return Err(Fault::invalid("name", "it stands for whoever has the cluster's key", hint));
+        let hint = "choose another name";
+        return Err(Fault::invalid(
+            "name",
+            "the name `key` is reserved for clients that use the cluster key",
+            hint,
+        ));
     }
     request.types.iter().try_for_each(|kind| check("types", kind))?;
     request.queues.iter().try_for_each(|queue| check("queues", queue))?;
@@ -113,22 +118,26 @@ fn asked_for(request: &v1::CreateTokenRequest) -> Result<Pass, Fault> {
     let role = role(request.role())?;
     let words = request.types.len() + request.queues.len();
     if words > 0 && role == Role::Admin {
-        let hint = "leave out types, queues and namespace, or choose another role";
-        return Err(Fault::invalid("types", "an administrator reaches everything", hint));
+        let hint = "omit types, queues and namespace, or choose another role";
+        return Err(Fault::invalid(
+            "types",
+            "an admin token cannot be limited to types, queues or a namespace",
+            hint,
+        ));
     }
     if words > limits::PASS_WORDS_MAX {
         let most = limits::PASS_WORDS_MAX;
-        let hint = "make two tokens";
+        let hint = "split them across several tokens";
         return Err(Fault::invalid(
             "types",
-            format!("{words} types and queues, at most {most}"),
+            format!("the token lists {words} types and queues, but the limit is {most}"),
             hint,
         ));
     }
     let until = request.expires_at.map(Timestamp::from_micros);
     if until.is_some_and(|until| until <= when::now()) {
-        let hint = "name a moment to come, or none";
-        return Err(Fault::invalid("expires_at", "it has passed", hint));
+        let hint = "use a future time, or omit it for a token that never expires";
+        return Err(Fault::invalid("expires_at", "is in the past", hint));
     }
     let words = |words: &[String]| words.iter().map(|word| word.as_str().into()).collect();
     Ok(Pass {
@@ -151,14 +160,22 @@ fn check_queues(queues: &[String]) -> Result<(), Fault> {
     for queue in queues {
         let own = namespace::short(home, queue);
         if namespace::of(queue) != home || own.contains('/') {
-            let hint = "make a token for each namespace";
-            return Err(Fault::invalid("queues", format!("{queue} is in another namespace"), hint));
-        }
-        if own.contains(['*', ',']) && namespace::stem(queue).is_none() {
-            let hint = "name each queue by itself, or none for all";
+            let hint = "create a separate token for each namespace";
             return Err(Fault::invalid(
                 "queues",
-                format!("{queue} would be the name of one"),
+                format!(
+                    "{queue} is in another namespace; a token's queues must share one namespace"
+                ),
+                hint,
+            ));
+        }
+        if own.contains(['*', ',']) && namespace::stem(queue).is_none() {
+            let hint = "list each queue separately, or list none to allow all queues";
+            return Err(Fault::invalid(
+                "queues",
+                format!(
+                    "{queue} contains `*` or `,`, but queue patterns and lists are not supported"
+                ),
                 hint,
             ));
         }
@@ -174,8 +191,8 @@ fn role(asked: v1::AccessRole) -> Result<Role, Fault> {
         v1::AccessRole::Admin => Role::Admin,
         v1::AccessRole::Worker => Role::Worker,
         v1::AccessRole::Unspecified => {
-            let hint = "write read, submit, operate, admin or worker";
-            return Err(Fault::invalid("role", "it is missing", hint));
+            let hint = "use read, submit, operate, admin or worker";
+            return Err(Fault::invalid("role", "is required", hint));
         }
     })
 }
@@ -203,15 +220,15 @@ fn view(name: &str, pass: &Pass) -> v1::AccessToken {
 fn named_before(no: No) -> No {
     match no {
         No::Refused(Fault(error)) if error.reason == Reason::IdConflict.word() => {
-            let hint = "take that one back first, or choose another name";
-            Fault::invalid("name", "a token of this name is there", hint).into()
+            let hint = "revoke the existing token first, or choose another name";
+            Fault::invalid("name", "an access token with this name already exists", hint).into()
         }
         other => other,
     }
 }
 
 fn stands_open() -> Fault {
-    let detail = "this cluster has no key and asks nobody for a token: start its nodes with \
-                  --cluster-key FILE";
+    let detail = "access tokens require a secured cluster, but this cluster has no authentication; \
+                  start its nodes with --cluster-key FILE";
     Fault::new(Code::FailedPrecondition, Reason::NoClusterKey, detail)
 }

@@ -106,7 +106,7 @@ impl Calls {
 fn stretches(request: &v1::CountFiresRequest) -> Result<Stretches, Fault> {
     let step = request.step.unwrap_or(MINUTE);
     if step < MINUTE {
-        return Err(Fault::invalid("step", "it is too short", "at least 1m"));
+        return Err(Fault::invalid("step", "is too short", "use at least 1m"));
     }
     let step = step.saturating_mul(1_000);
     let from = request.from.unwrap_or_else(|| when::now().as_micros());
@@ -115,8 +115,12 @@ fn stretches(request: &v1::CountFiresRequest) -> Result<Stretches, Fault> {
     let len = to.saturating_sub(from).max(0).div_euclid(step)
         + i64::from(to.saturating_sub(from).max(0) % step > 0);
     if len > STRETCHES_MAX {
-        let detail = format!("it divides that time into {len} stretches");
-        return Err(Fault::invalid("step", detail, format!("at most {STRETCHES_MAX}")));
+        let detail = format!("divides the time range into {len} intervals, which is too many");
+        return Err(Fault::invalid(
+            "step",
+            detail,
+            format!("use a longer step or a shorter range; the limit is {STRETCHES_MAX} intervals"),
+        ));
     }
     Ok(Stretches { from, step, len: len as usize })
 }

@@ -73,9 +73,9 @@ fn groups(rows: Vec<AttemptRow>) -> Vec<v1::ErrorGroup> {
         let said = why(&views::execution(&task_id, view));
         let error = match (said.lines().find(|line| !line.trim().is_empty()), outcome) {
             (Some(line), _) => line.trim(),
-            (None, Some(AttemptOutcome::Lost)) => "its worker was lost",
+            (None, Some(AttemptOutcome::Lost)) => "the worker was lost",
             (None, Some(AttemptOutcome::TimedOut)) => "timed out",
-            (None, _) => "failed without a word",
+            (None, _) => "failed without an error message",
         };
         let group = groups.entry(pattern(error)).or_insert_with(|| v1::ErrorGroup {
             error: error.to_owned(),

@@ -102,8 +102,8 @@ impl Calls {
     /// Live tasks by their ids.
     async fn live_tasks(&self, ids: &[String], stale: bool) -> Result<Vec<TaskView>, Fault> {
         if ids.len() > TASKS_MAX {
-            let detail = format!("{} tasks are too many", ids.len());
-            return Err(Fault::invalid("task_id", detail, format!("at most {TASKS_MAX}")));
+            let detail = format!("too many tasks ({})", ids.len());
+            return Err(Fault::invalid("task_id", detail, format!("specify at most {TASKS_MAX}")));
         }
         let ids = Some(ids.iter().map(|id| id.as_str().into()).collect());
         let (filter, cursor, limit) = (Box::<TaskFilter>::default(), 0, STEP);
@@ -127,8 +127,8 @@ impl Calls {
         self.turns.wait().await;
         let count = request.count.unwrap_or(COUNT_DEFAULT);
         if count > COUNT_MAX {
-            let detail = format!("{count} fire times are too many");
-            return Err(Fault::invalid("count", detail, format!("at most {COUNT_MAX}")));
+            let detail = format!("too many fire times ({count})");
+            return Err(Fault::invalid("count", detail, format!("use at most {COUNT_MAX}")));
         }
         let wrong = |mut error: FieldError| {
             // The field as this call names it.

@@ -36,15 +36,19 @@ impl Calls {
     ) -> Result<v1::LatestRunsResponse, Fault> {
         let latest = request.latest.unwrap_or(LATEST_DEFAULT);
         if latest > LATEST_MAX {
-            let detail = format!("{latest} runs are too many");
-            return Err(Fault::invalid("latest", detail, format!("at most {LATEST_MAX}")));
+            let detail = format!("too many runs ({latest})");
+            return Err(Fault::invalid("latest", detail, format!("use at most {LATEST_MAX}")));
         }
         let mut ids: Vec<Box<str>> = request.task_id.iter().map(|id| id.as_str().into()).collect();
         ids.sort_unstable();
         ids.dedup();
         if ids.is_empty() || ids.len() > TASKS_MAX {
-            let detail = format!("it names {} tasks", ids.len());
-            return Err(Fault::invalid("task_id", detail, format!("name 1 to {TASKS_MAX}")));
+            let detail = format!("invalid number of tasks ({})", ids.len());
+            return Err(Fault::invalid(
+                "task_id",
+                detail,
+                format!("specify 1 to {TASKS_MAX} tasks"),
+            ));
         }
         // Memory first: what is not in it any more is stored by the time that the database is read.
         let live = join_all(ids.iter().map(|id| self.live(id, request.stale))).await;
@@ -146,8 +150,9 @@ fn bad(numbers: &[i32]) -> Result<Vec<TaskStatus>, Fault> {
     }
     let statuses = statuses(numbers)?;
     if let Some(other) = statuses.iter().find(|status| !BAD.contains(status)) {
-        let detail = format!("runs are not listed by {}", views::status_word(*other));
-        let hint = "failed, cancelled or skipped; /v1/executions lists what ran";
+        let detail =
+            format!("this list cannot be filtered by status {}", views::status_word(*other));
+        let hint = "use failed, cancelled or skipped; to see all attempts, use /v1/executions";
         return Err(Fault::invalid("status", detail, hint));
     }
     Ok(statuses)

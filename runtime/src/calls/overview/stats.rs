@@ -23,7 +23,7 @@ impl Calls {
     pub async fn stats(&self, request: v1::GetStatsRequest) -> Result<v1::GetStatsResponse, Fault> {
         let step = request.step.unwrap_or(HOUR / 1_000);
         if step <= 0 || step % (HOUR / 1_000) != 0 {
-            let detail = "the sums are of full hours";
+            let detail = "must be a whole number of hours, because statistics are kept per hour";
             return Err(Fault::invalid(
                 "step",
                 detail,

@@ -36,16 +36,16 @@ impl Calls {
                 let asked = self.leaders.call_over(&address, Kind::Read, list);
                 match tokio::time::timeout(LEADER_MAX, asked).await {
                     Ok(Ok(told)) => return Ok(told),
-                    Ok(Err(_)) | Err(_) => format!("the leader at {address} does not answer"),
+                    Ok(Err(_)) | Err(_) => format!("the leader at {address} is not responding"),
                 }
             }
             // Whoever was sent here by another node lets that one speak.
             Err(No::Refused(fault)) if call.forwarded => return Err(fault),
-            Err(No::Refused(_)) => "no node leads".to_owned(),
+            Err(No::Refused(_)) => "the cluster has no leader".to_owned(),
         };
         let message = format!(
-            "{silent}: nothing new starts, and what is wrong with tasks is not known; `dtask cluster \
-             status` shows which nodes are alive"
+            "{silent}, so no new runs can start and task problems cannot be listed; run `dtask \
+             cluster status` to see which nodes are up"
         );
         let trouble = trouble(v1::TroubleKind::Node, when::now().as_micros(), 1, message);
         let told = v1::ListTroublesResponse { troubles: vec![trouble], ..Default::default() };
@@ -70,18 +70,21 @@ fn of_nodes(cluster: &v1::Cluster, at: i64) -> Vec<v1::Trouble> {
     for node in &cluster.nodes {
         let id = node.id;
         if node.alive == Some(false) {
-            let message = format!("node {id} at {} is silent; start it again", node.grpc);
+            let message = format!(
+                "node {id} at {} is not responding; restart it or check its network",
+                node.grpc
+            );
             add(v1::TroubleKind::Node, message);
         }
         if let Some(off) = node.clock_offset_ms.filter(|off| off.unsigned_abs() > CLOCK_OFF_MAX) {
             let message =
-                format!("the clock of node {id} is {off:+} ms off; synchronise it, as with chrony");
+                format!("the clock of node {id} is off by {off:+} ms; synchronize it with NTP");
             add(v1::TroubleKind::Clock, message);
         }
         if node.diverged {
             let message = format!(
-                "the state of node {id} differs from the majority's, so it serves nothing; keep a \
-                 copy of its data directory and restart it"
+                "node {id} stopped serving requests because its state differs from the majority's; \
+                 save a copy of its data directory, then restart it"
             );
             add(v1::TroubleKind::Diverged, message);
         }

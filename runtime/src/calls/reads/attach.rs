@@ -46,7 +46,11 @@ impl Calls {
         mut said: Streaming<v1::AttachLogsRequest>,
     ) -> Result<Attachment, Fault> {
         let Ok(Some(mut first)) = said.message().await else {
-            return Err(Fault::invalid("task_id", "the first message names the task", ""));
+            return Err(Fault::invalid(
+                "task_id",
+                "is required in the first message of the stream",
+                "",
+            ));
         };
         let said = listen(said);
         names::lengthen(&mut [&mut first.task_id]);

@@ -44,8 +44,8 @@ impl Calls {
         let own = door::tab().map(|tab| tab.share.events.clone().try_acquire_owned()).transpose();
         let (Ok(place), Ok(own)) = (self.event_readers.clone().try_acquire_owned(), own) else {
             let detail = format!(
-                "{READERS_MAX} readers follow events on this node, or {TOKEN_EVENTS_MAX} with this token; \
-                 ask another"
+                "too many event streams (the limit is {READERS_MAX} per node and \
+                 {TOKEN_EVENTS_MAX} per access token); use another node"
             );
             let full = Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail);
             return Err(full.retry_after_ms(1_000));

@@ -254,8 +254,8 @@ fn outcome(number: i32) -> Result<Option<AttemptOutcome>, Fault> {
         Ok(v1::ExecutionStatus::Cancelled) => Ok(Some(AttemptOutcome::Cancelled)),
         Ok(v1::ExecutionStatus::Interrupted) => Ok(Some(AttemptOutcome::Interrupted)),
         Ok(v1::ExecutionStatus::Unspecified) | Err(_) => {
-            let detail = format!("{number} is not a status that this node knows");
-            Err(Fault::invalid("status", detail, "upgrade the node, or leave the status out"))
+            let detail = format!("this node does not recognize status {number}");
+            Err(Fault::invalid("status", detail, "upgrade the node, or omit the status"))
         }
     }
 }

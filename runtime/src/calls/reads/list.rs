@@ -80,8 +80,12 @@ impl Calls {
         let partial = !filter.is_of_schedules() && self.history.is_some();
         let walk = Walk { filter: filter.clone(), limit, stale, full, partial, fingerprint };
         if filter.is_of_schedules() && !request.order_by.is_empty() && !planned {
-            let hint = "`next_run_at`, or list without `recurring` and `failing`";
-            return Err(Fault::invalid("order_by", "schedules are not listed by their age", hint));
+            let hint = "use `next_run_at`, or omit the `recurring` and `failing` filters";
+            return Err(Fault::invalid(
+                "order_by",
+                "schedules cannot be sorted by creation time",
+                hint,
+            ));
         }
         let place = Place::read_in_any_view(&token, in_view)?;
         if planned {
@@ -335,6 +339,10 @@ fn check_prefix(request: &v1::ListTasksRequest) -> Result<(), Fault> {
     if request.prefix.is_empty() || alone || request.recurring || request.failing {
         return Ok(());
     }
-    let detail = "it does not go with other filters or an order";
-    Err(Fault::invalid("prefix", detail, "leave them out, or add `recurring`"))
+    let detail = "cannot be combined with other filters or a sort order";
+    Err(Fault::invalid(
+        "prefix",
+        detail,
+        "omit the other filters and the sort order, or add `recurring`",
+    ))
 }

@@ -100,7 +100,7 @@ impl Calls {
         if let Some(id) = request.execution_id {
             let row = self.attempt(Token(id), false).await?;
             if !request.task_id.is_empty() && *row.task_id != *request.task_id {
-                return Err(Fault::not_found("execution of this task", &id.to_string()));
+                return Err(Fault::not_found("this task's execution", &id.to_string()));
             }
             self.may_look_into(&row).await?;
             request.task_id = row.task_id.into();

@@ -76,14 +76,14 @@ impl Calls {
         }
         let latest = match runs {
             0 => "it has not run yet".to_owned(),
-            runs => format!("its latest is run {runs}"),
+            runs => format!("its latest run is {runs}"),
         };
         let detail = format!("task {id} has no run {run}: {latest}");
         Err(Fault::new(Code::NotFound, Reason::NotFound, detail))
     }
 
     pub(in crate::calls) fn away(&self, away: &crate::ports::HistoryAway) -> Fault {
-        tracing::warn!(node = self.status.id.0, error = %away, "history was not read");
+        tracing::warn!(node = self.status.id.0, error = %away, "history query failed");
         Fault::history_unavailable()
     }
 
@@ -250,7 +250,7 @@ impl Calls {
         let own = cluster.nodes.into_iter().find(|node| node.id == id.0);
         // A node that serves no HTTP, or that does not answer.
         let at = own.map(wanted).filter(|address| !address.is_empty());
-        at.unwrap_or_else(|| "its other port".to_owned())
+        at.unwrap_or_else(|| "the node's other port".to_owned())
     }
 
     /// The cluster as this node sees it, at once.
@@ -285,14 +285,16 @@ impl Calls {
         let mut cluster = self.cluster().await?;
         // Strangers may ask, and the trouble names the database.
         if cluster.closed {
-            cluster.history_trouble = "`dtask cluster doctor` says why".to_owned();
+            cluster.history_trouble = "run `dtask cluster doctor` for the cause".to_owned();
         }
         if cluster.leader.is_none() {
             return Err(Fault::no_leader());
         }
         let trouble = behind(&cluster);
         if cluster.history_full {
-            let detail = trouble.unwrap_or_else(|| "new tasks are refused".to_owned());
+            let detail = trouble.unwrap_or_else(|| {
+                "the history backlog is full, so new tasks are being rejected".to_owned()
+            });
             return Err(Fault::new(Code::Unavailable, Reason::HistoryUnavailable, detail));
         }
         let barrier = self.put(Call::default(), Request::Barrier);
@@ -301,7 +303,8 @@ impl Calls {
             Ok(Err(No::Refused(fault))) => Err(fault),
             Ok(Err(No::AskLeader(_))) => Err(Fault::no_leader()),
             Err(_) => {
-                let detail = format!("this node is more than {} s behind", READY_MAX.as_secs());
+                let detail =
+                    format!("this node is more than {} s behind the leader", READY_MAX.as_secs());
                 Err(Fault::new(Code::Unavailable, Reason::Lagging, detail))
             }
         }

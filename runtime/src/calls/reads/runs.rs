@@ -97,7 +97,7 @@ impl Calls {
         if let Some(run) = found {
             return Ok(shown(run.clone()));
         }
-        let missing = || Fault::not_found("run of this task", &number.to_string());
+        let missing = || Fault::not_found("this task's run", &number.to_string());
         let Some(history) = self.history().await? else { return Err(missing()) };
         self.level(history, stale).await?;
         let losses = self.losses(history, task_id, Some(number)).await?;

@@ -86,8 +86,8 @@ impl Losses {
 /// The answer for something whose row the database rejected.
 pub(in crate::calls) fn rejected(what: &str) -> Fault {
     let detail = format!(
-        "the history database rejected the row of {what}, so its outcome is not known; the table \
-         dtask_rejected has the reason"
+        "the history database rejected the row for {what}, so its outcome is unknown; see table \
+         dtask_rejected for the reason"
     );
     Fault::new(Code::FailedPrecondition, Reason::HistoryGap, detail)
 }

@@ -83,7 +83,8 @@ impl Calls {
         names::lengthen(&mut [&mut request.id]);
         let (id, cancel) = (&*request.id, request.cancel);
         let question = |past| Request::Delete { id: id.into(), cancel, past };
-        let remedy = "cancel it first, or ask for both at once: `--cancel`, or `?cancel=true`";
+        let remedy = "cancel it first, or cancel and delete it in one step with `--cancel` or \
+                      `?cancel=true`";
         let deleted =
             self.act(call, id, question).await.map_err(|no| no.with(Reason::Running, remedy));
         let forward = |mut client: Tasks| async move { client.delete_task(marked(request)).await };
@@ -116,7 +117,7 @@ impl Calls {
             past,
             stored_run,
         };
-        let remedy = "it runs again on request once that run has ended; wait for it, or cancel it";
+        let remedy = "wait for the current run to finish or cancel it, then try again";
         // The leader knows recent runs. For an older one it refuses, and is asked again with the stored run.
         let mut stored_run = None;
         for _ in 0..=LOOKS_MAX {
@@ -130,7 +131,7 @@ impl Calls {
                 done => return done.map_err(|no| no.with(Reason::Running, remedy)),
             }
         }
-        Err(Fault::busy("the task kept making new runs; name the run to retry").into())
+        Err(Fault::busy("the task kept starting new runs; specify which run to retry").into())
     }
 
     /// The inputs of the run that `wish` repeats, from the history database.
@@ -154,11 +155,19 @@ impl Calls {
     async fn check_own_payload(&self, id: &str, payload: &Bytes) -> Result<(), Fault> {
         let (bytes, max) = (payload.len(), limits::PAYLOAD_BYTES_MAX);
         if bytes > max {
-            let hint = "put the data in a store and pass its address";
-            return Err(Fault::invalid("payload", format!("{bytes} bytes, at most {max}"), hint));
+            let hint = "store the data elsewhere and pass a reference to it";
+            return Err(Fault::invalid(
+                "payload",
+                format!("has {bytes} bytes, but the limit is {max}"),
+                hint,
+            ));
         }
         let of_steps = || {
-            Fault::invalid("payload", "steps have payloads of their own", "change the task's steps")
+            Fault::invalid(
+                "payload",
+                "a workflow run cannot have a payload, because each step has its own",
+                "update the workflow's steps instead",
+            )
         };
         if steps::is_table(payload) {
             return Err(of_steps());
@@ -170,10 +179,14 @@ impl Calls {
         }
         if task.broadcast && bytes > limits::BROADCAST_PAYLOAD_BYTES_MAX {
             let detail = format!(
-                "{bytes} bytes, at most {} in a broadcast",
+                "has {bytes} bytes, but the limit for a broadcast task is {}",
                 limits::BROADCAST_PAYLOAD_BYTES_MAX
             );
-            return Err(Fault::invalid("payload", detail, "pass the data's address"));
+            return Err(Fault::invalid(
+                "payload",
+                detail,
+                "store the data elsewhere and pass a reference to it",
+            ));
         }
         let wrong = wrong_payload(&task.r#type, payload);
         wrong.map_or(Ok(()), |wrong| Err(wrong_fields(&[wrong])))
@@ -199,7 +212,7 @@ impl Calls {
             let (view, before_gap) = self.ended_row(id, stored).await?;
             past = Some(Box::new(StoredTask { view, as_of, before_gap }));
         }
-        Err(Fault::busy("others kept acting on the task").into())
+        Err(Fault::busy("the task kept being changed by concurrent requests").into())
     }
 
     /// The row of a task that has ended and left memory with change `stored` at the latest, and
@@ -290,7 +303,7 @@ impl Calls {
             Ok(TaskView { status, .. }) => Fault::new(
                 Code::FailedPrecondition,
                 Reason::Terminal,
-                format!("the task has already ended: {}", views::status_word(status)),
+                format!("the task has already finished with status {}", views::status_word(status)),
             ),
             Err(fault) => fault,
         }
@@ -314,8 +327,8 @@ impl Own {
             Ok(v1::Overlap::Unspecified) => Ok(false),
             Ok(v1::Overlap::Allow) => Ok(true),
             Ok(_) | Err(_) => {
-                let detail = "a run that somebody asks for is never skipped";
-                let hint = "use allow, which runs it beside the others, or leave it out";
+                let detail = "only `allow` is supported, because a manual run is never skipped";
+                let hint = "use `allow` to start it alongside other runs, or omit this field";
                 Err(Fault::invalid("overlap", detail, hint))
             }
         }

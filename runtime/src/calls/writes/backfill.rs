@@ -82,15 +82,19 @@ impl Calls {
 fn range(asked: &v1::BackfillTaskRequest) -> Result<Option<Stretch>, Fault> {
     let from = match (asked.from, asked.stop) {
         (Some(_), true) => {
-            let hint = "stop what is under way first, then begin anew";
-            return Err(Fault::invalid("stop", "it goes with no range", hint));
+            let hint = "stop the current backfill first, then start a new one";
+            return Err(Fault::invalid("stop", "cannot be combined with a time range", hint));
         }
         (None, false) => {
-            let hint = "name the moment to begin with, or stop what is under way";
-            return Err(Fault::invalid("from", "it is missing", hint));
+            let hint = "set the start of the time range, or set `stop` to end the current backfill";
+            return Err(Fault::invalid("from", "is required", hint));
         }
         (None, true) if asked.dry_run => {
-            return Err(Fault::invalid("dry_run", "it goes with a range", "leave out `stop`"));
+            return Err(Fault::invalid(
+                "dry_run",
+                "requires a time range and cannot be combined with `stop`",
+                "omit `stop`",
+            ));
         }
         (None, true) => return Ok(None),
         (Some(from), false) => from,
@@ -98,7 +102,7 @@ fn range(asked: &v1::BackfillTaskRequest) -> Result<Option<Stretch>, Fault> {
     let parallel = asked.parallel.unwrap_or(1);
     if !(1..=limits::BACKFILL_PARALLEL_MAX).contains(&parallel) {
         let hint = format!("use a value from 1 to {}", limits::BACKFILL_PARALLEL_MAX);
-        let detail = format!("{parallel} is no number of runs at once");
+        let detail = format!("{parallel} is not a valid number of parallel runs");
         return Err(Fault::invalid("parallel", detail, hint));
     }
     let moment = |field, micros: Option<i64>| {
@@ -135,7 +139,8 @@ fn too_many(first_beyond: Timestamp) -> Fault {
     let most = limits::BACKFILL_FIRES_MAX;
     let detail = format!("the schedule has more than {most} fire times in this range");
     let hint = format!(
-        "end it at {first_beyond}, which leaves {most}, and make up for the rest when they have run"
+        "end the range at {first_beyond}, which covers {most} fire times, and backfill the rest \
+         when those have run"
     );
     Fault::invalid("to", detail, hint)
 }

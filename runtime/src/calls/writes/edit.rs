@@ -25,7 +25,7 @@ impl Calls {
         mut request: v1::UpdateTaskRequest,
     ) -> Result<v1::Task, Fault> {
         names::lengthen_tasks(&mut String::new(), request.task.as_mut_slice());
-        let remedy = "submit a new task, or revive a cancelled schedule with `dtask task resume`";
+        let remedy = "submit a new task, or restart a cancelled schedule with `dtask task resume`";
         let updated =
             self.update(call, &request).await.map_err(|no| no.with(Reason::Terminal, remedy));
         let forward = |mut client: Tasks| async move { client.update_task(marked(request)).await };
@@ -54,7 +54,7 @@ impl Calls {
                 done => return done,
             }
         }
-        Err(Fault::busy("others kept changing the task").into())
+        Err(Fault::busy("the task kept being changed by concurrent requests").into())
     }
 
     /// Holds a task's runs and stops its clock.
@@ -100,8 +100,8 @@ pub(in crate::calls) fn missed(number: i32, usual: Missed) -> Result<Missed, Fau
         Ok(v1::Missed::Skip) => Ok(Missed::Skip),
         Ok(v1::Missed::Run) => Ok(Missed::Run),
         Err(_) => {
-            let detail = format!("{number} is not a choice that this node knows");
-            Err(Fault::invalid("missed", detail, "upgrade the node, or leave it out"))
+            let detail = format!("this node does not recognize the value {number}");
+            Err(Fault::invalid("missed", detail, "upgrade the node, or omit this field"))
         }
     }
 }

@@ -33,7 +33,7 @@ impl Calls {
             | v1::TaskStatus::Pending => Err(fault),
             v1::TaskStatus::Succeeded | v1::TaskStatus::Failed | v1::TaskStatus::Skipped => {
                 let word = names::name::<v1::TaskStatus>(run.status).unwrap_or_default();
-                let detail = format!("run {number} has already ended: {word}");
+                let detail = format!("run {number} has already finished with status {word}");
                 Err(Fault::new(Code::FailedPrecondition, Reason::Terminal, detail))
             }
         }

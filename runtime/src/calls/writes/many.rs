@@ -307,12 +307,16 @@ fn is_unknown(fault: &Fault) -> bool {
 }
 
 fn foreign() -> Fault {
-    let hint = "send the request once more without it: what was done is left alone";
-    Fault::invalid("page_token", "it does not belong to this request", hint)
+    let hint = "resend the request without the page token; completed changes are kept";
+    Fault::invalid("page_token", "does not match this request", hint)
 }
 
 fn no_act() -> Fault {
-    Fault::invalid("act", "nothing is to be done", "cancel, retry, delete, pause or resume")
+    Fault::invalid(
+        "act",
+        "the action is missing or unknown",
+        "use cancel, retry, delete, pause or resume",
+    )
 }
 
 /// Whether a task is not what it was at `as_of`. A schedule changes with each of its runs: of it only
@@ -355,25 +359,25 @@ fn which(request: &mut v1::ActOnTasksRequest) -> Result<Which, Fault> {
         ..filter.clone()
     };
     if bare != filter {
-        let hint = "leave out order_by, page_size, page_token, stale and view";
-        return Err(Fault::invalid("filter", "order, pages and views mean nothing here", hint));
+        let hint = "omit order_by, page_size, page_token, stale and view";
+        return Err(Fault::invalid("filter", "a bulk action does not support list options", hint));
     }
     let said = [!ids.is_empty(), filter != v1::ListTasksRequest::default(), request.all];
     match said {
         [false, false, false] => {
-            let hint = "name what they have in common, such as a status or a queue, or say `all`";
-            return Err(Fault::invalid("filter", "it is empty, which means every task", hint));
+            let hint = "add a filter such as a status or a queue, or set `all`";
+            return Err(Fault::invalid("filter", "is empty and would match every task", hint));
         }
         [true, false, false] if ids.len() > limits::BATCH_TASKS_MAX => {
-            let detail = format!("{} ids are too many", ids.len());
-            let hint = format!("at most {}", limits::BATCH_TASKS_MAX);
+            let detail = format!("too many ids ({})", ids.len());
+            let hint = format!("send at most {}", limits::BATCH_TASKS_MAX);
             return Err(Fault::invalid("ids", detail, hint));
         }
         [true, false, false] => return Ok(Which::Named(ids)),
         [false, true, false] | [false, false, true] => {}
         [true, _, _] | [_, true, true] => {
-            let detail = "more than one of `filter`, `ids` and `all` is given";
-            return Err(Fault::invalid("filter", detail, "one of them says which tasks"));
+            let detail = "`filter`, `ids` and `all` cannot be combined";
+            return Err(Fault::invalid("filter", detail, "set exactly one of them"));
         }
     }
     let schedules = filter.recurring || filter.failing;

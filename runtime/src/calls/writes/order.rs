@@ -64,7 +64,9 @@ impl BatchTurn {
     /// An earlier batch has failed, which ends the stream.
     pub(super) async fn wait(&mut self) -> Result<(), Fault> {
         if let Some(previous) = self.previous.take() {
-            self.route = previous.await.map_err(|_| Fault::busy("an earlier batch has failed"))?;
+            self.route = previous
+                .await
+                .map_err(|_| Fault::busy("an earlier batch in this stream failed"))?;
         }
         Ok(())
     }

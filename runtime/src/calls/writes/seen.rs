@@ -31,8 +31,8 @@ impl Seen {
             return Ok(Self { edited: BTreeMap::new(), all: false });
         }
         Self::parse(word).ok_or_else(|| {
-            let hint = "send `seen` as the dry run has answered it, or leave it out";
-            Fault::invalid("seen", "it is not what a dry run says", hint)
+            let hint = "send `seen` exactly as the dry run returned it, or omit it";
+            Fault::invalid("seen", "is not a value returned by a dry run", hint)
         })
     }
 

@@ -25,8 +25,8 @@ impl Calls {
             return Ok(graph);
         }
         if !task.profile.has_steps() {
-            let detail = format!("task {} has no steps", task.id);
-            return Err(Fault::invalid("id", detail, "look at its executions"));
+            let detail = format!("task {} is not a workflow, so it has no steps", task.id);
+            return Err(Fault::invalid("id", detail, "list its executions instead"));
         }
         let planned = steps::read(&task.payload).unwrap_or_default().into_iter();
         let steps = planned.map(|Step { name, after, .. }| v1::StepState {
@@ -144,8 +144,13 @@ impl Calls {
             }
             let told = found(self.run(&task.id, run, false).await)?;
             let Some(told) = told.filter(|told| told.attempts == 0 || graph.is_some()) else {
-                let detail = format!("history does not tell which steps of run {run} succeeded");
-                return Err(Fault::invalid("all_steps", detail, "give it, and all run again"));
+                let detail =
+                    format!("the history does not record which steps of run {run} succeeded");
+                return Err(Fault::invalid(
+                    "all_steps",
+                    detail,
+                    "set `all_steps` to run every step again",
+                ));
             };
             let Some(earlier) = told.retry_of.filter(|earlier| *earlier < run) else {
                 return Ok(None);

@@ -56,7 +56,9 @@ impl Calls {
             Ok(results) => match results.into_iter().next() {
                 Some(Ok(accepted)) => Ok(views::accepted(id, &accepted)),
                 Some(Err(rejection)) => Err(self.refused(key.refused(None, &id, rejection))),
-                None => Err(Fault::internal("the node accepted nothing and refused nothing")),
+                None => {
+                    Err(Fault::internal("internal error: the node returned no result for the task"))
+                }
             },
             Err(No::Refused(fault)) => Err(self.refused(fault)),
             Err(No::AskLeader(address)) => {
@@ -140,7 +142,9 @@ impl Calls {
                 Some(Err(rejection)) => {
                     refused_one(self.refused(key.refused(Some(place), &id, rejection)))
                 }
-                None => refused_one(Fault::internal("the node gave too few answers")),
+                None => refused_one(Fault::internal(
+                    "internal error: the node returned too few results",
+                )),
             },
         });
         Ok(v1::SubmitTasksResponse { results: results.collect() })
@@ -158,7 +162,8 @@ impl Calls {
         for draft in &mut drafts {
             // Steps inherit from their task, and so weigh more than they did on the wire.
             if bytes > limits::MESSAGE_BYTES_MAX {
-                let detail = "the steps of the tasks before it fill the batch: send it in another";
+                let detail = "earlier workflows in this batch used up its size limit; send this \
+                              task in another batch";
                 results.push(Err(Fault::new(Code::InvalidArgument, Reason::BatchTooLarge, detail)));
                 continue;
             }
@@ -300,13 +305,14 @@ fn check_size(request: &v1::SubmitTasksRequest) -> Result<(), Fault> {
     let bytes: usize = request.tasks.iter().map(|task| task.payload.len()).sum();
     let detail = if count > limits::BATCH_TASKS_MAX {
         format!(
-            "the batch has {count} tasks, at most {} are allowed: send it in parts",
+            "the batch has {count} tasks, but the limit is {}; split it into smaller batches",
             limits::BATCH_TASKS_MAX
         )
     } else if bytes > limits::BATCH_BYTES_MAX {
         let max = limits::BATCH_BYTES_MAX;
         format!(
-            "the batch's payloads have {bytes} bytes, at most {max} are allowed: send it in parts"
+            "the batch's payloads total {bytes} bytes, but the limit is {max}; split it into \
+             smaller batches"
         )
     } else {
         return Ok(());
@@ -329,7 +335,8 @@ pub(crate) fn batch_bytes(batch: &v1::SubmitTasksRequest) -> usize {
 
 /// Why a token may send no further batch for now.
 pub(crate) fn share_is_spent() -> Fault {
-    let detail = "the batches and streams of this token that are under way fill its share; nothing was done: try again";
+    let detail =
+        "this access token has reached its quota for batches and streams in progress; retry later";
     Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail).retry_after_ms(1_000)
 }
 
