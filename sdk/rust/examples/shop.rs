@@ -1,4 +1,4 @@
-//! With the argument `work` a worker; without, a caller.
+//! Runs a worker if the argument `work` is given, and otherwise submits tasks.
 
 use dtask::{Client, Context, Failure, Task, Worker};
 
@@ -22,12 +22,12 @@ async fn main() -> Result<(), dtask::Error> {
     }
     let client = Client::from_env()?;
 
-    // The same id is accepted once: a repeated order or click changes nothing.
+    // The id makes the submission idempotent: repeating it creates no second task.
     let picture = Picture { path: "a.png".into(), width: 400 };
     let task = client.submit(RESIZE.with(picture).id("order-17").retries(5)).await?;
     println!("{}", task.result().await?); // a.png at 400
 
-    // A program may say this at each start.
+    // Creates or updates the schedule, so it is safe to call at every start.
     let cover = Picture { path: "cover.png".into(), width: 800 };
     client.schedule("nightly", RESIZE.with(cover).cron("0 2 * * *", "Europe/Paris")).await
 }

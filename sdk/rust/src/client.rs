@@ -17,8 +17,12 @@ use crate::{Call, Error, environment, schedule, task};
 /// How long one question waits for a task's end before it is asked again.
 const WAIT: Duration = Duration::from_secs(20);
 
-/// A caller. Clones share its connections. A call looks for a leader for up to 30 seconds, and one
-/// whose answer is lost is repeated so that nothing is done twice.
+/// A client for submitting and managing tasks in a DTask cluster.
+///
+/// Clones share their connections. Each request looks for a leader for up to 30 seconds. If a
+/// response is lost, the client repeats the request in a way that the cluster applies only once.
+/// Any request can fail with `UNREACHABLE` or an authentication error, and a request that changes
+/// something can fail with `OUTCOME_UNKNOWN`; see [`Error::reason`].
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(crate) line: Line,
@@ -26,7 +30,9 @@ pub struct Client {
     calendar: Option<Calendar>,
 }
 
-/// A task that the cluster has accepted. It runs whether or not this is kept.
+/// A handle to a task that the cluster has accepted, whose result has the type `R`.
+///
+/// Dropping the handle does not cancel the task.
 #[derive(Debug)]
 pub struct Submitted<R> {
     client: Client,
@@ -35,13 +41,26 @@ pub struct Submitted<R> {
 }
 
 impl Client {
-    /// A caller of the cluster that `DTASK_SERVER` or `DTASK_ACCESS` names; else of `dtask dev`.
-    /// It connects at its first call.
+    /// Creates a client that is configured by environment variables.
+    ///
+    /// The node addresses come from `DTASK_SERVER`, or else from the access file in `DTASK_ACCESS`.
+    /// The default is `127.0.0.1:7100`, where `dtask dev` listens. `DTASK_NAMESPACE` selects the
+    /// namespace. The client connects on its first request.
+    ///
+    /// # Errors
+    /// The same as for [`Client::new`].
     pub fn from_env() -> Result<Self, Error> {
         Self::new(Vec::<String>::new())
     }
 
-    /// A caller of these nodes, `host:port`; with the token of `DTASK_ACCESS`, if that is set.
+    /// Creates a client for the scheduler nodes at the given gRPC addresses (`host:port`).
+    ///
+    /// An empty list selects the addresses as [`Client::from_env`] does. If `DTASK_ACCESS` is set,
+    /// the whole process authenticates with the token in that access file.
+    ///
+    /// # Errors
+    /// - `SETUP` if the access file is unreadable or invalid, or the client's thread cannot start.
+    /// - `FIELD_INVALID` if `DTASK_NAMESPACE` is not a valid name.
     pub fn new(servers: impl IntoIterator<Item = impl Into<String>>) -> Result<Self, Error> {
         Self::of(environment::enter(servers.into_iter().map(Into::into).collect())?, None)
     }
@@ -50,43 +69,70 @@ impl Client {
         Ok(Self { line: Line::to(servers).map_err(Error::setup)?, calendar })
     }
 
-    /// Returns when a majority of the schedulers have the task on their disks.
+    /// Submits a task, and returns once a majority of the voting nodes have written it to disk.
+    ///
+    /// # Errors
+    /// - `FIELD_INVALID` if an option is unknown or has an invalid value.
+    /// - `JSON_INVALID` if the payload cannot be serialized, or `PAYLOAD_TOO_LARGE` if it exceeds 1
+    ///   MiB.
+    /// - `ID_CONFLICT` if a task with the same id but a different payload or options exists.
     pub async fn submit<R>(&self, call: Call<R>) -> Result<Submitted<R>, Error> {
         let spec = call.spec(self.now())?;
         let id = self.create(spec).await?.id;
         Ok(Submitted { client: self.clone(), id, result: PhantomData })
     }
 
-    /// Makes a schedule, or changes the one of that id to what is said here: a program may say it
-    /// at each start. Fails with `TERMINAL` if the schedule was cancelled, or has ended and cannot
-    /// take new fire times.
+    /// Creates the schedule `id`, or updates it to match `call`.
+    ///
+    /// An unchanged schedule is left alone, so it is safe to call this whenever your application
+    /// starts, from any number of processes. A paused schedule stays paused.
+    ///
+    /// # Errors
+    /// - `FIELD_INVALID` if `call` has neither [`Call::cron`] nor [`Call::every`], or has an
+    ///   invalid option.
+    /// - `CRON_INVALID` or `TIMEZONE_UNKNOWN` if the arguments of [`Call::cron`] are invalid.
+    /// - `TERMINAL` if the schedule was cancelled, or has ended and `call` has different fire
+    ///   times.
     pub async fn schedule<R>(&self, id: &str, call: Call<R>) -> Result<(), Error> {
         let spec = call.id(id).spec(self.now())?;
         if spec.cron_expr.is_empty() && spec.every.is_none() {
-            let remedy = "a schedule has cron() or every(); what runs once is submitted";
+            let remedy = "a schedule requires cron() or every(); use submit() for a one-off task";
             return Err(Error::new("FIELD_INVALID", remedy));
         }
         schedule::declare(self, spec).await
     }
 
-    /// Repeats a run that has ended: the given one, or else the latest.
+    /// Repeats a finished run of a task with that run's payload. `None` selects the latest run.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist. The cluster also rejects a run that has not
+    /// finished.
     pub async fn retry(&self, id: &str, run: Option<u32>) -> Result<(), Error> {
         self.repeat_run(id, run, Vec::new()).await
     }
 
-    /// As [`Client::retry`], with `payload` in place of the payload of that run.
+    /// Repeats a finished run of a task with a different payload. `None` selects the latest run.
+    ///
+    /// # Errors
+    /// `JSON_INVALID` if the payload cannot be serialized, and the errors of [`Client::retry`].
     pub async fn retry_with(
         &self,
         id: &str,
         run: Option<u32>,
         payload: &impl Serialize,
     ) -> Result<(), Error> {
-        let wrong = |error| Error::new("JSON_INVALID", format!("the payload is not JSON: {error}"));
+        let wrong =
+            |error| Error::new("JSON_INVALID", format!("cannot serialize the payload: {error}"));
         let payload = serde_json::to_vec(payload).map_err(wrong)?;
         self.repeat_run(id, run, payload).await
     }
 
-    /// Ends a task or a schedule. A function that runs is asked to end; that is not waited for.
+    /// Cancels a one-off task or a whole schedule.
+    ///
+    /// Running handlers are asked to stop, but this method does not wait for them.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist, or `TERMINAL` if it has already succeeded or failed.
     pub async fn cancel(&self, id: &str) -> Result<(), Error> {
         let (id, request_id) = (id.to_owned(), uuid::Uuid::now_v7().to_string());
         let request = v1::CancelTaskRequest { id, request_id, ..Default::default() };
@@ -96,16 +142,25 @@ impl Client {
         cancelled.await.map(drop)
     }
 
-    /// Waits until the latest run of a task has ended, retries included, and reads its result.
-    /// Dropping the future ends the wait and not the task.
+    /// Waits for the latest run of a task to finish, including retries, and returns its result.
+    ///
+    /// There is no timeout. Dropping the future stops the wait but does not cancel the task.
+    ///
+    /// # Errors
+    /// - `TASK_FAILED`, `TASK_CANCELLED` or `TASK_SKIPPED` if the run did not succeed.
+    /// - `JSON_INVALID` if the result cannot be deserialized as an `R`.
+    /// - `NOT_FOUND` if the task does not exist.
+    /// - `HISTORY_UNAVAILABLE` if the result cannot be read from the history database.
     pub async fn result<R: DeserializeOwned>(&self, id: &str) -> Result<R, Error> {
         let task = self.wait(id).await?;
         let run = task.last_run.unwrap_or(v1::Run { status: task.status, ..Default::default() });
         let (reason, word) = match run.status() {
             TaskStatus::Succeeded => {
-                return task::read(&self.last_attempt(id, run.run).await?.output).map_err(
-                    |error| Error::new("JSON_INVALID", format!("the result of task {id}: {error}")),
-                );
+                let output = self.last_attempt(id, run.run).await?.output;
+                return task::read(&output).map_err(|error| {
+                    let message = format!("cannot deserialize the result of task {id}: {error}");
+                    Error::new("JSON_INVALID", message)
+                });
             }
             TaskStatus::Cancelled => ("TASK_CANCELLED", "was cancelled"),
             TaskStatus::Skipped => ("TASK_SKIPPED", "was skipped"),
@@ -115,7 +170,10 @@ impl Client {
         Err(Error::new(reason, format!("task {id} {word}{why}")))
     }
 
-    /// What the latest attempt of a task has logged so far: its last 64 KiB.
+    /// Returns the last 64 KiB that the latest attempt of a task has logged so far.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist.
     pub async fn log(&self, id: &str) -> Result<String, Error> {
         let request = v1::StreamLogsRequest { task_id: id.to_owned(), ..Default::default() };
         let log = self.line.call(Repeat::Read, async move |mut to| {
@@ -182,19 +240,24 @@ impl Client {
             to.tasks.list_executions(request.clone()).await
         });
         list.await?.executions.pop().ok_or_else(|| {
-            let said = format!("task {id} has succeeded, and history lacks its result; ask again");
+            let said = format!(
+                "task {id} succeeded, but its result is not in the history database; try again later"
+            );
             Error::new("HISTORY_UNAVAILABLE", said)
         })
     }
 }
 
 impl<R> Submitted<R> {
-    /// What the cluster knows it by.
+    /// Returns the task's id: the one given to [`Call::id`], or else a generated UUID.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// Waits for its end, as [`Client::result`] does.
+    /// Waits for the task to finish, including retries, and returns its result.
+    ///
+    /// # Errors
+    /// The same as for [`Client::result`].
     pub async fn result(&self) -> Result<R, Error>
     where
         R: DeserializeOwned,

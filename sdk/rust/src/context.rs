@@ -13,7 +13,10 @@ use serde_json::Value;
 use crate::task::read;
 use crate::{CancellationToken, Failure};
 
-/// What a function knows of its attempt, and how it speaks while it runs.
+/// Gives a handler information about its attempt, and lets it log, report progress and save
+/// checkpoints.
+///
+/// A *run* is one occurrence of a task, and an *attempt* is one try of a run.
 #[derive(Clone, Debug)]
 pub struct Context {
     handle: TaskHandle,
@@ -25,85 +28,105 @@ impl Context {
         Self { handle, started: Instant::now() }
     }
 
-    /// The task's id.
+    /// Returns the id of the task that this attempt belongs to.
     pub fn task_id(&self) -> &str {
         &self.handle.assignment.task_id
     }
 
-    /// Which run of the task, from 1.
+    /// Returns the number of the run within its task, starting at 1.
     pub fn run(&self) -> u32 {
         self.handle.assignment.run.0
     }
 
-    /// The step's name, in a task that is made of steps.
+    /// Returns the name of the workflow step, or `None` if the task is not part of a workflow.
     pub fn step(&self) -> Option<&str> {
         Some(&*self.handle.assignment.step).filter(|name| !name.is_empty())
     }
 
-    /// Which attempt of the run, from 1.
+    /// Returns the number of the attempt within its run, starting at 1.
     pub fn attempt(&self) -> u16 {
         self.handle.assignment.attempt
     }
 
-    /// Rises with every attempt: let your stores refuse a smaller one than they have seen.
+    /// Returns the fencing token, a number that increases with every attempt.
+    ///
+    /// To keep an outdated attempt from overwriting newer data, send the token with each write, and
+    /// have your data store reject tokens lower than the highest that it has seen.
     pub fn fencing_token(&self) -> u64 {
         self.handle.assignment.token.0
     }
 
-    /// The fire time, or when the run was asked for. Retries keep it.
+    /// Returns the run's fire time or, for a run without one, the time when it was requested. The
+    /// value is the same for all attempts of the run.
     pub fn scheduled_for(&self) -> SystemTime {
         system_time(self.handle.assignment.scheduled_for)
     }
 
-    /// The IANA time zone of the task's schedule, such as `Europe/Paris`, if it has one.
+    /// Returns the IANA time zone of the task's schedule, such as `Europe/Paris`, if it has one.
     pub fn timezone(&self) -> Option<&str> {
         Some(&*self.handle.assignment.timezone).filter(|zone| !zone.is_empty())
     }
 
-    /// When the attempt's timeout will have passed.
+    /// Returns the time at which this attempt times out, or `None` if it has no timeout.
+    ///
+    /// This comes from the task's `timeout` field, not from its `deadline` field.
     pub fn deadline(&self) -> Option<Instant> {
         let ms = Some(self.handle.assignment.run_timeout_ms).filter(|ms| *ms > 0)?;
         self.started.checked_add(Duration::from_millis(ms))
     }
 
-    /// Cancelled when the function is to end: on request, at its deadline, when its lease ends or
-    /// its worker leaves. At most 5 s later its future is dropped. Also cancelled once it has ended.
+    /// Returns a token that is cancelled when the handler must stop.
+    ///
+    /// That happens when the task is cancelled, the attempt times out, its lease is about to expire
+    /// or the worker's drain timeout passes. The handler's future is dropped at most 5 seconds
+    /// later. The token is also cancelled after the handler has returned.
     pub fn cancellation(&self) -> &CancellationToken {
         self.handle.cancellation()
     }
 
-    /// Writes a line to the attempt's log.
+    /// Appends a line to the attempt's log, which `dtask task logs` shows. The last 64 KiB are
+    /// kept.
     pub async fn log(&self, line: impl Into<String>) {
         self.handle.log(line.into() + "\n").await;
     }
 
-    /// Tells how far it has come, 0 to 100.
+    /// Reports the attempt's progress as a percentage from 0 to 100 and a short note. The web UI
+    /// shows the latest report.
     pub async fn progress(&self, percent: u32, note: &str) {
         self.handle.progress(percent, note).await;
     }
 
-    /// Leaves at most 16 KiB of JSON for the next attempt of this run. When the worker is lost, the
-    /// saves of its last 13 s may be lost too.
+    /// Saves a checkpoint that later attempts of this run can read with [`Context::saved`].
+    ///
+    /// Each checkpoint replaces the previous one. Checkpoints are sent in the background, so those
+    /// of the last 13 seconds may be lost if the worker dies.
+    ///
+    /// # Errors
+    /// A non-retryable failure if `data` cannot be serialized or exceeds 16 KiB as JSON.
     pub async fn save(&self, data: &impl Serialize) -> Result<(), Failure> {
         let json = serde_json::to_vec(data).map_err(Failure::for_good)?;
         if json.len() > SAVED_BYTES_MAX {
             return Err(Failure::for_good(format!(
-                "SAVED_TOO_LARGE: the saved data exceed {SAVED_BYTES_MAX} bytes; store them \
-                 elsewhere and save their address"
+                "SAVED_TOO_LARGE: the saved data exceeds {SAVED_BYTES_MAX} bytes; store it \
+                 elsewhere and save a reference to it"
             )));
         }
         self.handle.save(json).await;
         Ok(())
     }
 
-    /// What an earlier attempt of this run saved. Data that is not a `T` is a retryable failure.
+    /// Returns the checkpoint that an earlier attempt of this run saved with [`Context::save`], or
+    /// `None` if there is none.
+    ///
+    /// # Errors
+    /// A retryable failure if the checkpoint cannot be deserialized as a `T`.
     pub fn saved<T: DeserializeOwned>(&self) -> Result<Option<T>, Failure> {
         read(&self.handle.assignment.saved)
-            .map_err(|error| format!("the saved data: {error}").into())
+            .map_err(|error| format!("cannot deserialize the saved data: {error}").into())
     }
 
-    /// The steps or tasks that this one has waited for, each with how it ended: `succeeded`,
-    /// `failed`, `skipped` or `cancelled`.
+    /// Returns the status of each step or task that this one depends on, by step name or task id.
+    /// The status is `succeeded`, `failed`, `skipped` or `cancelled`.
     pub fn upstreams(&self) -> BTreeMap<String, String> {
         let all: BTreeMap<String, Value> =
             read(&self.handle.assignment.upstreams).unwrap_or_default();
@@ -111,25 +134,33 @@ impl Context {
         all.into_iter().map(|(name, one)| (name, status(one))).collect()
     }
 
-    /// The result of a step or task that this one has waited for; `None` if it did not succeed.
-    /// It fails for one that was too large to be handed on. A result that is not a `T` is a retryable
-    /// failure.
+    /// Returns the result of a step or task that this one depends on, or `None` if it did not
+    /// succeed. `name` is a step name or a task id.
+    ///
+    /// # Errors
+    /// - A non-retryable failure if there is no such dependency, or its result was too large to be
+    ///   passed to this attempt.
+    /// - A retryable failure if the result cannot be deserialized as a `T`.
     pub fn upstream<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Failure> {
         let output = output_among(&self.handle.assignment.upstreams, name)
-            .map_err(|why| Failure::for_good(format!("the upstream {name}: {why}")))?;
+            .map_err(|why| Failure::for_good(format!("cannot read upstream {name}: {why}")))?;
         let result = output.map(|output| read(output.as_bytes())).transpose();
-        result.map_err(|error| format!("the upstream {name}: {error}").into())
+        result.map_err(|error| format!("cannot read upstream {name}: {error}").into())
     }
 }
 
 fn output_among(upstreams: &[u8], name: &str) -> Result<Option<String>, String> {
     let all: Value = read(upstreams).map_err(|error| error.to_string())?;
-    let one = all.get(name).ok_or("this task has waited for none of that name")?;
+    let one = all.get(name).ok_or("this task has no dependency with that name")?;
     if one["status"] != "succeeded" {
         return Ok(None);
     }
     let Some(output) = one["output"].as_str() else {
-        return Err(format!("its result was not handed on; execution {} has it", one["execution"]));
+        return Err(format!(
+            "its result was not passed to this attempt, for example because it is too large; \
+             read it from execution {}",
+            one["execution"]
+        ));
     };
     Ok(Some(output.to_owned()))
 }

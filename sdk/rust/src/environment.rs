@@ -36,7 +36,7 @@ pub(crate) fn list(name: &str) -> Vec<String> {
 
 pub(crate) fn number(name: &str) -> Result<Option<u32>, Error> {
     let number = text(name).map(|text| text.parse()).transpose();
-    number.map_err(|error| Error::setup(format!("{name}: {error}; write a number")))
+    number.map_err(|error| Error::setup(format!("{name} must be a whole number: {error}")))
 }
 
 pub(crate) fn duration(name: &str) -> Result<Option<Duration>, Error> {

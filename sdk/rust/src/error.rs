@@ -7,7 +7,9 @@ use dtask_core::spec::FieldError;
 use dtask_process::work::TaskError;
 use dtask_runtime::api::{Fault, spec};
 
-/// Why a call, or a worker, did not succeed.
+/// An error from a [`Client`](crate::Client) or a [`Worker`](crate::Worker).
+///
+/// Match on [`Error::reason`] in code. The `Display` text is meant for people and may change.
 #[derive(Clone, Debug)]
 pub struct Error {
     reason: String,
@@ -33,12 +35,15 @@ impl Error {
         Self::refused(spec::wrong_fields(&[wrong]))
     }
 
-    /// For programs: one of the cluster's reasons (`NOT_FOUND`, `ID_CONFLICT`, `OUTCOME_UNKNOWN` and
-    /// the others of docs/reference/task.md), or
+    /// Returns the machine-readable error reason.
     ///
-    /// - `UNREACHABLE`: no scheduler answered, and nothing was done;
-    /// - `TASK_FAILED`, `TASK_CANCELLED`, `TASK_SKIPPED`: it ended without a result;
-    /// - `SETUP`: an option, a variable or the machine is not as it must be.
+    /// This is either one of the cluster's reasons, such as `NOT_FOUND`, `ID_CONFLICT` or
+    /// `OUTCOME_UNKNOWN` (see `docs/reference/errors.md`), or one of these:
+    ///
+    /// - `UNREACHABLE`: no scheduler node responded, and the request was not applied.
+    /// - `TASK_FAILED`, `TASK_CANCELLED`, `TASK_SKIPPED`: the task finished without a result.
+    /// - `SETUP`: an option or environment variable is invalid, a system call failed, or the
+    ///   cluster rejected the worker.
     pub fn reason(&self) -> &str {
         &self.reason
     }
@@ -52,17 +57,22 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Why a function has no result. `?` makes one of any error or text, and that may be retried.
+/// The error type of a handler.
+///
+/// The `?` operator and `.into()` convert any error or string into a retryable failure. Use
+/// [`Failure::for_good`] for a failure that should not be retried.
 #[derive(Debug)]
 pub struct Failure(pub(crate) TaskError);
 
 impl Failure {
-    /// Another attempt is pointless.
+    /// Creates a non-retryable failure with the message `why`. The run fails even if it has retries
+    /// left.
     pub fn for_good(why: impl fmt::Display) -> Self {
         Self(TaskError::fatal(why.to_string()))
     }
 
-    /// Not now: the run goes on after `wait`, and that costs no retry.
+    /// Ends this attempt and requests a new one after `wait`, without using up a retry. The run
+    /// keeps its saved checkpoint.
     pub fn again_after(wait: Duration) -> Self {
         Self(TaskError::again_after(wait))
     }

@@ -1,4 +1,4 @@
-//! Tasks as async functions.
+//! Client, worker and test kit for the DTask distributed task scheduler.
 //!
 #![doc = include_str!("../README.md")]
 #![warn(missing_docs)]

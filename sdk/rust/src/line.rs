@@ -69,7 +69,9 @@ impl Line {
             });
         };
         let _told_below = self.0.send(Box::new(begin)).await;
-        answer.await.map_err(|_| Error::new("INTERNAL", "the client's thread has ended"))?
+        answer
+            .await
+            .map_err(|_| Error::new("INTERNAL", "the client's background thread has stopped"))?
     }
 }
 
@@ -80,7 +82,7 @@ fn error(failure: &Failure, said: Option<Fault>) -> Error {
         (code::UNKNOWN, _) => Error::new("OUTCOME_UNKNOWN", message),
         (code::UNREACHABLE, _) => Error::new(
             "UNREACHABLE",
-            format!("{message}; `dtask dev` starts a scheduler, DTASK_SERVER names others"),
+            format!("{message}; start a scheduler with `dtask dev`, or set DTASK_SERVER"),
         ),
         (_, Some(fault)) => Error::refused(fault),
         (_, None) => Error::setup(format!("{message}; {}", failure.hint)),

@@ -98,7 +98,7 @@ fn same_fire_times(task: &v1::Task, spec: &v1::TaskSpec) -> bool {
 
 fn cancelled(id: &str) -> Error {
     let message = format!(
-        "schedule {id} was cancelled and will not fire; run `dtask task resume {id}` to revive it"
+        "schedule {id} was cancelled and will not fire; run `dtask task resume {id}` to restart it"
     );
     Error::new("TERMINAL", message)
 }

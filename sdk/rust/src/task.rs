@@ -12,19 +12,23 @@ use serde_json::{Map, Value};
 
 use crate::Error;
 
-/// A type of task: its name, its payload `P` and its result `R`. Both travel as JSON.
+/// A task type with the payload type `P` and the result type `R`, both encoded as JSON.
+///
+/// Define it as a constant that clients and workers share. Clients call [`Task::with`], and workers
+/// pass it to [`Worker::handle`](crate::Worker::handle).
 pub struct Task<P, R = ()> {
     pub(crate) name: &'static str,
     types: PhantomData<fn(P) -> R>,
 }
 
 impl<P, R> Task<P, R> {
-    /// The type that the cluster, and programs in other languages, know by this name.
+    /// Defines the task type `name`. The cluster, the CLI and the other SDKs use the same name.
     pub const fn new(name: &'static str) -> Self {
         Self { name, types: PhantomData }
     }
 
-    /// One task of this type, to be submitted or scheduled.
+    /// Prepares a task of this type with the given payload. Pass the returned [`Call`] to
+    /// [`Client::submit`](crate::Client::submit) or [`Client::schedule`](crate::Client::schedule).
     pub fn with(&self, payload: P) -> Call<R>
     where
         P: Serialize,
@@ -35,8 +39,10 @@ impl<P, R> Task<P, R> {
     }
 }
 
-/// A payload with options. What is wrong with them is told when it is submitted.
-#[must_use = "nothing runs before a client submits it"]
+/// A builder for a task that has not been submitted yet, whose result has the type `R`.
+///
+/// The payload and options are validated when you submit or schedule the call.
+#[must_use = "a call does nothing until you pass it to `Client::submit` or `Client::schedule`"]
 pub struct Call<R> {
     payload: serde_json::Result<Vec<u8>>,
     fields: Map<String, Value>,
@@ -45,45 +51,53 @@ pub struct Call<R> {
 }
 
 impl<R> Call<R> {
-    /// Names it. The same id with the same payload and options is accepted once, however often it
-    /// is submitted; with others it is an `ID_CONFLICT`.
+    /// Sets the task's id. The default is a generated UUID.
+    ///
+    /// Submitting the same id again with the same payload and options does not create a second
+    /// task. With a different payload or options, the submission fails with `ID_CONFLICT`.
     pub fn id(self, id: &str) -> Self {
         self.option("id", id)
     }
 
-    /// The line that it stands in.
+    /// Sets the queue in which the task waits for a worker. The default is `default`.
     pub fn queue(self, queue: &str) -> Self {
         self.option("queue", queue)
     }
 
-    /// Further attempts after the first; 3 unless told.
+    /// Sets the maximum number of retries after the first attempt. The default is 3.
     pub fn retries(self, count: u16) -> Self {
         self.option("max_retries", count)
     }
 
-    /// How long one attempt may take; 24 hours unless told.
+    /// Sets the maximum duration of each attempt. The default is 24 hours.
     pub fn timeout(self, span: Duration) -> Self {
         self.option("timeout", format!("{}ms", span.as_millis()))
     }
 
-    /// Not before so long after its submit. A second submit thus names another moment: one that
-    /// repeats an id gives the option `at`.
+    /// Delays the task by `span`, counted from its submission. By default it runs immediately.
+    ///
+    /// Each submission computes a new start time, so repeating one with the same id fails with
+    /// `ID_CONFLICT`. If you need to repeat it, set an absolute time with the `at` option instead.
     pub fn delay(self, span: Duration) -> Self {
         Self { delay: Some(span), ..self }
     }
 
-    /// Again and again, by the clocks of a zone: `cron("0 2 * * *", "Europe/Paris")`.
+    /// Makes the task recur on a cron expression in an IANA time zone, for example `cron("0 2 * *
+    /// *", "Europe/Paris")`.
     pub fn cron(self, expression: &str, timezone: &str) -> Self {
         self.option("cron_expr", expression).option("timezone", timezone)
     }
 
-    /// Again and again, with this period.
+    /// Makes the task recur at a fixed interval of at least 1 second. By default, the first run is
+    /// one interval after the schedule is created.
     pub fn every(self, period: Duration) -> Self {
         self.option("every", format!("{}ms", period.as_millis()))
     }
 
-    /// Any field of a task, as docs/reference/task.md writes it in JSON: `option("priority", 9)`,
-    /// `option("key", "customer-7")`, `option("backoff_base", "10s")`.
+    /// Sets any task field by its JSON name, as listed in `docs/reference/task.md`.
+    ///
+    /// For example: `option("priority", 9)`, `option("key", "customer-7")` or
+    /// `option("backoff_base", "10s")`.
     pub fn option(mut self, field: &str, value: impl Into<Value>) -> Self {
         self.fields.insert(field.to_owned(), value.into());
         self
@@ -92,7 +106,8 @@ impl<R> Call<R> {
     pub(crate) fn spec(self, now: Timestamp) -> Result<v1::TaskSpec, Error> {
         let fields = Value::Object(self.fields).to_string();
         let mut spec: v1::TaskSpec = json::read(fields.as_bytes()).map_err(Error::refused)?;
-        let wrong = |error| Error::new("JSON_INVALID", format!("the payload is no JSON: {error}"));
+        let wrong =
+            |error| Error::new("JSON_INVALID", format!("cannot serialize the payload: {error}"));
         // `()` is no payload: some types must have none.
         spec.payload = Some(self.payload.map_err(wrong)?)
             .filter(|json| json != b"null")

@@ -1,4 +1,4 @@
-//! A real scheduler in the test's own process, with time that skips.
+//! Test handlers against a real in-process scheduler with a simulated clock.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -20,11 +20,12 @@ use crate::{Client, Error, Worker};
 /// How often a new scheduler is asked whether its worker has come.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// One scheduler and one worker, gone when this is dropped.
+/// An in-process scheduler node and worker for tests. Dropping it stops both and deletes their
+/// data.
 ///
-/// The scheduler's calendar stands still. What is due runs at once; fire times, delays and the
-/// waits between attempts come with [`Scheduler::advance`]. Timeouts of attempts, and the clocks
-/// that functions read, are the machine's.
+/// The scheduler uses a simulated clock that only [`Scheduler::advance`] moves. Tasks that are
+/// already due run immediately, while fire times, delays and retry backoff wait for the clock.
+/// Attempt timeouts, and any clock that a handler reads itself, use real time.
 #[derive(Debug)]
 pub struct Scheduler {
     client: Client,
@@ -41,7 +42,13 @@ struct Home {
 }
 
 impl Scheduler {
-    /// Starts both, at a moment like `2026-01-01T00:00:00Z`.
+    /// Starts a scheduler and `worker`, and returns once the worker has connected.
+    ///
+    /// `moment` is the initial time of the simulated clock, such as `2026-01-01T00:00:00Z`.
+    ///
+    /// # Errors
+    /// `FIELD_INVALID` if `moment` is not a valid time, or `SETUP` if the scheduler or the worker
+    /// cannot start.
     pub async fn start(moment: &str, worker: Worker) -> Result<Self, Error> {
         let moment = parse_time("moment", moment, None).map_err(Error::field)?;
         let folder = std::env::temp_dir().join(format!("dtask-test-{}", uuid::Uuid::now_v7()));
@@ -63,21 +70,26 @@ impl Scheduler {
         Ok(kit)
     }
 
-    /// Its caller.
+    /// Returns a client that is connected to this scheduler and uses its simulated clock.
     pub const fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Where its calendar stands.
+    /// Returns the current time of the simulated clock.
     pub fn now(&self) -> SystemTime {
         system_time(self.calendar.now())
     }
 
-    /// Lets so much time pass. It stops at each moment at which something is due until no function
-    /// runs, so it does not return while one waits for the test.
+    /// Moves the simulated clock forward by `span`, running everything that becomes due.
+    ///
+    /// At each due time, the clock stops until all running handlers have finished. This method
+    /// therefore never returns if a handler is waiting for the test to do something.
+    ///
+    /// # Errors
+    /// `INTERNAL` if the scheduler has stopped.
     pub async fn advance(&self, span: Duration) -> Result<(), Error> {
         let there = self.calendar.go_to(self.calendar.now() + span).await;
-        there.map_err(|_| Error::new("INTERNAL", "the scheduler has ended"))
+        there.map_err(|_| Error::new("INTERNAL", "the test scheduler has stopped"))
     }
 
     async fn has_worker(&self) -> Result<bool, Error> {

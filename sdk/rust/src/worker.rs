@@ -22,14 +22,17 @@ const SLOTS: u32 = 16;
 /// As `dtask work`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs functions, each attempt as a task of the tokio runtime that it is run on.
+/// A worker, which receives tasks from the cluster and runs their handlers.
 ///
-/// What it is not told it takes from the variables of `dtask work`: `DTASK_SERVER`, `DTASK_ACCESS`,
-/// `DTASK_NAME`, `DTASK_SLOTS`, `DTASK_QUEUE`, `DTASK_LABEL`, `DTASK_LEASE`, `DTASK_DRAIN_TIMEOUT`.
+/// Each attempt runs as a tokio task on the runtime that runs the worker. Settings that you do not
+/// make in code come from the same environment variables as for `dtask work`: `DTASK_SERVER`,
+/// `DTASK_ACCESS`, `DTASK_NAME` (default: the host name), `DTASK_SLOTS`, `DTASK_QUEUE`,
+/// `DTASK_LABEL`, `DTASK_LEASE` (default: 90 s) and `DTASK_DRAIN_TIMEOUT` (default: 30 s).
 ///
-/// When a lease ends and its function cannot be dropped, **the process is killed**.
+/// If a lease is about to expire and its handler cannot be dropped because it is blocking, **the
+/// worker kills its own process**. This keeps two attempts of a run from overlapping.
 #[derive(Debug)]
-#[must_use = "nothing runs before `run`"]
+#[must_use = "a worker does nothing until you call `run` or `run_until`"]
 pub struct Worker {
     handlers: Result<Handlers, HandlerError>,
     /// Each attempt holds it too: one that blocks outlives a worker that is dropped.
@@ -41,7 +44,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// One without functions.
+    /// Creates a worker without handlers. Add at least one with [`Worker::handle`].
     pub fn new() -> Self {
         Self {
             handlers: Ok(Handlers::new()),
@@ -53,8 +56,11 @@ impl Worker {
         }
     }
 
-    /// Runs tasks of this type by this function. A panic fails one attempt. So does a payload that
-    /// is not a `P`, because during a rolling deploy another worker may be able to read it.
+    /// Registers `function` as the handler for a task type.
+    ///
+    /// A panic fails only the current attempt, which is retried. A payload that cannot be
+    /// deserialized as a `P` is also retried, because another worker may be able to read it during
+    /// a rolling deploy. If you register a type twice, [`Worker::run`] fails with `SETUP`.
     pub fn handle<P, R, F>(
         mut self,
         task: Task<P, R>,
@@ -71,11 +77,11 @@ impl Worker {
             let attempt = async move {
                 let _armed = fuse;
                 let payload = read(&handle.assignment.payload)
-                    .map_err(|error| TaskError::retry(unfit("payload", &error)))?;
+                    .map_err(|error| TaskError::retry(unfit("deserialize the payload", &error)))?;
                 let result = function(payload, Context::new(handle)).await.map_err(|it| it.0)?;
                 serde_json::to_vec(&result)
                     .map(Bytes::from)
-                    .map_err(|error| TaskError::fatal(unfit("result", &error)))
+                    .map_err(|error| TaskError::fatal(unfit("serialize the result", &error)))
             };
             let caught = AssertUnwindSafe(attempt).catch_unwind();
             async { caught.await.unwrap_or_else(|panic| Err(panicked(&*panic))) }
@@ -84,29 +90,34 @@ impl Worker {
         self
     }
 
-    /// Asks these nodes, `host:port`.
+    /// Sets the gRPC addresses (`host:port`) of the scheduler nodes. The default is the same as for
+    /// [`Client::from_env`](crate::Client::from_env).
     pub fn servers(self, servers: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self { servers: servers.into_iter().map(Into::into).collect(), ..self }
     }
 
-    /// Runs so many attempts at once; 16 unless told.
+    /// Sets the maximum number of concurrent attempts. The default is `DTASK_SLOTS`, or else 16.
     pub fn slots(self, count: u32) -> Self {
         Self { slots: Some(count), ..self }
     }
 
-    /// Serves this queue, and others that are named so; all unless told.
+    /// Adds a queue to take tasks from. The default is `DTASK_QUEUE`, or else all queues.
     pub fn queue(mut self, name: &str) -> Self {
         self.queues.push(name.to_owned());
         self
     }
 
-    /// Has this label.
+    /// Adds a label that tasks can select with their `require` and `prefer` fields. If you add
+    /// none, the labels come from `DTASK_LABEL`.
     pub fn label(mut self, key: &str, value: &str) -> Self {
         self.labels.push(format!("{key}={value}"));
         self
     }
 
-    /// Works until SIGTERM or Ctrl-C, then drains as [`Worker::run_until`] does.
+    /// Runs the worker until SIGTERM or Ctrl-C, and then drains it as [`Worker::run_until`] does.
+    ///
+    /// # Errors
+    /// The same as for [`Worker::run_until`].
     pub async fn run(self) -> Result<(), Error> {
         let mut terminate = signal(SignalKind::terminate()).map_err(Error::setup)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::setup)?;
@@ -119,9 +130,20 @@ impl Worker {
         self.run_until(asked).await
     }
 
-    /// Works until `shutdown` resolves, or the cluster dismisses it. It then takes nothing new, gives
-    /// what runs 30 s, and hands the rest back at no retry's cost. A cluster that cannot be reached
-    /// is no error: it goes on trying, and says so through `tracing`.
+    /// Runs the worker until `shutdown` resolves or `dtask worker drain` drains it.
+    ///
+    /// A draining worker accepts no new attempts. After `shutdown`, running attempts have
+    /// `DTASK_DRAIN_TIMEOUT` (default: 30 s) to finish, and the rest are stopped and requeued
+    /// without using up a retry. After `dtask worker drain`, there is no time limit.
+    ///
+    /// An unreachable cluster is not an error: the worker keeps reconnecting and logs through
+    /// `tracing`.
+    ///
+    /// # Errors
+    /// - `SETUP` or `FIELD_INVALID` if a setting is invalid.
+    /// - `SETUP` if the worker has no handlers or the cluster rejects it.
+    /// - `OUTCOME_UNKNOWN` if the worker stopped before a leader acknowledged all of its results.
+    ///   Those tasks may run again.
     pub async fn run_until(mut self, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
         self.servers = environment::enter(self.servers)?;
         self.slots = self.slots.or(environment::number("DTASK_SLOTS")?);
@@ -130,8 +152,8 @@ impl Worker {
                 *list = environment::list(name);
             }
         }
-        let fuse =
-            Fuse::new().map_err(|why| Error::setup(format!("the timer of leases: {why}")))?;
+        let fuse = Fuse::new()
+            .map_err(|why| Error::setup(format!("cannot create the lease timer: {why}")))?;
         let fuse = self.fuse.get_or_init(|| Arc::new(fuse)).clone();
         let mut config = self.config(environment::text("DTASK_NAME").unwrap_or_else(host_name))?;
         config.lease = environment::duration("DTASK_LEASE")?.unwrap_or(config.lease);
@@ -142,7 +164,10 @@ impl Worker {
             0 => Ok(()),
             count => Err(Error::new(
                 "OUTCOME_UNKNOWN",
-                format!("no leader acknowledged {count} results: their tasks may run again"),
+                format!(
+                    "the worker stopped before a leader acknowledged {count} results; those tasks \
+                     may run again"
+                ),
             )),
         }
     }
@@ -151,7 +176,7 @@ impl Worker {
     pub(crate) fn config(self, name: String) -> Result<WorkConfig, Error> {
         let handlers = self.handlers.map_err(Error::setup)?;
         if handlers.kinds().is_empty() {
-            return Err(Error::setup("the worker has nothing to run: call handle() first"));
+            return Err(Error::setup("the worker has no handlers; register one with handle()"));
         }
         Ok(WorkConfig {
             name,
@@ -174,13 +199,13 @@ impl Default for Worker {
 }
 
 fn unfit(what: &str, error: &serde_json::Error) -> String {
-    format!("the {what} does not fit its type: {error}")
+    format!("cannot {what}: {error}")
 }
 
 fn panicked(panic: &(dyn Any + Send)) -> TaskError {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("without a text");
-    TaskError::retry(format!("the function panicked: {text}"))
+    let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("(no message)");
+    TaskError::retry(format!("the handler panicked: {text}"))
 }
 
 fn host_name() -> String {
