@@ -22,51 +22,54 @@ const path = (id, word) => `/v1/tasks/${part(id)}/${word}`;
 /** @param {string} id @returns {Act} */
 export const trigger = (id) => ({
   title: `Run ${id} now?`,
-  explains: 'It gets a further run beside its schedule.',
+  explains:
+    'Adds a run now without changing the schedule. A one-off task that is still waiting starts early instead.',
   button: 'Run now',
   wish: { method: 'POST', path: path(id, 'trigger') },
   command: ['task', 'trigger', id],
-  done: `${id} runs`,
+  done: `Triggered ${id}`,
 });
 
 /** @param {string} id @param {number} [run] @returns {Act} */
 export const retry = (id, run) => ({
-  title: run ? `Repeat run ${run} of ${id}?` : `Repeat the latest run of ${id}?`,
-  explains: 'A new run has the same fire time, and the same payload if the run had its own.',
+  title: run ? `Retry run ${run} of ${id}?` : `Retry the latest run of ${id}?`,
+  explains:
+    'Creates a new run with the same fire time. If the original run had its own payload, the new run uses it.',
   button: 'Retry',
   wish: {
     method: 'POST',
     path: run ? path(id, `runs/${run}/retry`) : path(id, 'retry'),
   },
   command: ['task', 'retry', id, ...(run ? ['--run', String(run)] : [])],
-  done: `${id} runs again`,
+  done: `Retrying ${id}`,
 });
 
 /** @param {string} id @param {number} [run] @returns {Act} */
 export const cancel = (id, run) => ({
   title: run ? `Cancel run ${run} of ${id}?` : `Cancel ${id}?`,
   explains: run
-    ? 'Its command is asked to end, and killed after the grace period.'
-    : 'Unfinished runs are stopped. A schedule does not fire again unless you revive it.',
-  button: run ? 'Cancel the run' : 'Cancel the task',
+    ? 'A running handler is asked to stop, and is killed if it is still running after the grace period.'
+    : 'Stops all unfinished runs. A cancelled schedule does not fire again unless you reactivate it.',
+  button: run ? 'Cancel run' : 'Cancel task',
   grave: true,
   wish: {
     method: 'POST',
     path: run ? path(id, `runs/${run}/cancel`) : path(id, 'cancel'),
   },
   command: ['task', 'cancel', id, ...(run ? ['--run', String(run)] : [])],
-  done: run ? `run ${run} of ${id} is being cancelled` : `${id} is cancelled`,
+  done: run ? `Cancelling run ${run} of ${id}` : `Cancelled ${id}`,
 });
 
 /** @param {string} id @returns {Act} */
 export const remove = (id) => ({
   title: `Delete ${id}?`,
-  explains: 'What runs is stopped first. The history database keeps its runs, marked; the id is free.',
-  button: 'Delete the task',
+  explains:
+    'Stops any running attempts and deletes the task. Its runs stay in the history database, marked as deleted. The ID can be reused immediately.',
+  button: 'Delete task',
   grave: true,
   wish: { method: 'DELETE', path: `/v1/tasks/${part(id)}?cancel=true` },
   command: ['task', 'delete', id, '--cancel'],
-  done: `${id} is deleted`,
+  done: `Deleted ${id}`,
   then: '/tasks?recurring=true',
 });
 
@@ -74,31 +77,32 @@ export const remove = (id) => ({
 function rest(kind, what, place, command) {
   const pause = {
     title: `Pause ${what}?`,
-    explains: 'Nothing new starts. What runs goes on.',
+    explains: 'No new attempts will start. Running attempts continue.',
     button: `Pause ${kind}`,
     atOnce: true,
     wish: { method: 'POST', path: `${place}/pause` },
     command: [...command.slice(0, 1), 'pause', ...command.slice(1)],
-    done: `${what} is paused`,
+    done: `Paused ${what}`,
   };
   return {
     pause,
     note: {
       ...pause,
-      title: `Why does ${what} rest?`,
+      title: `Pause note for ${what}`,
       explains: '',
-      button: 'Save the note',
+      button: 'Save note',
       atOnce: false,
       note: true,
-      done: 'Noted',
+      done: 'Note saved',
     },
     resume: {
       ...pause,
       title: `Resume ${what}?`,
+      explains: 'Waiting runs can start again.',
       button: 'Resume',
       wish: { method: 'POST', path: `${place}/resume` },
       command: [...command.slice(0, 1), 'resume', ...command.slice(1)],
-      done: `${what} goes on`,
+      done: `Resumed ${what}`,
     },
   };
 }
@@ -109,13 +113,13 @@ export const restOfTask = (id) => rest('task', id, `/v1/tasks/${part(id)}`, ['ta
 export const restOfQueue = (name) =>
   rest('queue', `queue ${name}`, `/v1/queues/${part(name)}`, ['queue', name]);
 export const restOfCluster = () => {
-  const both = rest('everything', 'the cluster', '/v1/cluster', ['cluster']);
+  const both = rest('cluster', 'the cluster', '/v1/cluster', ['cluster']);
   // One click must not stop everybody's work.
   both.pause = { ...both.pause, atOnce: false, note: true, grave: true };
   const skip = {
     ...both.resume,
-    title: 'Resume, and skip what was missed?',
-    explains: 'No schedule makes up for a fire time that has passed. Each is recorded as skipped.',
+    title: 'Resume the cluster and skip missed runs?',
+    explains: 'Schedules will not catch up. Every missed fire time is recorded as skipped.',
     button: 'Skip and resume',
     atOnce: false,
     wish: { ...both.resume.wish, body: { missed: 'skip' } },
@@ -127,33 +131,35 @@ export const restOfCluster = () => {
 /** @param {string} name @param {number} [concurrency] @returns {Act} */
 export const limit = (name, concurrency) => ({
   title: concurrency
-    ? `Run at most ${concurrency} of queue ${name} at once?`
-    : `Lift the limit of queue ${name}?`,
-  button: concurrency ? 'Set the limit' : 'Lift the limit',
+    ? `Limit queue ${name} to ${count(concurrency, 'concurrent run')}?`
+    : `Remove the concurrency limit of queue ${name}?`,
+  button: concurrency ? 'Set limit' : 'Remove limit',
   wish: {
     method: 'POST',
     path: `/v1/queues/${part(name)}/limit`,
     body: { concurrency: concurrency ?? null },
   },
   command: ['queue', 'limit', name, '--concurrency', String(concurrency ?? 'none')],
-  done: concurrency ? `queue ${name} runs at most ${concurrency}` : `queue ${name} has no limit`,
+  done: concurrency
+    ? `Set the concurrency limit of queue ${name} to ${concurrency}`
+    : `Removed the concurrency limit of queue ${name}`,
 });
 
 /** @param {string} name @returns {Act} */
 export const drain = (name) => ({
-  title: `Let worker ${name} finish and end?`,
-  explains: 'It takes nothing new, and its process ends once what it runs has ended.',
-  button: 'Let it go',
+  title: `Drain worker ${name}?`,
+  explains: 'The worker stops accepting new attempts and exits when its running attempts have finished.',
+  button: 'Drain worker',
   wish: { method: 'POST', path: `/v1/workers/${part(name)}/drain` },
   command: ['worker', 'drain', name],
-  done: `${name} finishes what it runs`,
+  done: `Draining worker ${name}`,
 });
 
 /** Verbs that work on many at once, and what they say of it. */
 export const MANY = /** @type {const} */ ({
   pause: ['Pause', 'paused'],
   cancel: ['Cancel', 'cancelled'],
-  retry: ['Retry', 'run again'],
+  retry: ['Retry', 'retried'],
   delete: ['Delete', 'deleted'],
 });
 
@@ -172,7 +178,7 @@ export function many(verb, chosen, seen, command) {
   const wish = { method: 'POST', path: `/v1/tasks/${verb}`, body };
   return {
     title: `${word} ${tasks}?`,
-    explains: 'What came or changed since they were counted is left alone.',
+    explains: 'Tasks that are created or changed after this dialog opened are not affected.',
     button: `${word} ${tasks}`,
     grave: verb === 'cancel' || verb === 'delete',
     note: verb === 'pause',
@@ -181,8 +187,8 @@ export function many(verb, chosen, seen, command) {
     command,
     done(answer) {
       const others = [
-        answer.refused && `${answer.refused} refused it`,
-        answer.left && `${answer.left} changed since and were left alone`,
+        answer.refused && `${answer.refused} rejected`,
+        answer.left && `${answer.left} skipped as new or changed`,
       ];
       return [`${count(answer.done, 'task')} ${done}`, ...others.filter(Boolean)].join(', ');
     },

@@ -4,7 +4,7 @@
 export class Problem extends Error {
   /** @param {number} status @param {any} body */
   constructor(status, body) {
-    super(body?.detail ?? `the node answered ${status}`);
+    super(body?.detail ?? `The node returned HTTP status ${status}.`);
     this.status = status;
     /** @type {string} */
     this.reason = body?.reason ?? '';
@@ -51,7 +51,7 @@ export async function get(path, how = {}) {
     // Past the browser's cache, where it would wait for another tab that asks the same.
     answer = await fetch(address, { signal: how.signal, cache: 'no-store' });
   } catch (error) {
-    throw how.signal?.aborted ? error : new Problem(0, { detail: 'the node does not answer' });
+    throw how.signal?.aborted ? error : new Problem(0, { detail: 'The node is not responding.' });
   }
   const value = await read(answer);
   if (place === '/v1/cron') kept.set(path, value);
@@ -134,7 +134,7 @@ export async function send(wish, key) {
         if (!lost) throw error;
         throw new Problem(0, {
           reason: 'OUTCOME_UNKNOWN',
-          detail: 'no answer came: it may have been done, or not',
+          detail: 'The node did not respond. The request may or may not have taken effect.',
         });
       }
       await new Promise((done) => setTimeout(done, TRIES[tried]));

@@ -236,7 +236,7 @@ addEventListener('frame', (event) => {
 addEventListener('unhandledrejection', ({ reason }) => {
   if (/import/i.test(reason?.message) && !broken) {
     broken = true;
-    if (confirm('A part of this page did not load. Load it anew?')) location.reload();
+    if (confirm('Part of this page failed to load. Reload the page?')) location.reload();
   }
 });
 keys({

@@ -27,10 +27,10 @@ export function course(row, at) {
     </svg>
     <p>
       <span class="muted">waited</span> ${span(begun - due)}
-      <span class="muted">· ${row.finished_at ? 'ran' : 'runs for'}</span>
+      <span class="muted">· ${row.finished_at ? 'ran' : 'running for'}</span>
       ${span(end - begun)}
     </p>
-    ${progress ? html`<p><meter max="100" .value=${progress.percent} aria-label="Progress"></meter> ${progress.percent} % <bdi class="muted">${plain(progress.note)}</bdi></p>` : nothing}
+    ${progress ? html`<p><meter max="100" .value=${progress.percent} aria-label="Progress"></meter> ${progress.percent}% <bdi class="muted">${plain(progress.note)}</bdi></p>` : nothing}
   </div>`;
 }
 
@@ -44,13 +44,13 @@ export const facts = (row, at) =>
     ${
       ending(row)
         ? html`<div>
-            <dt>End</dt>
+            <dt>Exit status</dt>
             <dd>${ending(row)}</dd>
           </div>`
         : nothing
     }
     <div>
-      <dt>Due</dt>
+      <dt>Scheduled for</dt>
       <dd>${when(row.scheduled_for, at)}</dd>
     </div>
     <div>
@@ -60,7 +60,7 @@ export const facts = (row, at) =>
     ${
       row.finished_at
         ? html`<div>
-            <dt>Ended</dt>
+            <dt>Finished</dt>
             <dd>${when(row.finished_at, at)}</dd>
           </div>`
         : nothing

@@ -44,12 +44,12 @@ export function bars(stats, from, to, at) {
       viewBox="0 0 ${hours * 10} ${HEIGHT}"
       preserveAspectRatio="none"
       role="list"
-      aria-label="Runs by hour"
+      aria-label="Runs per hour"
     >
       ${Array.from({ length: hours }, (_, i) => bar(first + i * HOUR, i, columns.get(first + i * HOUR) ?? {}, most, at))}
     </svg>
     <figcaption>
-      <span>${clock(first, at.zone)}</span><span class="muted">most in an hour: ${count(most, 'run')}</span
+      <span>${clock(first, at.zone)}</span><span class="muted">Peak: ${count(most, 'run')} per hour</span
       ><span>${clock(first + hours * HOUR, at.zone)}</span>
     </figcaption>
   </figure>`;
@@ -67,7 +67,7 @@ function bar(from, i, column, most, at) {
     (status) => `${column[status]} ${status.replace('_', ' ')}`,
   );
   const when = `${day(from, at.zone, at.now)} ${clock(from, at.zone)}–${clock(from + HOUR, at.zone)} ${letters(from, at.zone)}`;
-  const says = `${when}: ${said.reverse().join(', ') || 'nothing ran'}`;
+  const says = `${when}: ${said.reverse().join(', ') || 'no runs'}`;
   const href = `/executions${query({ from: new Date(from).toISOString(), to: new Date(from + HOUR).toISOString() })}`;
   return svg`<g role="listitem"><a href=${href} aria-label=${says} data-says=${says} tabindex=${said.length ? 0 : -1}>
     <rect class="ground" x=${i * 10} y="0" width="10" height=${HEIGHT}/>${rows}</a></g>`;

@@ -51,7 +51,7 @@ export async function act(at, verb, ids) {
       { method: 'POST', path: `/v1/tasks/${verb}`, body },
       crypto.getRandomValues(new Uint32Array(3)).join('-'),
     );
-    if (!seen.count && !seen.capped) return say('None of them can be: nothing to do');
+    if (!seen.count && !seen.capped) return say('This action does not apply to any of these tasks');
     const words = ids.length
       ? ids
       : [...at.query].flatMap(([name, value]) => (value === 'true' ? [`--${name}`] : [`--${name}`, value]));
@@ -74,13 +74,17 @@ export function bulk(at) {
   };
   if (!ids.length && !at.ui.all) {
     const some = Object.keys(filterOf(at.query)).length > 0;
-    return some ? html`<button class="plain" @click=${turn(true)}>Change all that match…</button>` : nothing;
+    return some
+      ? html`<button class="plain" @click=${turn(true)}>Select all matching tasks</button>`
+      : nothing;
   }
   const verbs = /** @type {[Verb, readonly string[]][]} */ (Object.entries(MANY));
-  return html`<div class="bulk" role="group" aria-label="For many at once">
-    <span class="muted">${ids.length ? `${count(ids.length, 'selected task')}:` : 'All that match:'}</span>
+  return html`<div class="bulk" role="group" aria-label="Bulk actions">
+    <span class="muted"
+      >${ids.length ? `${count(ids.length, 'selected task')}:` : 'All matching tasks:'}</span
+    >
     ${verbs.map(([verb, [word]]) => html`<button @click=${() => act(at, verb, ids)}>${word}…</button>`)}
-    <button class="plain" @click=${turn(false)}>${ids.length ? 'Select none' : 'Leave them'}</button>
+    <button class="plain" @click=${turn(false)}>Clear selection</button>
   </div>`;
 }
 

@@ -5,7 +5,7 @@ import { Problem, send } from './api.js';
 import { copy, curl, dtask } from './copy.js';
 import { refusal } from './parts.js';
 import { say } from './say.js';
-import { plain } from './text.js';
+import { count, plain } from './text.js';
 
 /** @typedef {import('./acts.js').Act} Act */
 
@@ -37,7 +37,9 @@ async function done(act, wish, key) {
   while (answer?.next_page_token) {
     const body = { ...wish.body, page_token: answer.next_page_token };
     const rest = await send({ ...wish, body }, key).catch((problem) => {
-      throw Object.assign(problem, { message: `${answer.done} are done, and others may be: ${problem.message}` });
+      throw Object.assign(problem, {
+        message: `Stopped after ${count(answer.done, 'task')}; more may have been changed. The last request failed: ${problem.message}`,
+      });
     });
     for (const sum of ['done', 'refused', 'left']) rest[sum] += answer[sum];
     answer = rest;
@@ -87,7 +89,7 @@ function ask(act, cluster, first) {
         ${
           act.note
             ? html`<label
-                >Note, for whoever wonders later
+                >Note (optional)
                 <input
                   name="note"
                   maxlength="1000"
@@ -105,7 +107,7 @@ function ask(act, cluster, first) {
           <button type="submit" class=${act.grave ? 'grave' : 'main'} aria-disabled=${busy}>
             ${plain(act.button)}
           </button>
-          <button type="button" @click=${() => dialog.close()}>${act.grave ? 'Leave it' : 'Not now'}</button>
+          <button type="button" @click=${() => dialog.close()}>${act.grave ? 'Go back' : 'Cancel'}</button>
         </div>
         ${as(wish(), command(), cluster)}
       </form>`,

@@ -21,9 +21,9 @@ const SIGNALS = /** @type {Record<number, string>} */ ({
 export function ending(execution) {
   const { exit_code: code, signal } = execution;
   if (signal)
-    return `ended by ${SIGNALS[signal] ?? `signal ${signal}`}${signal === 9 ? ': killed, perhaps for want of memory' : ''}`;
+    return `terminated by ${SIGNALS[signal] ?? `signal ${signal}`}${signal === 9 ? ' (possibly out of memory)' : ''}`;
   if (code === null || code === undefined) return '';
-  if (code === 127) return 'exit code 127: the program was not found';
-  if (code === 126) return 'exit code 126: the program may not be executed';
+  if (code === 127) return 'exit code 127 (command not found)';
+  if (code === 126) return 'exit code 126 (command not executable)';
   return `exit code ${code}`;
 }

@@ -17,10 +17,10 @@ export function local(fire, at) {
 export function mark(fire) {
   const named = clock(`${fire.named ?? fire.local}Z`, 'UTC');
   if (fire.mark === 'moved')
-    return `${named} does not exist: runs ${clock(`${fire.local}Z`, 'UTC')} ${fire.abbreviation}`;
-  if (fire.mark === 'first_pass') return `${named} comes twice: runs on the first pass`;
-  if (fire.mark === 'second_pass') return `${named} comes twice: runs on the second pass`;
-  if (fire.mark === 'skipped') return `does not run: the hour is skipped`;
+    return `DST skips ${named}; runs at ${clock(`${fire.local}Z`, 'UTC')} ${fire.abbreviation}`;
+  if (fire.mark === 'first_pass') return `DST repeats ${named}; this is the first occurrence`;
+  if (fire.mark === 'second_pass') return `DST repeats ${named}; this is the second occurrence`;
+  if (fire.mark === 'skipped') return `DST skips this time; does not run`;
   return '';
 }
 
@@ -28,7 +28,7 @@ export function mark(fire) {
 export const fireList = (fires, at) =>
   html`<table class="fires few">
     <caption class="unseen">
-      Next fire times
+      Upcoming runs
     </caption>
     <tbody>
       ${fires.map(
@@ -55,9 +55,9 @@ export function byTask(fires, at) {
       <tr>
         <th scope="col">First</th>
         <th scope="col">Task</th>
-        <th scope="col" class="right">Times</th>
+        <th scope="col" class="right">Count</th>
         <th scope="col">Last</th>
-        <th scope="col"><span class="unseen">Change of the clocks</span></th>
+        <th scope="col"><span class="unseen">Daylight saving time</span></th>
       </tr>
     </thead>
     <tbody>

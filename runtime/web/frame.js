@@ -13,7 +13,7 @@ import { failing, troubles } from './troubles.js';
 
 /** Addresses of the menu, the letter behind `g`, and which paths count as being there. */
 export const MENU = /** @type {const} */ ([
-  ['/', 'Now', 'n'],
+  ['/', 'Overview', 'n'],
   ['/tasks?recurring=true&order_by=next_run_at', 'Tasks', 't'],
   ['/executions?from=-12h', 'Executions', 'e'],
   ['/fires', 'Upcoming', 'u'],
@@ -48,14 +48,16 @@ function find(event) {
 /** @param {At} at */
 function menu(at) {
   const wrong = troubles(at.got).length;
-  return html`<nav class="menu" aria-label="Pages">
+  return html`<nav class="menu" aria-label="Main">
     ${MENU.map(([href, name]) => {
       const place = href.split('?')[0];
       const here = place === '/' ? at.path === '/' : at.path.startsWith(place);
       return html`<a href=${href} aria-current=${here ? 'page' : nothing}
         >${name}${
           place === '/' && wrong
-            ? html`<span class="badge">${number(wrong)}<span class="unseen"> troubles</span></span>`
+            ? html`<span class="badge"
+                >${number(wrong)}<span class="unseen"> ${wrong === 1 ? 'problem' : 'problems'}</span></span
+              >`
             : nothing
         }</a
       >`;
@@ -71,13 +73,13 @@ function standing(at) {
   const fresh = at.asOf ? clock(at.asOf, at.zone, true) : '…';
   return html`<div class="standing-of-all">
     ${nodes.length ? html`<a href="/cluster" class=${alive < nodes.length || silent ? 'bad' : ''}>${alive} of ${nodes.length} ${nodes.length === 1 ? 'node' : 'nodes'}</a>` : nothing}
-    <button class="plain" @click=${tell('hold')} title="Pause or go on (p)">
-      ${at.paused ? 'paused at' : 'as of'} <span class="number">${fresh}</span>
+    <button class="plain" @click=${tell('hold')} title="Pause or resume auto-refresh (p)">
+      ${at.paused ? 'Refresh paused at' : 'Updated'} <span class="number">${fresh}</span>
     </button>
-    <button class="plain" @click=${tell('zone')} title="Another time zone (z)">
+    <button class="plain" @click=${tell('zone')} title="Switch time zone (z)">
       ${letters(at.now, at.zone)}<span class="unseen">: time zone ${at.zone}</span>
     </button>
-    <button class="plain theme" @click=${turnTheme} aria-label="Light or dark">
+    <button class="plain theme" @click=${turnTheme} aria-label="Switch between light and dark theme">
       <svg viewBox="0 0 14 14" class="shape" aria-hidden="true">
         <circle cx="7" cy="7" r="5" />
         <path class="full" d="M7 2a5 5 0 0 1 0 10z" />
@@ -93,11 +95,11 @@ function silence(at) {
     (/** @type {any} */ node) => node.http && node.http !== location.host,
   );
   return html`<p class="notice silent" role="status">
-    ${shape('trouble', false)} This node is
-    silent${at.asOf ? html` since <span class="number">${clock(at.asOf, at.zone, true)}</span>` : nothing}.
+    ${shape('trouble', false)} This node is not
+    responding${at.asOf ? html`. Last update: <span class="number">${clock(at.asOf, at.zone, true)}</span>` : nothing}.
     ${
       others.length
-        ? html`The same page at
+        ? html`Open this page on
           ${others.map(
             (/** @type {any} */ node) =>
               html` <a target="_self" href="${home(at.got.cluster, node)}${at.path}${at.search}"
@@ -113,7 +115,7 @@ function silence(at) {
 function terminal(page, at) {
   const { words, call } = command(page, at);
   if (!words) return nothing;
-  return html`<footer class="as" aria-label="The same in a terminal">
+  return html`<footer class="as" aria-label="Equivalent command">
     <code>${words}</code> <button @click=${() => copy(words)}>Copy</button
     ><button @click=${() => copy(call)}>Copy as curl</button>
   </footer>`;
@@ -134,7 +136,7 @@ export function frame(page, at) {
   const title = page.title(at);
   if (!at.blank) nameTab(title, at);
   const main = Object.entries(at.wrong).find(([name, problem]) => name === 'main' && problem.status !== 0);
-  return html` <a class="skip" href="#main">To the contents</a>
+  return html` <a class="skip" href="#main">Skip to content</a>
     <header class="top">
       <a class="brand" href="/">DTask</a>
       ${menu(at)}
@@ -143,7 +145,7 @@ export function frame(page, at) {
           type="search"
           name="find"
           placeholder="Find a task"
-          aria-label="Find a task by id or name, or an execution by number"
+          aria-label="Find a task by ID or name, or an execution by ID"
           autocomplete="off"
           spellcheck="false"
           list="found"

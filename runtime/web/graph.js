@@ -40,9 +40,9 @@ function edge(from, to) {
 
 /** @type {Record<string, string>} */
 const REASONS = {
-  upstream: 'a step before it did not succeed',
-  not_needed: 'not needed: nothing before it failed',
-  taken_over: 'taken over from an earlier run',
+  upstream: 'an upstream step did not succeed',
+  not_needed: 'not needed because no upstream step failed',
+  taken_over: 'result reused from an earlier run',
 };
 
 /** @param {Step[]} steps */

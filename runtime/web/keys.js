@@ -8,17 +8,17 @@ import { say } from './say.js';
 import { part, query } from './text.js';
 
 const HELP = [
-  ['/', 'find a task or an execution'],
-  ['g then n t e u q w c', 'go to a page of the menu'],
-  ['j k', 'next, previous row'],
-  ['Enter', 'open the row'],
-  ['x', 'select the row'],
-  ['[ ]', 'the run before, the run after'],
-  ['← →', 'along a strip of runs'],
-  ['c', 'copy this page as a command'],
-  ['z', 'another time zone'],
-  ['p', 'hold the page, let it go on'],
-  ['?', 'this list'],
+  ['/', 'Find a task or an execution'],
+  ['g then n t e u q w c', 'Go to Overview, Tasks, Executions, Upcoming, Queues, Workers or Cluster'],
+  ['j k', 'Next or previous row'],
+  ['Enter', 'Open the focused row'],
+  ['x', 'Select the focused row'],
+  ['[ ]', 'Previous or next run'],
+  ['← →', 'Move through the chart of recent runs'],
+  ['c', 'Copy the equivalent command'],
+  ['z', 'Switch time zone'],
+  ['p', 'Pause or resume auto-refresh'],
+  ['?', 'Show keyboard shortcuts'],
 ];
 
 /** @typedef {{go: (href: string) => void, turnZone: () => void, hold: () => void, copied: () => any}} Does */
@@ -99,14 +99,14 @@ async function look(text, does) {
     if (found?.tasks.length === 1) return does.go(`/tasks/${part(found.tasks[0].id)}`);
     if (found?.tasks.length) return does.go(path);
   }
-  say(`Nothing is called ${text}`);
+  say(`No task or execution matches "${text}"`);
 }
 
 function help() {
   const dialog = document.createElement('dialog');
   const off = localStorage.getItem('keys') === 'off';
   render(
-    html`<h2>Keys</h2>
+    html`<h2>Keyboard shortcuts</h2>
       <dl class="keys">
         ${HELP.map(
           ([key, does]) =>
@@ -120,14 +120,14 @@ function help() {
           .checked=${!off}
           @change=${(/** @type {any} */ event) => localStorage.setItem('keys', event.target.checked ? 'on' : 'off')}
         />
-        Keys work</label
+        Enable keyboard shortcuts</label
       >
       <div class="buttons">
         <button @click=${() => dialog.close()}>Close</button>
       </div>`,
     dialog,
   );
-  dialog.setAttribute('aria-label', 'Keys');
+  dialog.setAttribute('aria-label', 'Keyboard shortcuts');
   dialog.onclose = () => dialog.remove();
   document.body.append(dialog);
   dialog.showModal();

@@ -1,7 +1,7 @@
 // A log in the page: plain lines, so that the browser's own search finds them. Whatever has the
 // attribute `data-log` shows the log at that address, and goes on while its attempt runs.
 import { colours } from './ansi.js';
-import { number, plain } from './text.js';
+import { count, number, plain } from './text.js';
 
 /** More than these freeze browsers; the rest is a download away. */
 const LINES_MAX = 5000;
@@ -81,7 +81,7 @@ class Reader {
         };
         const answer = await fetch(this.path, { headers, signal });
         if (answer.status === 404 || answer.status === 409)
-          return this.say('Nothing was kept of its output.');
+          return this.say('No log is available for this attempt.');
         if (!answer.ok || !answer.body) throw new Error(String(answer.status));
         const events = answer.headers.get('content-type')?.startsWith('text/event-stream');
         const text = answer.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -89,7 +89,7 @@ class Reader {
         else await this.whole(text);
       } catch {
         if (signal.aborted) return;
-        this.say('The connection is lost; trying again…');
+        this.say('Connection lost. Reconnecting…');
         await new Promise((done) => setTimeout(done, AGAIN_MS));
       }
     }
@@ -108,7 +108,7 @@ class Reader {
   /** @param {ReadableStreamDefaultReader<string>} text */
   async events(text) {
     let rest = '';
-    this.say('Running: new lines appear as they are printed.');
+    this.say('Streaming live output.');
     for (;;) {
       const { value, done } = await text.read();
       if (done) return;
@@ -156,7 +156,7 @@ class Reader {
     if (this.rest) this.add([this.rest]);
     this.rest = this.open.textContent = '';
     this.ended = true;
-    this.say(this.lines ? '' : 'It printed nothing.');
+    this.say(this.lines ? '' : 'No output.');
   }
 
   /** @param {string[]} rows */
@@ -171,7 +171,7 @@ class Reader {
     if (follows) return this.toEnd();
     this.unseen += rows.length;
     this.more.hidden = this.unseen === 0;
-    this.more.textContent = `${number(this.unseen)} new lines`;
+    this.more.textContent = count(this.unseen, 'new line');
   }
 
   /** @param {string} text */
@@ -188,7 +188,7 @@ class Reader {
         row.append(part);
       } else row.append(plain(piece.text));
     }
-    if (cut) row.append(` … ${number(text.length - LINE_MAX)} more characters`);
+    if (cut) row.append(` … ${count(text.length - LINE_MAX, 'more character')}`);
     return row;
   }
 
@@ -205,7 +205,7 @@ class Reader {
   /** @param {string} text */
   say(text) {
     const left = this.lines - (this.list.childElementCount - 1);
-    this.foot.textContent = left ? `${text} ${number(left)} earlier lines are in the download.` : text;
+    this.foot.textContent = left ? `${text} Download the log to see ${count(left, 'earlier line')}.` : text;
   }
 }
 

@@ -21,12 +21,12 @@ export function login(at) {
   };
   return html`<form class="login" @submit=${enter}>
     <h1>Log in</h1>
-    <label for="token">Token</label>
+    <label for="token">Access token</label>
     <input id="token" type="password" autocomplete="current-password" required spellcheck="false" />
     <button>Log in</button>
-    ${at.ui.refused ? html`<p class="notice" role="alert">This token opens nothing here.</p>` : nothing}
+    ${at.ui.refused ? html`<p class="notice" role="alert">Login failed. Check that the token is valid and can read the whole cluster.</p>` : nothing}
     <p class="muted">
-      It stands in your access file. Whoever runs the cluster makes one:
+      Paste the token from your access file. An administrator can create one with
       <code>dtask token create NAME --role read</code>
     </p>
   </form>`;

@@ -1,7 +1,7 @@
 // Small pieces that several pages are made of.
 import { html, nothing } from './vendor/lit-html/lit-html.js';
 import { shape } from './shape.js';
-import { line, number, part, plain } from './text.js';
+import { count, line, part, plain } from './text.js';
 import { away, moment, span } from './time.js';
 
 /** @typedef {import('./app.js').At} At */
@@ -78,7 +78,7 @@ export function filters(at, silent = []) {
         <span
           >${name.replaceAll('_', ' ')}
           <b>${ISO.test(value) ? moment(value, at.zone, at.now) : plain(value)}</b></span
-        ><a href="${at.path}${rest ? `?${rest}` : ''}" aria-label="Remove the filter ${name}">×</a>
+        ><a href="${at.path}${rest ? `?${rest}` : ''}" aria-label="Remove filter ${name}">×</a>
       </li>`;
     })}
   </ul>`;
@@ -95,7 +95,7 @@ export function pages(at, next) {
   };
   const first = at.query.has('page_token');
   if (!first && !next) return nothing;
-  return html`<nav class="pages" aria-label="Pages">
+  return html`<nav class="pages" aria-label="Pagination">
     ${first ? html`<a href=${link(null)}>First page</a>` : nothing}
     ${next ? html`<a rel="next" href=${link(next)}>Next page</a>` : nothing}
   </nav>`;
@@ -103,14 +103,17 @@ export function pages(at, next) {
 
 /** Rows that came after the list was drawn wait here. @param {{newer: number, take: () => void}} list */
 export const newer = (list) =>
-  list.newer ? html`<button class="newer" @click=${list.take}>${number(list.newer)} newer</button>` : nothing;
+  list.newer
+    ? html`<button class="newer" @click=${list.take}>Show ${count(list.newer, 'new row')}</button>`
+    : nothing;
 
 /** A list is not whole while the history database is away. @param {any} list */
 export const partial = (list) =>
   list?.partial
     ? html`<p class="notice">
-        ${shape('trouble', false)} The history database is away or behind: rows may be missing.
-        <a href="/cluster">Cluster</a>
+        ${shape('trouble', false)} The history database is unavailable or behind, so this list may be
+        incomplete.
+        <a href="/cluster">View cluster status</a>
       </p>`
     : nothing;
 
@@ -125,8 +128,8 @@ export const unserved = (at) =>
   (at.got.troubles?.troubles ?? [])
     .filter((/** @type {any} */ { kind }) => kind === 'no_worker')
     .map(
-      (/** @type {any} */ { count, message }) =>
-        html`<p class="notice">${shape('late', false)} ${number(count)} ${coded(message)}</p>`,
+      (/** @type {any} */ { message }) =>
+        html`<p class="notice">${shape('late', false)} ${coded(message)}</p>`,
     );
 
 /** A headline with its actions. @param {unknown} title @param {unknown} [beside] */

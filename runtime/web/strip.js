@@ -20,7 +20,9 @@ export function sentence(run, at, zone = at.zone, why = true) {
   const words = [
     `run ${run.run}`,
     moment(run.scheduled_for, zone, at.now, true),
-    { trigger: 'by hand', retry: `repeats run ${run.retry_of}` }[/** @type {string} */ (run.cause)] ?? '',
+    { trigger: 'triggered manually', retry: `retry of run ${run.retry_of}` }[
+      /** @type {string} */ (run.cause)
+    ] ?? '',
     said(run.status) + (took ? ` ${run.finished_at ? 'after' : 'for'} ${span(took)}` : ''),
     run.attempts > 1 ? `${run.attempts} attempts` : '',
     why ? line(run.reason, 120) : '',
@@ -60,7 +62,7 @@ export function strip(runs, at, how = {}) {
     i > 0 &&
     days[i].day !== days[i - 1].day &&
     (!daily || rank(days[i].weekday) <= rank(days[i - 1].weekday));
-  return html`<ol class="strip ${how.large ? 'large' : ''}" aria-label="Latest runs">
+  return html`<ol class="strip ${how.large ? 'large' : ''}" aria-label="Recent runs">
     ${rows.map((run, i) => {
       const says = sentence(run, at, zone);
       return html`<li class=${begins(i) ? 'begins' : ''}>

@@ -174,7 +174,7 @@ fn before_and_after(office: &Office) -> Result<()> {
     let wrongs = office.browser.text("return document.querySelector('.wrongs').innerText")?;
     ensure!(wrongs.contains("nightly-report"), "a failure is missing: {wrongs}");
     ensure!(
-        wrongs.matches("overlap").count() < 4 && wrongs.contains("before it"),
+        wrongs.matches("overlap").count() < 4 && wrongs.contains(" earlier run"),
         "skipped fires are not one row: {wrongs}"
     );
     office.browser.click(".menu a", "Upcoming")?;
@@ -195,7 +195,7 @@ fn why_not(office: &Office) -> Result<()> {
     office.browser.press("/publish\u{e007}")?;
     office.browser.click(".stands a", "train")?;
     office.shows("gpu=a100")?;
-    office.shows("Look at the workers")?;
+    office.shows("View workers")?;
     // Only the leader knows why, and lists tell it at each node.
     for node in office.cluster.ids() {
         let port = office.cluster.http_port(node);
@@ -213,7 +213,7 @@ fn all_of_these(office: &Office) -> Result<()> {
     };
     ["fax-1", "fax-2"].into_iter().try_for_each(submit)?;
     office.go("/tasks?queue=fax")?;
-    office.browser.click("button", "Change all that match")?;
+    office.browser.click("button", "Select all matching tasks")?;
     office.browser.click(".bulk button", "Cancel")?;
     office.shows("Cancel 2 tasks")?;
     submit("fax-3")?;
@@ -228,10 +228,10 @@ fn all_of_these(office: &Office) -> Result<()> {
 /// One click from the graph to the log of the step that failed; neither an edit nor a copy loses anything.
 fn steps(office: &Office) -> Result<()> {
     office.go("/tasks/sales")?;
-    office.shows("a step before it did not succeed")?;
+    office.shows("an upstream step did not succeed")?;
     office.browser.click(".graph a.failed", "load")?;
     office.shows("the warehouse is full")?;
-    office.shows("a step of sales")?;
+    office.shows("Step of workflow sales")?;
     let before = office.task("sales")?;
     for (form, button) in [("/tasks/sales/edit", "Save"), ("/new?from=sales", "Submit")] {
         office.go(form)?;
@@ -252,7 +252,7 @@ fn steps(office: &Office) -> Result<()> {
     let other = office.cluster.ids().find(|id| *id != leader).context("another node")?;
     let port = office.cluster.http_port(other);
     office.browser.open(&format!("http://127.0.0.1:{port}/tasks/render"))?;
-    office.shows("40 % scene two")?;
+    office.shows("40% scene two")?;
     office.quiet("steps")
 }
 
@@ -283,7 +283,7 @@ fn pause(office: &Office) -> Result<()> {
     office.browser.click("button", "Pause")?;
     office.shows("Paused since")?;
     ensure!(!office.task("backup")?["paused"].is_null(), "it is not paused");
-    office.browser.click("button", "Say why")?;
+    office.browser.click("button", "Add note")?;
     office.browser.until("a dialog", "return !!document.querySelector('dialog[open] input')")?;
     office.browser.run("document.querySelector('dialog input').focus()")?;
     office.browser.press("disk is full")?;
@@ -307,7 +307,7 @@ fn new_task(office: &Office) -> Result<()> {
     office.go("/new")?;
     office.browser.run("document.querySelector('textarea').focus()")?;
     office.browser.press("echo made by hand")?;
-    office.browser.click("label", "By the calendar")?;
+    office.browser.click("label", "On a cron schedule")?;
     office
         .browser
         .until("the field", "return !!document.querySelector('[placeholder=\"30 2 * * 1-5\"]')")?;
@@ -360,7 +360,7 @@ fn keyboard(office: &Office) -> Result<()> {
         .until("the row's page", &format!("return location.pathname === {}", json!(second)))?;
     office.browser.ready()?;
     office.browser.press("?")?;
-    office.shows("copy this page as a command")?;
+    office.shows("Copy the equivalent command")?;
     office.browser.press("\u{e00c}")?;
     office.quiet("keys alone")
 }
@@ -405,9 +405,9 @@ fn all_rest(office: &Office) -> Result<()> {
     story::post(&office.cluster, "/v1/cluster/pause", &json!({}))?;
     std::thread::sleep(Duration::from_secs(4));
     office.go("/cluster")?;
-    office.browser.click("button", "Resume without")?;
+    office.browser.click("button", "Resume and skip")?;
     office.browser.click("dialog button", "Skip and resume")?;
-    office.shows("Pause everything")?;
+    office.shows("Pause cluster")?;
     office.cluster.until("it is skipped", Duration::from_secs(30), |cluster| {
         let runs = http::get(cluster, 1, "/v1/tasks/slow-sync/runs?order_by=run+desc")?.body;
         Ok(runs.to_string().contains("\"paused").then_some(()))
@@ -438,7 +438,7 @@ fn database_away(office: &Office) -> Result<()> {
     database.stop(Stop::Immediate)?;
     story::post(&cluster, "/v1/tasks", &story::exec("meanwhile", "true"))?;
     office.browser.open(&format!("http://127.0.0.1:{}/tasks", cluster.http_port(1)))?;
-    office.shows("The history database is away")?;
+    office.shows("The history database is unavailable")?;
     office.shows("meanwhile")?;
     office.go("/")?;
     office.quiet("a list without its database")

@@ -1,6 +1,6 @@
-// Writes `runtime/web/schema.d.ts` from the schema in `proto/`: the answers of the API as types, so that a
-// misspelt field in a template is found before anyone opens the page. It is written anew before each check,
-// and lies in no repository.
+// Generates `runtime/web/schema.d.ts`, the API's response types, from the schema in `proto/`. Only `graph.js`
+// imports these types. Other modules treat responses as `any`, so the type check does not find a misspelled
+// field there. The file is regenerated before each check and is not committed.
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 
 const FOLDER = new URL('../../proto/dtask/v1/', import.meta.url);

@@ -67,7 +67,7 @@ test('a change of the clocks is told in words', () => {
     abbreviation: 'CEST',
     mark: 'moved',
   };
-  assert.equal(mark(fire), '02:30 does not exist: runs 03:00 CEST');
+  assert.equal(mark(fire), 'DST skips 02:30; runs at 03:00 CEST');
   assert.equal(local(fire, { now: Date.parse('2026-03-01T00:00:00Z') }), 'Sun 29 March 03:00 CEST');
 });
 
@@ -167,7 +167,7 @@ test('work on many tasks goes on under one key, and its numbers are added up', a
   assert.equal(sent[0].headers['idempotency-key'], sent[1].headers['idempotency-key']);
   const body = JSON.parse(sent[0].body);
   assert.deepEqual(JSON.parse(sent[1].body), { ...body, page_token: 'on' });
-  assert.match(said.textContent, /^5 tasks cancelled, 1 refused it, 1 /);
+  assert.match(said.textContent, /^5 tasks cancelled, 1 rejected, 1 /);
 });
 
 test('rows keep their place, and new ones wait', () => {

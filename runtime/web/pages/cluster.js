@@ -4,7 +4,7 @@ import { restOfCluster } from '../acts.js';
 import { home, leave } from '../login.js';
 import { head, when } from '../parts.js';
 import { shape } from '../shape.js';
-import { line, number, plain } from '../text.js';
+import { count, line, number, plain } from '../text.js';
 import { duration, span } from '../time.js';
 
 /** @typedef {import('../app.js').At} At */
@@ -23,23 +23,23 @@ function row(node, cluster, at) {
     <td>${shape(bad ? 'failed' : 'fine')}</td>
     <td class="subject">
       <a class="name" target="_self" href="${home(cluster, node)}${at.path}">node ${node.id}</a
-      >${node.id === cluster.node_id ? html` <span class="muted">this one</span>` : nothing}
+      >${node.id === cluster.node_id ? html` <span class="muted">(this node)</span>` : nothing}
     </td>
     <td>${node.role}</td>
     <td class="number">${plain(node.grpc)}</td>
     <td class="number">${plain(node.http)}</td>
-    <td class="number right" data-name="behind">${lag === null ? '' : number(lag)}</td>
-    <td class="number right ${Math.abs(off) > CLOCK_OFF_MS ? 'bad' : ''}" data-name="clock">
+    <td class="number right" data-name="log lag">${lag === null ? '' : number(lag)}</td>
+    <td class="number right ${Math.abs(off) > CLOCK_OFF_MS ? 'bad' : ''}" data-name="clock offset">
       ${off > 0 ? '+' : off < 0 ? '−' : ''}${number(Math.abs(off))} ms
     </td>
     <td class="grow">
       ${
         node.diverged
-          ? 'Its state differs from the majority’s, so it serves nothing. Keep a copy of its data directory and restart it; if it says so again, replace it by a node with a new id.'
+          ? 'This node’s state has diverged from the majority, so it does not serve requests. Copy its data directory and restart it. If it diverges again, replace it with a node that has a new ID.'
           : node.alive === false
-            ? 'Nobody has heard of it lately.'
+            ? 'This node is unreachable.'
             : Math.abs(off) > CLOCK_OFF_MS
-              ? 'Its clock is off: look after its time service.'
+              ? 'This node’s clock is off by more than 1 second. Check its time synchronization (NTP).'
               : nothing
       }
     </td>
@@ -50,15 +50,15 @@ function row(node, cluster, at) {
 function figures(cluster, at) {
   const rows = [
     ['Tasks in memory', number(cluster.live_tasks)],
-    ['Running', number(cluster.executions_running)],
-    ['Executions so far', number(cluster.executions_opened)],
+    ['Running executions', number(cluster.executions_running)],
+    ['Total executions', number(cluster.executions_opened)],
     [
-      'History waits for',
-      `${number(cluster.history_lag)} changes${cluster.history_lag ? `, ${span(duration(cluster.history_age))}` : ''}`,
+      'History backlog',
+      `${count(cluster.history_lag, 'change')}${cluster.history_lag ? `, oldest ${span(duration(cluster.history_age))}` : ''}`,
     ],
-    ['Term', number(cluster.term)],
-    ['Committed', number(cluster.commit_index)],
-    ['Cluster’s time', when(cluster.at, at, { whole: true })],
+    ['Raft term', number(cluster.term)],
+    ['Commit index', number(cluster.commit_index)],
+    ['Cluster time', when(cluster.at, at, { whole: true })],
     ['Feature level', cluster.level],
   ];
   return html`<dl class="facts">
@@ -82,9 +82,9 @@ export default {
     if (!cluster) return head('Cluster');
     const rest = restOfCluster();
     const troubles = [...cluster.troubles, cluster.history_trouble].filter(Boolean);
-    return html`${head('Cluster', html`<div class="acts"><button @click=${() => at.act(cluster.paused ? rest.resume : rest.pause)}>${cluster.paused ? 'Resume' : 'Pause everything…'}</button>${cluster.paused ? html`<button @click=${() => at.act(rest.skip)}>Resume without what was missed…</button>` : nothing}${leave(cluster)}</div>`)}
+    return html`${head('Cluster', html`<div class="acts"><button @click=${() => at.act(cluster.paused ? rest.resume : rest.pause)}>${cluster.paused ? 'Resume' : 'Pause cluster…'}</button>${cluster.paused ? html`<button @click=${() => at.act(rest.skip)}>Resume and skip missed runs…</button>` : nothing}${leave(cluster)}</div>`)}
       ${cluster.paused ? html`<p class="notice">${shape('paused', false)} Paused since ${when(cluster.paused.since, at)}. <bdi>${line(cluster.paused.note)}</bdi></p>` : nothing}
-      ${cluster.leader ? nothing : html`<p class="notice">${shape('failed', false)} Nobody leads: nothing is accepted or started until most nodes are there.</p>`}
+      ${cluster.leader ? nothing : html`<p class="notice">${shape('failed', false)} No leader. Tasks cannot be submitted or started until a majority of voting nodes is reachable.</p>`}
       ${troubles.map((text) => html`<p class="notice">${shape('trouble', false)} ${plain(text)}</p>`)}
       <table class="list">
         <caption class="unseen">
@@ -97,9 +97,9 @@ export default {
             <th scope="col">Role</th>
             <th scope="col">gRPC</th>
             <th scope="col">HTTP</th>
-            <th scope="col" class="right">Behind</th>
-            <th scope="col" class="right">Clock</th>
-            <th scope="col"><span class="unseen">Trouble</span></th>
+            <th scope="col" class="right">Log lag</th>
+            <th scope="col" class="right">Clock offset</th>
+            <th scope="col"><span class="unseen">Problem</span></th>
           </tr>
         </thead>
         <tbody>

@@ -17,13 +17,13 @@ const TYPING_MS = 250;
 /** @type {Record<string, string>} */
 const HINTS = {
   queue: 'default',
-  priority: '0 to 9, 9 goes first; 5',
-  starts_at: 'the moment that the period counts from',
+  priority: '0 to 9 (highest), default 5',
+  starts_at: 'start time of the schedule',
   max_retries: '3',
   timeout: '24h',
   backoff_base: '1s',
   backoff_max: '10m',
-  no_retry_exit: 'exit codes that fail for good: 2, 64',
+  no_retry_exit: 'non-retryable codes, e.g. 2, 64',
   catch_up: '24h',
   require: 'role=web',
   notify: 'failure=URL, recovered=URL, late=URL, missed=URL, overlap=URL',
@@ -52,10 +52,10 @@ const CHOICES = {
 const OF_KEYS = ['buffer_one', 'buffer_latest'];
 /** @type {[string, string][]} */
 const RULES = [
-  ['', 'Now'],
-  ['at', 'Once, at'],
-  ['every', 'Every'],
-  ['cron_expr', 'By the calendar'],
+  ['', 'Immediately'],
+  ['at', 'At a specific time'],
+  ['every', 'At an interval'],
+  ['cron_expr', 'On a cron schedule'],
 ];
 
 /** The form as it stands; the one that it began with stays beside it. @param {At} at @returns {Form} */
@@ -129,7 +129,7 @@ function field(at, name, label, how = {}) {
   const control = choices
     ? html`<select @change=${hear}>
         <option value="" ?selected=${!value}>
-          ${once ? 'both run' : choices[0].replaceAll('_', ' ')} (default)
+          ${once ? 'run both' : choices[0].replaceAll('_', ' ')} (default)
         </option>
         ${choices.map((choice) => html`<option value=${choice} ?selected=${choice === value}>${choice.replaceAll('_', ' ')}</option>`)}
       </select>`
@@ -175,12 +175,12 @@ function when(at) {
   };
   const { rule } = at.ui;
   return html`<fieldset>
-    <legend>When</legend>
+    <legend>Schedule</legend>
     <div class="choices">
       ${RULES.filter(([value]) => value || !at.params.id || !at.ui.rule).map(([value, name]) => html`<label><input type="radio" name="rule" .checked=${rule === value} @change=${choose(value)} /> ${name}</label>`)}
     </div>
-    ${rule === 'at' ? field(at, 'at', 'At', { kind: at.params.id ? 'text' : 'datetime-local' }) : nothing}
-    ${rule === 'every' ? field(at, 'every', 'Period', { hint: '1h30m' }) : nothing}
+    ${rule === 'at' ? field(at, 'at', 'Run at', { kind: at.params.id ? 'text' : 'datetime-local' }) : nothing}
+    ${rule === 'every' ? field(at, 'every', 'Interval', { hint: '1h30m' }) : nothing}
     ${
       rule === 'cron_expr'
         ? html`<div class="pair">
@@ -228,7 +228,7 @@ async function submit(at, event) {
   at.ui.key ??= keyOf(form(at));
   try {
     const task = await send(wish(at), at.ui.key);
-    say(at.params.id ? 'Changed' : 'Accepted');
+    say(at.params.id ? 'Task updated' : 'Task submitted');
     at.go(`/tasks/${part(task.id)}`);
   } catch (error) {
     if (!(error instanceof Problem)) throw error;
@@ -274,21 +274,21 @@ export default {
     return html`${head(editing ? html`Edit <bdi>${plain(at.params.id)}</bdi>` : 'New task')}
       <form class="edit" @submit=${(/** @type {Event} */ event) => submit(at, event)}>
         <fieldset>
-          <legend>What</legend>
+          <legend>Task</legend>
           <div class="pair">
-            ${field(at, 'id', 'Id', { hint: 'made for you', fixed: editing })}${field(at, 'type', 'Type', { list: 'types' })}
+            ${field(at, 'id', 'ID', { hint: 'generated if empty', fixed: editing })}${field(at, 'type', 'Type', { list: 'types' })}
           </div>
           <datalist id="types">${types.map((type) => html`<option value=${type}></option>`)}</datalist>
-          ${fields.type === 'steps' ? field(at, 'steps', 'Steps, as JSON', { area: true }) : exec ? field(at, 'command', 'Command, as in a shell', { area: true }) : field(at, 'payload', 'Payload, as JSON or text', { area: true })}
+          ${fields.type === 'steps' ? field(at, 'steps', 'Steps (JSON)', { area: true }) : exec ? field(at, 'command', 'Shell command', { area: true }) : field(at, 'payload', 'Payload (JSON or text)', { area: true })}
           ${wrong(at, 'payload')}
         </fieldset>
         ${when(at)}
         <details
           ?open=${at.ui.problem?.errors.some((/** @type {any} */ error) => RARE.includes(error.field))}
         >
-          <summary>Queue, retries, time limit and the rest</summary>
+          <summary>Advanced options (queue, retries, timeouts)</summary>
           <div class="many">
-            ${field(at, 'name', 'Name', { hint: 'the id' })}${rare.map((name) => field(at, name, name[0].toUpperCase() + name.slice(1).replaceAll('_', ' '), { hint: HINTS[name] }))}
+            ${field(at, 'name', 'Name', { hint: 'defaults to the ID' })}${rare.map((name) => field(at, name, name[0].toUpperCase() + name.slice(1).replaceAll('_', ' '), { hint: HINTS[name] }))}
           </div>
         </details>
         ${at.ui.problem ? refusal(at.ui.problem) : nothing}
@@ -299,7 +299,7 @@ export default {
           <a
             class="button"
             href=${editing ? `/tasks/${part(at.params.id)}` : '/tasks?recurring=true&order_by=next_run_at'}
-            >Leave it</a
+            >Cancel</a
           >
           <button type="button" @click=${() => copy(yaml(specOf(wanted(at))))}>Copy as YAML</button>
         </div>

@@ -3,7 +3,7 @@ import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { act } from '../bulk.js';
 import { options } from '../command.js';
 import { filters, head, nothingHere, partial, tabs, taskLink, when } from '../parts.js';
-import { line, number, plain, query } from '../text.js';
+import { count, line, number, plain, query } from '../text.js';
 
 /** @typedef {import('../app.js').At} At */
 
@@ -24,8 +24,8 @@ const group = (row, at) =>
         ${row.task_ids.slice(0, 5).map((/** @type {string} */ id) => html`${taskLink({ id })} `)}${row.task_ids.length > 5 ? `and ${number(row.task_ids.length - 5)} more` : nothing}
       </div>
     </td>
-    <td class="moment" data-name="first">${when(row.first_at, at)}</td>
-    <td class="moment" data-name="last">${when(row.last_at, at)}</td>
+    <td class="moment" data-name="first seen">${when(row.first_at, at)}</td>
+    <td class="moment" data-name="last seen">${when(row.last_at, at)}</td>
     <td class="acts">
       <a class="button" href="/executions/${row.latest_execution}">Log</a>
       <button @click=${() => act(at, 'retry', row.task_ids)}>Retry</button>
@@ -40,14 +40,14 @@ export default {
   }),
   view(at) {
     const { errors = [], looked_at: looked = 0, more = false } = at.got.main ?? {};
-    return html`${head('Errors', html`<a href="/executions${query({ status: 'failed,timed_out,lost', from: at.query.get('from') ?? '-24h' })}">One by one</a>`)}
-      ${tabs(RANGES, at.path + (at.search || '?from=-24h'), 'Range')}
+    return html`${head('Errors', html`<a href="/executions${query({ status: 'failed,timed_out,lost', from: at.query.get('from') ?? '-24h' })}">View failed executions</a>`)}
+      ${tabs(RANGES, at.path + (at.search || '?from=-24h'), 'Time range')}
       <div class="bar">${filters(at, ['from'])}</div>
       ${partial(at.got.main)}
       ${
         errors.length
           ? html`<p class="muted">
-                ${more ? `Of the latest ${number(looked)} failures; there were more.` : `Of ${number(looked)} failures.`}
+                ${more ? `The latest ${count(looked, 'failure')}, grouped by error. Older failures are not included.` : `${count(looked, 'failure')}, grouped by error.`}
               </p>
               <table class="list errors">
                 <caption class="unseen">
@@ -55,11 +55,11 @@ export default {
                 </caption>
                 <thead>
                   <tr>
-                    <th scope="col" class="right">Times</th>
+                    <th scope="col" class="right">Count</th>
                     <th scope="col">Error</th>
-                    <th scope="col">First</th>
-                    <th scope="col">Last</th>
-                    <th scope="col"><span class="unseen">Log</span></th>
+                    <th scope="col">First seen</th>
+                    <th scope="col">Last seen</th>
+                    <th scope="col"><span class="unseen">Actions</span></th>
                   </tr>
                 </thead>
                 <tbody>
@@ -69,9 +69,9 @@ export default {
           : !at.got.main
             ? nothing
             : nothingHere(
-                html`Nothing
-                failed${at.query.get('type') ? html` of type ${plain(at.query.get('type'))}` : nothing} in
-                this time.`,
+                html`No
+                failures${at.query.get('type') ? html` of type ${plain(at.query.get('type'))}` : nothing} in
+                this time range.`,
               )
       }`;
   },

@@ -27,7 +27,7 @@ export default {
     const act = row.status === 'running' ? cancel(row.task_id, row.run) : retry(row.task_id, row.run);
     return html` ${head(html`${shape(row.status)} Execution <span class="number">${row.id}</span>`, html`<div class="acts"><button @click=${() => at.act(act)}>${row.status === 'running' ? 'Cancel' : 'Retry'}</button></div>`)}
       <p>
-        Attempt ${row.attempt}${others.length > 1 ? ` of ${Math.max(others.length, row.attempt)}` : ''} of
+        Attempt ${row.attempt}${others.length > 1 ? ` of ${Math.max(others.length, row.attempt)}` : ''} in
         <a href=${runPath(row.task_id, row.run)}>run ${row.run}</a> of ${taskLink({ id: row.task_id })}
       </p>
       ${course(row, at)} ${row.error ? html`<p class="error">${plain(row.error)}</p>` : nothing}

@@ -17,7 +17,7 @@ import {
 } from '../parts.js';
 import { shape, standing } from '../shape.js';
 import { steady } from '../steady.js';
-import { line, number, plain, query } from '../text.js';
+import { count, line, number, plain, query } from '../text.js';
 import { clock, day, filter, letters, span } from '../time.js';
 
 /** @typedef {import('../app.js').At} At */
@@ -68,7 +68,7 @@ function choice(at) {
     ${tabs(
       RANGES.map(([from, name]) => [address(at, { from, to: null }), name]),
       address(at, {}),
-      'Range',
+      'Time range',
     )}
   </div>`;
 }
@@ -110,13 +110,13 @@ const skipped = ([run, ...others], at) =>
     <td></td>
     <td></td>
     <td class="grow reason">
-      ${line(run.reason, 120)}${others.length ? `, as ${others.length} before it` : ''}
+      ${line(run.reason, 120)}${others.length ? ` (and ${count(others.length, 'earlier run')})` : ''}
     </td>
   </tr>`;
 
 const HEAD = html`<thead>
   <tr>
-    ${['Status', 'Task', 'Run', 'Started', 'Waited', 'Ran', 'Worker', 'Error'].map((name) => html`<th scope="col" class=${name === 'Waited' || name === 'Ran' ? 'right' : ''}>${name}</th>`)}
+    ${['Status', 'Task', 'Run', 'Started', 'Wait time', 'Duration', 'Worker', 'Error'].map((name) => html`<th scope="col" class=${name === 'Wait time' || name === 'Duration' ? 'right' : ''}>${name}</th>`)}
   </tr>
 </thead>`;
 
@@ -143,7 +143,7 @@ function wrongs(at) {
     <h2>
       ${shape('failed', false)} Failed or skipped
       <span class="muted"
-        >${number(failed.length + missed.length)}${more || at.got.skipped?.next_page_token ? ' and more' : ''}</span
+        >${number(failed.length + missed.length)}${more || at.got.skipped?.next_page_token ? '+' : ''}</span
       >
     </h2>
     <table class="list attempts-of-all">
@@ -155,7 +155,7 @@ function wrongs(at) {
         ${rows.map((row) => row.view)}
       </tbody>
     </table>
-    ${more ? html`<p><a href=${address(at, { status: 'failed,timed_out,lost' })}>All that failed</a> · <a href="/errors${query({ from: at.query.get('from'), to: at.query.get('to') })}">grouped by error</a></p>` : nothing}
+    ${more ? html`<p><a href=${address(at, { status: 'failed,timed_out,lost' })}>View all failures</a> · <a href="/errors${query({ from: at.query.get('from'), to: at.query.get('to') })}">Group by error</a></p>` : nothing}
   </section>`;
 }
 
@@ -202,7 +202,7 @@ export default {
                 ${list.rows.map((row) => rowOf(row, at))}
               </tbody>
             </table>`
-          : nothingHere('Nothing ran in this time, or nothing that matches.')
+          : nothingHere('No executions match this time range and these filters.')
       }
       ${pages(at, at.got.main?.next_page_token)}`;
   },

@@ -59,7 +59,7 @@ function schedules(at) {
   const rows = fromTasks(at.got.schedules);
   if (!rows.length)
     return nothingHere(
-      'No schedule has a next time. This makes one:',
+      'No upcoming runs. To create a schedule:',
       'dtask submit --every 10s --id tick -- date',
     );
   const marks = new Map(
@@ -69,14 +69,14 @@ function schedules(at) {
   );
   return html`<table class="list fires">
       <caption class="unseen">
-        Schedules by their next time
+        Schedules by next run
       </caption>
       <thead>
         <tr>
-          <th scope="col">Next</th>
+          <th scope="col">Next run</th>
           <th scope="col">Task</th>
-          <th scope="col">Runs</th>
-          <th scope="col"><span class="unseen">Change of the clocks</span></th>
+          <th scope="col">Schedule</th>
+          <th scope="col"><span class="unseen">Daylight saving time</span></th>
         </tr>
       </thead>
       <tbody>
@@ -91,12 +91,12 @@ function schedules(at) {
         )}
       </tbody>
     </table>
-    ${at.got.schedules?.next_page_token ? html`<p class="muted">The next ${number(MOST)}. <a href="/tasks?recurring=true&order_by=next_run_at">All schedules</a></p>` : nothing}`;
+    ${at.got.schedules?.next_page_token ? html`<p class="muted">Showing the first ${number(MOST)} schedules. <a href="/tasks?recurring=true&order_by=next_run_at">View all schedules</a></p>` : nothing}`;
 }
 
 /** @type {import('../app.js').Page} */
 export default {
-  title: () => 'Upcoming',
+  title: () => 'Upcoming runs',
   every: () => 30_000,
   calls(at) {
     const { begins, to } = range(at);
@@ -117,24 +117,24 @@ export default {
       `/fires${query({ from: new Date(dayBegins(moment, at.zone)).toISOString() })}`;
     const rows = at.got.main?.fires ?? [];
     return html`${head(
-      'Upcoming',
+      'Upcoming runs',
       html`<div class="range">
-        ${at.query.has('from') ? html`<a class="button" href=${from - 12 * HOUR < at.now ? '/fires' : other(from - 12 * HOUR)} aria-label="The day before">‹</a>` : nothing}
-        <span>${at.query.has('from') ? day(from, at.zone, at.now) : 'The next 24 hours'}</span>
+        ${at.query.has('from') ? html`<a class="button" href=${from - 12 * HOUR < at.now ? '/fires' : other(from - 12 * HOUR)} aria-label="Previous day">‹</a>` : nothing}
+        <span>${at.query.has('from') ? day(from, at.zone, at.now) : 'Next 24 hours'}</span>
         <a
           class="button"
           href=${other(at.query.has('from') ? from + 30 * HOUR : at.now + 24 * HOUR)}
-          aria-label="The day after"
+          aria-label="Next day"
           >›</a
         >
       </div>`,
     )}
     ${at.got.counts ? heat(minutes(at.got.counts), from, to, at) : nothing}
-    ${at.got.counts?.partial ? html`<p class="notice">There are too many to count them all: the map shows the schedules that come first.</p>` : nothing}
+    ${at.got.counts?.partial ? html`<p class="notice">There are too many schedules to count. The heat map includes only those that are due first.</p>` : nothing}
     ${
       narrowed(at)
         ? html`<div class="bar">${filters(at)}</div>
-            ${rows.length ? byTask(rows, at) : nothingHere('Nothing fires in this time.')}${pages(at, at.got.main?.next_page_token)}`
+            ${rows.length ? byTask(rows, at) : nothingHere('No runs are scheduled in this time range.')}${pages(at, at.got.main?.next_page_token)}`
         : schedules(at)
     }`;
   },

@@ -3,9 +3,9 @@ import { html } from '../vendor/lit-html/lit-html.js';
 
 /** @type {import('../app.js').Page} */
 export default {
-  title: () => 'No such page',
+  title: () => 'Page not found',
   calls: () => ({}),
   view: (at) =>
-    html`<h1>No such page</h1>
-      <p><code>${at.path}</code> shows nothing. <a href="/">What is going on</a></p>`,
+    html`<h1>Page not found</h1>
+      <p>There is no page at <code>${at.path}</code>. <a href="/">Go to the overview</a></p>`,
 };

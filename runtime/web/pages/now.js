@@ -22,7 +22,11 @@ const KINDS = {
   failing: ['failed', 'task is failing', 'tasks are failing'],
   late: ['late', 'run is late', 'runs are late'],
   no_worker: ['late', 'run has no matching worker', 'runs have no matching worker'],
-  overrunning: ['running', 'schedule is running past its next fire time', 'schedules are running past their next fire time'],
+  overrunning: [
+    'running',
+    'schedule is running past its next fire time',
+    'schedules are running past their next fire time',
+  ],
   skipping: ['skipped', 'schedule is skipping runs', 'schedules are skipping runs'],
   paused: ['paused', 'pause has lasted over a day', 'pauses have lasted over a day'],
 };
@@ -46,14 +50,13 @@ function sentence(at) {
     const words = KINDS[kind];
     if (!words) return [];
     const why =
-      kind === 'failing' && sum.reasons > 1 && sum.reasons < sum.count ? ` with ${sum.reasons} different errors` : '';
-    return [
-      `${number(sum.count)} ${words[sum.count === 1 ? 1 : 2]}${why}`,
-    ];
+      kind === 'failing' && sum.reasons > 1 && sum.reasons < sum.count
+        ? ` with ${sum.reasons} different errors`
+        : '';
+    return [`${number(sum.count)} ${words[sum.count === 1 ? 1 : 2]}${why}`];
   });
   const others = rows.filter(({ kind }) => !KINDS[kind]).length;
-  if (others)
-    said.push(`${count(others, 'cluster problem')} ${others === 1 ? 'needs' : 'need'} attention`);
+  if (others) said.push(`${count(others, 'cluster problem')} ${others === 1 ? 'needs' : 'need'} attention`);
   const running = at.got.cluster?.executions_running ?? 0;
   const next = fromTasks(at.got.schedules)[0]?.next_run_at;
   const goes = [running ? `${count(running, 'execution')} running` : 'Nothing is running'];
@@ -134,7 +137,7 @@ function troubleTable(at) {
       ? html`<table class="troubles">
             <caption class="unseen">
               Problems
-</caption>
+            </caption>
             <tbody>
               ${rows.slice(0, at.ui.all ? rows.length : TROUBLES).map((row) => troubleRow(row, at))}
             </tbody>
@@ -200,7 +203,7 @@ function next(at) {
         ? html`<table>
             <caption class="unseen">
               Upcoming runs
-</caption>
+            </caption>
             <tbody>
               ${rows.map(
                 (/** @type {any} */ task) =>

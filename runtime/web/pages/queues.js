@@ -38,7 +38,7 @@ function row(queue, at) {
       ${number(queue.ready)}
       ${
         queue.behind
-          ? html`<span class="muted" title="Runs that wait for others of their key">
+          ? html`<span class="muted" title="Runs blocked by other runs with the same concurrency key">
               + ${number(queue.behind)}</span
             >`
           : nothing
@@ -46,13 +46,13 @@ function row(queue, at) {
     </td>
     <td class="moment">${when(queue.oldest_ready_at, at)}</td>
     <td class="number right" data-name="running">${number(queue.running)}</td>
-    <td class="right" data-name="at most">
+    <td class="right" data-name="concurrency limit">
       <input
         class="few"
         inputmode="numeric"
         .value=${most ? String(most) : ''}
         placeholder="none"
-        aria-label="Limit of ${plain(queue.name)}"
+        aria-label="Concurrency limit of ${plain(queue.name)}"
         @change=${setLimit}
       />
     </td>
@@ -68,14 +68,14 @@ function row(queue, at) {
                   .map((/** @type {any} */ worker) => plain(worker.name))
                   .join(', ')}${workers.length > 4 ? ` and ${workers.length - 4} more` : ''}</span
               >`
-            : html`<span class="bad">No connected worker serves it.</span>`
+            : html`<span class="bad">No connected workers</span>`
       }
     </td>
     <td class="acts">
       <button @click=${() => at.act(queue.paused ? rest.resume : rest.pause)}>
         ${queue.paused ? 'Resume' : 'Pause'}
       </button>
-      ${queue.paused ? html`<button @click=${() => at.act(rest.note)}>Note</button>` : nothing}
+      ${queue.paused ? html`<button @click=${() => at.act(rest.note)}>Edit note</button>` : nothing}
     </td>
   </tr>`;
 }
@@ -99,10 +99,10 @@ export default {
                 <th scope="col"><span class="unseen">Status</span></th>
                 <th scope="col">Queue</th>
                 <th scope="col" class="right">Ready</th>
-                <th scope="col">Oldest</th>
+                <th scope="col">Waiting since</th>
                 <th scope="col" class="right">Running</th>
-                <th scope="col" class="right">At most</th>
-                <th scope="col">Served by</th>
+                <th scope="col" class="right">Concurrency limit</th>
+                <th scope="col">Workers</th>
                 <th scope="col"><span class="unseen">Actions</span></th>
               </tr>
             </thead>
@@ -111,7 +111,7 @@ export default {
             </tbody>
           </table>`
         : nothingHere(
-            'Nothing waits: a queue stands here while runs go or wait in it, or while it is paused or limited.',
+            'No active queues. A queue is listed while it has ready or running tasks, is paused or has a limit. To pause a queue:',
             "dtask queue pause mail --note 'the relay is down'",
           )
     }`;

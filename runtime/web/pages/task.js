@@ -39,16 +39,16 @@ function chosen(at) {
 
 /** Where somebody can do something about a wait. @type {Record<string, [string, string]>} */
 const REMEDIES = {
-  paused_queue: ['/queues', 'the queues'],
-  queue_limit: ['/queues', 'the queues'],
-  rate_limit: ['/queues', 'the queues'],
-  key_limit: ['/queues', 'the queues'],
-  no_worker_for_type: ['/workers', 'the workers'],
-  no_worker_for_labels: ['/workers', 'the workers'],
-  no_free_slot: ['/workers', 'the workers'],
-  paused_cluster: ['/cluster', 'the cluster'],
-  no_leader: ['/cluster', 'the cluster'],
-  unknown_calendar: ['/cluster', 'the cluster'],
+  paused_queue: ['/queues', 'queues'],
+  queue_limit: ['/queues', 'queues'],
+  rate_limit: ['/queues', 'queues'],
+  key_limit: ['/queues', 'queues'],
+  no_worker_for_type: ['/workers', 'workers'],
+  no_worker_for_labels: ['/workers', 'workers'],
+  no_free_slot: ['/workers', 'workers'],
+  paused_cluster: ['/cluster', 'cluster status'],
+  no_leader: ['/cluster', 'cluster status'],
+  unknown_calendar: ['/cluster', 'cluster status'],
 };
 
 /** Why it does not run, since when, and where to look. @param {any} task @param {At} at */
@@ -57,11 +57,11 @@ function waits(task, at) {
   const wait = task.wait ?? (status === 'ready' && at.got.why?.wait);
   if (!wait || wait.code === 'not_due') {
     return html`${shape(status, false)}
-    ${wait ? 'Waits for its time' : plain(status[0].toUpperCase() + status.slice(1))}.`;
+    ${wait ? 'Not due yet' : plain(status[0].toUpperCase() + status.slice(1))}.`;
   }
   const [place, name] = REMEDIES[wait.code] ?? [];
-  return html`${shape('late', false)} Waits since ${when(wait.since, at)}: ${plain(wait.message)}.
-  ${place ? html`<a href=${place}>Look at ${name}</a>` : nothing}
+  return html`${shape('late', false)} Waiting since ${when(wait.since, at)}: ${plain(wait.message)}.
+  ${place ? html`<a href=${place}>View ${name}</a>` : nothing}
   ${wait.code === 'dependency' ? task.after_task.map((/** @type {string} */ id) => html` ${taskLink({ id })}`) : nothing}`;
 }
 
@@ -73,11 +73,11 @@ function stands(task, at) {
     ? html`${shape('paused', false)} Paused since
         ${when(task.paused.since, at)}${task.paused.note ? html`: <bdi>${plain(task.paused.note)}</bdi>` : nothing}
         <button class="plain" @click=${() => at.act(restOfTask(task.id).note)}>
-          ${task.paused.note ? 'Change the note' : 'Say why'}
+          ${task.paused.note ? 'Edit note' : 'Add note'}
         </button>`
     : fails
-      ? html`${shape('failed', false)} Failed
-        ${fails === 1 ? 'the last time' : `${count(fails, 'time')} in a row`}.`
+      ? html`${shape('failed', false)}
+        ${fails === 1 ? 'The last run failed' : `Failed ${count(fails, 'time')} in a row`}.`
       : waits(task, at);
   const soon =
     next && (fails || !task.wait || task.wait.code === 'not_due')
@@ -95,9 +95,9 @@ function acts(task, at) {
   return html`<div class="acts">
     ${whole(task) ? nothing : html`<button @click=${() => at.act(trigger(task.id))}>Run now</button>`}
     ${ended ? nothing : html`<button @click=${() => at.act(task.paused ? rest.resume : rest.pause)}>${task.paused ? 'Resume' : 'Pause'}</button>`}
-    ${task.status === 'cancelled' && (task.cron_expr || task.every) ? html`<button @click=${() => at.act(rest.resume)}>Revive</button>` : nothing}
+    ${task.status === 'cancelled' && (task.cron_expr || task.every) ? html`<button @click=${() => at.act(rest.resume)}>Reactivate</button>` : nothing}
     ${ended || begun || whole(task) ? nothing : html`<a class="button" href="/tasks/${part(task.id)}/edit">Edit</a>`}
-    <a class="button" href="/new?from=${encodeURIComponent(task.id)}">Copy</a>
+    <a class="button" href="/new?from=${encodeURIComponent(task.id)}">Duplicate</a>
     ${ended ? nothing : html`<button @click=${() => at.act(cancel(task.id))}>Cancel</button>`}
     <button @click=${() => at.act(remove(task.id))}>Delete</button>
   </div>`;
@@ -114,8 +114,8 @@ function runPart(task, run, at) {
     <header class="head">
       <h2>${shape(run.status, false)} ${sentence(run, at, at.zone, false)}</h2>
       <div class="acts">
-        ${near(-1) ? html`<a class="button" rel="prev" href=${runPath(task.id, run.run - 1)} aria-label="The run before">‹</a>` : nothing}
-        ${near(1) ? html`<a class="button" rel="next" href=${runPath(task.id, run.run + 1)} aria-label="The run after">›</a>` : nothing}
+        ${near(-1) ? html`<a class="button" rel="prev" href=${runPath(task.id, run.run - 1)} aria-label="Previous run">‹</a>` : nothing}
+        ${near(1) ? html`<a class="button" rel="next" href=${runPath(task.id, run.run + 1)} aria-label="Next run">›</a>` : nothing}
         ${whole(task) ? nothing : over ? html`<button @click=${() => at.act(retry(task.id, run.run))}>Retry this run</button>` : html`<button @click=${() => at.act(cancel(task.id, run.run))}>Cancel this run</button>`}
       </div>
     </header>
@@ -126,7 +126,7 @@ function runPart(task, run, at) {
         : run.attempts && !at.got.executions
           ? nothing
           : html`<p class="muted">
-              ${run.status === 'skipped' ? `It was skipped: ${plain(run.reason)}.` : `No attempt has begun${run.reason ? `: ${plain(run.reason)}` : ''}.`}
+              ${run.status === 'skipped' ? `This run was skipped: ${plain(run.reason)}.` : `No attempt has started${run.reason ? `: ${plain(run.reason)}` : ''}.`}
             </p>`
     }
   </section>`;
@@ -215,16 +215,16 @@ export default {
     const fires = at.got.fires?.fires ?? [];
     return html` ${head(html`<bdi>${plain(task.id)}</bdi> ${task.name !== task.id ? html`<bdi class="muted">${line(task.name, 100)}</bdi>` : nothing}`, acts(task, at))}
       <p class="rule">
-        ${whole(task) ? html`a step of ${taskLink({ id: whole(task) })}` : rule(task, at, true)}
+        ${whole(task) ? html`Step of workflow ${taskLink({ id: whole(task) })}` : rule(task, at, true)}
       </p>
       ${stands(task, at)}
       ${at.got.runs?.runs.length > 1 ? strip(at.got.runs.runs, at, { chosen: run?.run, large: true }) : nothing}
-      ${run ? runPart(task, run, at) : html`<p class="muted">It has not run yet.</p>`}
+      ${run ? runPart(task, run, at) : html`<p class="muted">This task has not run yet.</p>`}
       ${hasSteps(task) && (!run || run.attempts) ? steps(at) : nothing}
       ${
         fires.length
           ? html`<section class="upcoming">
-              <h2>Upcoming</h2>
+              <h2>Upcoming runs</h2>
               ${fireList(fires, at)}
             </section>`
           : nothing

@@ -25,9 +25,9 @@ import { line, query } from '../text.js';
 const RECURRING = '/tasks?recurring=true&order_by=next_run_at';
 /** @type {[string, string][]} */
 const TABS = [
-  [RECURRING, 'Recurring'],
+  [RECURRING, 'Schedules'],
   ['/tasks', 'All'],
-  ['/tasks?failing=true', 'Failing'],
+  ['/tasks?failing=true', 'Failing schedules'],
   ['/tasks?status=waiting', 'Waiting'],
   ['/tasks?status=ready', 'Ready'],
   ['/tasks?status=running', 'Running'],
@@ -89,22 +89,22 @@ function single(task, at) {
 }
 
 const heads = {
-  schedule: ['', '', 'Task', 'Runs', 'Latest runs', 'Last run', 'Next run', 'Queue'],
-  single: ['', 'Status', 'Task', 'Type', 'Why', 'When', 'Queue'],
+  schedule: ['', '', 'Task', 'Schedule', 'Recent runs', 'Last run', 'Next run', 'Queue'],
+  single: ['', 'Status', 'Task', 'Type', 'Reason', 'Time', 'Queue'],
 };
 
 /** @param {At} at */
 function empty(at) {
   const asked = [...at.query.keys()].filter((name) => !['order_by', 'page_size'].includes(name));
-  if (at.query.has('failing')) return nothingHere('No schedule fails.');
+  if (at.query.has('failing')) return nothingHere('No failing schedules.');
   if (at.query.has('recurring') && asked.length === 1) {
     return nothingHere(
-      'Schedules stand here. This makes one:',
+      'No schedules. To create one:',
       "dtask submit --id nightly --cron '30 2 * * *' --timezone Europe/Paris -- date",
     );
   }
-  if (asked.length) return nothingHere('No task matches these filters.');
-  return nothingHere('Tasks stand here. This makes one:', 'dtask submit -- date');
+  if (asked.length) return nothingHere('No tasks match these filters.');
+  return nothingHere('No tasks. To submit one:', 'dtask submit -- date');
 }
 
 /** @type {import('../app.js').Page} */
@@ -138,7 +138,7 @@ export default {
         : list.rows;
     const here = TABS.find(([href]) => href === at.path + at.search)?.[0] ?? '';
     return html` ${head('Tasks', html`<a class="button" href="/new">New task</a>`)}
-      ${tabs(TABS, here, 'Kinds of tasks')}
+      ${tabs(TABS, here, 'Task views')}
       <div class="bar">${here ? nothing : filters(at)}${newer(list)}${rows.length ? bulk(at) : nothing}</div>
       ${partial(at.got.main)}
       ${

@@ -3,7 +3,7 @@ import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { drain } from '../acts.js';
 import { between, head, nothingHere, taskLink, unserved } from '../parts.js';
 import { shape } from '../shape.js';
-import { number, plain, query } from '../text.js';
+import { count, number, plain, query } from '../text.js';
 import { duration, span } from '../time.js';
 
 /** @typedef {import('../app.js').At} At */
@@ -25,15 +25,15 @@ function row(worker, at) {
       ${labels.length ? html`<span class="muted">${plain(labels.join(' '))}</span>` : nothing}
     </td>
     <td class="number right">
-      <meter min="0" max=${worker.slots} .value=${worker.running} aria-label="Slots taken"></meter>
+      <meter min="0" max=${worker.slots} .value=${worker.running} aria-label="Slots in use"></meter>
       ${number(worker.running)} of ${number(worker.slots)}
     </td>
     <td><bdi>${plain(worker.types.join(', '))}</bdi></td>
     <td class="muted">
-      <bdi>${plain(worker.queues.join(', ') || 'every queue')}</bdi>
+      <bdi>${plain(worker.queues.join(', ') || 'all queues')}</bdi>
     </td>
     <td class="number ${worker.connected ? 'muted' : 'bad'}">
-      ${worker.connected ? `${span(duration(worker.silent))} ago` : `silent for ${span(duration(worker.silent))}`}${worker.draining ? ', takes nothing new' : ''}
+      ${worker.connected ? `${span(duration(worker.silent))} ago` : `${span(duration(worker.silent))} ago, disconnected`}${worker.draining ? ', draining' : ''}
     </td>
     <td class="grow">
       ${runs.slice(0, 3).map((/** @type {any} */ run) => html`${taskLink({ id: run.task_id })} <span class="muted">${between(run.started_at ?? run.opened_at, null, at)}</span> `)}
@@ -42,7 +42,7 @@ function row(worker, at) {
     <td class="acts">
       ${
         worker.connected && !worker.draining
-          ? html`<button @click=${() => at.act(drain(worker.name))}>Let go</button>`
+          ? html`<button @click=${() => at.act(drain(worker.name))}>Drain</button>`
           : nothing
       }
     </td>
@@ -67,7 +67,7 @@ export default {
       (/** @type {number} */ sum, /** @type {any} */ worker) => sum + worker.running,
       0,
     );
-    return html`${head('Workers', slots ? html`<span class="muted">${number(taken)} of ${number(slots)} slots are taken</span>` : nothing)}
+    return html`${head('Workers', slots ? html`<span class="muted">${number(taken)} of ${count(slots, 'slot')} in use</span>` : nothing)}
     ${unserved(at)}
     ${
       rows.length
@@ -82,8 +82,8 @@ export default {
                 <th scope="col" class="right">Slots</th>
                 <th scope="col">Types</th>
                 <th scope="col">Queues</th>
-                <th scope="col">Last heard</th>
-                <th scope="col">Runs</th>
+                <th scope="col">Last heartbeat</th>
+                <th scope="col">Running</th>
                 <th scope="col"><span class="unseen">Actions</span></th>
               </tr>
             </thead>
@@ -92,7 +92,7 @@ export default {
             </tbody>
           </table>`
         : nothingHere(
-            'No worker is connected, so nothing runs. This starts one:',
+            'No workers are connected, so tasks cannot run. To start a worker:',
             `dtask work --server ${at.got.cluster?.nodes?.[0]?.grpc ?? 'HOST:7100'} --allow-exec`,
           )
     }`;
