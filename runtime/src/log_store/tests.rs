@@ -159,7 +159,7 @@ fn a_log_that_falls_idle_vouches_for_its_last_group() {
     std::fs::copy(&file, &copied).expect("copied");
     flip(&copied, end - 1);
     let error = open(copy.path(), &options(), |_| ()).expect_err("damaged").to_string();
-    assert!(error.contains("a record that was synced is not whole"), "{error}");
+    assert!(error.contains("a synced record is incomplete"), "{error}");
     drop(life);
 }
 
@@ -175,7 +175,7 @@ fn a_log_that_is_closed_vouches_for_its_last_group() {
     let entry = bytes.windows(700).position(|window| window.iter().all(|byte| *byte == 1));
     flip(&file, entry.expect("it was durable"));
     let error = open(dir.path(), &options(), |_| ()).expect_err("damaged").to_string();
-    assert!(error.contains("a record that was synced is not whole"), "{error}");
+    assert!(error.contains("a synced record is incomplete"), "{error}");
 }
 
 #[test]

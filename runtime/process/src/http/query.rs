@@ -228,7 +228,7 @@ mod tests {
         for (text, field, detail) in [
             ("page_size=-1", "page_size", "\"-1\" is not a non-negative integer"),
             ("recurring=yes", "recurring", "expected true or false"),
-            ("created_after=soon", "created_after", "is not an RFC 3339 time"),
+            ("created_after=soon", "created_after", "is not a time"),
             ("status=done", "status", "`done` is not one of"),
         ] {
             let fault = query::<v1::ListTasksRequest>(&pairs(text), &[]).expect_err(text);

@@ -77,7 +77,7 @@ async fn every_node_says_why_a_task_waits() {
         });
         let why = why.await;
         assert_eq!(why.code(), v1::WaitCode::NoWorkerForType, "node {}: {why:?}", at + 1);
-        assert_eq!(why.message, "no connected worker runs type resize in queue default");
+        assert_eq!(why.message, "no connected worker handles type resize in queue default");
         let task = answered(async || client.get_task(look.clone()).await).await;
         assert_eq!(task.expect("it exists").wait.as_ref(), Some(&why));
         let listed = cluster.until("a list says why", async || {

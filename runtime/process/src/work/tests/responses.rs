@@ -81,7 +81,7 @@ async fn stop_while_reading_the_body_keeps_the_success() {
     let (listener, host) = listen("http").await;
     let mut attempt = begin(to(&[&host]), request(&json!({"url": host, "method": "POST"})));
     let _open = respond(&listener, b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nslow").await;
-    attempt.logged("answered 200").await;
+    attempt.logged("returned 200").await;
     attempt.signal(Signal::Term);
     attempt.signal(Signal::Kill);
     let (ending, _) = attempt.end().await;
