@@ -1,5 +1,5 @@
-//! docs/reference/task.md against the sources: whatever callers can name has its row there, and each row
-//! names something that exists.
+//! Checks the tables in docs/reference against the sources: every public name has a row, and every
+//! row names something that exists. The CLI reference is generated, so it needs no check here.
 #![cfg(not(madsim))]
 
 use std::collections::BTreeSet;
@@ -9,48 +9,48 @@ use dtask_tests::{files, root, text};
 
 type Names = BTreeSet<String>;
 
-/// What the page says of each bound, in its order.
+/// The rows of docs/reference/limits.md, in order.
 const LIMITS: [(&str, u64); 31] = [
-    ("a payload", limits::PAYLOAD_BYTES_MAX as u64),
-    ("a result", limits::RESULT_BYTES_MAX as u64),
-    ("the kept log of an attempt", limits::OUTPUT_TAIL_BYTES_MAX as u64),
-    ("an attempt's error text", limits::ERROR_BYTES_MAX as u64),
-    ("tasks in a batch", limits::BATCH_TASKS_MAX as u64),
-    (
-        "tasks, steps, tags and other items of lists in one gRPC message",
-        dtask_proto::PARTS_MAX as u64,
-    ),
-    ("a batch: payloads over gRPC, the body over HTTP", limits::BATCH_BYTES_MAX as u64),
-    ("a gRPC message, an HTTP body with one task", limits::MESSAGE_BYTES_MAX as u64),
-    ("an id, name, type, queue, owner, tag or label", limits::NAME_CHARS_MAX as u64),
-    ("a cron expression", limits::CRON_CHARS_MAX as u64),
-    ("tasks that have not ended", limits::LIVE_TASKS_MAX),
-    ("unfinished runs of one schedule", limits::UNFINISHED_RUNS_MAX as u64),
-    ("fire times of one backfill", limits::BACKFILL_FIRES_MAX as u64),
-    ("changes on their way through a leader", limits::INFLIGHT_BYTES_MAX as u64),
-    ("changes that wait for history", limits::OUTBOX_BYTES_MAX),
-    ("ended ids and request ids that are remembered", limits::DEDUP_IDS_MAX as u64),
-    ("callers that wait on one node", limits::WAITERS_MAX as u64),
-    ("the note of a pause", limits::NOTE_BYTES_MAX as u64),
-    ("queues that are paused at a time", limits::QUEUES_PAUSED_MAX as u64),
-    ("queues with a limit", limits::QUEUES_SET_MAX as u64),
-    ("connected workers", limits::WORKERS_MAX as u64),
-    ("slots of a worker", limits::WORKER_SLOTS_MAX as u64),
-    ("types, and queues, that a worker names", limits::WORKER_KINDS_MAX as u64),
-    ("tokens", limits::PASSES_MAX as u64),
-    ("what a namespace weighs", limits::NAMESPACE_WEIGHT_MAX),
-    ("what the calls of a token hold on one node", limits::TOKEN_HELD_BYTES_MAX as u64),
-    ("logs and events that a token follows at one node", limits::TOKEN_STREAMS_MAX as u64),
-    ("a gRPC request of a call that takes no payload", limits::PLAIN_REQUEST_BYTES_MAX as u64),
-    ("tags of a task", limits::TAGS_MAX as u64),
-    ("labels of a worker", limits::WORKER_LABELS_MAX as u64),
-    ("types, queues and labels of a worker together", limits::WORKER_NAMES_BYTES_MAX as u64),
+    ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
+    ("Result", limits::RESULT_BYTES_MAX as u64),
+    ("Stored log of an attempt", limits::OUTPUT_TAIL_BYTES_MAX as u64),
+    ("Error text of an attempt", limits::ERROR_BYTES_MAX as u64),
+    ("Id, name, type, queue, owner, tag or label", limits::NAME_CHARS_MAX as u64),
+    ("Tags per task", limits::TAGS_MAX as u64),
+    ("Cron expression", limits::CRON_CHARS_MAX as u64),
+    ("Unfinished runs per schedule", limits::UNFINISHED_RUNS_MAX as u64),
+    ("Fire times per backfill", limits::BACKFILL_FIRES_MAX as u64),
+    ("Pause note", limits::NOTE_BYTES_MAX as u64),
+    ("Tasks per batch", limits::BATCH_TASKS_MAX as u64),
+    ("Batch size (gRPC payloads, or HTTP body)", limits::BATCH_BYTES_MAX as u64),
+    ("gRPC message, or HTTP body with one task", limits::MESSAGE_BYTES_MAX as u64),
+    ("gRPC request for a call that takes no payload", limits::PLAIN_REQUEST_BYTES_MAX as u64),
+    ("Tasks, steps, tags and other list items per gRPC message", dtask_proto::PARTS_MAX as u64),
+    ("Waiting clients per node", limits::WAITERS_MAX as u64),
+    ("Unfinished tasks", limits::LIVE_TASKS_MAX),
+    ("Changes in flight on the leader", limits::INFLIGHT_BYTES_MAX as u64),
+    ("History backlog", limits::OUTBOX_BYTES_MAX),
+    ("Remembered ids and idempotency keys", limits::DEDUP_IDS_MAX as u64),
+    ("Paused queues", limits::QUEUES_PAUSED_MAX as u64),
+    ("Queues with a limit", limits::QUEUES_SET_MAX as u64),
+    ("Access tokens", limits::PASSES_MAX as u64),
+    ("Connected workers", limits::WORKERS_MAX as u64),
+    ("Slots per worker", limits::WORKER_SLOTS_MAX as u64),
+    ("Types or queues per worker", limits::WORKER_KINDS_MAX as u64),
+    ("Labels per worker", limits::WORKER_LABELS_MAX as u64),
+    ("Total size of a worker's types, queues and labels", limits::WORKER_NAMES_BYTES_MAX as u64),
+    ("Memory per namespace", limits::NAMESPACE_WEIGHT_MAX),
+    ("Memory per access token on one node", limits::TOKEN_HELD_BYTES_MAX as u64),
+    ("Log and event streams per access token on one node", limits::TOKEN_STREAMS_MAX as u64),
 ];
 
 #[test]
 fn reasons_of_refusals_are_listed() {
     let source = sources();
-    same(quoted(between(&source, "\nreasons! {", "}")), column("## Errors", 0));
+    same(
+        quoted(between(&source, "\nreasons! {", "}")),
+        column(&section("errors", "Error reasons"), 0),
+    );
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn http_routes_are_listed() {
     let table = between(&source, "ROUTES: &[Route] = &[", "\n];");
     let routes = table.split("Route::").skip(1).filter_map(|route| route.split('"').nth(1));
     let routes = routes.map(str::to_owned).collect();
-    same(routes, column("## HTTP and gRPC", 0));
+    same(routes, column(&section("http-api", "Routes"), 0));
 }
 
 #[test]
@@ -69,24 +69,45 @@ fn grpc_calls_are_listed() {
         let calls = schema.split("\n  rpc ").skip(1);
         calls.filter_map(|call| call.split('(').next()).map(str::to_owned).collect::<Vec<_>>()
     });
-    same(calls.collect(), column("## HTTP and gRPC", 1));
+    same(calls.collect(), column(&section("http-api", "Routes"), 1));
+}
+
+/// The page marks with an asterisk the calls that need an unrestricted access token.
+#[test]
+fn grpc_calls_list_their_required_role() {
+    let source = sources();
+    let arms = between(&source, "fn needs(rpc: Rpc) -> Needs {", "\n}");
+    for row in rows(&section("http-api", "Routes")) {
+        for call in code_spans(row[1]) {
+            let mut words = arms.split(|c: char| !c.is_ascii_alphanumeric());
+            words.find(|word| *word == call).expect("every call has a match arm");
+            let needs = words.skip_while(|word| *word != "Needs").filter(|word| !word.is_empty());
+            let role = match needs.take(4).collect::<Vec<_>>()[..] {
+                ["Needs", "Role", "Role", role] => role.to_lowercase(),
+                ["Needs", "Everything", "Role", role] => format!("{}*", role.to_lowercase()),
+                ref other => panic!("{call} needs {other:?}"),
+            };
+            assert_eq!(row[2], role, "the role of {call}");
+        }
+    }
 }
 
 #[test]
 fn fields_of_a_task_are_listed() {
-    same(declared("types", "message TaskSpec {"), column("## Tasks", 0));
+    same(declared("types", "message TaskSpec {"), column(&section("task", "Fields"), 0));
 }
 
 #[test]
 fn statuses_are_listed() {
     for (kind, prefix, heading) in [
-        ("enum TaskStatus {", "TASK_STATUS_", "### Tasks and runs"),
-        ("enum ExecutionStatus {", "EXECUTION_STATUS_", "### Executions"),
-        ("enum WaitCode {", "WAIT_CODE_", "### Waits"),
+        ("enum TaskStatus {", "TASK_STATUS_", "Task and run statuses"),
+        ("enum ExecutionStatus {", "EXECUTION_STATUS_", "Attempt statuses"),
+        ("enum WaitCode {", "WAIT_CODE_", "Wait reasons"),
     ] {
         let names = declared("types", kind);
         let names = names.iter().map(|name| name.trim_start_matches(prefix).to_lowercase());
-        same(names.filter(|name| name != "unspecified").collect(), column(heading, 0));
+        let listed = column(&section("task", heading), 0);
+        same(names.filter(|name| name != "unspecified").collect(), listed);
     }
 }
 
@@ -95,14 +116,7 @@ fn exit_codes_are_listed() {
     let source = sources();
     let codes = between(&source, "pub mod code {", "\n}").split(": u8 = ").skip(1);
     let codes = codes.filter_map(|code| code.split(';').next()).map(str::to_owned);
-    same(codes.collect(), column("## Exit codes", 0));
-}
-
-#[test]
-fn variables_of_options_are_listed() {
-    let source = sources();
-    let variables = source.split("env = \"").skip(1).filter_map(|rest| rest.split('"').next());
-    same(variables.map(str::to_owned).collect(), column("## Configuration", 1));
+    same(codes.collect(), column(&section("errors", "CLI exit codes"), 0));
 }
 
 /// The library puts a prefix before what is registered, and behind it what it counts or measures.
@@ -114,7 +128,7 @@ fn metrics_are_listed() {
     let registered = calls.iter().flat_map(|call| register.split(call).skip(1));
     let registered = registered.filter_map(|rest| rest.trim_start().strip_prefix('"'));
     let registered = registered.filter_map(|name| name.split('"').next()).map(str::to_owned);
-    let listed = column("## Metrics", 0).into_iter().map(|name| {
+    let listed = column(&page("metrics"), 0).into_iter().map(|name| {
         let name = name.strip_prefix("dtask_").expect("every metric is ours");
         let ends = ["_total", "_info", "_seconds", "_bytes"];
         ends.iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name).to_owned()
@@ -124,8 +138,8 @@ fn metrics_are_listed() {
 
 #[test]
 fn limits_have_their_numbers() {
-    let page = page();
-    let rows: Vec<Vec<&str>> = rows(&page, "## Limits").skip(2).collect();
+    let page = page("limits");
+    let rows: Vec<Vec<&str>> = rows(&page).filter(|row| row[0] != "Limit").collect();
     assert_eq!(rows.len(), LIMITS.len(), "each limit has a row, and each row a limit");
     for (row, (what, number)) in rows.iter().zip(LIMITS) {
         let (said, number) = (row[1].replace(',', ""), number.to_string());
@@ -141,12 +155,18 @@ fn same(code: Names, page: Names) {
     let wrong: Vec<_> = page.difference(&code).collect();
     assert!(
         missing.is_empty() && wrong.is_empty(),
-        "docs/reference/task.md lacks {missing:?} and lists {wrong:?}, which the sources do not have"
+        "the reference lacks {missing:?} and lists {wrong:?}, which the sources do not have"
     );
 }
 
-fn page() -> String {
-    text(&root().join("docs/reference/task.md")).1
+fn page(name: &str) -> String {
+    text(&root().join("docs/reference").join(name).with_extension("md")).1
+}
+
+/// The text under a second-level heading of a page, including its subsections.
+#[track_caller]
+fn section(name: &str, heading: &str) -> String {
+    between(&(page(name) + "\n## "), &format!("\n## {heading}\n"), "\n## ").to_owned()
 }
 
 fn schema(name: &str) -> String {
@@ -180,18 +200,18 @@ fn quoted(source: &str) -> Names {
     source.split('"').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// The cells of each row of the tables under a heading, up to the next one.
-fn rows<'a>(page: &'a str, heading: &str) -> impl Iterator<Item = Vec<&'a str>> {
-    let begin = format!("\n{heading}\n");
-    let (_, section) = page.split_once(&begin).unwrap_or_else(|| panic!("no `{heading}`"));
-    let section = section.split("\n#").next().unwrap_or_default();
-    let rows = section.lines().filter_map(|line| line.strip_prefix('|'));
+/// The cells of each table row, including header rows.
+fn rows(markdown: &str) -> impl Iterator<Item = Vec<&str>> {
+    let rows = markdown.lines().filter_map(|line| line.strip_prefix("| "));
     rows.map(|row| row.split('|').map(str::trim).collect())
 }
 
-/// What stands as code in a column of the tables under a heading.
-fn column(heading: &str, number: usize) -> Names {
-    let page = page();
-    let cells = rows(&page, heading).filter_map(|cells| cells.get(number).copied());
-    cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(str::to_owned).collect()
+/// The code spans in one column of all tables.
+fn column(markdown: &str, number: usize) -> Names {
+    let cells = rows(markdown).filter_map(|cells| cells.get(number).copied());
+    cells.flat_map(code_spans).map(str::to_owned).collect()
+}
+
+fn code_spans(cell: &str) -> impl Iterator<Item = &str> {
+    cell.split('`').skip(1).step_by(2)
 }
