@@ -10,7 +10,7 @@ use dtask_proto::v1;
 
 use crate::calls::Calls;
 use crate::fail::{Failure, code};
-use crate::show::out::{Out, table};
+use crate::show::out::{Out, counted, table};
 use crate::show::tables;
 
 /// How long the cluster may take until a worker has heard that it is to end.
@@ -21,17 +21,21 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// `dtask worker …`
 #[derive(Debug, Subcommand)]
 pub(crate) enum WorkerCommand {
-    /// List the workers that the leader knows
-    #[command(after_help = "Example:\n  dtask worker list -o json")]
+    /// List workers with their state, load, task types, queues and labels
+    ///
+    /// STATE is `connected`, `draining`, or `silent` for a worker that has lost its connection; a
+    /// silent worker keeps its attempts until its lease expires. RUNNING shows used and total
+    /// slots, and LAST SEEN is the time since the last heartbeat.
+    #[command(after_help = "Examples:\n  dtask worker list\n  dtask worker list -o json")]
     List,
-    /// Let a worker finish what it runs and end; it gets nothing new
-    #[command(
-        after_help = "Example:\n  dtask worker drain w1 --wait\n\nStart the worker again to have it back."
-    )]
+    /// Drain a worker: it takes no new attempts, finishes the running ones and exits
+    ///
+    /// The drain has no time limit. To put the worker back into service, start it again.
+    #[command(after_help = "Examples:\n  dtask worker drain w1 --wait")]
     Drain {
-        /// Its name
+        /// Worker name, as listed by `dtask worker list`
         name: String,
-        /// Stay until it has ended
+        /// Wait until the worker has exited
         #[arg(long)]
         wait: bool,
     },
@@ -40,39 +44,46 @@ pub(crate) enum WorkerCommand {
 /// `dtask queue …`
 #[derive(Debug, Subcommand)]
 pub(crate) enum QueueCommand {
-    /// List the queues that are paused or limited, or in which runs go or wait for a worker
-    #[command(after_help = "Example:\n  dtask queue list")]
+    /// List queues that are paused, have limits, or have running or ready runs
+    ///
+    /// READY counts the runs that are due and waiting to start. RATE and PER KEY are limits set by
+    /// `dtask queue limit`; an empty PER KEY means the default of 1.
+    #[command(after_help = "Examples:\n  dtask queue list")]
     List,
-    /// Let a queue start nothing; what runs goes on
-    #[command(after_help = "Example:\n  dtask queue pause mail --note 'the relay is down'")]
+    /// Pause a queue: no new attempt starts, and running attempts continue
+    #[command(after_help = "Examples:\n  dtask queue pause mail --note 'the relay is down'")]
     Pause {
-        /// Its name
+        /// Queue name
         name: String,
-        /// Why, for people
-        #[arg(long, value_name = "TEXT", default_value = "")]
+        /// Reason for the pause, shown by `dtask queue list`
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         note: String,
     },
-    /// Bound how many runs of a queue are at work at once, on all workers together, or start in a while
-    #[command(
-        after_help = "Examples:\n  dtask queue limit reports --concurrency 5\n  dtask queue limit mail --rate 100/1m"
-    )]
+    /// Set a queue's concurrency, rate and per-key limits
+    ///
+    /// Limits apply across all workers. A limit that you do not specify keeps its current value.
+    #[command(after_help = "Examples:\n  dtask queue limit reports --concurrency 5\n  \
+        dtask queue limit mail --rate 100/1m\n  dtask queue limit imports --per-key 2\n  \
+        dtask queue limit mail --rate none")]
     Limit {
-        /// Its name
+        /// Queue name
         name: String,
-        /// How many at once; `none` lifts the limit
+        /// Maximum number of attempts running at once; `none` removes the limit
         #[arg(long, value_name = "N|none", value_parser = most)]
         concurrency: Option<Most>,
-        /// How many may start in a while, evenly spread: 100/1m; `none` lifts the limit
+        /// Maximum rate at which attempts start, such as 100/1m. Starts are spaced evenly and
+        /// include retries; `none` removes the limit
         #[arg(long, value_name = "N/DURATION|none", value_parser = rate)]
         rate: Option<Often>,
-        /// How many of one --key at once, 1 unless told; with `none` keys only take turns
+        /// Maximum number of runs with the same concurrency key (a task's --key) running at once,
+        /// initially 1; `none` removes the limit, and keys are still served round-robin
         #[arg(long, value_name = "N|none", value_parser = most)]
         per_key: Option<Most>,
     },
-    /// Let a paused queue go on
-    #[command(after_help = "Example:\n  dtask queue resume mail")]
+    /// Resume a paused queue
+    #[command(after_help = "Examples:\n  dtask queue resume mail")]
     Resume {
-        /// Its name
+        /// Queue name
         name: String,
     },
 }
@@ -84,10 +95,10 @@ pub(crate) struct Most(Option<u32>);
 fn most(text: &str) -> Result<Most, String> {
     match text {
         "none" => Ok(Most(None)),
-        "0" => Err("to let a queue start nothing, pause it: dtask queue pause NAME".into()),
+        "0" => Err("the minimum is 1; to stop a queue, run `dtask queue pause NAME`".into()),
         _ => match text.parse() {
             Ok(most) => Ok(Most(Some(most))),
-            Err(_) => Err("write a number, such as 5, or none".into()),
+            Err(_) => Err("expected a number such as 5, or `none`".into()),
         },
     }
 }
@@ -102,7 +113,9 @@ fn rate(text: &str) -> Result<Often, String> {
     }
     match Rate::parse("rate", text) {
         Ok(rate) => Ok(Often(Some(rate.to_string()))),
-        Err(wrong) => Err(format!("{}; {}, or none", wrong.detail, wrong.hint)),
+        Err(wrong) => {
+            Err(format!("{}; {}, or `none` to remove the limit", wrong.detail, wrong.hint))
+        }
     }
 }
 
@@ -193,9 +206,10 @@ async fn drain(calls: &Calls, out: &Out, name: &str, wait: bool) -> Result<(), F
         .await?;
     let deaf = told.workers.iter().filter(|worker| !worker.draining).count();
     if deaf > 0 {
-        let why = format!("{name} gets nothing new, but does not say that it will end");
+        let why =
+            format!("worker {name} receives no new attempts, but has not confirmed the drain");
         return Err(Failure::new(code::REFUSED, why)
-            .hint("is its program older than the schedulers'? Stop it by a signal"));
+            .hint("the worker may run an older version than the nodes; stop it with SIGTERM"));
     }
     // Who starts again under the same name is another one.
     let is_told =
@@ -206,10 +220,11 @@ async fn drain(calls: &Calls, out: &Out, name: &str, wait: bool) -> Result<(), F
     out.show(&told, |told| {
         let running: u32 = told.workers.iter().map(|worker| worker.running).sum();
         match (wait, running) {
-            (true, _) => format!("{name} has ended"),
-            (false, 0) => format!("{name} ends"),
-            (false, 1) => format!("{name} finishes 1 run and ends"),
-            (false, running) => format!("{name} finishes {running} runs and ends"),
+            (true, _) => format!("worker {name} has exited"),
+            (false, 0) => format!("worker {name} is idle and will exit"),
+            (false, running) => {
+                format!("worker {name} will exit after finishing {}", counted(running, "attempt"))
+            }
         }
     })
 }
@@ -217,19 +232,19 @@ async fn drain(calls: &Calls, out: &Out, name: &str, wait: bool) -> Result<(), F
 /// What a queue lets start.
 fn limited(queue: &v1::Queue) -> String {
     let limits = [
-        queue.concurrency.map(|most| format!("runs at most {most} at once")),
-        queue.rate.as_ref().map(|rate| format!("starts at most {rate}")),
+        queue.concurrency.map(|most| format!("concurrency limit {most}")),
+        queue.rate.as_ref().map(|rate| format!("rate limit {rate}")),
         match queue.per_key {
             Some(1) => None,
-            Some(most) => Some(format!("runs at most {most} of a key at once")),
-            None => Some("lets keys only take turns".to_owned()),
+            Some(most) => Some(format!("per-key limit {most}")),
+            None => Some("no per-key limit (keys are served round-robin)".to_owned()),
         },
     ];
     let limits: Vec<_> = limits.into_iter().flatten().collect();
     if limits.is_empty() {
-        return format!("queue {} has no limit", queue.name);
+        return format!("queue {} has no concurrency or rate limit", queue.name);
     }
-    format!("queue {} {}; {} run now", queue.name, limits.join(" and "), queue.running)
+    format!("queue {}: {}; {} running now", queue.name, limits.join(", "), queue.running)
 }
 
 /// Queues.
@@ -244,7 +259,7 @@ fn queue_table(queues: &[v1::Queue]) -> String {
         let per_key = match queue.per_key {
             Some(1) => String::new(),
             Some(most) => most.to_string(),
-            None => "any".to_owned(),
+            None => "unlimited".to_owned(),
         };
         let types = queue.types.iter().map(|of_type| match of_type.workers {
             Some(0) => format!("{} (no worker)", of_type.r#type),
@@ -254,7 +269,7 @@ fn queue_table(queues: &[v1::Queue]) -> String {
         // No worker would help these.
         let ready = match queue.behind {
             0 => queue.ready.to_string(),
-            behind => format!("{} and {behind} behind their keys", queue.ready),
+            behind => format!("{} (+{behind} blocked by the per-key limit)", queue.ready),
         };
         [queue.name.clone(), running, rate, per_key, ready, types, paused]
     });
@@ -280,5 +295,5 @@ fn worker_table(workers: &[v1::Worker]) -> String {
             duration::format(worker.silent),
         ]
     });
-    table(["WORKER", "STATE", "RUNNING", "TYPES", "QUEUES", "LABELS", "SILENT"], rows)
+    table(["WORKER", "STATE", "RUNNING", "TYPES", "QUEUES", "LABELS", "LAST SEEN"], rows)
 }

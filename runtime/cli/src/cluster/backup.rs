@@ -32,8 +32,9 @@ pub(super) async fn of_cluster(calls: &Calls, file: &Path) -> Result<(), Failure
         })
         .await?;
     let cut = |why: &str| {
-        let why = format!("the backup is not whole: {why}");
-        Failure::new(code::UNREACHABLE, why).hint("try again; what there was before is as it was")
+        let why = format!("the backup was interrupted: {why}");
+        Failure::new(code::UNREACHABLE, why)
+            .hint("run the command again; any existing backup file is unchanged")
     };
     while let Some(piece) = pieces.message().await.map_err(|status| cut(status.message()))? {
         growing.push(&piece.data).map_err(|why| Failure::new(code::REFUSED, why))?;
@@ -59,18 +60,18 @@ pub(super) fn verify(file: &Path) -> Result<(), Failure> {
 
 fn show(file: &Path, Backup { head, state }: &Backup) -> Result<(), Failure> {
     let mut text = format!(
-        "{}: cluster {:016x} at {}, entry {} of term {}, {} live tasks, {} running\n",
+        "{}: backup of cluster {:016x} at {} (Raft log entry {}, term {}) with {} and {}\n",
         file.display(),
         head.cluster.0,
         state.at(),
         head.meta.index,
         head.meta.term,
-        state.live_tasks(),
-        state.attempts_running(),
+        out::counted(state.live_tasks(), "task"),
+        out::counted(state.attempts_running(), "running attempt"),
     );
     for ((at, _), task) in state.next_schedules(None).take(NEXT_MAX) {
         if let Some(view) = state.task_brief(task) {
-            text += &format!("  next: {} at {at}\n", view.id);
+            text += &format!("  next fire time: {} at {at}\n", view.id);
         }
     }
     out::raw(text.as_bytes())
@@ -83,13 +84,15 @@ fn read(file: &Path) -> Result<Backup, Failure> {
 /// Where a cluster begins again.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Anew {
-    /// The directory of the cluster's first node
+    /// Data directory of the new cluster's first node: an empty directory for `restore`, or the
+    /// stopped node's directory for `recover`
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// The old cluster's history database: it tells what came later, and is the new one's from then on; or `none`
+    /// URL of the old cluster's history database, or `none`. Newer changes are recovered from the
+    /// database, and the new cluster takes it over
     #[arg(long, value_name = "URL", conflicts_with = "history_file")]
     history: Option<String>,
-    /// A file that holds that URL
+    /// Read the --history URL from this file, to keep its password off the command line
     #[arg(long, value_name = "FILE")]
     history_file: Option<PathBuf>,
 }
@@ -117,25 +120,37 @@ impl Anew {
         let (known, database) = match &recalled {
             Some(it) => {
                 let known = format!(
-                    "History has added: {} tasks ended, {} accepted and unfinished, {} moved on.",
-                    it.ended, it.accepted, it.changed
+                    "Newer changes recovered from the history database: {} finished, {} new and \
+                     unfinished, {} changed.",
+                    out::counted(it.ended, "task"),
+                    it.accepted,
+                    it.changed
                 );
                 (known, "the same")
             }
-            None => ("History was not asked what came later (--history): revoked tokens are valid again.".to_owned(), "an empty"),
+            None => {
+                let known = "No history database was read (--history), so newer changes are lost: \
+                             tasks that finished since then run again, and access tokens revoked \
+                             since then are valid again.";
+                (known.to_owned(), "an empty")
+            }
         };
         out::note(&format!(
-            "{} is the directory of node {node}, a cluster of its own that is paused.\n{known}\n\
-             Its time goes on from {}, by this machine's clock: if that is wrong, set it and do this anew.\n\
-             Switch off for good whatever is left of the old cluster, or tasks run twice.\n\
-             Start this node as before, with {database} history database. Others join when they are \
-             started with empty directories. `dtask task list` shows what waits, `dtask cluster resume` \
-             lets it go on. Then take a new backup.",
+            "{} is now the data directory of node {node}, the only node of a new, paused cluster.\n\
+             {known}\n\
+             The cluster's time continues from {}, taken from this machine's clock. If that time \
+             is wrong, correct the clock and restore again.\n\n\
+             Next steps:\n  \
+             1. Permanently shut down all nodes of the old cluster, or tasks will run twice.\n  \
+             2. Start this node with its usual options and {database} history database.\n  \
+             3. Start the other nodes with empty data directories so that they join.\n  \
+             4. Review the tasks with `dtask task list`, then run `dtask cluster resume`.\n  \
+             5. Take a new backup.",
             self.data.display(),
             now(),
         ));
         for doubt in recalled.iter().flat_map(|it| &it.doubts) {
-            out::note(&format!("look at this first: {doubt}"));
+            out::note(&format!("check before resuming: {doubt}"));
         }
         Ok(())
     }

@@ -8,6 +8,8 @@ use dtask_core::stored_text;
 use dtask_proto::v1;
 use dtask_runtime::api::{REMEDY, behind};
 
+use crate::show::out::counted;
+
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
@@ -22,7 +24,7 @@ pub(super) struct Finding {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.what)?;
-        if self.remedy.is_empty() { Ok(()) } else { write!(f, "\n  {}", self.remedy) }
+        if self.remedy.is_empty() { Ok(()) } else { write!(f, "\n  fix: {}", self.remedy) }
     }
 }
 
@@ -58,34 +60,44 @@ fn word(ailment: Ailment<'_>, cluster: &v1::Cluster) -> Finding {
     match ailment {
         Ailment::NoLeader => say(
             true,
-            "there is no leader".to_owned(),
-            "start the nodes that are down: more than half of those that vote must live. If they are \
-             lost for good: dtask cluster recover",
+            "there is no leader, so tasks cannot be submitted or started".to_owned(),
+            "start the nodes that are down, because a majority of the voters must be running. If a \
+             majority is permanently lost, use `dtask cluster recover`",
         ),
         Ailment::Silent(id) => say(
             true,
-            format!("node {id} is silent"),
+            format!("node {id} is not responding to the leader, so it is not replicating the log"),
             &format!(
-                "start it; if its machine or its disk is lost: dtask cluster remove {id}, then \
-                 dtask cluster add"
+                "start the node or check its network. If its machine or disk is lost, run \
+                 `dtask cluster remove {id}`, then `dtask cluster add`"
             ),
         ),
         Ailment::Diverged(id) => say(
             true,
-            format!("node {id} has another state than the majority"),
+            format!(
+                "the state of node {id} has diverged from the majority's, so the node serves no \
+                 requests and cannot become leader"
+            ),
             &format!(
-                "keep a copy of its data directory and restart it; if it says so again: \
-                 dtask cluster remove {id}, then dtask cluster add"
+                "save a copy of its data directory and restart the node. If it diverges again, run \
+                 `dtask cluster remove {id}`, then `dtask cluster add`"
             ),
         ),
         Ailment::Clock(id, off) => say(
             false,
-            format!("the clock of node {id} is {off:+} ms off, so it should not lead"),
-            "let the machine keep its time by NTP (`timedatectl set-ntp true`)",
+            format!(
+                "the clock of node {id} is off by {off:+} ms, so the node becomes leader only if \
+                 no other node can"
+            ),
+            "synchronize the machine's clock with NTP, for example with `timedatectl set-ntp true`",
         ),
         Ailment::UnknownCalendars(count) => {
-            let why = "the leader's program does not know their time zones";
-            say(true, format!("{count} schedules are due and do not fire: {why}"), "upgrade it")
+            let what = format!(
+                "{} cannot fire, because the leader's version of DTask lacks the required time \
+                 zones",
+                counted(count, "due schedule")
+            );
+            say(true, what, "upgrade the leader")
         }
         Ailment::HistoryLate => say(true, behind(cluster).unwrap_or_default(), REMEDY),
         Ailment::Paused => {
@@ -99,17 +111,20 @@ fn word(ailment: Ailment<'_>, cluster: &v1::Cluster) -> Finding {
                 );
                 return say(true, what, "stop this cluster; resuming it would run tasks twice");
             }
-            let note = if note.is_empty() { String::new() } else { format!(": {note}") };
+            let note = if note.is_empty() { String::new() } else { format!(" (reason: {note})") };
             say(
                 false,
                 format!("the cluster is paused, so no task starts{note}"),
-                "dtask cluster resume",
+                "run `dtask cluster resume` to resume it",
             )
         }
         Ailment::Told(trouble) => say(false, trouble.to_owned(), ""),
         Ailment::NoSpare => {
-            let more = "dtask cluster add says how a further machine joins";
-            say(false, "no voter may fail, or nobody could lead".to_owned(), more)
+            let what = "the cluster has no fault tolerance: if one more voter fails, it loses its \
+                        quorum and stops";
+            let remedy = "bring back any voter that is down or lagging, or add a node with \
+                          `dtask cluster add`";
+            say(false, what.to_owned(), remedy)
         }
     }
 }
@@ -153,12 +168,12 @@ mod tests {
     #[test]
     fn each_finding_says_what_mends_it() {
         finds(&cluster(None, Some(true)), "no leader", "start the nodes");
-        finds(&cluster(Some(1), Some(false)), "node 2 is silent", "dtask cluster remove 2");
+        finds(&cluster(Some(1), Some(false)), "node 2 is not responding", "dtask cluster remove 2");
         let late = v1::Cluster { history_age: 60_000, ..cluster(Some(1), Some(true)) };
         finds(&late, "history", REMEDY);
         let old = v1::Cluster { unknown_calendars: 2, ..cluster(Some(1), Some(true)) };
-        finds(&old, "time zones", "upgrade it");
+        finds(&old, "time zones", "upgrade the leader");
         let short = v1::Cluster { spare: Some(0), ..cluster(Some(1), Some(true)) };
-        finds(&short, "no voter may fail", "dtask cluster add");
+        finds(&short, "no fault tolerance", "dtask cluster add");
     }
 }

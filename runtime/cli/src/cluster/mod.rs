@@ -31,104 +31,133 @@ const CHANGE_MAX: Duration = Duration::from_secs(10);
 /// `dtask cluster …`
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Make the key that closes a cluster; give it to every scheduler, and to nobody else
-    #[command(after_help = "Example:\n  dtask cluster key /etc/dtask/cluster.key")]
+    /// Generate a cluster key, which enables TLS and authentication
+    ///
+    /// Copy the file to every scheduler node and start each node with --cluster-key. Anyone who can
+    /// read the key has administrator access, so give workers and clients access tokens instead.
+    #[command(after_help = "Examples:\n  dtask cluster key /etc/dtask/cluster.key")]
     Key {
-        /// Where; a file that is there is left as it is
+        /// Key file to create; an existing file is never overwritten
         file: PathBuf,
     },
-    /// Print the certificates by which others know this cluster's nodes (for browsers, curl, gRPC)
-    #[command(after_help = "Example:\n  dtask cluster ca --access ops.access > dtask-ca.pem")]
+    /// Print the cluster's CA certificates in PEM format, for browsers, curl and gRPC clients
+    ///
+    /// Requires --access or --cluster-key.
+    #[command(after_help = "Examples:\n  dtask cluster ca --access ops.access > dtask-ca.pem")]
     Ca,
-    /// Show nodes, leader and progress; exit code 4 when something is wrong
-    #[command(
-        after_help = "Example:\n  dtask cluster status --server 127.0.0.1:7101,127.0.0.1:7102"
-    )]
+    /// Show the leader, the nodes and replication progress; exit with status 4 if degraded
+    ///
+    /// In the table of nodes, ALIVE shows whether the leader has recently heard from the node,
+    /// MATCH is the last Raft log index known to be replicated to it, and CLOCK is the offset of
+    /// its clock from the voters' median. The history backlog is the number of changes not yet
+    /// written to the history database.
+    #[command(after_help = "Examples:\n  dtask cluster status\n  \
+        dtask cluster status --server 10.0.0.1:7100,10.0.0.2:7100")]
     Status,
-    /// Let nothing start and nothing fire, anywhere; what runs goes on
-    #[command(after_help = "Example:\n  dtask cluster pause --note 'we move the database'")]
+    /// Pause the whole cluster: no schedule fires and no new attempt starts
+    ///
+    /// Running attempts continue, and the cluster still accepts new tasks.
+    #[command(after_help = "Examples:\n  dtask cluster pause --note 'database migration'")]
     Pause {
-        /// Why, for people
-        #[arg(long, value_name = "TEXT", default_value = "")]
+        /// Reason for the pause, shown by `dtask cluster status`
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         note: String,
     },
-    /// Let a paused cluster go on
+    /// Resume a paused cluster
     #[command(
         after_help = "Examples:\n  dtask cluster resume\n  dtask cluster resume --missed skip"
     )]
     Resume {
-        /// What becomes of the fire times that have passed: run as each schedule's --misfire says, or skip
+        /// How to handle fire times that passed during the pause: `run` applies each schedule's
+        /// --misfire policy, and `skip` skips them all
         #[arg(long, value_name = "RULE", default_value = "run")]
         missed: String,
     },
-    /// Say what is wrong and which command mends it; exit code 4 when something is
-    #[command(after_help = "Example:\n  dtask cluster doctor")]
+    /// Diagnose cluster problems and suggest fixes; exit with status 4 if there are any
+    ///
+    /// Checks the scheduler nodes, the quorum and the history database. For failing or delayed
+    /// tasks, use `dtask troubles`.
+    #[command(after_help = "Examples:\n  dtask cluster doctor")]
     Doctor,
-    /// Print what a further machine needs to join
-    #[command(after_help = "Example:\n  dtask cluster add")]
+    /// Print the command that joins a new node to the cluster
+    ///
+    /// The cluster does not change until you run the printed command on the new machine.
+    #[command(after_help = "Examples:\n  dtask cluster add")]
     Add,
-    /// Remove a node, dead or alive; it may be switched off when this ends
-    #[command(
-        after_help = "Example (a machine is lost, another takes its place):\n  dtask cluster remove 3\n  dtask cluster add"
-    )]
+    /// Permanently remove a node from the cluster, whether or not it is running
+    ///
+    /// You can shut the node down as soon as this command returns. The removal is refused if it
+    /// would leave the cluster without a quorum. To replace the node, run `dtask cluster add` next.
+    #[command(after_help = "Examples:\n  dtask cluster remove 3")]
     Remove {
-        /// Its number
+        /// Node id, as listed by `dtask cluster status`
         #[arg(value_name = "N")]
         id: u64,
     },
-    /// Let another node lead, before a machine is taken down
-    #[command(after_help = "Example:\n  dtask cluster transfer 2")]
+    /// Transfer leadership to another node, for example before maintenance
+    #[command(after_help = "Examples:\n  dtask cluster transfer\n  dtask cluster transfer 2")]
     Transfer {
-        /// Its number; without it the leader chooses
+        /// Node id of the new leader [default: chosen by the current leader]
         #[arg(value_name = "N")]
         id: Option<u64>,
     },
-    /// Take a backup: everything that was agreed before, in one file
-    #[command(
-        after_help = "Examples:\n  dtask cluster backup nightly.dtask\n  dtask cluster backup last.dtask --data /var/lib/dtask   (of a stopped node, when no majority is left)"
-    )]
+    /// Back up the cluster's replicated state to a file
+    ///
+    /// The backup includes everything committed before the command started. It holds task payloads
+    /// unencrypted, and includes neither the cluster key nor the history database.
+    #[command(after_help = "Examples:\n  dtask cluster backup nightly.dtask\n  \
+        dtask cluster backup last.dtask --data /var/lib/dtask")]
     Backup {
-        /// Where; a file that is there is replaced once the new one is whole
+        /// File to write; an existing file is replaced only after the new backup is complete
         file: PathBuf,
-        /// Take it of this directory, whose node does not run
+        /// Back up this data directory of a stopped node instead of the running cluster
         #[arg(long, value_name = "DIR")]
         data: Option<PathBuf>,
     },
-    /// Read a backup, all of it, and show what is in it
-    #[command(after_help = "Example:\n  dtask cluster verify nightly.dtask")]
+    /// Check the integrity of a backup file and print a summary of its contents
+    #[command(after_help = "Examples:\n  dtask cluster verify nightly.dtask")]
     Verify {
-        /// The backup
+        /// Backup file to check
         file: PathBuf,
     },
-    /// Begin a cluster with a backup, in an empty directory
-    #[command(
-        after_help = "Example:\n  dtask cluster restore nightly.dtask --data /var/lib/dtask --history postgres://dtask@db/dtask"
-    )]
+    /// Restore a backup into an empty data directory, as the first node of a new cluster
+    ///
+    /// Stop every node of the old cluster first, or tasks will run twice. The new cluster starts
+    /// paused. See docs/operations/backup-restore.md for the full procedure.
+    #[command(after_help = "Examples:\n  \
+        dtask cluster restore nightly.dtask --data /var/lib/dtask --history postgres://db/dtask\n  \
+        dtask cluster restore nightly.dtask --data rehearsal --history none")]
     Restore {
-        /// The backup
+        /// Backup file to restore
         file: PathBuf,
         /// Where
         #[command(flatten)]
         anew: backup::Anew,
     },
-    /// Begin a cluster with what a stopped node holds, when no majority is left
-    #[command(
-        after_help = "Example:\n  dtask cluster recover --data /var/lib/dtask --lost 2,3 --history postgres://dtask@db/dtask"
-    )]
+    /// Rebuild a cluster from one surviving node after a permanent loss of quorum
+    ///
+    /// Stop all surviving nodes, and run this command without --lost on each to see where its Raft
+    /// log ends. Recover the node with the highest term and, among those, the highest entry. The
+    /// new cluster starts paused. See docs/operations/backup-restore.md for the full procedure.
+    #[command(after_help = "Examples:\n  dtask cluster recover --data /var/lib/dtask\n  \
+        dtask cluster recover --data /var/lib/dtask --lost 2,3 --history postgres://db/dtask")]
     Recover {
-        /// All other members: none of them starts with its directory again
+        /// Ids of all other nodes, separated by commas; never start them with their old data
+        /// directories again
         #[arg(long, value_name = "N", value_delimiter = ',')]
         lost: Vec<u64>,
         /// Where
         #[command(flatten)]
         anew: backup::Anew,
     },
-    /// Say how many nodes are to vote; those that join take free seats by themselves
-    #[command(
-        after_help = "Example:\n  dtask cluster seats 5\n\nThree bear the loss of one machine, five of two; an even number bears no more than the odd one below it."
-    )]
+    /// Set the target number of voting nodes (seats)
+    ///
+    /// A node joins as a non-voting learner and is promoted automatically when a seat is free.
+    /// A cluster with 3 voters tolerates the failure of 1, and a cluster with 5 tolerates 2. An
+    /// even number of voters tolerates no more failures than the odd number below it.
+    #[command(after_help = "Examples:\n  dtask cluster seats 5")]
     Seats {
-        /// How many, from 1 to 7
+        /// Number of voters, from 1 to 7
         seats: u32,
     },
 }
@@ -174,7 +203,7 @@ impl ClusterCommand {
                 });
                 let cluster = removed.await?;
                 out.show(&cluster, |cluster| {
-                    format!("node {id} is removed and may be switched off; {}", voters(cluster))
+                    format!("node {id} is removed and can be shut down; {}", voters(cluster))
                 })
             }
             Self::Transfer { id } => {
@@ -184,8 +213,8 @@ impl ClusterCommand {
                 });
                 let cluster = moved.await?;
                 out.show(&cluster, |cluster| match cluster.leader {
-                    Some(leader) => format!("node {leader} leads"),
-                    None => "another node leads".to_owned(),
+                    Some(leader) => format!("node {leader} is now the leader"),
+                    None => "leadership was transferred to another node".to_owned(),
                 })
             }
             Self::Seats { seats } => {
@@ -209,9 +238,9 @@ fn voters(cluster: &v1::Cluster) -> String {
     let vote = cluster.nodes.len() - learners;
     let waits = match learners {
         0 => String::new(),
-        learners => format!(", {learners} learn"),
+        learners => format!(" and {}", out::counted(learners, "learner")),
     };
-    format!("{vote} of {} seats vote{waits}", cluster.seats)
+    format!("the cluster has {} (target: {}){waits}", out::counted(vote, "voter"), cluster.seats)
 }
 
 /// What to type on a machine that is to join.
@@ -220,11 +249,17 @@ fn invitation(cluster: &v1::Cluster) -> String {
     let join: Vec<&str> = known.map(|node| &*node.grpc).collect();
     let key = if cluster.closed { " \\\n    --cluster-key cluster.key" } else { "" };
     format!(
-        "on the new machine, with an empty directory{}:\n\n  dtask serve --data DIR --grpc HOST:7100 --http HOST:7180{key} \\\n    \
-         --join {}\n\nHOST is the address by which the others reach it. Add the --history of the others. It learns what \
-         there is, and votes as soon as a seat is free ({}).",
-        if cluster.closed { " and the cluster's key (or a --node-cert of its own)" } else { "" },
+        "Run this command on the new machine:\n\n  \
+         dtask serve --data DIR --grpc HOST:7100 --http HOST:7180{key} \\\n    --join {}\n\n\
+         DIR is an empty directory, and HOST is an address that the other nodes can reach.\n\
+         Also pass the same --history as on the other nodes.\n{}\
+         The node joins as a learner, and becomes a voter once it has caught up and a seat is \
+         free.\nCurrently, {}.",
         join.join(","),
+        match cluster.closed {
+            true => "Copy the cluster key to the machine first, or give it its own --node-cert.\n",
+            false => "",
+        },
         voters(cluster),
     )
 }
@@ -237,16 +272,16 @@ pub(crate) fn make_key(file: &Path) -> Result<(), Failure> {
     keys::make(file).map_err(Failure::usage)?;
     let file = file.display();
     out::note(&format!(
-        "{file} closes a cluster: copy it to every scheduler, start each with --cluster-key {file}, and \
-         let nobody else read it"
+        "created the cluster key {file}\nCopy it to every scheduler node and start each node with \
+         --cluster-key {file}. Keep it secret, because it grants administrator access."
     ));
     Ok(())
 }
 
 fn authority() -> Result<(), Failure> {
     let authority = Identity::authority().ok_or_else(|| {
-        Failure::usage("this command knows no cluster's certificates")
-            .hint("name --access FILE or --cluster-key FILE")
+        Failure::usage("cannot print the CA certificates without the cluster's credentials")
+            .hint("pass --access FILE or --cluster-key FILE")
     })?;
     out::raw(authority.as_bytes())
 }
@@ -256,7 +291,8 @@ async fn from_leader(calls: &Calls) -> Result<v1::Cluster, Failure> {
     let cluster = status(calls).await?;
     if calls.answered_by().is_some_and(|at| dtask_runtime::net::socket_of(&at).is_some()) {
         out::note(
-            "note: through its socket one node tells what it knows; only a leader knows who is alive",
+            "note: the admin socket shows only this node's view of the cluster, and only the \
+             leader knows which nodes are alive",
         );
         return Ok(cluster);
     }
@@ -298,11 +334,11 @@ async fn diagnose(calls: &Calls, out: &Out) -> Result<(), Failure> {
         }
     }
     let own = cluster.troubles.drain(..).map(|trouble| (cluster.node_id, trouble));
-    let all = own.chain(troubles).map(|(id, trouble)| format!("node {id} says: {trouble}"));
+    let all = own.chain(troubles).map(|(id, trouble)| format!("node {id} reports: {trouble}"));
     cluster.troubles = all.collect();
     let findings = doctor::findings(&cluster);
     out.show(&cluster, |_| match findings.is_empty() {
-        true => "nothing is wrong".to_owned(),
+        true => "no problems found".to_owned(),
         false => {
             let lines: Vec<String> = findings.iter().map(ToString::to_string).collect();
             lines.join("\n")
@@ -318,7 +354,7 @@ pub(super) async fn say_paused(calls: &Calls, out: &Out) {
     }
     if let Ok(v1::Cluster { paused: Some(pause), .. }) = status(calls).await {
         let held = tables::held("the cluster", Some(&pause));
-        out::note(&format!("note: {held}: nothing fires before `dtask cluster resume`"));
+        out::note(&format!("note: {held}; no schedule fires until you run `dtask cluster resume`"));
     }
 }
 

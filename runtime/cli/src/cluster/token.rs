@@ -27,45 +27,54 @@ use crate::show::times;
 /// `dtask token …`
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Make a token and write its access file: where the cluster is, whom to believe there, the token
-    #[command(
-        after_help = "Examples:\n  dtask token create ci --role submit --type exec --out ci.access\n  dtask token create w7 --role worker --type resize --out w7.access\n  dtask token create shop --role operate --namespace shop --out shop.access\n\nWhoever has the file says `--access FILE`, or sets DTASK_ACCESS."
-    )]
+    /// Create an access token and print or save its access file
+    ///
+    /// An access file holds the node addresses, the cluster's CA certificates and the secret token,
+    /// which cannot be shown again. Clients and workers use the file with --access FILE or
+    /// DTASK_ACCESS. Pass --namespace to restrict the token to one namespace.
+    #[command(after_help = "Examples:\n  \
+        dtask token create ci --role submit --type exec --expires 90d --out ci.access\n  \
+        dtask token create w7 --role worker --type resize --out w7.access\n  \
+        dtask token create shop --role operate --namespace shop --out shop.access")]
     Create {
-        /// A name for it, by which it is taken back
+        /// Unique token name, used in the audit log and to revoke the token
         name: String,
-        /// What its holder may do; each but `worker` includes those before it
+        /// Role to grant
         #[arg(long, value_enum)]
         role: Role,
-        /// A type that it reaches; repeat it for more, leave it out for all but `exec` and `http`:
-        /// commands and requests of the caller's own are run and submitted where they are named
+        /// Restrict the token to this task type; repeatable. By default it covers all types, but
+        /// only an admin can submit or run `exec` and `http` tasks without listing them. '*' covers
+        /// all types, including those two
         #[arg(long = "type", value_name = "TYPE")]
         types: Vec<String>,
-        /// A queue that it reaches; repeat it for more, leave it out for all
+        /// Restrict the token to this queue; repeatable [default: all queues]
         #[arg(long, value_name = "QUEUE")]
         queue: Vec<String>,
-        /// For how long it opens doors; for ever if left out
+        /// Lifetime of the token, such as 12h or 90d [default: never expires]
         #[arg(long, value_name = "DURATION")]
         expires: Option<String>,
-        /// Write the access file there instead of printing it; nobody else can read it
+        /// Write the access file to this new file, readable only by you [default: standard output]
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// Write where the cluster is, and whom to believe there, into an access file anew; its token stays
+    /// Update the node addresses and CA certificates in an access file, keeping its token
+    ///
+    /// Use this command when you rotate the cluster key or move nodes. It requires --cluster-key
+    /// or --node-cert.
     #[command(
-        after_help = "Example, when the cluster's key is changed:\n  dtask token refresh w7.access --cluster-key /etc/dtask/cluster.key"
+        after_help = "Examples:\n  dtask token refresh w7.access --cluster-key /etc/dtask/cluster.key"
     )]
     Refresh {
-        /// The access file
+        /// Access file to update
         file: PathBuf,
     },
-    /// List the tokens; what opens doors is not among it
-    #[command(after_help = "Example:\n  dtask token list")]
+    /// List access tokens with their roles, restrictions and expiry, but not their secrets
+    #[command(after_help = "Examples:\n  dtask token list")]
     List,
-    /// Take a token back: its holder is turned away at once, and his connections end
-    #[command(after_help = "Example:\n  dtask token revoke ci")]
+    /// Revoke an access token immediately and close its connections
+    #[command(after_help = "Examples:\n  dtask token revoke ci")]
     Revoke {
-        /// Its name
+        /// Token name, as listed by `dtask token list`
         name: String,
     },
 }
@@ -73,15 +82,16 @@ pub(crate) enum TokenCommand {
 /// What a holder may do.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Role {
-    /// Look at everything, payloads and logs too
+    /// View tasks and cluster state, including payloads and logs
     Read,
-    /// Submit, change and stop tasks
+    /// Like `read`, and also submit, update and cancel tasks
     Submit,
-    /// Act on many tasks at once, pause and limit queues, let workers leave
+    /// Like `submit`, and also act on tasks in bulk, pause and limit queues, pause the cluster,
+    /// drain workers and transfer leadership
     Operate,
-    /// Make tokens
+    /// Like `operate`, and also manage access tokens, take backups and change cluster membership
     Admin,
-    /// Run tasks, and nothing else
+    /// Only connect as a worker and run tasks
     Worker,
 }
 
@@ -116,10 +126,14 @@ impl TokenCommand {
                         let text = access_file(made)?;
                         let written =
                             file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-                        let made =
-                            format!("the token was made: `dtask token revoke {}`", request.name);
+                        let made = format!(
+                            "the token was created but not saved; run `dtask token revoke {}` and \
+                             create it again",
+                            request.name
+                        );
                         written.map_err(|error| cannot_write(&path, &error).hint(made))?;
-                        out::note(&format!("{} opens the cluster: keep it secret", path.display()));
+                        let path = path.display();
+                        out::note(&format!("created the access file {path}; keep it secret"));
                         Ok(())
                     }
                     (Ok(made), None) => out::raw(access_file(made)?.as_bytes()),
@@ -153,7 +167,7 @@ impl TokenCommand {
                         if done { Ok(Response::new(gone)) } else { answer }
                     })
                     .await?;
-                out.show(&gone, |gone| format!("{} opens nothing any more\n", gone.name))
+                out.show(&gone, |gone| format!("access token {} is revoked\n", gone.name))
             }
         }
     }
@@ -164,7 +178,9 @@ const ACL: &str = "system.posix_acl_access";
 
 /// Never leaves half a file: whoever reads it meanwhile finds the old one.
 async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
-    let cannot = |error: std::io::Error| Failure::usage(format!("{}: {error}", path.display()));
+    let cannot = |error: std::io::Error| {
+        Failure::usage(format!("cannot refresh {}: {error}", path.display()))
+    };
     // Root refreshes the files of workers, who may swap any name on the way for a link: all is done in one
     // open folder, and text, owner and mode are of one open file and are given to one.
     let (name, folder) = (path.file_name().unwrap_or_default(), path.with_file_name("."));
@@ -173,7 +189,7 @@ async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
         Ok(openat(&folder, name, how | OFlags::NOFOLLOW, Mode::RUSR | Mode::WUSR)?.into())
     };
     let file = open(name, OFlags::RDONLY | OFlags::NONBLOCK)
-        .map_err(|error| cannot(error).hint("name an access file itself, not a link to it"))?;
+        .map_err(|error| cannot(error).hint("pass an existing access file, not a symbolic link"))?;
     let about = file.metadata().map_err(cannot)?;
     // Where a list names who may read, the group's bits are its mask, and would let all of the group in.
     let mut list = [0; 4_096];
@@ -181,7 +197,8 @@ async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     let old = Access::of(path, &std::io::read_to_string(file).map_err(cannot)?)
         .map_err(Failure::usage)?;
     let authority = Identity::authority().ok_or_else(|| {
-        Failure::usage("whom to believe, the cluster's key says: name --cluster-key FILE")
+        Failure::usage("cannot derive the cluster's CA certificate without its key")
+            .hint("pass --cluster-key FILE")
     })?;
     let ask = async |mut to: Services| to.cluster.get_cluster(v1::GetClusterRequest {}).await;
     let nodes = calls.call(Repeat::Read, ask).await?.nodes.into_iter().map(|node| node.grpc);
@@ -228,8 +245,8 @@ fn secret_file(path: &Path) -> Result<std::fs::File, Failure> {
 }
 
 fn cannot_write(path: &Path, error: &std::io::Error) -> Failure {
-    Failure::usage(format!("--out {}: {error}", path.display()))
-        .hint("name a file that is not there yet, in a folder that is")
+    Failure::usage(format!("--out: cannot write {}: {error}", path.display()))
+        .hint("choose a file that does not exist yet, in a directory that you can write to")
 }
 
 fn access_file(made: v1::CreateTokenResponse) -> Result<String, Failure> {
@@ -237,7 +254,7 @@ fn access_file(made: v1::CreateTokenResponse) -> Result<String, Failure> {
     let what = token.unwrap_or_default();
     let role = name::<v1::AccessRole>(what.role).unwrap_or_default();
     let mut text =
-        format!("# DTask: token {} ({role}). Whoever has this file may use it.\n", what.name);
+        format!("# DTask access file for token {} (role {role}). Keep it secret.\n", what.name);
     let access = Access { servers, token: secret, authority };
     let rest = toml::to_string(&access);
     let rest = rest.map_err(|error| Failure::new(code::REFUSED, error.to_string()))?;

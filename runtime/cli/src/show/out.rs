@@ -13,7 +13,7 @@ use crate::fail::Failure;
 /// How to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// Human-readable tables and text.
     Table,
     /// One JSON document.
     Json,
@@ -108,6 +108,12 @@ pub(crate) async fn raw_apart(stderr: bool, bytes: Bytes) -> Result<(), Failure>
 /// cannot be written, the command goes on.
 pub(crate) fn note(line: &str) {
     let _ = writeln!(io::stderr().lock(), "{}", tame(line));
+}
+
+/// A count with its noun: `1 voter`, `2 voters`.
+pub(crate) fn counted(count: impl ToString, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
 /// Rows under a header, without lines, as scripts and eyes like them.

@@ -8,7 +8,7 @@ use dtask_proto::json::{duration, moment, names};
 use dtask_proto::v1::{self, ExecutionStatus, Role, RunCause, TaskStatus};
 use dtask_runtime::api::why;
 
-use super::out::{facts, table};
+use super::out::{counted, facts, table};
 use super::{others, times};
 use crate::task::update::Edited;
 
@@ -32,13 +32,13 @@ pub(crate) fn tasks(tasks: &[v1::Task], now: Timestamp) -> String {
 fn kept(task: &v1::Task) -> Option<String> {
     let by_time = [v1::WaitCode::NotDue, v1::WaitCode::PausedTask];
     let wait = task.wait.as_ref().filter(|wait| !by_time.contains(&wait.code()))?;
-    Some(format!("waits: {}", wait.message))
+    Some(format!("waiting: {}", wait.message))
 }
 
 /// Why a task waits, and its place in line if others are before it.
 pub(crate) fn waits(wait: &v1::Wait) -> String {
     match wait.position {
-        Some(place) if place > 1 => format!("{}; it is number {place} in line", wait.message),
+        Some(place) if place > 1 => format!("{}; queue position {place}", wait.message),
         Some(_) | None => wait.message.clone(),
     }
 }
@@ -100,7 +100,7 @@ pub(crate) fn task(task: &v1::Task) -> String {
         ("id", Some(task.id.clone())),
         ("status", Some(name::<TaskStatus>(task.status))),
         ("paused", task.paused.as_ref().map(pause)),
-        ("waits", waits),
+        ("waiting", waits),
         ("backfill", task.backfill.as_ref().map(stretch)),
     ];
     let went = [
@@ -137,7 +137,7 @@ pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<Edited> {
 /// `schedule  at 02:30 (Europe/Paris) → at 04:00 (Europe/Paris)`.
 pub(crate) fn changed(changes: &[Edited]) -> String {
     if changes.is_empty() {
-        return "nothing changes: it is like that already".to_owned();
+        return "no changes: the task already has these values".to_owned();
     }
     let told = |change: &Edited| format!("{} → {}", change.before, change.after);
     facts(changes.iter().map(|change| (&change.what, Some(told(change)))))
@@ -147,7 +147,7 @@ pub(crate) fn changed(changes: &[Edited]) -> String {
 pub(crate) fn held(what: &str, paused: Option<&v1::Pause>) -> String {
     match paused {
         Some(pause) => format!("{what} is paused{}", noted(pause)),
-        None => format!("{what} goes on"),
+        None => format!("{what} is resumed"),
     }
 }
 
@@ -156,9 +156,9 @@ pub(crate) fn backfilled(task: &v1::Task) -> String {
     match &task.backfill {
         Some(backfill) => {
             let (fires, parallel) = (past_fires(backfill), backfill.parallel);
-            format!("{} makes up for {fires}, {parallel} at once", task.id)
+            format!("{} is backfilling {fires}, {parallel} at a time", task.id)
         }
-        None => format!("{} makes up for nothing more", task.id),
+        None => format!("{} has no more fire times to backfill", task.id),
     }
 }
 
@@ -175,13 +175,13 @@ pub(crate) fn past_fires(backfill: &v1::Backfill) -> String {
 
 fn stretch(backfill: &v1::Backfill) -> String {
     let (next, to) = (when(Some(backfill.next_run_at)), when(Some(backfill.to)));
-    format!("from {next} to {to}, {} at once", backfill.parallel)
+    format!("from {next} to {to}, {} at a time", backfill.parallel)
 }
 
 /// Whether a task stands still, or its next run.
 pub(crate) fn goes_on(task: &v1::Task, now: Timestamp) -> String {
     let next = Some(next(task, now)).filter(|next| !next.is_empty() && task.paused.is_none());
-    let next = next.map(|next| format!(": next run {next}")).unwrap_or_default();
+    let next = next.map(|next| format!("; next run {next}")).unwrap_or_default();
     format!("{}{next}", held(&task.id, task.paused.as_ref()))
 }
 
@@ -298,7 +298,7 @@ pub(crate) fn execution(execution: &v1::Execution) -> String {
         ("error", Some(execution.error.clone()).filter(|text| !text.is_empty())),
         ("output", Some(payload(&execution.output)).filter(|text| !text.is_empty())),
         ("scheduled for", Some(when(Some(execution.scheduled_for)))),
-        ("opened", Some(when(Some(execution.opened_at)))),
+        ("assigned", Some(when(Some(execution.opened_at)))),
         ("started", execution.started_at.map(|at| when(Some(at)))),
         ("finished", execution.finished_at.map(|at| when(Some(at)))),
     ])
@@ -311,14 +311,14 @@ pub(crate) fn cluster(cluster: &v1::Cluster) -> String {
         ("cluster", Some(cluster.cluster_id.clone()).filter(|id| !id.is_empty())),
         ("paused", cluster.paused.as_ref().map(pause)),
         ("leader", Some(leader)),
-        ("may fail", cluster.spare.map(|spare| format!("{spare} of those that vote"))),
+        ("fault tolerance", cluster.spare.map(|it| format!("{} can fail", counted(it, "voter")))),
         ("term", Some(cluster.term.to_string())),
-        ("committed", Some(cluster.commit_index.to_string())),
-        ("applied", Some(format!("{} (node {})", cluster.applied_index, cluster.node_id))),
-        ("live tasks", Some(cluster.live_tasks.to_string())),
-        ("running", Some(cluster.executions_running.to_string())),
-        ("history lag", Some(history_lag(cluster))),
-        ("level", Some(level(cluster))),
+        ("commit index", Some(cluster.commit_index.to_string())),
+        ("applied index", Some(format!("{} (node {})", cluster.applied_index, cluster.node_id))),
+        ("tasks in memory", Some(cluster.live_tasks.to_string())),
+        ("running attempts", Some(cluster.executions_running.to_string())),
+        ("history backlog", Some(history_lag(cluster))),
+        ("feature level", Some(level(cluster))),
     ]);
     let rows = cluster.nodes.iter().map(|node| {
         let alive = match node.alive {
@@ -341,15 +341,16 @@ pub(crate) fn cluster(cluster: &v1::Cluster) -> String {
         ]
     });
     let nodes = table(["NODE", "ROLE", "ALIVE", "MATCH", "CLOCK", "GRPC", "HTTP"], rows);
-    let troubles = cluster.troubles.iter().map(|trouble| format!("\ntrouble: {trouble}"));
+    let troubles = cluster.troubles.iter().map(|trouble| format!("\nproblem: {trouble}"));
     format!("{summary}\n\n{nodes}{}", troubles.collect::<String>())
 }
 
 /// How many changes wait, and for how long if that is worth a word.
 fn history_lag(cluster: &v1::Cluster) -> String {
+    let changes = counted(cluster.history_lag, "change");
     match cluster.history_age / 1_000 {
-        0 => cluster.history_lag.to_string(),
-        age => format!("{} for {}", cluster.history_lag, duration::format(age * 1_000)),
+        0 => changes,
+        age => format!("{changes}, {} behind", duration::format(age * 1_000)),
     }
 }
 
@@ -364,7 +365,7 @@ fn level(cluster: &v1::Cluster) -> String {
     }
     let older: Vec<_> = older.iter().map(|node| node.id.to_string()).collect();
     format!(
-        "{} (held by node {}: an older release, or --max-level)",
+        "{} (held back by an older version or --max-level on node {})",
         cluster.level,
         older.join(", ")
     )
@@ -472,7 +473,7 @@ mod tests {
             ..v1::Wait::default()
         };
         let ready = v1::Task { wait: Some(wait), ..v1::Task::default() };
-        assert!(task(&ready).contains("all are busy; it is number 7 in line (no_free_slot)"));
-        assert!(tasks(&[ready], Timestamp::default()).contains("waits: all are busy"));
+        assert!(task(&ready).contains("all are busy; queue position 7 (no_free_slot)"));
+        assert!(tasks(&[ready], Timestamp::default()).contains("waiting: all are busy"));
     }
 }
