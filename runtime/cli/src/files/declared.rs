@@ -49,7 +49,7 @@ impl Declared {
             && spec.cron_expr.is_empty()
             && let Some(field) = members.nulls().find(|name| ["at", "every"].contains(name))
         {
-            let detail = "it has no value, so the task would run immediately";
+            let detail = "the field has no value, so the task would run immediately";
             return Err(Fault::invalid(field, detail, NO_VALUE_HINT));
         }
         Ok(Self { spec, paused, notes: members.notes(blank) })
@@ -99,9 +99,11 @@ impl Members {
 
     fn refuse_blanks(&self, prefix: &str, blank: &BTreeSet<&str>) -> Result<(), Fault> {
         match self.nulls().find(|name| *name != "payload" && blank.contains(name)) {
-            Some(name) => {
-                Err(Fault::invalid(&format!("{prefix}{name}"), "it has no value", NO_VALUE_HINT))
-            }
+            Some(name) => Err(Fault::invalid(
+                &format!("{prefix}{name}"),
+                "the field has no value",
+                NO_VALUE_HINT,
+            )),
             None => Ok(()),
         }
     }
@@ -144,7 +146,7 @@ impl Members {
             [(_, value)] => serde_json::from_str(value.get()).map(Some).map_err(|_| {
                 Fault::invalid("paused", format!("{:.40} is not true or false", value.get()), hint)
             }),
-            _ => Err(Fault::invalid("paused", "it is given twice", "keep one")),
+            _ => Err(Fault::invalid("paused", "the field appears twice", "remove one")),
         }
     }
 }

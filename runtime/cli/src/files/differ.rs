@@ -51,7 +51,7 @@ pub(crate) fn changes(held: &v1::Task, wanted: v1::TaskSpec) -> Result<Vec<Diffe
 
 /// A task as JSON; its steps without what they leave out.
 pub(super) fn values(task: &v1::Task) -> Result<Value, Fault> {
-    let odd = |error| Fault::internal(format!("no JSON: {error}"));
+    let odd = |error| Fault::internal(format!("cannot encode the task as JSON: {error}"));
     let mut task = task.clone();
     let of_steps: Vec<_> = task.steps.iter_mut().map(|step| take_odd(&mut step.payload)).collect();
     let own = take_odd(&mut task.payload);
@@ -104,7 +104,7 @@ impl Difference {
     /// `cron_expr "0 2 * * *" -> "0 3 * * *"`; of long values the part that differs.
     pub(crate) fn line(&self) -> String {
         let text = |value: &Value| match value {
-            Value::Null => "nothing".to_owned(),
+            Value::Null => "(unset)".to_owned(),
             value => value.to_string(),
         };
         let (from, to) = (text(&self.from), text(&self.to));
@@ -194,7 +194,7 @@ mod tests {
         let expected = [
             r#"cron_expr "0 2 * * *" -> "0 3 * * *""#,
             r#"payload.env.B "2" -> "3""#,
-            r#"payload.env.C nothing -> """#,
+            r#"payload.env.C (unset) -> """#,
             r#"timeout "24h" -> "1h30m""#,
         ];
         assert_eq!(lines(nightly(), other), expected);

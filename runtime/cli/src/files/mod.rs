@@ -59,8 +59,10 @@ pub(super) fn sources(paths: &[impl AsRef<Path>], is_meant: bool) -> Result<Vec<
         let before = found.len();
         folder(path, &path.canonicalize().unwrap_or_default(), &mut found)?;
         if found.len() == before && !is_meant {
-            let wrong = format!("{}: no file with tasks is in it", path.display());
-            return Err(Failure::usage(wrong).hint("they end in .yaml, .yml or .json"));
+            let wrong = format!("{}: the directory contains no task files", path.display());
+            return Err(
+                Failure::usage(wrong).hint("task file names must end in .yaml, .yml or .json")
+            );
         }
     }
     Ok(found)
@@ -89,8 +91,9 @@ fn folder(path: &Path, named: &Path, found: &mut Vec<Source>) -> Result<(), Fail
         }
         let kind = entry.file_type().map_err(unreadable)?;
         if kind.is_symlink() && path.is_dir() {
-            let wrong = format!("{}: a link to a folder is not followed", path.display());
-            let hint = "take the link away, and name its folder after -f, too";
+            let wrong =
+                format!("{}: symbolic links to directories are not followed", path.display());
+            let hint = "remove the link and pass its target directory to -f as well";
             return Err(Failure::usage(wrong).hint(hint));
         }
         if kind.is_dir() {
@@ -98,9 +101,13 @@ fn folder(path: &Path, named: &Path, found: &mut Vec<Source>) -> Result<(), Fail
         } else if path.extension().is_some_and(|end| ENDINGS.iter().any(|one| end == *one)) {
             // Whoever may push a branch must not have a pipeline read its own secrets.
             if kind.is_symlink() && path.canonicalize().is_ok_and(|to| !is_within(&to, named)) {
-                let wrong = format!("{}: a link out of the folder is not followed", path.display());
+                let wrong = format!(
+                    "{}: symbolic links to hidden files or files outside the directory are not \
+                     followed",
+                    path.display()
+                );
                 return Err(
-                    Failure::usage(wrong).hint("take it away, and name its file after -f, too")
+                    Failure::usage(wrong).hint("remove the link and pass its target to -f as well")
                 );
             }
             found.push(source(&path)?);
@@ -145,14 +152,16 @@ mod tests {
         std::fs::create_dir(within("empty")).expect("it is made");
         assert!(sources(&[within("empty")], true).is_ok_and(|found| found.is_empty()));
         let empty = sources(&[within("empty")], false).expect_err("nothing is in it");
-        assert!(empty.message.contains("no file with tasks"), "{empty}");
+        assert!(empty.message.contains("no task files"), "{empty}");
         std::os::unix::fs::symlink("../z.yml", within("mail/z.yml")).expect("it is linked");
-        assert!(sources(&[within("mail")], false).is_err_and(|it| it.message.contains("link out")));
+        assert!(
+            sources(&[within("mail")], false).is_err_and(|it| it.message.contains("outside the"))
+        );
         assert_eq!(sources(&[folder.path()], false).expect("it stays within").len(), 4);
         std::fs::remove_file(within("mail/z.yml")).expect("it is removed");
         std::os::unix::fs::symlink("mail", within("linked")).expect("it is linked");
         let linked = sources(&[folder.path()], false).expect_err("its tasks would be missing");
-        assert!(linked.message.contains("linked: a link to a folder"), "{linked}");
+        assert!(linked.message.contains("linked: symbolic links to directories"), "{linked}");
         assert_eq!(sources(&[within("linked")], false).expect("it is named").len(), 1);
     }
 

@@ -42,11 +42,11 @@ pub(crate) fn declared(sources: &[Source]) -> Result<Vec<Declared>, Failure> {
                     Some(first) => wrong.push(Wrong {
                         place: place.of(Some("id")),
                         detail: format!(
-                            "{:?} names a task at {} too",
+                            "the id {:?} is already used by the task at {}",
                             task.spec.id,
                             first.of(Some("id"))
                         ),
-                        hint: "keep one of them, or give each an id of its own".to_owned(),
+                        hint: "remove one of the tasks, or give each a unique id".to_owned(),
                     }),
                     None => {
                         known.insert(task.spec.id.clone(), place);
@@ -58,7 +58,7 @@ pub(crate) fn declared(sources: &[Source]) -> Result<Vec<Declared>, Failure> {
         });
         wrong.extend(read.err());
         if wrong.len() >= MAX_MISTAKES {
-            return Err(refusal(&wrong).hint("reading stopped here; there may be more mistakes"));
+            return Err(refusal(&wrong).hint("reading stopped here; there may be more errors"));
         }
     }
     if wrong.is_empty() { Ok(tasks) } else { Err(refusal(&wrong)) }
@@ -83,8 +83,10 @@ pub(crate) fn one(source: &Source) -> Result<Declared, Failure> {
     })
     .map_err(|wrong| refusal(&[wrong]))?;
     let Some((place, json)) = first.filter(|_| count == 1) else {
-        let wrong = format!("{}: it has {count} tasks", source.name);
-        return Err(Failure::usage(wrong).hint("`dtask apply -f` takes any number"));
+        let wrong = format!("{}: expected 1 task, but found {count}", source.name);
+        return Err(
+            Failure::usage(wrong).hint("use `dtask apply -f` for a file with several tasks")
+        );
     };
     Declared::read(&json, &declared::blank_keys(&source.text))
         .map_err(|fault| refusal(&blamed(place, fault)))
@@ -120,7 +122,7 @@ fn for_each_task<'a>(
         let json = json.map_err(|detail| Wrong {
             place: Place { source, document, item: None }.of(None),
             detail,
-            hint: "a task is what JSON can say".to_owned(),
+            hint: "use only YAML values that JSON can represent".to_owned(),
         })?;
         if !visit_document(document, &json) {
             break;
@@ -140,7 +142,7 @@ fn is_json(source: &Source) -> Result<bool, Wrong> {
         // Braces also begin YAML.
         Some(error) if source.name.ends_with(".json") => Err(Wrong {
             place: format!("{}:{}", source.name, error.line()),
-            detail: format!("it is no JSON: {error}"),
+            detail: format!("invalid JSON: {error}"),
             hint: String::new(),
         }),
         error => Ok(error.is_none()),
@@ -157,7 +159,7 @@ fn json_of(yaml: Yaml) -> Result<serde_json::Value, String> {
             (Some(number), _, _) => number.into(),
             (_, Some(number), _) => number.into(),
             (_, _, Some(number)) if number.is_finite() => number.into(),
-            _ => return Err(format!("{number} is no number in JSON")),
+            _ => return Err(format!("{number} is not a valid JSON number")),
         },
         Yaml::Sequence(list) => list.into_iter().map(json_of).collect::<Result<_, _>>()?,
         Yaml::Mapping(map) => {
@@ -166,12 +168,14 @@ fn json_of(yaml: Yaml) -> Result<serde_json::Value, String> {
                 Yaml::Number(key) => Ok((key.to_string(), json_of(value)?)),
                 Yaml::Bool(key) => Ok((key.to_string(), json_of(value)?)),
                 Yaml::Null | Yaml::Sequence(_) | Yaml::Mapping(_) | Yaml::Tagged(_) => {
-                    Err("a key is no text".to_owned())
+                    Err("a mapping key must be a string, a number or a boolean".to_owned())
                 }
             };
             map.into_iter().map(entry).collect::<Result<serde_json::Map<_, _>, _>>()?.into()
         }
-        Yaml::Tagged(tagged) => return Err(format!("the tag {} means nothing here", tagged.tag)),
+        Yaml::Tagged(tagged) => {
+            return Err(format!("the YAML tag {} is not supported", tagged.tag));
+        }
     })
 }
 
@@ -180,7 +184,7 @@ fn malformed(source: &Source, error: yaml::Error) -> Wrong {
     let yaml::Error { line, detail, is_syntax } = error;
     Wrong {
         place: line.map_or_else(|| source.name.clone(), |line| format!("{}:{line}", source.name)),
-        detail: if is_syntax { format!("it is no YAML: {detail}") } else { detail },
+        detail: if is_syntax { format!("invalid YAML: {detail}") } else { detail },
         hint: if is_syntax { syntax_hint(&source.text, line.unwrap_or(1)) } else { String::new() },
     }
 }
@@ -207,8 +211,8 @@ fn syntax_hint(text: &str, line: usize) -> String {
 fn task(json: &RawValue, blank: &BTreeSet<&str>) -> Result<Declared, Fault> {
     let task = Declared::read(json, blank)?;
     if task.spec.id.is_empty() {
-        let hint = "a task in a file is found again by its id, such as nightly-report";
-        return Err(Fault::invalid("id", "it is missing", hint));
+        let hint = "every task in a file needs a unique id, such as `id: nightly-report`";
+        return Err(Fault::invalid("id", "the field is required", hint));
     }
     new_task(task.spec.clone(), String::new)?;
     Ok(task)
@@ -239,7 +243,7 @@ fn refusal(wrong: &[Wrong]) -> Failure {
         false => format!("\n  {place}: {detail} ({hint})"),
     };
     let lines: String = wrong.iter().map(line).collect();
-    Failure::usage(format!("{} things are wrong in the files:{lines}", wrong.len()))
+    Failure::usage(format!("found {} errors in the task files:{lines}", wrong.len()))
 }
 
 #[cfg(test)]
@@ -300,20 +304,20 @@ mod tests {
             "0 to 23",
         );
         refused("# one\n---\nid: a\n", "a.yaml:3: type", "");
-        refused("type: x\n", "a.yaml:1: id: it is missing", "");
+        refused("type: x\n", "a.yaml:1: id: the field is required", "");
         refused("id: 5\ntype: x\n", "a.yaml:1: id", "write \"5\"");
         refused("id: a\ntype: exec\npayload:\n  argv: []\n", "a.yaml:3: payload", "argv");
         refused("id: a\ntype: x\nid: b\n", "duplicate", "");
         refused("id: a\ntype: x\ncron_expr: ''\n", "a.yaml:3: cron_expr: it is empty", "leave");
         refused("hello", "a.yaml:1: a text where an object belongs", "");
-        refused("id: a\ntype: x\npayload: .nan\n", "no number in JSON", "");
+        refused("id: a\ntype: x\npayload: .nan\n", "not a valid JSON number", "");
     }
 
     #[test]
     fn an_expression_that_yaml_takes_for_something_else_is_shown_in_quotes() {
         let text = |expr: &str| format!("id: a\ntype: x\ncron_expr: {expr}\n");
-        refused(&text("*/5 * * * *"), "a.yaml:3: it is no YAML", "in quotes: \"*/5 * * * *\"");
-        refused(&text("@daily"), "a.yaml:3: it is no YAML", "in quotes: \"@daily\"");
+        refused(&text("*/5 * * * *"), "a.yaml:3: invalid YAML", "in quotes: \"*/5 * * * *\"");
+        refused(&text("@daily"), "a.yaml:3: invalid YAML", "in quotes: \"@daily\"");
     }
 
     #[test]
@@ -321,10 +325,10 @@ mod tests {
         let good = source("b.yaml", "id: b\ntype: x\n");
         let texts = [source("a.yaml", "id: b\ntype: x\n"), good, source("c.json", "{\"id\": }")];
         let failure = tasks(&texts).expect_err("an id stands twice");
-        assert!(failure.message.contains("2 things are wrong"), "{failure}");
-        let twice = "b.yaml:1: \"b\" names a task at a.yaml:1 too";
+        assert!(failure.message.contains("found 2 errors"), "{failure}");
+        let twice = "b.yaml:1: the id \"b\" is already used by the task at a.yaml:1";
         assert!(failure.message.contains(twice), "{failure}");
-        assert!(failure.message.contains("c.json:1: it is no JSON"), "{failure}");
+        assert!(failure.message.contains("c.json:1: invalid JSON"), "{failure}");
     }
 
     #[test]
@@ -372,17 +376,17 @@ mod tests {
 
     #[test]
     fn reading_stops_after_many_mistakes() {
-        refused(&format!("[{}1]", "1,".repeat(200)), "50 things are wrong", "may be more");
+        refused(&format!("[{}1]", "1,".repeat(200)), "found 50 errors", "may be more");
     }
 
     #[test]
     fn field_without_a_value_is_refused() {
         for field in ["every", "at", "starts_at", "ends_at", "max_runs", "timeout", "delivery"] {
             let text = format!("id: a\ntype: x\n{field}:  # unset\ncron_expr: '@daily'\n");
-            refused(&text, &format!("a.yaml:3: {field}: it has no value"), "remove");
+            refused(&text, &format!("a.yaml:3: {field}: the field has no value"), "remove");
         }
         let step = "id: a\nsteps:\n- name: s\n  type: x\n  max_retries:\n";
-        refused(step, "steps[0].max_retries: it has no value", "remove");
+        refused(step, "steps[0].max_retries: the field has no value", "remove");
     }
 
     #[test]

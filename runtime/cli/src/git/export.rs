@@ -25,14 +25,14 @@ use crate::show::out::{self, Out};
     after_help = "Examples:\n  dtask export > schedules.yaml\n  dtask export --dir schedules\n  dtask export nightly mail"
 )]
 pub(crate) struct ExportArgs {
-    /// These tasks; all that have a schedule by default
+    /// Ids of the tasks to export [default: all schedules]
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    /// Also tasks that run once and have not begun
+    /// Also export one-off tasks that have not started
     #[arg(long, conflicts_with = "ids")]
     all: bool,
-    /// Write one file for each task into this folder
-    #[arg(long, value_name = "FOLDER")]
+    /// Write one YAML file per task into this directory instead of printing the tasks
+    #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
@@ -45,7 +45,7 @@ impl ExportArgs {
         let tasks = self.tasks(calls).await?;
         let exported = tasks.values().map(fields).collect::<Result<Vec<_>, _>>()?;
         if exported.is_empty() {
-            out::note("note: the cluster has no such task");
+            out::note("note: the cluster has no matching tasks to export");
         }
         if let Some(folder) = &self.dir {
             for (task, fields) in tasks.values().zip(exported) {
@@ -62,7 +62,7 @@ impl ExportArgs {
         if text.len() > files::MAX_BYTES {
             out::note(&format!(
                 "note: this export is larger than the {} that `dtask apply` reads from one file\n\
-                 hint: `dtask export --dir FOLDER` writes one file for each task",
+                 hint: `dtask export --dir DIR` writes one file for each task",
                 files::input::size(files::MAX_BYTES)
             ));
         }
@@ -139,7 +139,9 @@ fn put(folder: &Path, id: &str, text: &str) -> Result<(), Failure> {
     let how = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW;
     let written = std::fs::create_dir_all(folder).and_then(|()| {
         match rustix::fs::open(&path, how, Mode::from_raw_mode(0o666)) {
-            Err(Errno::LOOP) => Err(std::io::Error::other("it is a link: take it away")),
+            Err(Errno::LOOP) => {
+                Err(std::io::Error::other("it is a symbolic link; remove it first"))
+            }
             file => std::fs::File::from(file?).write_all(text.as_bytes()),
         }
     });

@@ -23,7 +23,7 @@ const NOTE: &str = "set by `paused: true` in a file";
 pub(super) fn placeholder(spec: &v1::TaskSpec) -> Result<v1::TaskSpec, Failure> {
     if spec.every.is_none() && spec.cron_expr.is_empty() {
         if spec.overlap() != v1::Overlap::Unspecified {
-            let problem = "a task that runs once and has `overlap` cannot be created paused";
+            let problem = "a one-off task with `overlap` cannot be created paused";
             return Err(Failure::usage(problem).hint("remove `paused` or `overlap`"));
         }
         if !spec.after_task.is_empty() {

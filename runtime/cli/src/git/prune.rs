@@ -21,8 +21,8 @@ pub(super) fn claim(task: &mut v1::TaskSpec, owner: &str) -> Result<(), Failure>
         owner.clone_into(&mut task.owner);
         return Ok(());
     }
-    let why = format!("task {} says that its owner is {}, not {owner}", task.id, task.owner);
-    Err(Failure::usage(why).hint("apply each owner's files by themselves"))
+    let why = format!("task {} has `owner: {}`, but --owner is {owner}", task.id, task.owner);
+    Err(Failure::usage(why).hint("apply each owner's files separately"))
 }
 
 /// Why a task that the cluster has is not the owner's to change; one that is nobody's is taken over.
@@ -30,10 +30,10 @@ pub(super) fn conflict(held: &v1::Task, owner: &str) -> Option<String> {
     let free = held.owner.is_empty() || held.owner == owner;
     (!free).then(|| match owner {
         "" => format!(
-            "it belongs to {0}, and stays as it is; who applies its files says so: --owner {0}",
+            "not updated because the task is owned by {0}; pass --owner {0} to update it",
             held.owner
         ),
-        owner => format!("it belongs to {}, not to {owner}, and stays as it is", held.owner),
+        owner => format!("not updated because the task is owned by {}, not {owner}", held.owner),
     })
 }
 
@@ -87,7 +87,8 @@ pub(crate) async fn prune(
             Ok(_) => removed,
             Err(failure) if task.status() == v1::TaskStatus::Running => {
                 let remedy = format!(
-                    "apply once more after its run, or stop that too: `dtask task delete {} --cancel`",
+                    "apply again after the current run has finished, or cancel the run with \
+                     `dtask task delete {} --cancel`",
                     task.id
                 );
                 Row::failed(task.id, &failure.hint(remedy))

@@ -35,12 +35,12 @@ pub(crate) enum ImportCommand {
     Crontab(CrontabArgs),
     /// Convert the response of Dkron's GET /v1/jobs into a task file
     #[command(
-        after_help = "Example:\n  curl -s http://dkron:8080/v1/jobs | dtask import dkron - > schedules/dkron.yaml"
+        after_help = "Examples:\n  curl -s http://dkron:8080/v1/jobs | dtask import dkron - > schedules/dkron.yaml"
     )]
     Dkron(FileArgs),
     /// Convert Kubernetes CronJob manifests (YAML or JSON) into a task file
     #[command(
-        after_help = "Example:\n  kubectl get cronjobs -A -o yaml | dtask import k8s - > schedules/k8s.yaml"
+        after_help = "Examples:\n  kubectl get cronjobs -A -o yaml | dtask import k8s - > schedules/k8s.yaml"
     )]
     K8s(FileArgs),
 }
@@ -48,7 +48,7 @@ pub(crate) enum ImportCommand {
 /// The arguments that all importers take.
 #[derive(Args, Debug)]
 pub(crate) struct FileArgs {
-    /// The file, or - for standard input (at most 16 MiB)
+    /// File to import, or - for standard input (at most 16 MiB)
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Time zone of schedules that specify none [default: this machine's zone; UTC for k8s]
@@ -61,17 +61,18 @@ pub(crate) struct FileArgs {
 pub(crate) struct CrontabArgs {
     #[command(flatten)]
     from: FileArgs,
-    /// A user name precedes each command; the default for /etc/crontab, files in cron.d, and files
-    /// that name a user such as root
+    /// Read the input as a system crontab, which has a user name before each command; the default
+    /// for /etc/crontab, files in cron.d, and files that name a user such as root
     #[arg(long)]
     system: bool,
-    /// No user name precedes the commands
+    /// Read the input as a user's crontab, which has no user names before the commands
     #[arg(long, conflicts_with = "system")]
     no_system: bool,
-    /// Start each new id with this text, to keep equal commands of different machines apart
+    /// Prefix for new task ids, so that identical commands from different machines get distinct ids
     #[arg(long, value_name = "TEXT", value_parser = parse_prefix)]
     prefix: Option<String>,
-    /// The output of an earlier import or of `dtask export`; an entry with the same command keeps its id
+    /// Reuse the ids in this file, written by an earlier import or by `dtask export`, for entries
+    /// with the same command
     #[arg(long, value_name = "FILE")]
     keep_ids: Option<PathBuf>,
 }

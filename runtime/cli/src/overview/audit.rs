@@ -13,28 +13,35 @@ use crate::task::runs;
 /// `dtask audit`
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  dtask audit nightly-report\n  dtask audit --actor ci --from -12h"
+    after_help = "Examples:\n  dtask audit nightly-report\n  dtask audit --actor ci --from -12h\n\n\
+        Only a secured cluster keeps an audit log. Submissions of one-off tasks are not recorded."
 )]
 pub(crate) struct AuditArgs {
-    /// Only what was done to this task, queue or token
+    /// Show only actions on this task id, queue name or access token name
     #[arg(value_name = "TARGET", default_value = "", hide_default_value = true)]
     target: String,
-    /// Only what the holder of this token did; `key` is whoever had the cluster's key
+    /// Show only actions by the access token with this name; `key` selects actions authenticated
+    /// by the cluster key or the admin socket
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
+    #[arg(help_heading = "Filters")]
     actor: String,
-    /// Only what was done at this moment or later: a time, or -12h for how long ago
+    /// Show only actions at or after this time, such as 2026-03-01T09:00:00Z or -12h
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(help_heading = "Filters")]
     from: Option<String>,
-    /// Only what was done before
+    /// Show only actions before this time (same format as --from)
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(help_heading = "Filters")]
     to: Option<String>,
-    /// At most this many
+    /// Maximum number of rows to show, from 1 to 1000
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(help_heading = "Pagination")]
     page_size: u32,
-    /// Go on where an earlier list ended
+    /// Continue from the page token printed with the previous page
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
+    #[arg(help_heading = "Pagination")]
     page_token: String,
-    /// Ask one node, which may lag behind
+    /// Read from the contacted node without consulting the leader; results may be out of date
     #[arg(long)]
     stale: bool,
 }
@@ -62,7 +69,7 @@ impl AuditArgs {
                 let v1::AuditEntry { at, actor, act, target, detail } = act.clone();
                 [tables::when(Some(at)), actor, act, target, detail]
             });
-            table(["AT", "ACTOR", "ACT", "TARGET", "DETAIL"], rows)
+            table(["AT", "ACTOR", "ACTION", "TARGET", "DETAIL"], rows)
         })?;
         runs::rest(out, list.partial, &list.next_page_token);
         Ok(())

@@ -17,21 +17,23 @@ const NAMED_MAX: usize = 3;
 
 /// `dtask errors`
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  dtask errors --from -12h --queue reports")]
+#[command(after_help = "Examples:\n  dtask errors\n  dtask errors --from -12h --queue reports\n\n\
+    Errors that differ only in numbers and ids are grouped together, and only the newest 1,000 \
+    failed attempts are examined. EXECUTION is the id of the group's most recent attempt.")]
 pub(crate) struct ErrorsArgs {
-    /// Only of attempts that began at this moment or later: a time, or -12h for how long ago
+    /// Include only attempts started at or after this time, such as 2026-03-01T09:00:00Z or -12h
     #[arg(long, value_name = "TIME", default_value = "-24h", allow_hyphen_values = true)]
     from: String,
-    /// Only of those that began before
+    /// Include only attempts started before this time (same format as --from)
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     to: Option<String>,
-    /// Only of tasks with this type
+    /// Include only tasks of this type
     #[arg(long, value_name = "TYPE", default_value = "", hide_default_value = true)]
     r#type: String,
-    /// Only of this queue
+    /// Include only tasks in this queue
     #[arg(long, default_value = "", hide_default_value = true)]
     queue: String,
-    /// Ask one node, which may lag behind
+    /// Read from the contacted node without consulting the leader; results may be out of date
     #[arg(long)]
     stale: bool,
 }
@@ -54,7 +56,10 @@ impl ErrorsArgs {
             .await?;
         out.show(&list, |list| errors(&list.errors, when::now()))?;
         if out.is_table() && list.more {
-            out::note(&format!("note: only the newest {} failures were looked at", list.looked_at));
+            out::note(&format!(
+                "note: only the newest {} failed attempts were examined; use --to to see older ones",
+                list.looked_at
+            ));
         }
         runs::rest(out, list.partial, "");
         Ok(())

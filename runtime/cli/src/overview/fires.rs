@@ -17,28 +17,36 @@ use crate::task::runs;
 /// `dtask fires`
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  dtask fires\n  dtask fires nightly-report --from 2026-03-28T00:00:00Z --page-size 3"
+    after_help = "Examples:\n  dtask fires\n  dtask fires nightly-report --from 2026-03-28T00:00:00Z --page-size 3\n  \
+        dtask fires --step 1h --to +12h\n\n\
+        The list includes one-off tasks that are due at a set time, but not retries or paused \
+        tasks. The DST column explains fire times affected by a daylight saving time change."
 )]
 pub(crate) struct FiresArgs {
-    /// Only of these tasks
+    /// Show only these tasks, at most 100 [default: all tasks]
     #[arg(value_name = "ID")]
     tasks: Vec<String>,
-    /// Not before this moment: a time, or +12h for how far ahead
+    /// Show only fire times at or after this time, such as 2026-03-01T09:00:00Z or +12h
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(help_heading = "Filters")]
     from: Option<String>,
-    /// Only before this moment
+    /// Show only fire times before this time (same format as --from)
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(help_heading = "Filters")]
     to: Option<String>,
-    /// Count them instead, for each stretch of this length: 1m, 1h
+    /// Count fire times per interval of this length (at least 1m) instead of listing them; covers
+    /// 24h unless you pass --to
     #[arg(long, value_name = "DURATION", conflicts_with_all = ["tasks", "page_size", "page_token"])]
     step: Option<String>,
-    /// At most this many
+    /// Maximum number of rows to show, from 1 to 1000
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(help_heading = "Pagination")]
     page_size: u32,
-    /// Go on where an earlier list ended
+    /// Continue from the page token printed with the previous page
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
+    #[arg(help_heading = "Pagination")]
     page_token: String,
-    /// Ask one node, which may lag behind
+    /// Read from the contacted node without consulting the leader; results may be out of date
     #[arg(long)]
     stale: bool,
 }
@@ -69,7 +77,10 @@ impl FiresArgs {
             .await?;
         out.show(&list, |list| fires(&list.fires, when::now()))?;
         if out.is_table() && list.partial {
-            out::note("note: there are so many schedules that some of that time are missing");
+            out::note(
+                "note: the cluster has too many schedules to look this far ahead, so some fire \
+                 times may be missing",
+            );
         }
         runs::rest(out, false, &list.next_page_token);
         cluster::say_paused(calls, out).await;
@@ -89,7 +100,7 @@ async fn count(calls: &Calls, out: &Out, request: v1::CountFiresRequest) -> Resu
         table(["FROM", "FIRES"], rows)
     })?;
     if out.is_table() && counted.partial {
-        out::note("note: there are so many schedules that these counts are too low");
+        out::note("note: the cluster has too many schedules to examine, so the counts are too low");
     }
     Ok(())
 }
@@ -100,7 +111,7 @@ fn fires(fires: &[v1::Fire], now: Timestamp) -> String {
         let at = fire.at.map(|at| times::distance(now, at)).unwrap_or_default();
         [at, local, fire.task_id.clone(), clocks(fire)]
     });
-    table(["RUNS", "LOCAL TIME", "TASK", "CLOCKS"], rows)
+    table(["DUE", "LOCAL TIME", "TASK", "DST"], rows)
 }
 
 /// What a change of the clocks makes of a fire time.
@@ -111,11 +122,11 @@ fn clocks(fire: &v1::Fire) -> String {
         FireMark::Unspecified => String::new(),
         FireMark::Moved => {
             let named = named.unwrap_or_default();
-            format!("{named} does not exist: runs {shown} {}", fire.abbreviation)
+            format!("{named} does not exist on this day; runs at {shown} {}", fire.abbreviation)
         }
-        FireMark::FirstPass => format!("{shown} comes twice: runs on the first pass"),
-        FireMark::SecondPass => format!("{shown} comes twice: runs on the second pass"),
-        FireMark::Skipped => format!("{shown} does not exist: does not run"),
+        FireMark::FirstPass => format!("{shown} occurs twice on this day; this is the first"),
+        FireMark::SecondPass => format!("{shown} occurs twice on this day; this is the second"),
+        FireMark::Skipped => format!("{shown} does not exist on this day; skipped"),
     }
 }
 
@@ -133,9 +144,9 @@ mod tests {
             ..v1::Fire::default()
         };
         let moved = fire(FireMark::Moved, "2026-03-29T03:00:00");
-        assert_eq!(clocks(&moved), "02:30 does not exist: runs 03:00 CEST");
+        assert_eq!(clocks(&moved), "02:30 does not exist on this day; runs at 03:00 CEST");
         let first = fire(FireMark::FirstPass, "2026-10-25T02:30:00");
-        assert_eq!(clocks(&first), "02:30 comes twice: runs on the first pass");
+        assert_eq!(clocks(&first), "02:30 occurs twice on this day; this is the first");
         assert_eq!(clocks(&fire(FireMark::Unspecified, "2026-10-26T02:30:00")), "");
     }
 }

@@ -13,31 +13,38 @@ use crate::task::{options, runs};
 /// `dtask runs`
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  dtask runs --status skipped,failed --from -12h\n  dtask runs nightly-report import-eu --latest 5"
+    after_help = "Examples:\n  dtask runs --status skipped,failed --from -12h\n  dtask runs nightly-report import-eu --latest 5\n\n\
+        Without task ids, the list omits one-off tasks that ran only once. Find those with \
+        `dtask task list --status failed`."
 )]
 pub(crate) struct RunsArgs {
-    /// The latest runs of these tasks, however they ended
+    /// Show the latest runs of these tasks, whatever their status; cannot be combined with filters
     #[arg(value_name = "ID", conflicts_with_all = ["status", "from", "to", "page_token"])]
     tasks: Vec<String>,
-    /// How many of each
+    /// Number of runs to show for each task ID, from 1 to 100 [default: 20]
     #[arg(long, value_name = "N", requires = "tasks", value_parser = clap::value_parser!(u32).range(1..=100))]
     latest: Option<u32>,
-    /// Only these: failed, cancelled, skipped
+    /// Show only these statuses, separated by commas: failed, cancelled, skipped [default: all 3]
     #[arg(long, value_name = "STATUS", value_delimiter = ',')]
+    #[arg(help_heading = "Filters")]
     status: Vec<String>,
-    /// Only those that were due at this moment or later: a time, or -12h for how long ago
+    /// Show only runs due at or after this time, such as 2026-03-01T09:00:00Z or -12h
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(help_heading = "Filters")]
     from: Option<String>,
-    /// Only those that were due before
+    /// Show only runs due before this time (same format as --from)
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(help_heading = "Filters")]
     to: Option<String>,
-    /// At most this many
+    /// Maximum number of rows to show, from 1 to 1000
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(help_heading = "Pagination")]
     page_size: u32,
-    /// Go on where an earlier list ended
+    /// Continue from the page token printed with the previous page
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
+    #[arg(help_heading = "Pagination")]
     page_token: String,
-    /// Ask one node, which may lag behind
+    /// Read from the contacted node without consulting the leader; results may be out of date
     #[arg(long)]
     stale: bool,
 }

@@ -14,21 +14,25 @@ use crate::task::{options, runs};
 
 /// `dtask stats`
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  dtask stats --from -7d --step 24h --by status,queue")]
+#[command(after_help = "Examples:\n  dtask stats\n  \
+    dtask stats --from -7d --step 24h --by status,queue\n\n\
+    COUNT is the number of finished attempts and skipped runs. WAITED is the average time from the \
+    fire time to the first attempt. RAN is the average duration of an attempt, and LONGEST is the \
+    maximum.")]
 pub(crate) struct StatsArgs {
-    /// From the hour of this moment on: a time, or -12h for how long ago
+    /// Start of the period, such as 2026-03-01T09:00:00Z or -12h; rounded down to the hour
     #[arg(long, value_name = "TIME", default_value = "-24h", allow_hyphen_values = true)]
     from: String,
-    /// Only before this moment
+    /// End of the period (same format as --from) [default: now]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     to: Option<String>,
-    /// How long a row's span is: full hours, from midnight in UTC on
+    /// Interval covered by each row, in whole hours; intervals are counted from midnight UTC
     #[arg(long, value_name = "DURATION", default_value = "1h")]
     step: String,
-    /// What rows are apart by: status, queue
-    #[arg(long, value_name = "WHAT", value_delimiter = ',', default_value = "status")]
+    /// Group each interval by these fields, separated by commas: status, queue
+    #[arg(long, value_name = "FIELD", value_delimiter = ',', default_value = "status")]
     by: Vec<String>,
-    /// Ask one node, which may lag behind
+    /// Read from the contacted node without consulting the leader; results may be out of date
     #[arg(long)]
     stale: bool,
 }
@@ -53,7 +57,7 @@ impl StatsArgs {
             .await?;
         out.show(&stats, |stats| shown(&stats.rows))?;
         if out.is_table() && stats.more {
-            out::note("note: there are more rows; ask for less time");
+            out::note("note: the result is truncated; use a shorter period or a larger --step");
         }
         runs::rest(out, stats.partial, "");
         Ok(())

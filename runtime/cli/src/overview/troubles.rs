@@ -15,7 +15,10 @@ const NAMED_MAX: usize = 3;
 
 /// `dtask troubles`
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  dtask troubles || mail -s 'DTask needs you' ops@example.com")]
+#[command(after_help = "Examples:\n  dtask troubles\n  dtask troubles -o json\n\n\
+    Reports failing tasks, runs that are late or have no worker, schedules that overrun or skip \
+    fire times, pauses longer than a day, and problems with nodes or the history database. For \
+    details on the nodes, use `dtask cluster doctor`.")]
 pub(crate) struct TroublesArgs {}
 
 impl TroublesArgs {
@@ -29,13 +32,13 @@ impl TroublesArgs {
             .call(Repeat::Read, async |mut to| to.overview.list_troubles(request).await)
             .await?;
         if told.troubles.is_empty() && out.is_table() {
-            out::note("all is well");
+            out::note("no problems found");
             return Ok(());
         }
         let now = Timestamp::from_micros(told.at);
         out.show(&told, |told| troubles(&told.troubles, now))?;
         if out.is_table() && told.capped {
-            out::note("note: there are more than were looked at");
+            out::note("note: there are too many problems to examine, so the counts may be too low");
         }
         match told.troubles.is_empty() {
             true => Ok(()),
@@ -59,5 +62,5 @@ fn troubles(troubles: &[v1::Trouble], now: Timestamp) -> String {
             trouble.message.clone(),
         ]
     });
-    table(["TROUBLE", "SINCE", "COUNT", "TASKS", "WHAT"], rows)
+    table(["TROUBLE", "SINCE", "COUNT", "TASKS", "MESSAGE"], rows)
 }
