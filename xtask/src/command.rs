@@ -28,7 +28,7 @@ impl Lane {
             Self::Background => run_in_background(&command, &line),
         };
         let status = status.with_context(|| format!("cannot start `{line}`"))?;
-        ensure!(status.success(), "`{line}` ended with {status}");
+        ensure!(status.success(), "`{line}` failed with {status}");
         Ok(())
     }
 }
@@ -71,7 +71,7 @@ pub(crate) fn output(mut command: Command) -> Result<String> {
     println!("$ {line}");
     let output = command.stderr(Stdio::inherit()).output();
     let output = output.with_context(|| format!("cannot start `{line}`"))?;
-    ensure!(output.status.success(), "`{line}` ended with {}", output.status);
+    ensure!(output.status.success(), "`{line}` failed with {}", output.status);
     String::from_utf8(output.stdout).with_context(|| format!("`{line}` did not print UTF-8"))
 }
 

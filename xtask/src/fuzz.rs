@@ -44,7 +44,7 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
         println!("\n=== {target}: {} minutes", plan.minutes);
         rows.push((target, campaign(target, plan.minutes)?));
     }
-    println!("\n| target | executions | a second | edges | features | inputs | finding |");
+    println!("\n| target | executions | per second | edges | features | inputs | finding |");
     println!("|---|---|---|---|---|---|---|");
     for (target, Figures { executions, per_second, edges, features, inputs, finding }) in &rows {
         let finding = finding.as_deref().unwrap_or("");
@@ -53,7 +53,7 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
         );
     }
     let found = rows.iter().filter(|(_, figures)| figures.finding.is_some()).count();
-    ensure!(found == 0, "{found} targets found something: docs/internals/fuzzing.md says what to do");
+    ensure!(found == 0, "{found} of the fuzz targets failed; see docs/internals/fuzzing.md");
     Ok(())
 }
 
@@ -71,7 +71,7 @@ fn plan(words: &[&str]) -> Result<Plan> {
             name => {
                 ensure!(
                     all.iter().any(|target| target == name),
-                    "no fuzz target `{name}`; there are {}",
+                    "unknown fuzz target `{name}`; the targets are {}",
                     all.join(", ")
                 );
                 plan.targets.push(name.to_owned());
@@ -86,7 +86,8 @@ fn plan(words: &[&str]) -> Result<Plan> {
 
 /// The names of the binaries; the replay compares them with the table of bodies.
 fn targets() -> Result<Vec<String>> {
-    let entries = fs::read_dir("fuzz/fuzz_targets").context("run it at the workspace's root")?;
+    let entries =
+        fs::read_dir("fuzz/fuzz_targets").context("run this command in the workspace root")?;
     let mut names = Vec::new();
     for entry in entries {
         let path = entry?.path();
@@ -102,7 +103,7 @@ fn cargo_fuzz_is_there() -> Result<()> {
         return Ok(());
     }
     bail!(
-        "fuzzing needs a nightly and cargo-fuzz: `rustup toolchain install nightly`, then `cargo \
+        "fuzzing needs nightly Rust and cargo-fuzz: run `rustup toolchain install nightly`, then `cargo \
          install cargo-fuzz --locked`"
     )
 }
@@ -156,7 +157,7 @@ fn campaign(target: &str, minutes: u64) -> Result<Figures> {
     command.arg(format!("-artifact_prefix={artifacts}"));
     command.arg(format!("-max_total_time={}", minutes * 60));
     let mut process = command.stderr(Stdio::piped()).stdout(Stdio::null()).spawn()?;
-    let said = BufReader::new(process.stderr.take().context("it was piped")?);
+    let said = BufReader::new(process.stderr.take().context("cannot read the fuzzer's output")?);
     let mut figures = Figures::default();
     let (mut shown, mut talks) = (Instant::now(), false);
     for line in said.split(b'\n') {
@@ -171,7 +172,7 @@ fn campaign(target: &str, minutes: u64) -> Result<Figures> {
         }
     }
     if !process.wait()?.success() && figures.finding.is_none() {
-        figures.finding = Some("it ended early".to_owned());
+        figures.finding = Some("the fuzzer exited early".to_owned());
     }
     Ok(figures)
 }
@@ -222,7 +223,7 @@ fn minimise(target: &str) -> Result<()> {
     fs::create_dir_all(&corpus)?;
     for entry in fs::read_dir(&fresh)? {
         let path = entry?.path();
-        let name = path.file_name().context("it has a name")?;
+        let name = path.file_name().context("a corpus file has no name")?;
         fs::copy(&path, corpus.join(name))?;
     }
     Ok(())

@@ -20,23 +20,29 @@ const HELP: &str = "\
 Usage: cargo xtask <COMMAND>
 
 Commands:
-  quick           formatting, lints and the tests that need no services
-  test [STAGE…]   everything, or only the named stages; with --serial, no two stages overlap
-  stages          the stages of `test`, one a line
-  mutants [NN…]   each seeded bug in sim/mutants against the World: all must be caught
-  matrix [CASE…]  real faults against the release binaries, one table at the end; --list shows
-                  the cases, --short runs those of `test real`
-  compat [CASE…]  builds the earlier releases and upgrades real clusters; --list shows the cases,
-                  --fixtures [RELEASE…] regenerates the archives in tests/releases
-  screens [--picture]    every page of the web page as a picture, in target/screens; or the one
-                  of README.md anew
-  fuzz [TARGET…] [--minutes N]    campaigns, 10 minutes a target; needs a nightly and cargo-fuzz
-  fuzz [TARGET…] --minimise       their inputs, minimised, become the committed corpora
-  baseline RELEASE [DTASK]    record the public API of a release in tests/baselines, from the given
-                  `dtask` binary or from a release build of this checkout
-  help            this text
+  quick                     Check formatting and lints, and run the tests that need no services
+  test [STAGE…]             Run all test stages, or only the named ones
+      --serial                Run one stage at a time
+  stages                    List the stages of `test`
+  mutants [NN…]             Check that the simulator catches each seeded bug in sim/mutants
+  matrix [CASE…]            Inject real faults into the release binaries and print a summary
+      --list                  List the cases
+      --short                 Run only the cases that `test real` runs
+  compat [CASE…]            Build the earlier releases and test upgrades of real clusters
+      --list                  List the cases
+      --fixtures [RELEASE…]   Regenerate the archives in tests/releases
+  screens                   Save a screenshot of each web UI page in target/screens
+      --picture               Regenerate the screenshot in README.md instead
+  fuzz [TARGET…]            Fuzz all or the named targets (requires nightly Rust and cargo-fuzz)
+      --minutes N             Time for each target [default: 10]
+      --minimise              Minimize the collected inputs into the committed corpora instead
+  baseline RELEASE [DTASK]  Record a release's public API in tests/baselines, from the given
+                            `dtask` binary or from a release build of this checkout
+  help                      Print this help
 
-Example: cargo xtask test fmt clippy";
+Examples:
+  cargo xtask quick
+  cargo xtask test fmt clippy";
 
 fn main() -> ExitCode {
     match run() {
@@ -53,7 +59,7 @@ fn run() -> Result<()> {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match words.as_slice() {
         ["quick"] => stages::quick(),
-        ["quick", extra, ..] => anyhow::bail!("`cargo xtask quick` takes no arguments: `{extra}`"),
+        ["quick", extra, ..] => anyhow::bail!("unexpected argument `{extra}`; `quick` takes none"),
         ["baseline", arguments @ ..] => stages::baseline(arguments),
         ["test", wanted @ ..] => stages::run(wanted),
         ["stages"] => {
@@ -69,6 +75,6 @@ fn run() -> Result<()> {
             println!("{HELP}");
             Ok(())
         }
-        [unknown, ..] => anyhow::bail!("no command `{unknown}`; try `cargo xtask help`"),
+        [unknown, ..] => anyhow::bail!("unknown command `{unknown}`; see `cargo xtask help`"),
     }
 }

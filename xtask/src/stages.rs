@@ -24,8 +24,7 @@ const SEEDS: &str = "200";
 /// Tests of `tests/` that tell one story each of real faults, too much its own for the matrix.
 const STORIES: &[&str] = &["kill", "history_postgres"];
 
-const FMT: Stage =
-    Stage { name: "fmt", summary: "the sources are formatted", steps: &[First(fmt)] };
+const FMT: Stage = Stage { name: "fmt", summary: "Rust formatting check", steps: &[First(fmt)] };
 const LINT: Stage = Stage {
     name: "lint",
     summary: "linters and type checkers for Python, JavaScript and TypeScript",
@@ -57,10 +56,10 @@ const STAGES: &[Stage] = &[
     CLIPPY,
     Stage {
         name: "deny",
-        summary: "licences, bans and sources of dependencies",
+        summary: "dependency checks: licenses, banned crates and sources",
         steps: &[First(deny)],
     },
-    Stage { name: "build", summary: "the release binaries", steps: &[First(build)] },
+    Stage { name: "build", summary: "release build of the binaries", steps: &[First(build)] },
     Stage {
         name: "unit",
         summary: "unit, property, transcript and architecture tests",
@@ -73,17 +72,17 @@ const STAGES: &[Stage] = &[
     },
     Stage {
         name: "world",
-        summary: "the canary, and 200 seeds of the World",
+        summary: "deterministic simulation of the core: 200 seeds, and 1 planted bug to catch",
         steps: &[First(build), Background(world)],
     },
     Stage {
         name: "madsim",
-        summary: "the shells as a cluster under madsim: 120 seeds and three canaries",
+        summary: "simulation of the server runtime under madsim: 120 seeds, and 3 planted bugs",
         steps: &[Background(madsim)],
     },
     Stage {
         name: "doc",
-        summary: "documentation builds without broken links",
+        summary: "rustdoc build, which fails on broken links",
         steps: &[Background(doc)],
     },
     Stage {
@@ -93,12 +92,12 @@ const STAGES: &[Stage] = &[
     },
     Stage {
         name: "real",
-        summary: "real processes under faults, the API of earlier releases, the web UI in a browser",
+        summary: "fault injection on real processes, API compatibility and browser tests",
         steps: &[First(prepare_real), Foreground(real)],
     },
     Stage {
         name: "sdk",
-        summary: "workers and callers in Rust, Python and TypeScript",
+        summary: "tests and examples of the Rust, Python and TypeScript SDKs",
         steps: &[First(prepare_sdk), Foreground(sdk)],
     },
 ];
@@ -117,7 +116,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     for name in &wanted {
         ensure!(
             STAGES.iter().any(|stage| stage.name == *name),
-            "no stage `{name}`; `cargo xtask stages` lists them"
+            "unknown stage `{name}`; list the stages with `cargo xtask stages`"
         );
     }
     let mut stages = STAGES.to_vec();
@@ -165,7 +164,7 @@ fn deny() -> Result<()> {
     if !succeeds("cargo", &["deny", "--version"]) {
         println!(
             "cargo-deny is not installed (`cargo install cargo-deny`): tests/dependencies.rs \
-             checks licences and bans from cargo metadata; advisories are not checked"
+             checks licenses and bans from cargo metadata; advisories are not checked"
         );
         return Ok(());
     }
