@@ -1,4 +1,4 @@
-"""How many no-op tasks a second one worker process runs: `bench.py [--tasks N] [--threads]`, with dtask in DTASK_BIN.
+"""Measures how many no-op tasks one worker process runs per second. Set DTASK_BIN to the `dtask` binary.
 
 Tasks are submitted first, so that the worker alone is measured; CPU is that of its process. `--server` names a fresh
 cluster, such as `dtask dev --fresh --nodes 3 --workers 0`, in place of one scheduler of its own.
@@ -34,8 +34,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tasks", type=int, default=50_000)
     parser.add_argument("--slots", type=int, default=1_000)
-    parser.add_argument("--threads", action="store_true", help="plain functions in place of coroutines")
-    parser.add_argument("--work", metavar="SERVER", help="be the worker that is measured")
+    parser.add_argument("--threads", action="store_true", help="Use regular functions instead of coroutines")
+    parser.add_argument("--work", metavar="SERVER", help="Run as the worker under test")
     parser.add_argument("--server", help="gRPC addresses of a fresh cluster")
     asked = parser.parse_args()
     if asked.work:
@@ -46,7 +46,7 @@ def main() -> None:
         client = dtask.Client(server)
         begun = time.monotonic()
         last = client.submit_many(task.call() for _ in range(asked.tasks))[-1]
-        print(f"submitted {asked.tasks / (time.monotonic() - begun):,.0f} tasks a second", flush=True)
+        print(f"submitted {asked.tasks / (time.monotonic() - begun):,.0f} tasks per second", flush=True)
         worker = subprocess.Popen([sys.executable, __file__, "--work", server, "--slots", str(asked.slots)])
         while not next(client.list(status="succeeded", page_size=1), None):
             time.sleep(0.01)
@@ -56,7 +56,7 @@ def main() -> None:
         worker.send_signal(signal.SIGTERM)
         _, _, usage = os.wait4(worker.pid, 0)
         cpu = (usage.ru_utime + usage.ru_stime) / asked.tasks
-        print(f"ran {asked.tasks / took:,.0f} tasks a second, with {cpu * 1e6:.0f} µs of CPU each")
+        print(f"ran {asked.tasks / took:,.0f} tasks per second, using {cpu * 1e6:.0f} µs of CPU per task")
 
 
 if __name__ == "__main__":

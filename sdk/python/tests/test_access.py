@@ -42,14 +42,14 @@ def test_environment_speaks_when_arguments_do_not(file: Path, monkeypatch: pytes
 
 def test_other_files_are_refused(tmp_path: Path) -> None:
     (tmp_path / "x").write_text("token = 'a'")
-    with pytest.raises(ValueError, match="no access file"):
+    with pytest.raises(ValueError, match="not a valid access file"):
         Access.read(tmp_path / "x")
 
 
 def test_durations_are_numbers_texts_and_timedeltas() -> None:
     assert [times.seconds(one) for one in (1.5, "1h30m", "250ms", dt.timedelta(days=1))] == [1.5, 5400, 0.25, 86_400]
     for wrong in ("soon", "5", "1h 30m", ""):
-        with pytest.raises(ValueError, match="no duration"):
+        with pytest.raises(ValueError, match="invalid duration"):
             times.seconds(wrong)
 
 

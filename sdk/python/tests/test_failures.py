@@ -50,7 +50,7 @@ def test_failures_are_logged_without_logging_configuration(dtask_client: dtask.C
 @pytest.mark.usefixtures("worker")
 def test_payload_that_does_not_fit_is_retried(dtask_client: dtask.Client) -> None:
     job = dtask_client.submit(dtask.call("lookup", key="a", lang="fr"), retries=2, retry_delay="10ms")
-    with pytest.raises(dtask.TaskFailed, match="there is no argument 'lang'"):
+    with pytest.raises(dtask.TaskFailed, match="unexpected argument 'lang'"):
         job.result(30)
     assert [run.attempts for run in dtask_client.runs(job.id)] == [3]
 

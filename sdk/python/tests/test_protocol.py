@@ -18,4 +18,4 @@ def test_protocol_is_that_of_the_repository(tmp_path: Path) -> None:
     installed = Path(dtask.__file__).parent
     for file in sorted((tmp_path / "dtask").rglob("*.*")):
         kept = installed / file.relative_to(tmp_path / "dtask")
-        assert kept.read_bytes() == file.read_bytes(), f"{kept.name} is old: run sdk/python/protocol.py"
+        assert kept.read_bytes() == file.read_bytes(), f"{kept.name} is out of date; run sdk/python/protocol.py"

@@ -50,4 +50,4 @@ def test_example_of_a_test_passes(folder: Path) -> None:
 
 def test_example_of_a_handler_runs(folder: Path) -> None:
     script = "from dtask.testing import run; import mail; print(run(mail.confirm, {'order': mail.Order(1, 'a')}).error)"
-    assert run(folder, "-c", script) == "a is no address\n"
+    assert run(folder, "-c", script) == "invalid address: a\n"

@@ -73,18 +73,18 @@ def test_broadcast_has_its_results_in_its_steps(scheduler: Scheduler) -> None:
 
 def test_word_may_have_hyphens_and_a_wrong_one_is_told_the_right_ones() -> None:
     assert poll.call().spec("", delivery="at-most-once") == poll.call().spec("", delivery="at_most_once")
-    with pytest.raises(ValueError, match="there are at_least_once, at_most_once$"):
+    with pytest.raises(ValueError, match="expected one of at_least_once, at_most_once$"):
         poll.call().spec("", delivery="once")
 
 
 @pytest.mark.parametrize("option", ["require", "prefer", "notify", "tags"])
 def test_string_for_a_dict_is_told_the_shape(option: str) -> None:
-    with pytest.raises(TypeError, match=f"write {option}={{"):
+    with pytest.raises(TypeError, match=f"for example, {option}={{"):
         poll.call().spec("", **{option: "a=b"})
 
 
 def test_step_drops_no_option_in_silence() -> None:
-    with pytest.raises(TypeError, match="'deadline' is no option of a step"):
+    with pytest.raises(TypeError, match="'deadline' is not a step option"):
         dtask.step("a", poll.options(deadline="1h").call())
 
 

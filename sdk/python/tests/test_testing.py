@@ -129,7 +129,7 @@ def test_tests_may_be_coroutines() -> None:
 
 
 def test_functions_that_no_payload_can_call_are_refused() -> None:
-    with pytest.raises(TypeError, match="no name that a payload could carry"):
+    with pytest.raises(TypeError, match="cannot be passed by name"):
         app.task()(lambda *files: None)
     with pytest.raises(ValueError, match="already"):
         app.task("grow")(lambda: None)

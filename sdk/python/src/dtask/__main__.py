@@ -14,17 +14,27 @@ from dtask.worker.worker import run
 
 
 def arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m dtask", description="Functions as distributed tasks.")
-    work = parser.add_subparsers(required=True).add_parser("work", help="run the tasks of an app")
-    work.add_argument("app", help="MODULE:NAME of the app, such as shop.tasks:app")
-    work.add_argument("--server", help="gRPC addresses of nodes, with commas between them (DTASK_SERVER)")
-    work.add_argument("--access", help="the access file of a closed cluster (DTASK_ACCESS)")
-    work.add_argument("--slots", type=int, help="attempts at once (DTASK_SLOTS, 16)")
-    work.add_argument("--queue", action="append", help="a queue that it serves; all if none is given (DTASK_QUEUE)")
-    work.add_argument("--name", help="what executions show as worker_id (DTASK_NAME, the host's name)")
-    work.add_argument("--lease", help="how long its silence is borne (DTASK_LEASE, 90s)")
-    work.add_argument("--drain-timeout", help="for what runs at SIGTERM (DTASK_DRAIN_TIMEOUT, 30s)")
-    work.add_argument("--log", default="info", help="debug, info, warning or error")
+    parser = argparse.ArgumentParser(prog="python -m dtask", description="Run Python functions as DTask tasks")
+    work = parser.add_subparsers(required=True).add_parser("work", help="Start a worker that runs the tasks of an app")
+    work.add_argument("app", help="The dtask.App to load, as MODULE:NAME, for example shop.tasks:app")
+    work.add_argument("--server", help="Comma-separated gRPC addresses of scheduler nodes [env: DTASK_SERVER]")
+    work.add_argument("--access", help="Access file for authenticating to a secured cluster [env: DTASK_ACCESS]")
+    work.add_argument("--slots", type=int, help="Maximum concurrent attempts [env: DTASK_SLOTS] [default: 16]")
+    work.add_argument(
+        "--queue", action="append", help="Queue to take tasks from; repeatable [env: DTASK_QUEUE] [default: all queues]"
+    )
+    work.add_argument("--name", help="Worker name, recorded with each attempt [env: DTASK_NAME] [default: host name]")
+    work.add_argument(
+        "--lease",
+        help="Time without a heartbeat from this worker after which the cluster treats its attempts as lost "
+        "[env: DTASK_LEASE] [default: 90s]",
+    )
+    work.add_argument(
+        "--drain-timeout",
+        help="Time that running attempts have to finish after SIGTERM before they are stopped and requeued "
+        "[env: DTASK_DRAIN_TIMEOUT] [default: 30s]",
+    )
+    work.add_argument("--log", default="info", help="Log level: debug, info, warning or error [default: info]")
     return parser.parse_args()
 
 
@@ -35,7 +45,7 @@ def find(path: str) -> App:
     found = importlib.import_module(module)
     app = getattr(found, name or "app", None)
     if not isinstance(app, App):
-        sys.exit(f"error: {path} is no dtask.App")
+        sys.exit(f"error: {path} is not a dtask.App; pass MODULE:NAME, for example shop.tasks:app")
     return app
 
 

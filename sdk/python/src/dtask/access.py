@@ -52,7 +52,7 @@ class Access:
             if items:
                 values[name] = tuple("".join(one) for one in _STRING.findall(items))
         if not (values.get("servers") and values.get("token") and values.get("authority")):
-            raise ValueError(f"{path} is no access file; `dtask token create` makes one")
+            raise ValueError(f"{path} is not a valid access file; create one with `dtask token create`")
         return cls(values["servers"], values["token"], values["authority"])
 
     @property

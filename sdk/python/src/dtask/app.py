@@ -78,7 +78,7 @@ class _Decorator:
     def __call__(self, function: Callable[..., Any]) -> TaskFunction[..., Any, Any]:
         name = self._type or function.__name__
         if name in self._app.tasks:
-            raise ValueError(f"the app has a task {name!r} already: give this one another type")
+            raise ValueError(f"task type {name!r} is already registered; choose another with @app.task(type=...)")
         task: TaskFunction[..., Any, Any] = TaskFunction(self._app, name, function, Signature(function), self._options)
         self._app.tasks[name] = task
         return task

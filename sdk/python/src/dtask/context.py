@@ -33,7 +33,10 @@ class Upstream:
     def value(self) -> Any:
         """What it returned, as plain JSON values; None unless it succeeded."""
         if self.text is None and self.status == "succeeded":
-            raise Fail(f"the upstream's result was not handed on: client.output({self.execution}) reads it")
+            raise Fail(
+                "the upstream result was not passed to this attempt, for example because it is too large; "
+                f"read it with client.output({self.execution})"
+            )
         return None if self.text is None else values.from_result(self.text.encode())
 
 
@@ -123,7 +126,10 @@ class Context:
         """Keeps a value for the next attempt of this run. After a crash that may get one that is some 10 s older."""
         data = values.to_json(value)
         if len(data) > SAVED_BYTES_MAX:
-            raise Fail(f"SAVED_TOO_LARGE: more than {SAVED_BYTES_MAX} bytes; store them elsewhere and save the address")
+            raise Fail(
+                f"SAVED_TOO_LARGE: the saved data exceeds {SAVED_BYTES_MAX} bytes; "
+                "store it elsewhere and save a reference to it"
+            )
         self._saved = self.last_save = data
 
     def progress(self, percent: float, note: str = "") -> None:
@@ -142,7 +148,7 @@ class Context:
     def check(self) -> None:
         """Ends a handler that runs in a thread, if it is to end: to be called now and then in long work."""
         if self.cancelled:
-            raise Cancelled("the attempt is to end")
+            raise Cancelled("the attempt was asked to stop")
 
     def sleep(self, seconds: float) -> None:
         """time.sleep for handlers in threads; ends them at once when they are to end."""

@@ -35,7 +35,7 @@ class FieldError:
 class DTaskError(Exception):
     """A call that was refused or not answered. `reason` is one word of a closed list, `remedy` what to do."""
 
-    remedy = "Look into the log of the node."
+    remedy = "Check the scheduler node's log."
 
     def __init__(
         self,
@@ -59,19 +59,19 @@ class DTaskError(Exception):
 class Invalid(DTaskError):
     """The request itself is wrong: it will never be taken like this."""
 
-    remedy = "Correct the fields that `fields` names."
+    remedy = "Correct the fields listed in `fields`."
 
 
 class NotFound(DTaskError):
     """Nothing is known by that id."""
 
-    remedy = "Look at the id; `client.list()` shows those that there are."
+    remedy = "Check the id. `client.list()` lists the existing tasks."
 
 
 class Conflict(DTaskError):
     """The task stands in a way that does not allow this."""
 
-    remedy = "Look at the task with `client.get(id)`; another id is always free."
+    remedy = "Check the task's status with `client.get(id)`, or use a different id."
 
 
 class Busy(DTaskError):
@@ -83,31 +83,31 @@ class Busy(DTaskError):
 class Unreachable(DTaskError):
     """No node answered, or none leads; nothing was done."""
 
-    remedy = "Look at the addresses (DTASK_SERVER) and at `dtask cluster status`, then try again."
+    remedy = "Check the addresses in DTASK_SERVER and run `dtask cluster status`, then try again."
 
 
 class OutcomeUnknown(DTaskError):
     """The answer was lost on the way: it may have been done, or not."""
 
-    remedy = "Repeat the call with the same id, or look whether it is there."
+    remedy = "The request may have been applied. Repeat it with the same id, or check with `client.get(id)`."
 
 
 class Denied(DTaskError):
     """The cluster does not let this caller in, or not so far."""
 
-    remedy = "Name an access file that reaches so far: DTASK_ACCESS, or access=."
+    remedy = "Set DTASK_ACCESS, or pass access=, to an access file whose token permits this request."
 
 
 class TaskFailed(DTaskError):
     """The task that was waited for did not succeed."""
 
-    remedy = "`client.logs(id)` has the traceback; `client.retry(id)` runs it once more."
+    remedy = "Read the traceback with `client.logs(id)`. Run the task again with `client.retry(id)`."
 
 
 class TaskCancelled(TaskFailed):
     """The task that was waited for was cancelled, or skipped."""
 
-    remedy = "Submit it anew if it was not meant."
+    remedy = "Submit the task again if it should still run."
 
 
 _BY_REASON: dict[str, type[DTaskError]] = {

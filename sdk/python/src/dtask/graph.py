@@ -18,10 +18,10 @@ _LABELS = ("name", "owner", "tags")
 def step(name: str, call: Call[Any], *, after: str | Sequence[str] = (), **options: Unpack[StepOptions]) -> t.Step:
     """One step. What neither its function nor `options` say, it has from its task."""
     if call.steps:
-        raise TypeError(f"step {name!r} has steps of its own: list them beside the others")
+        raise TypeError(f"step {name!r} is a workflow, and workflows cannot be nested; add its steps to the outer one")
     given = {**{key: value for key, value in call.options.items() if key not in _LABELS}, **options}
     if whole := given.keys() - StepOptions.__optional_keys__:
-        raise TypeError(f"step {name!r}: {min(whole)!r} is no option of a step; give it to submit or schedule")
+        raise TypeError(f"step {name!r}: {min(whole)!r} is not a step option; pass it to submit() or schedule()")
     before = [after] if isinstance(after, str) else after
     return t.Step(name=name, type=call.type, payload=call.payload, after=before, **fields(given))
 

@@ -107,14 +107,14 @@ def _may_repeat(refused: DTaskError) -> bool:
 def explain(error: Any, server: str) -> DTaskError:
     """What a failed call means. A connection that broke may have carried the request, or not: it is sent again."""
     if isinstance(error, Silent):
-        return refusal("OUTCOME_UNKNOWN", f"{server} does not answer", retry_after=0.0)
+        return refusal("OUTCOME_UNKNOWN", f"{server} is not responding", retry_after=0.0)
     for name, value in error.trailing_metadata() or ():
         if name == "grpc-status-details-bin":
             if found := _details(value):
                 return found
     code, detail = error.code(), error.details() or ""
     if code is grpc.StatusCode.DEADLINE_EXCEEDED:
-        return refusal("OUTCOME_UNKNOWN", f"{server} did not answer in time")
+        return refusal("OUTCOME_UNKNOWN", f"the request to {server} timed out")
     if code in _LOST:
         return refusal("OUTCOME_UNKNOWN" if _was_sent(detail) else "UNAVAILABLE", f"{server}: {detail}", retry_after=0.0)
     if code is grpc.StatusCode.UNAUTHENTICATED:

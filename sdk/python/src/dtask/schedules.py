@@ -90,7 +90,7 @@ async def _get(rpc: Rpc, task_id: str) -> t.Task:
 
 
 def _cancelled(task_id: str) -> Conflict:
-    detail = f"schedule {task_id} was cancelled and will not fire; run `dtask task resume {task_id}` to revive it"
+    detail = f"schedule {task_id} was cancelled and will not fire; run `dtask task resume {task_id}` to restart it"
     return Conflict("TERMINAL", detail)
 
 

@@ -100,7 +100,7 @@ def _enum(prefix: str) -> Callable[[str], int]:
     def number(word: str) -> int:
         found = words.get(word.lower().replace("-", "_"))
         if found is None:
-            raise ValueError(f"{word!r} is no word for {prefix.lower()}; there are {', '.join(words)}")
+            raise ValueError(f"invalid value {word!r} for {prefix.lower()}; expected one of {', '.join(words)}")
         return int(found)
 
     return number
@@ -109,7 +109,7 @@ def _enum(prefix: str) -> Callable[[str], int]:
 def _map(option: str, example: str) -> Callable[[Any], dict[str, str]]:
     def pairs(given: Any) -> dict[str, str]:
         if not isinstance(given, Mapping):
-            raise TypeError(f"{option} is a dict, not a {type(given).__name__}: write {option}={example}")
+            raise TypeError(f"{option} must be a dict, not {type(given).__name__}; for example, {option}={example}")
         return dict(given)
 
     return pairs
@@ -179,7 +179,7 @@ class Call(Generic[R]):
 def fields(options: Mapping[str, Any]) -> dict[str, Any]:
     """Options as the protocol's fields."""
     if unknown := options.keys() - _FIELDS.keys():
-        raise TypeError(f"unknown option {min(unknown)!r}; there are {', '.join(_FIELDS)}")
+        raise TypeError(f"unknown option {min(unknown)!r}; expected one of {', '.join(_FIELDS)}")
     return {_FIELDS[name][0]: _FIELDS[name][1](value) for name, value in options.items()}
 
 

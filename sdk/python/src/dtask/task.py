@@ -38,7 +38,10 @@ class Signature:
         self._signature = inspect.signature(function)
         for parameter in self._signature.parameters.values():
             if parameter.kind in (parameter.VAR_POSITIONAL, parameter.POSITIONAL_ONLY):
-                raise TypeError(f"{function.__qualname__}: {parameter} has no name that a payload could carry")
+                raise TypeError(
+                    f"{function.__qualname__}: parameter {parameter} cannot be passed by name; "
+                    "task functions cannot have *args or positional-only parameters"
+                )
 
     @cached_property
     def _hints(self) -> dict[str, Any]:
@@ -91,9 +94,9 @@ class Signature:
             try:
                 found = self._read(values.from_json(context.body))
             except ValueError as error:
-                raise PayloadMismatch(f"the payload does not fit {self.function.__qualname__}: {error}") from None
+                raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: {error}") from None
         elif self._context is None and context.body and context.payload:
-            raise PayloadMismatch(f"the payload does not fit {self.function.__qualname__}: it takes no arguments")
+            raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: the function takes no arguments")
         if self._context is not None:
             found[self._context] = context
         return found
@@ -101,18 +104,18 @@ class Signature:
     def _read(self, payload: Any) -> dict[str, Any]:
         payload = {} if payload is None else payload
         if type(payload) is not dict:
-            raise ValueError("it is no JSON object")
+            raise ValueError("expected a JSON object")
         found = {}
         for name, value in payload.items():
             read = self._readers.get(name, self._more)
             if read is None:
-                raise ValueError(f"there is no argument {name!r}")
+                raise ValueError(f"unexpected argument {name!r}")
             try:
                 found[name] = read(value)
             except values.WrongValue as error:
                 raise ValueError(f"{name}: {error}") from None
         if missing := self._required - found.keys():
-            raise ValueError(f"{', '.join(sorted(missing))} missing")
+            raise ValueError(f"missing required arguments: {', '.join(sorted(missing))}")
         return found
 
     def call(self, context: Context) -> Ending:

@@ -20,7 +20,7 @@ def seconds(duration: Duration) -> float:
     if isinstance(duration, str):
         parts = _PART.findall(duration)
         if not parts or "".join(number + unit for number, unit in parts) != duration:
-            raise ValueError(f"{duration!r} is no duration: write 1h30m, 45s or 250ms")
+            raise ValueError(f"invalid duration {duration!r}; use a value such as 1h30m, 45s or 250ms")
         return float(sum(int(number) * _UNITS[unit] for number, unit in parts))
     return float(duration)
 
@@ -33,7 +33,7 @@ def milliseconds(duration: Duration) -> int:
 def microseconds(moment: datetime) -> int:
     """As the protocol has moments. One without an offset is refused: nobody knows which zone it means."""
     if moment.tzinfo is None:
-        raise ValueError(f"{moment} has no time zone: use datetime(..., tzinfo=ZoneInfo('Europe/Paris'))")
+        raise ValueError(f"{moment} has no time zone; use datetime(..., tzinfo=ZoneInfo('Europe/Paris'))")
     return (moment - _EPOCH) // timedelta(microseconds=1)
 
 

@@ -55,7 +55,7 @@ def _plain(value: Any) -> Any:
         return list(value)
     if isinstance(value, (bytes, bytearray)):
         return {"base64": base64.b64encode(value).decode()}
-    raise TypeError(f"{type(value).__name__} has no JSON form: pass plain values or dataclasses")
+    raise TypeError(f"{type(value).__name__} is not JSON serializable; use built-in types or dataclasses")
 
 
 _encode = json.JSONEncoder(default=_plain, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
@@ -103,7 +103,7 @@ def _make(annotation: Any) -> Reader:
         return _first_of([reader(argument) for argument in arguments], annotation)
     kind = origin or annotation
     if not isinstance(kind, type):
-        raise TypeError(f"no JSON value can become {annotation!r}")
+        raise TypeError(f"cannot decode JSON into {annotation!r}")
     if kind in _SCALARS:
         return _SCALARS[kind]
     if hasattr(kind, "__required_keys__"):
@@ -119,7 +119,7 @@ def _make(annotation: Any) -> Reader:
     for base, build in _COLLECTIONS.items():
         if issubclass(kind, base):
             return _items(reader(arguments[0] if arguments else Any), build)
-    raise TypeError(f"no JSON value can become {annotation!r}: use a dataclass, a TypedDict or a builtin type")
+    raise TypeError(f"cannot decode JSON into {annotation!r}; use a dataclass, a TypedDict or a built-in type")
 
 
 def _wrong(expected: str, value: Any) -> WrongValue:
@@ -202,7 +202,7 @@ def _items(item: Reader, build: Callable[[list[Any]], Any]) -> Reader:
 def _tuple(items: list[Reader]) -> Reader:
     def read(value: Any) -> Any:
         if type(value) is not list or len(value) != len(items):
-            raise _wrong(f"list of {len(items)}", value)
+            raise _wrong(f"a list of {len(items)} items", value)
         return tuple(item(one) for item, one in zip(items, value))
 
     return read
@@ -239,13 +239,13 @@ def _fields(build: Callable[..., Any], hints: dict[str, Any], required: frozense
         found = {}
         for name, one in value.items():
             if name not in readers:
-                raise WrongValue(f"{name}: expected no such field")
+                raise WrongValue(f"{name}: unknown field")
             try:
                 found[name] = readers[name](one)
             except WrongValue as error:
                 raise _within(name, error) from None
         if missing := required - found.keys():
-            raise WrongValue(f"{min(missing)}: expected a value, found none")
+            raise WrongValue(f"{min(missing)}: required field is missing")
         return build(**found)
 
     return read

@@ -62,7 +62,7 @@ class Words:
     def block(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine to its end, where that can be done without an event loop."""
         coroutine.close()
-        raise TypeError("this task was submitted by an AsyncClient: await it")
+        raise TypeError("result() cannot block on a task submitted with AsyncClient; await it instead")
 
     async def submit(
         self,
@@ -112,7 +112,7 @@ class Words:
         Raises Conflict (TERMINAL) if the schedule was cancelled, or has ended and cannot take new fire times.
         """
         if (cron is None) == (every is None):
-            raise ValueError("a schedule has either cron= or every=; what runs once is submitted")
+            raise ValueError("a schedule requires exactly one of cron= and every=; use submit() for a one-off task")
         spec = task.spec(id, cron=cron, every=every, **options)
         return Task.of(await schedules.declare(self._call, spec))
 
@@ -123,7 +123,7 @@ class Words:
         if ended.status == "succeeded" and run is not None:
             if ended.message.broadcast:
                 raise TypeError(
-                    f"{task.id} has succeeded, but a broadcast has a result for each worker: "
+                    f"task {task.id} succeeded, but it is a broadcast and has one result per worker; "
                     "use client.wait(id), then client.steps(id) and client.output(step.execution)"
                 )
             request = w.ListExecutionsRequest(
@@ -145,7 +145,7 @@ class Words:
             if answer.done:
                 return Task.of(answer.task)
             if time.monotonic() >= until:
-                raise TimeoutError(f"{id} has not ended: it is {Task.of(answer.task).status}")
+                raise TimeoutError(f"timed out waiting for task {id}; its status is {Task.of(answer.task).status}")
 
     async def get(self, id: str) -> Task:
         """One task. NotFound when there is none of that id."""

@@ -40,7 +40,7 @@ class Scheduler:
         self._clock = clock and clock.isoformat()
         found = binary or os.environ.get("DTASK_BIN") or shutil.which("dtask")
         if not found:
-            raise FileNotFoundError("there is no dtask program: put it on the PATH, or name it in DTASK_BIN")
+            raise FileNotFoundError("cannot find the `dtask` binary; add it to PATH or set DTASK_BIN")
         self._binary = os.path.abspath(found)
         self._folder = tempfile.mkdtemp(prefix="dtask-test-")
         self._process: subprocess.Popen[bytes] | None = None
@@ -77,7 +77,7 @@ class Scheduler:
             until = time.monotonic() + START_SECONDS
             while name not in self._workers():
                 if not thread.is_alive() or time.monotonic() > until:
-                    raise RuntimeError("the worker did not connect: its log says why")
+                    raise RuntimeError("the test worker did not connect to the scheduler; check the worker's log")
                 time.sleep(0.02)
             yield
         finally:
@@ -94,7 +94,7 @@ class Scheduler:
         """Moves the calendar by a duration or to a moment. What falls due on the way has run when this returns."""
         process = self._process
         if not (self._clock and process and process.stdin):
-            raise RuntimeError("only a running Scheduler(clock=...) skips time")
+            raise RuntimeError("skip() requires a running scheduler that was created with Scheduler(clock=...)")
         with open(self.log, "rb") as log:
             log.seek(0, os.SEEK_END)
             word = to.isoformat() if isinstance(to, datetime) else f"{milliseconds(to)}ms"
@@ -103,7 +103,7 @@ class Scheduler:
             said = b""
             while not (answer := re.search(rb"^clock (.*)\n", said := said + log.read(), re.M)):
                 if process.poll() is not None:
-                    raise RuntimeError(f"the scheduler has ended:\n{self.log.read_text()}")
+                    raise RuntimeError(f"the scheduler exited:\n{self.log.read_text()}")
                 time.sleep(0.005)
         if answer[1].startswith(b"error"):
             raise ValueError(answer[0].decode().strip())

@@ -23,8 +23,8 @@ _STRENGTH = {
 }
 _WHY = {
     w.ATTEMPT_OUTCOME_CANCELLED: "stopped on request",
-    w.ATTEMPT_OUTCOME_TIMED_OUT: "the run timeout passed",
-    w.ATTEMPT_OUTCOME_LOST: "the lease ended before the handler did",
+    w.ATTEMPT_OUTCOME_TIMED_OUT: "the task's timeout or deadline passed",
+    w.ATTEMPT_OUTCOME_LOST: "the lease expired before the handler finished",
     w.ATTEMPT_OUTCOME_INTERRUPTED: "the worker shut down",
 }
 _STOPS = {
@@ -150,13 +150,13 @@ class Attempts:
         self._seen.add(token)
         early = self._early.pop(token, None) if self._early else None
         if early is not None:
-            return self._decline(token, early, "stopped before it came", seq, now_us)
+            return self._decline(token, early, "stopped before the worker received the assignment", seq, now_us)
         if refusal is not None:
             return self._decline(token, *refusal, seq, now_us)
         if len(self.running) >= self.slots:
             return self._decline(token, w.ATTEMPT_OUTCOME_INTERRUPTED, "no free slot", seq, now_us)
         if now >= lease_from + self.fence.ask:
-            return self._decline(token, w.ATTEMPT_OUTCOME_INTERRUPTED, "its lease was over when it came", seq, now_us)
+            return self._decline(token, w.ATTEMPT_OUTCOME_INTERRUPTED, "the lease had already expired", seq, now_us)
         timeout = assignment.run_timeout_ms
         attempt = Attempt(assignment, lease_from, seq, now + timeout / 1000 if timeout else NEVER)
         self.running[token] = attempt

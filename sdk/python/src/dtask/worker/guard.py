@@ -45,7 +45,7 @@ class Guard:
                 self.stop()
                 self.start()
         else:
-            raise RuntimeError("no watchdog can be kept, and without one no handler may run")
+            raise RuntimeError("cannot restart the watchdog process; the worker cannot run handlers without it")
         self.told = until
 
     def hand_over(self, reports: Iterable[bytes]) -> None:

@@ -35,7 +35,7 @@ class Handlers:
         assignment = attempt.assignment
         signature = self._tasks.get(assignment.kind)
         if signature is None:
-            ending = Ending(False, error=f"this worker has no task of type {assignment.kind!r}")
+            ending = Ending(False, error=f"this worker has no handler for task type {assignment.kind!r}")
             self._loop.call_soon(self._ended, attempt, ending)
             return
         context = attempt.context = Context(
@@ -86,7 +86,7 @@ class Handlers:
     def die(self, attempt: Attempt) -> None:
         """Upholds rule 3: the next attempt of this run may start elsewhere any moment."""
         # Not by `logging`: the handler may hold its lock.
-        os.write(2, f"dtask: {describe(attempt)} cannot be stopped, so the worker process exits\n".encode())
+        os.write(2, f"dtask: {describe(attempt)} cannot be stopped, so the worker process is exiting\n".encode())
         os._exit(EXIT_STUCK)
 
     async def _await(self, context: Context, killable: Killable[Ending]) -> Ending:

@@ -34,7 +34,7 @@ STUCK_AFTER = lease.STOP_GRACE + 2.0
 
 
 _LEAVING = (w.ATTEMPT_OUTCOME_INTERRUPTED, "the worker is shutting down")
-_DEAD = (w.ATTEMPT_OUTCOME_LOST, "the worker's process died, and every handler with it")
+_DEAD = (w.ATTEMPT_OUTCOME_LOST, "the worker process died, along with all of its handlers")
 _FAILURES = {
     w.ATTEMPT_OUTCOME_FAILED: "failed",
     w.ATTEMPT_OUTCOME_TIMED_OUT: "timed out",
@@ -93,7 +93,8 @@ class Host:
         if attempt.kills == 2 and not attempt.fenced:
             log.warning(
                 "%s did not stop when asked: it is blocked in a call or catches dtask.Cancelled. "
-                "The worker exits if it still runs when its lease ends; give blocking calls a timeout",
+                "The worker will exit if the handler is still running when its lease expires; "
+                "set a timeout on blocking calls",
                 describe(attempt),
             )
         self._handlers.kill(attempt)
@@ -155,7 +156,7 @@ class Host:
                 wait = self._route.redirected(error.leader)
             except Parted as error:
                 level = logging.WARNING if self._session is session else logging.DEBUG
-                log.log(level, "no session with %s: %s", server, error)
+                log.log(level, "not connected to %s: %s", server, error)
                 wait = self._route.failed(server)
             finally:
                 self._session = None
@@ -178,7 +179,7 @@ class Host:
         self._guard.tell(attempts.guarded_until())
         self._session = session
         self._route.joined()
-        log.info("working for %s", session.server)
+        log.info("connected to the leader at %s", session.server)
         session.wake()
         tasks = [asyncio.create_task(session.speak(self._frames)), asyncio.create_task(session.listen(self._hear))]
         try:
@@ -221,7 +222,7 @@ class Host:
         elif kind == "acknowledged":
             attempts.acknowledged([(span.first, span.last) for span in frame.acknowledged.ranges])
         elif kind == "renewed" and frame.renewed.dismissed:
-            log.info("somebody lets this worker go: it finishes what it runs")
+            log.info("drain requested by the cluster; finishing running attempts before exiting")
             self.drain(NEVER)
         elif kind == "renewed":
             sent = session.renewed(frame.renewed.seq)
@@ -240,7 +241,7 @@ class Host:
         elif kind == "unfollow":
             self._unfollow(frame.unfollow.token)
         elif kind != "taken":
-            raise Parted(f"it says {kind}, which this worker does not know")
+            raise Parted(f"the node sent an unknown message type: {kind}")
 
     def _unfollow(self, token: int) -> None:
         attempt = self._followed.pop(token, None)
@@ -309,7 +310,10 @@ class Host:
             await asyncio.sleep(TICK)
             now = lease.now()
             if now - before > BLOCKED:
-                log.warning("the event loop stood still for %.1f s: what blocks belongs in a plain function", now - before)
+                log.warning(
+                    "the event loop was blocked for %.1f s; move blocking code to a regular (non-async) task function",
+                    now - before,
+                )
             self._attempts.expire(now)
             if now >= self._interrupt_at:
                 self._interrupt_at = NEVER

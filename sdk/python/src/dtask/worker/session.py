@@ -32,7 +32,7 @@ class NotLeader(Parted):
     """The node does not lead; `leader` does, as far as it knows."""
 
     def __init__(self, leader: str) -> None:
-        super().__init__(f"it does not lead{f', {leader} does' if leader else ''}")
+        super().__init__(f"the node is not the leader{f'; the leader is {leader}' if leader else ''}")
         self.leader = leader
 
 
@@ -74,14 +74,14 @@ class Session:
         except (asyncio.TimeoutError, asyncio.InvalidStateError) as error:
             raise Parted(_why(error)) from None
         if frame is grpc.aio.EOF:
-            raise Parted("it ended the stream")
+            raise Parted("the node closed the stream")
         kind = frame.WhichOneof("frame")
         if kind == "not_leader":
             raise NotLeader(frame.not_leader.leader)
         if kind == "refused":
             raise Refused(frame.refused.reason)
         if kind != "welcome":
-            raise Parted(f"it says {kind} before the welcome")
+            raise Parted(f"the node sent {kind} before its welcome message")
         self.id = frame.welcome.session
         self._every = min(max(frame.welcome.heartbeat_ms / 1000, 0.1), HEARTBEAT_MAX)
         self._beat_at = self.answered + self._every
@@ -94,7 +94,7 @@ class Session:
                 hear(frame)
         except (grpc.RpcError, asyncio.InvalidStateError) as error:
             raise Parted(_why(error)) from None
-        raise Parted("it ended the stream")
+        raise Parted("the node closed the stream")
 
     async def speak(self, frames: Callable[[bool], Iterable[w.WorkerToLeader]]) -> None:
         """Sends what there is, each time that somebody wakes it, and when a heartbeat is due."""
@@ -130,7 +130,7 @@ class Session:
         """Notices time: a heartbeat that is due, a leader that has gone silent."""
         now = lease.now()
         if self.unanswered and now - self.unanswered[0][1] > SILENCE_MAX:
-            raise Parted("it does not answer")
+            raise Parted("the node stopped responding to heartbeats")
         if now >= self._beat_at:
             self.wake()
 
@@ -142,7 +142,7 @@ class Session:
 
 def _why(error: BaseException) -> str:
     if isinstance(error, asyncio.TimeoutError):
-        return "it does not answer"
+        return "the node did not respond in time"
     if isinstance(error, grpc.aio.AioRpcError):
         return f"{error.code().name}: {error.details()}"
     return str(error) or type(error).__name__

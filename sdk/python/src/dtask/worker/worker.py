@@ -73,7 +73,7 @@ class Worker:
         if self._host is None or self._host.draining:
             # Somebody is in a hurry: the watchdog sees to what handlers have started.
             os._exit(128 + number)
-        log.info("shutting down; a second signal does not wait")
+        log.info("shutting down: waiting for running attempts; send the signal again to exit immediately")
         self._host.exit_if_stuck = True
         self.drain()
 
@@ -84,17 +84,21 @@ class Worker:
         """
         tasks = self._app.signatures()
         if not tasks:
-            raise ValueError("the app has no tasks")
+            raise ValueError("the app has no tasks; register at least one function with @app.task()")
         self._host = host = Host(self._config, sorted(tasks), tasks)
         try:
             with captured():
                 await host.run()
         except Refused as error:
-            raise Denied("FORBIDDEN", f"the cluster refuses this worker: {error}") from None
+            raise Denied("FORBIDDEN", f"the cluster rejected this worker: {error}") from None
         finally:
             self._host = None
         if host.unacknowledged:
-            raise DTaskError("NO_LEADER", f"{host.unacknowledged} results were not taken before the worker ended")
+            raise DTaskError(
+                "NO_LEADER",
+                f"the worker stopped before a leader acknowledged {host.unacknowledged} results; "
+                "those tasks may run again",
+            )
 
     def drain(self, within: Duration | None = None) -> None:
         """Takes nothing new, finishes what runs, and lets `serve` return."""
