@@ -90,6 +90,6 @@ function blank(field) {
 function kind({ type, resolvedType, name }) {
   if (resolvedType instanceof protobuf.Enum) return resolvedType.name;
   if (resolvedType) return `() => ${resolvedType.name}`;
-  if (!NUMBERS.has(type) && !SCALARS[type]) throw new Error(`${name}: no code for ${type}`);
+  if (!NUMBERS.has(type) && !SCALARS[type]) throw new Error(`${name}: unsupported field type ${type}`);
   return `"${type}"`;
 }

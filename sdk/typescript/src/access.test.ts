@@ -34,6 +34,6 @@ test('the environment says what the options do not', () => {
 });
 
 test('what is no address, and what is no access file, is told', () => {
-  assert.throws(() => clusterOf({ servers: 'http://a:1' }), /write HOST:PORT/);
-  assert.throws(() => clusterOf({ access: import.meta.filename }), /is no access file/);
+  assert.throws(() => clusterOf({ servers: 'http://a:1' }), /expected HOST:PORT/);
+  assert.throws(() => clusterOf({ access: import.meta.filename }), /is not a valid access file/);
 });

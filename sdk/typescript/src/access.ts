@@ -32,9 +32,11 @@ export function clusterOf({ servers, access }: Connect): Cluster {
     typeof asked === 'string' ? asked.split(',') : (asked ?? opened?.servers ?? ['127.0.0.1:7100']);
   const trimmed = list.map((server) => server.trim()).filter(Boolean);
   for (const server of trimmed) {
-    if (!/^[^/]+:\d+$/.test(server)) throw new TypeError(`server ${server}: write HOST:PORT`);
+    if (!/^[^/]+:\d+$/.test(server))
+      throw new TypeError(`invalid server address ${server}; expected HOST:PORT`);
   }
-  if (trimmed.length === 0) throw new TypeError('no server is named');
+  if (trimmed.length === 0)
+    throw new TypeError('no server address given; set DTASK_SERVER or the `servers` option');
   return { servers: trimmed, access: opened };
 }
 
@@ -43,7 +45,7 @@ function readAccess(path: string): Access {
   const fields = readToml(text);
   const { servers, token, authority } = fields;
   if (!Array.isArray(servers) || typeof token !== 'string' || typeof authority !== 'string') {
-    throw new TypeError(`${path} is no access file: \`dtask token create\` makes one`);
+    throw new TypeError(`${path} is not a valid access file; create one with \`dtask token create\``);
   }
   return { servers, token, authority };
 }

@@ -163,7 +163,7 @@ export class Calls {
 
   #unreachable(error: Error): DTaskError {
     const servers = this.cluster.servers.join(', ');
-    const advice = `is a scheduler running at ${servers}? \`dtask dev\` starts one, DTASK_SERVER names others`;
+    const advice = `check that a scheduler is running at ${servers}; start one with \`dtask dev\`, or set DTASK_SERVER`;
     const detail = 'details' in error ? `connection lost: ${error.details}` : error.message;
     return new DTaskError('UNREACHABLE', detail, [], undefined, advice);
   }
@@ -176,5 +176,5 @@ function isPassing({ reason, retryAfter }: DTaskError): boolean {
 }
 
 function unknown(): DTaskError {
-  return new DTaskError('OUTCOME_UNKNOWN', 'no node answered in time');
+  return new DTaskError('OUTCOME_UNKNOWN', 'no scheduler node responded in time');
 }

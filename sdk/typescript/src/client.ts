@@ -142,7 +142,7 @@ export class Client {
     if (isBroadcast) {
       const advice = 'use client.wait(id), then client.steps(id) and client.output(step.execution)';
       throw new TypeError(
-        `task ${id} has succeeded, but a broadcast has a result for each worker: ${advice}`,
+        `task ${id} succeeded, but it is a broadcast and has one result per worker; ${advice}`,
       );
     }
     const ask = { taskId: id, run, orderBy: 'id desc', pageSize: 1, view: 'full' as const };
@@ -151,7 +151,7 @@ export class Client {
       if (executions[0]) return valueOf(executions[0].output) as Output;
       await sleep(HISTORY_PAUSE);
     }
-    const detail = `task ${id} has succeeded, and its result is in the history, which cannot be asked`;
+    const detail = `task ${id} succeeded, but its result cannot be read from the history database; try again later`;
     throw new DTaskError('HISTORY_UNAVAILABLE', detail);
   }
 
@@ -174,8 +174,8 @@ export class Client {
         if (run === undefined || task.lastRun.run === run) return [runInfo(task.lastRun), task.broadcast];
         for await (const it of this.runs(id, { signal })) if (it.run === run) return [it, task.broadcast];
       }
-      if (done) throw new TaskFailed(id, run ?? 0, 'cancelled', 'it never ran');
-      if (performance.now() >= until) throw new WaitTimeout(`task ${id} has not ended`);
+      if (done) throw new TaskFailed(id, run ?? 0, 'cancelled', 'the task never ran');
+      if (performance.now() >= until) throw new WaitTimeout(`timed out waiting for task ${id} to finish`);
     }
   }
 

@@ -110,7 +110,7 @@ export class Connection {
       if (state === states.TRANSIENT_FAILURE) throw new Unreachable(`cannot connect to ${address}`);
       await new Promise<void>((resolve, reject) => {
         channel.watchConnectivityState(state, until, (late) => {
-          if (late) reject(new Unreachable(`${address} does not answer`));
+          if (late) reject(new Unreachable(`${address} is not responding`));
           else resolve();
         });
       });

@@ -38,18 +38,19 @@ export type Reason =
 
 /** What to do; wrong fields have a hint of their own. */
 const ADVICE: Partial<Record<Reason, string>> = {
-  PAYLOAD_TOO_LARGE: 'store the data elsewhere and send its address',
-  BATCH_TOO_LARGE: 'send it in parts',
-  ID_CONFLICT: 'the id names another task: change that one, delete it, or take another id',
-  DELETED: 'submit it anew, under another request id',
-  TERMINAL: 'retry() runs it again',
-  RUNNING: 'wait for its end, or cancel it',
-  BEGUN: 'cancel it and submit another',
+  PAYLOAD_TOO_LARGE: 'store the data elsewhere and send a reference to it',
+  BATCH_TOO_LARGE: 'split the batch into smaller ones',
+  ID_CONFLICT: 'a different task has this id; update or delete that task, or use another id',
+  DELETED: 'submit the task again with a new request id',
+  TERMINAL: 'call retry() to run the task again',
+  RUNNING: 'wait for the task to finish, or cancel it',
+  BEGUN: 'cancel the task and submit a new one',
   QUEUE_FULL: 'try again later',
-  OUTCOME_UNKNOWN: 'it may have been done: repeat with the same id, or look whether it ran',
-  UNAUTHENTICATED: 'name an access file: DTASK_ACCESS, or the option `access`',
-  FORBIDDEN: 'take a token with a role that reaches further',
-  INTERNAL: "report it, with the node's log",
+  OUTCOME_UNKNOWN:
+    'the request may have been applied; repeat it with the same id, or check the task with get()',
+  UNAUTHENTICATED: 'set DTASK_ACCESS or the `access` option to a valid access file',
+  FORBIDDEN: 'use an access token whose role and scope permit this request',
+  INTERNAL: "report this error and include the node's log",
 };
 
 /** A wrong field, and the remedy. */
@@ -113,9 +114,10 @@ export class Again extends Error {
   readonly after: number;
 
   constructor(after: Duration) {
-    super(`again after ${after}`);
+    super(`requested to run again after ${after}`);
     this.after = Math.max(0, millis(after));
-    if (!Number.isSafeInteger(this.after)) throw new TypeError(`duration ${after}: write 1h30m, 250ms or 7d`);
+    if (!Number.isSafeInteger(this.after))
+      throw new TypeError(`invalid duration ${after}; use a value such as 1h30m, 250ms or 7d`);
   }
 }
 
@@ -140,10 +142,10 @@ export function refusalOf(error: ServiceError): DTaskError | undefined {
   }
   // A node with a key says so by HTTP/2's word alone to those who do not encrypt.
   if (error.code === codes.PERMISSION_DENIED || error.code === codes.UNAUTHENTICATED) {
-    return new DTaskError('UNAUTHENTICATED', 'this cluster lets in whoever shows a token');
+    return new DTaskError('UNAUTHENTICATED', 'this cluster requires an access token');
   }
   if (error.code === codes.UNIMPLEMENTED || error.code === codes.INVALID_ARGUMENT) {
-    const advice = 'is this a DTask scheduler of the same version?';
+    const advice = 'check that the server is a DTask scheduler of a compatible version';
     return new DTaskError('INTERNAL', error.details, [], undefined, advice);
   }
   return undefined;

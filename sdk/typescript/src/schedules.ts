@@ -56,7 +56,7 @@ function hasSameFireTimes(task: Task, spec: Declared): boolean {
 function cancelled(id: string): DTaskError {
   return terminal(
     `schedule ${id} was cancelled and will not fire`,
-    `run \`dtask task resume ${id}\` to revive it`,
+    `run \`dtask task resume ${id}\` to restart it`,
   );
 }
 

@@ -155,7 +155,8 @@ const SHAPES = {
 function check(policies: Policies, when?: When): void {
   for (const [option, shape] of Object.entries(SHAPES)) {
     const given = policies[option as keyof typeof SHAPES] ?? {};
-    if (typeof given !== 'object' || Array.isArray(given)) throw new TypeError(`${option}: write ${shape}`);
+    if (typeof given !== 'object' || Array.isArray(given))
+      throw new TypeError(`${option} must be an object such as ${shape}`);
   }
   refuseUnknown(policies, POLICIES);
   refuseUnknown(policies.backoff ?? {}, BACKOFF);
@@ -164,7 +165,8 @@ function check(policies: Policies, when?: When): void {
 
 function refuseUnknown(given: object, known: object): void {
   const unknown = Object.keys(given).find((option) => !Object.hasOwn(known, option));
-  if (unknown) throw new TypeError(`unknown option ${unknown}; there are ${Object.keys(known).join(', ')}`);
+  if (unknown)
+    throw new TypeError(`unknown option ${unknown}; expected one of ${Object.keys(known).join(', ')}`);
 }
 
 /** The wire's word for a task of this type. */

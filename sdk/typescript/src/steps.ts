@@ -35,7 +35,7 @@ export class Steps<Name extends string = never> {
     const policies: Policies = { ...own.policies, ...options };
     const whole = OF_THE_WHOLE.find((option) => policies[option] !== undefined);
     if (whole)
-      throw new TypeError(`step ${name}: ${whole} is no option of a step; give it to submit or schedule`);
+      throw new TypeError(`step ${name}: ${whole} is not a step option; pass it to submit() or schedule()`);
     return new Steps([...this.steps, { ...specOf(own.type, input, policies), name, after }]);
   }
 

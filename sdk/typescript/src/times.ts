@@ -13,7 +13,10 @@ const MOMENT = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/i;
 export function millis(duration: Duration): number {
   if (typeof duration === 'number') return Math.round(duration);
   const [whole, ...numbers] = DURATION.exec(duration) ?? [];
-  if (!whole) throw new TypeError(`duration ${JSON.stringify(duration)}: write 1h30m, 250ms or 7d`);
+  if (!whole)
+    throw new TypeError(
+      `invalid duration ${JSON.stringify(duration)}; use a value such as 1h30m, 250ms or 7d`,
+    );
   return Object.values(UNITS).reduce((sum, unit, at) => sum + unit * Number(numbers[at] ?? 0), 0);
 }
 
@@ -21,7 +24,8 @@ export function millis(duration: Duration): number {
 export function micros(moment: Moment): number {
   const isText = typeof moment === 'string';
   const at = isText && !MOMENT.test(moment) ? NaN : new Date(moment).getTime();
-  if (Number.isNaN(at)) throw new TypeError(`time ${String(moment)}: write 2026-03-01T09:00:00+01:00`);
+  if (Number.isNaN(at))
+    throw new TypeError(`invalid time ${String(moment)}; use a value such as 2026-03-01T09:00:00+01:00`);
   return at * 1_000;
 }
 

@@ -48,7 +48,10 @@ test('access files open a closed cluster, as far as their roles reach', { timeou
     });
     await assert.rejects(new Client({ access: w7 }).submit(double, 1), { reason: 'FORBIDDEN' });
     const other = new Worker({ access: w7, tasks: [task('other', () => {})], notify: () => {} });
-    await assert.rejects(other.run(), /refuses this worker: its token does not name the type other/);
+    await assert.rejects(
+      other.run(),
+      /rejected this worker: the worker's access token does not allow task type other/,
+    );
 
     await worker.stop();
     await working;

@@ -20,7 +20,7 @@ for (let left = count; left > 0; left -= BATCH) {
   const refused = accepted.find((it) => it instanceof Error);
   if (refused) throw refused;
 }
-console.log(`${count} tasks wait; one worker process with ${slots} slots begins`);
+console.log(`${count} tasks are queued; starting one worker process with ${slots} slots`);
 
 const worker = new Worker({ ...scheduler, tasks: [nothing], slots });
 const [begun, before] = [performance.now(), process.cpuUsage()];
@@ -32,7 +32,7 @@ await running;
 const seconds = (performance.now() - begun) / 1_000;
 const { user, system } = process.cpuUsage(before);
 console.log(
-  `${Math.round(count / seconds)} tasks a second, ${((user + system) / count).toFixed(1)} us of CPU each`,
+  `${Math.round(count / seconds)} tasks per second, ${((user + system) / count).toFixed(1)} us of CPU per task`,
 );
 client.close();
 await scheduler.stop();

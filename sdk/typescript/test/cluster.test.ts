@@ -62,7 +62,7 @@ test('the same id and input is accepted once, another input is refused', async (
   await assert.rejects(submit(2), (error) => {
     assert.ok(error instanceof DTaskError);
     assert.equal(error.reason, 'ID_CONFLICT');
-    assert.match(error.advice, /take another id/);
+    assert.match(error.advice, /use another id/);
     return true;
   });
 });
@@ -91,9 +91,12 @@ test('a wrong field is named, with the remedy', async () => {
     return true;
   });
   await assert.rejects(client.get('nobody-submitted-this'), { reason: 'NOT_FOUND' });
-  await assert.rejects(client.submit(double, { value: 1 }, { priority: 1.5 }), /1.5 is no whole number/);
+  await assert.rejects(client.submit(double, { value: 1 }, { priority: 1.5 }), /1.5 is not an integer/);
   const overlap = 'sometimes' as 'skip';
-  await assert.rejects(client.submit(double, { value: 1 }, { overlap }), /sometimes is none of allow, skip/);
+  await assert.rejects(
+    client.submit(double, { value: 1 }, { overlap }),
+    /invalid value sometimes; expected one of allow, skip/,
+  );
 });
 
 test('a schedule is made, changed by the same call, paused, resumed, triggered and deleted', async () => {

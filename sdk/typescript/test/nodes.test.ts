@@ -77,7 +77,7 @@ test('a node that freezes in the midst costs less than a second, and nothing is 
 test('where nobody listens, that is said within seconds, with what to do', async () => {
   const asked = client('127.0.0.1:1');
   await assert.rejects(asked.submit('nothing', null), (error: Error) => {
-    assert.match(error.message, /cannot connect to 127.0.0.1:1 \(is a scheduler running/);
+    assert.match(error.message, /cannot connect to 127.0.0.1:1 \(check that a scheduler is running/);
     return true;
   });
 });

@@ -74,7 +74,7 @@ test('options that no compiler has seen are understood, or refused by name', asy
   assert.equal((await submit({ id, delivery: 'at_most_once' })).created, false);
   await assert.rejects(submit({ after_task: [id] }), /unknown option after_task; .*afterTask/);
   await assert.rejects(submit({ backoff: { delay: 5 } }), /unknown option delay/);
-  await assert.rejects(submit({ require: 'a=b' }), /require: write \{/);
+  await assert.rejects(submit({ require: 'a=b' }), /require must be an object such as \{/);
   const when = { every: '1h', max_runs: 1 };
   await assert.rejects(client.schedule('hourly', when, 'other', undefined), /unknown option max_runs/);
 });

@@ -65,7 +65,7 @@ test('a function that ignores its signal is told of', async () => {
   const deaf = task('deaf', () => sleep(20_000, undefined, { ref: false }));
   await assert.rejects(
     attempt(deaf, undefined, { timeout: 10 }),
-    /deaf does not end when its signal is aborted/,
+    /deaf did not stop after its signal was aborted/,
   );
 });
 

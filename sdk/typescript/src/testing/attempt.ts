@@ -87,7 +87,7 @@ export async function attempt<Input, Output>(
     const stop = async (halt: Halt) => {
       tried.stop(halt, Infinity);
       await sleep(STOP_GRACE, undefined, { signal: done.signal }).catch(() => {});
-      reject(new Error(`${task.type} does not end when its signal is aborted (${halt})`));
+      reject(new Error(`${task.type} did not stop after its signal was aborted (${halt})`));
     };
     signal?.addEventListener('abort', () => void stop('cancelled'), { signal: done.signal });
     if (signal?.aborted) void stop('cancelled');
@@ -131,7 +131,7 @@ export async function run<Input, Output>(
     options.saved = tried.saved;
     if (tried.againAfter !== undefined) {
       if (++agains > AGAINS_MAX)
-        throw new Error(`${task.type} throws Again for ever: test it with attempt()`);
+        throw new Error(`${task.type} keeps throwing Again; test a single attempt with attempt() instead`);
     } else if (tried.isFinal || number - agains > retries) {
       throw new TaskFailed(taskId, 1, tried.outcome === 'cancelled' ? 'cancelled' : 'failed', tried.error);
     }

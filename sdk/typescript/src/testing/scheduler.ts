@@ -63,8 +63,9 @@ export async function startScheduler({
     const found: { http: string; grpc: string }[] = [];
     const timer = setTimeout(kill, BEGIN_MAX);
     const failed = ended.then(
-      ([code]) => Promise.reject(new Error(`${program} dev ended with ${code}`)),
-      (error) => Promise.reject(new Error(`${error.message}; DTASK_BIN says where dtask is`)),
+      ([code]) => Promise.reject(new Error(`${program} dev exited with status ${code}`)),
+      (error) =>
+        Promise.reject(new Error(`${error.message}; add the \`dtask\` binary to PATH or set DTASK_BIN`)),
     );
     const skipping: ((answer: string) => void)[] = [];
     const listens = new Promise<void>((resolve) => {
@@ -84,7 +85,7 @@ export async function startScheduler({
     }
     clearTimeout(timer);
     const skip = async (to: Duration | Date) => {
-      if (!clock) throw new TypeError('only a scheduler with the option `clock` skips time');
+      if (!clock) throw new TypeError('skip() requires a scheduler that was started with the `clock` option');
       child.stdin.write(to instanceof Date ? `${to.toISOString()}\n` : `${millis(to)}ms\n`);
       const answer = await Promise.race([new Promise<string>((resolve) => skipping.push(resolve)), failed]);
       if (answer.startsWith('error')) throw new RangeError(`clock ${answer}`);

@@ -163,7 +163,9 @@ function scalar(writer: Writer, kind: Kind, value: any): void {
     default: {
       const number = (kind as readonly string[]).indexOf(String(value).replaceAll('-', '_'));
       if (number < 0)
-        throw new RangeError(`${value} is none of ${(kind as readonly string[]).slice(1).join(', ')}`);
+        throw new RangeError(
+          `invalid value ${value}; expected one of ${(kind as readonly string[]).slice(1).join(', ')}`,
+        );
       return writer.varint(number);
     }
   }

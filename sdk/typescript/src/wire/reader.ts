@@ -23,7 +23,7 @@ export class Reader {
       if (byte < 0x80) return value;
       factor *= 128;
     }
-    throw new RangeError('a number without an end');
+    throw new RangeError('invalid protobuf message: unterminated varint');
   }
 
   fixed64(): number {
@@ -51,7 +51,7 @@ export class Reader {
   end(): number {
     const length = this.varint();
     const last = this.at + length;
-    if (last > this.#buffer.length) throw new RangeError('the message ends too early');
+    if (last > this.#buffer.length) throw new RangeError('invalid protobuf message: unexpected end of data');
     return last;
   }
 
@@ -61,7 +61,7 @@ export class Reader {
     else if (wireType === 1) this.#take(8);
     else if (wireType === 2) this.at = this.end();
     else if (wireType === 5) this.#take(4);
-    else throw new RangeError(`no wire type ${wireType} is known`);
+    else throw new RangeError(`invalid protobuf message: unknown wire type ${wireType}`);
   }
 
   #byte(): number {
@@ -72,7 +72,8 @@ export class Reader {
   #take(bytes: number): number {
     const at = this.at;
     this.at += bytes;
-    if (this.at > this.#buffer.length) throw new RangeError('the message ends too early');
+    if (this.at > this.#buffer.length)
+      throw new RangeError('invalid protobuf message: unexpected end of data');
     return at;
   }
 
@@ -87,6 +88,7 @@ export class Reader {
 }
 
 function safe(value: number): number {
-  if (value > Number.MAX_SAFE_INTEGER) throw new RangeError(`${value} is above 2^53`);
+  if (value > Number.MAX_SAFE_INTEGER)
+    throw new RangeError(`${value} exceeds the largest safe integer (2^53 - 1)`);
   return value;
 }

@@ -13,7 +13,7 @@ export class Writer {
   /** A whole number from -2^53 to 2^53. */
   varint(value: number): void {
     this.#reserve(10);
-    if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is no whole number below 2^53`);
+    if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is not an integer below 2^53`);
     if (value < 0) return this.#negative(value);
     while (value > 0x7fff_ffff) {
       this.#buffer[this.#at++] = (value % 128) | 0x80;

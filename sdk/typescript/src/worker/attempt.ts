@@ -104,7 +104,7 @@ export class Attempt {
     let text = this.halt ? [SAID[this.halt], error].filter(Boolean).join('; ') : (error ?? '');
     if (output.length > RESULT_MAX && outcome === 'succeeded') {
       outcome = 'failed';
-      text = `RESULT_TOO_LARGE: the result exceeds ${RESULT_MAX} bytes; store it elsewhere and return its address`;
+      text = `RESULT_TOO_LARGE: the result exceeds ${RESULT_MAX} bytes; store it elsewhere and return a reference to it`;
       [output, isFinal] = [Buffer.alloc(0), true];
     }
     return {
@@ -205,7 +205,9 @@ function upstream({ status, execution, output }: Handed): Upstream {
     get value() {
       if (output !== undefined) return valueOf(Buffer.from(output));
       if (status !== 'succeeded') return undefined;
-      throw new Fail(`the upstream's result was not handed on: client.output(${execution}) reads it`);
+      throw new Fail(
+        `the upstream result was not passed to this attempt, for example because it is too large; read it with client.output(${execution})`,
+      );
     },
   };
 }

@@ -84,12 +84,12 @@ export class Attempts {
     const early = this.#early.get(token);
     if (early) {
       this.#early.delete(token);
-      return { outcome: early, why: 'stopped before it came' };
+      return { outcome: early, why: 'stopped before the worker received the assignment' };
     }
     if (refusal) return refusal;
     if (this.running.size >= this.slots) return { outcome: 'interrupted', why: 'no free slot' };
     if (now < leaseFrom + this.fence.ask) return undefined;
-    return { outcome: 'interrupted', why: 'its lease was over when it came' };
+    return { outcome: 'interrupted', why: 'the lease had already expired' };
   }
 
   /** The function of an attempt has ended. Returns its report. */

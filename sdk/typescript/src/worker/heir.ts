@@ -56,7 +56,7 @@ export async function speak(
     // Their functions may have run, so they are never reported as interrupted or not started.
     const reports = assignments
       .filter(({ token }) => !leftTokens.has(token))
-      .map(({ token }) => ({ token, outcome: 'lost' as const, error: "the worker's process ended" }));
+      .map(({ token }) => ({ token, outcome: 'lost' as const, error: 'the worker process exited' }));
     for (const { token } of reports) unacknowledged.add(token);
     if (reports.length > 0) link.send({ reports: { reports } });
   }

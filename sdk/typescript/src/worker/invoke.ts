@@ -25,7 +25,7 @@ export async function invoke(task: Runnable, payload: Uint8Array, context: Conte
     input = fromBytes(payload);
   } catch (error) {
     // Another worker for this type may be able to read it.
-    return { output: NOTHING, error: `the payload is no JSON: ${String(error)}`, isFinal: false };
+    return { output: NOTHING, error: `the payload is not valid JSON: ${String(error)}`, isFinal: false };
   }
   let output: unknown;
   try {
@@ -39,7 +39,7 @@ export async function invoke(task: Runnable, payload: Uint8Array, context: Conte
   try {
     return { output: toBytes(output), isFinal: false };
   } catch (error) {
-    return { output: NOTHING, error: `the result cannot be JSON: ${String(error)}`, isFinal: true };
+    return { output: NOTHING, error: `cannot serialize the result as JSON: ${String(error)}`, isFinal: true };
   }
 }
 

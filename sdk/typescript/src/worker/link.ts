@@ -93,7 +93,7 @@ export class Link {
       if (parting.leader && ++hops <= HOPS_MAX) continue;
       hops = 0;
       if (failures === timings.QUICK_TRIES) {
-        this.notify(`no leader is found (${this.trouble}); trying on`);
+        this.notify(`cannot reach the leader (${this.trouble}); retrying`);
         this.#isTold = false;
       }
       await sleep(pause(failures++), undefined, { signal: this.#closing.signal }).catch(() => {});
@@ -117,10 +117,10 @@ export class Link {
         stream.on('error', (error: ServiceError) =>
           resolve({ why: refusalOf(error)?.message ?? error.details }),
         );
-        stream.on('end', () => resolve({ why: 'the connection ended' }));
+        stream.on('end', () => resolve({ why: 'the connection was closed' }));
         const sent = now();
         stream.write({ hello: this.speaker.hello() });
-        timer = setTimeout(() => resolve({ why: 'no answer' }), timings.WELCOME_WAIT);
+        timer = setTimeout(() => resolve({ why: 'the node did not respond in time' }), timings.WELCOME_WAIT);
         stream.on('data', (frame: LeaderToWorker) => {
           if (frame.welcome && !this.isJoined) {
             clearTimeout(timer);
@@ -129,7 +129,7 @@ export class Link {
             const every = Math.min(Math.max(frame.welcome.heartbeatMs, 100), 3_000);
             timer = setInterval(() => this.#beat(), every);
             this.speaker.welcomed(frame.welcome, sent);
-            if (!this.#isTold) this.notify(`working for ${server}`);
+            if (!this.#isTold) this.notify(`connected to the leader at ${server}`);
             this.#isTold = true;
           } else {
             this.#hear(frame);
@@ -149,11 +149,11 @@ export class Link {
   #hear(frame: LeaderToWorker): void {
     const { notLeader, refused, renewed } = frame;
     if (notLeader) {
-      this.#part?.({ why: 'it does not lead', isFollower: true, leader: notLeader.leader });
+      this.#part?.({ why: 'the node is not the leader', isFollower: true, leader: notLeader.leader });
     } else if (refused) {
       this.#part?.({ why: refused.reason, refused: refused.reason });
     } else if (!this.isJoined || frame.welcome || Object.keys(frame).length === 0) {
-      this.#part?.({ why: 'it said something that this version does not know' });
+      this.#part?.({ why: 'the node sent an unknown message type' });
     } else if (renewed && !renewed.dismissed) {
       const place = this.#unanswered.findIndex(({ seq }) => seq === renewed.seq);
       if (place < 0) return;
@@ -173,7 +173,7 @@ export class Link {
     setImmediate(() => {
       const [oldest] = this.#unanswered;
       if (session !== this.#session || !oldest || now() - oldest.sent < timings.SILENCE_MAX) return;
-      this.#part?.({ why: 'heartbeats are unanswered' });
+      this.#part?.({ why: 'the node stopped responding to heartbeats' });
     });
   }
 

@@ -19,7 +19,7 @@ export class Notes {
     const data = toBytes(value);
     if (data.length > SAVED_MAX) {
       throw new Fail(
-        `SAVED_TOO_LARGE: more than ${SAVED_MAX} bytes; store them elsewhere and save the address`,
+        `SAVED_TOO_LARGE: the saved data exceeds ${SAVED_MAX} bytes; store it elsewhere and save a reference to it`,
       );
     }
     this.#isSaveSent &&= data.equals(this.saved!);

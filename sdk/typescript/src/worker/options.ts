@@ -46,10 +46,10 @@ export function settingsOf(options: WorkerOptions): Settings {
     notify: notify ?? ((line) => console.error(`dtask: ${line}`)),
   };
   if (!Number.isInteger(settings.slots) || settings.slots < 1 || settings.slots > 10_000) {
-    throw new RangeError(`slots ${settings.slots}: a worker has 1 to 10,000`);
+    throw new RangeError(`slots must be an integer from 1 to 10,000, got ${settings.slots}`);
   }
   if (settings.leaseMs < 15_000 || settings.leaseMs > 3_600_000) {
-    throw new RangeError(`lease ${settings.leaseMs} ms: it lasts 15 s to an hour`);
+    throw new RangeError(`lease must be between 15s and 1h, got ${settings.leaseMs}ms`);
   }
   return settings;
 }

@@ -39,7 +39,9 @@ export class Watchdog {
       env: {},
       stdio: ['pipe', 'pipe', 'ignore'],
     });
-    const died = once(child, 'exit').then(() => Promise.reject(new Error('the watchdog does not start')));
+    const died = once(child, 'exit').then(() =>
+      Promise.reject(new Error('the watchdog process failed to start')),
+    );
     await Promise.race([once(child.stdout!, 'data'), died]);
     died.catch(() => this.#replace());
     child.stdin!.on('error', () => {}); // Its end is heard by `exit`.

@@ -62,7 +62,8 @@ export class Worker {
     const cluster = clusterOf(options);
     this.#settings = settingsOf(options);
     this.#tasks = new Map(options.tasks.map((task) => [task.type, task]));
-    if (this.#tasks.size < options.tasks.length) throw new TypeError('two tasks have the same type');
+    if (this.#tasks.size < options.tasks.length)
+      throw new TypeError('two entries in `tasks` have the same type; give each a unique type');
     const { name, slots, leaseMs } = this.#settings;
     this.#attempts = new Attempts(slots, fenceOf(leaseMs));
     this.#watchdog = new Watchdog({ name, instance: this.#instance, leaseMs, cluster });
@@ -95,7 +96,9 @@ export class Worker {
     const signalled = (signal: NodeJS.Signals) => {
       // The second one is from somebody who does not want to wait.
       if (++signals > 1) process.exit(signal === 'SIGINT' ? 130 : 143);
-      this.#settings.notify(`${signal}: finishing what runs`);
+      this.#settings.notify(
+        `received ${signal}: waiting for running attempts; send the signal again to exit immediately`,
+      );
       this.#beginDrain(now() + this.#settings.drainTimeout);
     };
     process.on('SIGTERM', signalled).on('SIGINT', signalled);
@@ -105,11 +108,13 @@ export class Worker {
       if (refused !== undefined) {
         this.#attempts.stopAll('interrupted', now() + STOP_GRACE);
         while (this.#attempts.running.size > 0) await sleep(50);
-        throw new Error(`the cluster refuses this worker: ${refused}`);
+        throw new Error(`the cluster rejected this worker: ${refused}`);
       }
       const { results } = this.#attempts;
       if (results > 0)
-        throw new Error(`${results} results were not taken by the cluster: ${this.#link.trouble}`);
+        throw new Error(
+          `the worker stopped before a leader acknowledged ${results} results (${this.#link.trouble}); those tasks may run again`,
+        );
       this.#watchdog.settle();
     } finally {
       clearTimeout(this.#timer);
@@ -144,7 +149,8 @@ export class Worker {
     const { open, renewed, stop, acknowledged, follow, unfollow } = frame;
     if (open) this.#open(open.assignments);
     if (renewed?.dismissed) {
-      if (!this.#drain) this.#settings.notify('dismissed: finishing what runs');
+      if (!this.#drain)
+        this.#settings.notify('drain requested by the cluster; finishing running attempts before exiting');
       this.#beginDrain(Infinity);
     } else if (renewed && sent !== undefined) {
       this.#attempts.extend(renewed.extends, renewed.seq, sent, now());
@@ -310,8 +316,8 @@ export class Worker {
       ({ assignment, halt }) => `${assignment.kind} of task ${assignment.taskId} (${halt})`,
     );
     this.#settings.notify(
-      `did not end when its signal was aborted: ${names.join(', ')}. The process ends, since nothing else ` +
-        'stops a function; hand context.signal to whatever it waits for',
+      `handlers did not stop after their signal was aborted: ${names.join(', ')}. The worker process is ` +
+        'exiting because there is no other way to stop them; pass context.signal to every call that they await',
     );
     await this.#watchdog.bequeath(this.#attempts.exitReports());
     process.exit(STUCK);
