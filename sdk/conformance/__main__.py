@@ -17,11 +17,11 @@ CHECK_SECONDS_MAX = 90
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="conformance", description=__doc__)
-    parser.add_argument("--list", action="store_true", help="print the checks and end")
-    parser.add_argument("--only", default="", metavar="WORD", help="the checks whose name or rule has this word")
-    parser.add_argument("--jobs", type=int, default=64, help="how many checks run at once")
-    parser.add_argument("--watchdog", action="store_true", help="require reports for a worker that has exited")
-    parser.add_argument("command", nargs="*", metavar="COMMAND", help="starts one worker")
+    parser.add_argument("--list", action="store_true", help="List the checks and exit")
+    parser.add_argument("--only", default="", metavar="WORD", help="Run only checks whose name or rule matches WORD")
+    parser.add_argument("--jobs", type=int, default=64, help="Number of checks to run in parallel [default: 64]")
+    parser.add_argument("--watchdog", action="store_true", help="Require a watchdog to report after the worker exits")
+    parser.add_argument("command", nargs="*", metavar="COMMAND", help="Command that starts one worker process")
     return parser.parse_args()
 
 
@@ -38,7 +38,7 @@ async def run(check: Check, command: list[str], jobs: asyncio.Semaphore, watchdo
             except Skipped as why:
                 result, said = "skipped", f": {why}"
             except Failed as why:
-                result, said = "FAILED", f": {why}\n    it says: {check.says}\n{case.worker.last_words()}"
+                result, said = "FAILED", f": {why}\n    requirement: {check.says}\n{case.worker.last_words()}"
             except Exception as why:
                 result, said = "FAILED", f": {type(why).__name__}: {why}\n{case.worker.last_words()}"
             finally:

@@ -53,7 +53,7 @@ class Case:
             while not coming.done():
                 if self.worker.ended:
                     coming.cancel()
-                    raise Failed("the worker's process ended before it came")
+                    raise Failed("the worker process exited before it connected")
                 await asyncio.wait({coming}, timeout=0.1)
             return coming.result()
 
@@ -62,7 +62,7 @@ class Case:
         leader = await self.leader()
         session = await self.start(leader)
         if missing := sorted(set(kinds) - set(session.hello.kinds)):
-            raise Skipped(f"it does not offer {', '.join(missing)}")
+            raise Skipped(f"the worker has no handler for {', '.join(missing)}")
         await session.welcome()
         return leader, session
 
@@ -105,4 +105,4 @@ def must(holds: Any, said: str) -> None:
 
 def must_end(report: Any, *outcomes: str) -> None:
     found = OUTCOMES.get(report.outcome, "no outcome")
-    must(found in outcomes, f"the report says {found} ({report.error!r}), not {' or '.join(outcomes)}")
+    must(found in outcomes, f"the reported outcome is {found} ({report.error!r}); expected {' or '.join(outcomes)}")

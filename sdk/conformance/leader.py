@@ -76,7 +76,7 @@ class Leader:
                 if not arrived.ended.is_set() or within < 1:
                     return arrived
         except TimeoutError:
-            raise Failed(f"no worker came to {self.address} within {within} s") from None
+            raise Failed(f"no worker connected to {self.address} within {within} s") from None
 
     async def welcomed(self, within: float = 15) -> "Session":
         """The next session, welcomed with all that its Hello names."""
@@ -127,7 +127,7 @@ class Session:
             self.frames.append((time.monotonic(), frame))
             if self.hello is None:
                 if kind != "hello":
-                    return arrived(Failed(f"the first frame is {kind}, not the Hello"))
+                    return arrived(Failed(f"the first frame is {kind}; expected Hello"))
                 self.hello = frame.hello
                 arrived(self)
             elif kind == "heartbeat" and self.answers and self._welcome_sent:
@@ -143,7 +143,7 @@ class Session:
     async def say(self, **frame: Any) -> None:
         async with self._writing:
             if self.ended.is_set():
-                raise Failed("the stream has ended")
+                raise Failed("the stream is closed")
             await self._stream.write(p.LeaderToWorker(**frame))
 
     async def welcome(self, without: set[int] | None = None) -> None:
@@ -192,8 +192,8 @@ class Session:
             self._heard.clear()
             left = deadline - time.monotonic()
             if left <= 0 or self.ended.is_set():
-                ended = ", and the stream has ended" if self.ended.is_set() else ""
-                raise Failed(f"{what}: not within {within} s{ended}")
+                ended = "; the stream is closed" if self.ended.is_set() else ""
+                raise Failed(f"did not receive {what} within {within} s{ended}")
             try:
                 await asyncio.wait_for(self._heard.wait(), left)
             except TimeoutError:

@@ -17,7 +17,7 @@ def _load() -> dict[str, Any]:
         well_known = Path(grpc_tools.__file__).parent / "_proto"
         line = ["protoc", f"-I{PROTO}", f"-I{well_known}", "--include_imports", f"--descriptor_set_out={file.name}"]
         if protoc.main([*line, "dtask/v1/worker.proto"]) != 0:
-            raise SystemExit(f"the .proto files in {PROTO} cannot be read")
+            raise SystemExit(f"cannot compile the .proto files in {PROTO}")
         files = descriptor_pb2.FileDescriptorSet.FromString(Path(file.name).read_bytes())
     pool = descriptor_pool.DescriptorPool()
     names: dict[str, Any] = {}

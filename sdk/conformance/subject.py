@@ -45,7 +45,7 @@ class Subject:
         try:
             return await asyncio.wait_for(self.process.wait(), within)
         except TimeoutError:
-            raise Failed(f"the worker's process did not end within {within} s") from None
+            raise Failed(f"the worker process did not exit within {within} s") from None
 
     @property
     def ended(self) -> bool:
@@ -96,8 +96,8 @@ class Trace:
 
     async def must_live(self, when: str) -> None:
         if not await self.lives():
-            raise Failed(f"{when}: the handler is dead, and should live")
+            raise Failed(f"{when}: the handler has stopped but should still be running")
 
     async def must_be_dead(self, when: str) -> None:
         if await self.lives(0.7):
-            raise Failed(f"{when}: the handler still lives")
+            raise Failed(f"{when}: the handler is still running but should have stopped")

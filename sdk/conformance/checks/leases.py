@@ -33,7 +33,7 @@ async def fall_silent(it: Case, session: Session) -> None:
 
 @check("3")
 async def handlers_live_through_a_lost_connection(it: Case) -> None:
-    """A connection that breaks and six seconds without any leader end no handler."""
+    """Handlers keep running through a broken connection and 6 s without a leader."""
     leader, session = await it.begin("sleep")
     trace = it.trace()
     token = await session.open("sleep", trace.payload(10))
@@ -41,28 +41,28 @@ async def handlers_live_through_a_lost_connection(it: Case) -> None:
     port = int(leader.address.rpartition(":")[2])
     await leader.stop()
     await asyncio.sleep(6)
-    await trace.must_live("six seconds without a leader")
+    await trace.must_live("after 6 s without a leader")
     session = await (await it.leader(port)).welcomed()
-    must(token in session.hello.tokens, "the Hello does not name what runs")
+    must(token in session.hello.tokens, "the Hello does not list the running attempt's token")
     must_end(await session.report(token, within=12), "succeeded")
-    must("c" not in trace.text, "the handler was asked to end")
+    must("c" not in trace.text, "the handler was asked to stop")
 
 
 @check("3")
 async def handler_is_asked_to_end_before_its_lease_does(it: Case) -> None:
-    """Without an answer a handler goes on while it can, and has ended before its lease."""
+    """When heartbeats go unanswered, a handler keeps running at first and is asked to stop before its lease expires."""
     session, trace, _ = await begin(it, "sleep")
     await fall_silent(it, session)
     await until(session, LIVES - 1)
     await trace.must_live(f"{LIVES - 1} s after the last answered heartbeat")
     await until(session, DEAD + SLACK)
     await trace.must_be_dead(f"{DEAD} s after the last answered heartbeat")
-    must("c" in trace.text, "the handler was not asked to end first")
+    must("c" in trace.text, "the handler was killed without first being asked to stop")
 
 
 @check("3")
 async def stubborn_handler_dies_with_its_lease(it: Case) -> None:
-    """A handler that ignores every request is killed before its lease ends."""
+    """A handler that ignores stop requests is killed before its lease expires."""
     session, trace, _ = await begin(it, "stubborn")
     await fall_silent(it, session)
     await until(session, LIVES - 1)
@@ -73,7 +73,7 @@ async def stubborn_handler_dies_with_its_lease(it: Case) -> None:
 
 @check("3")
 async def frozen_worker_has_no_living_handlers(it: Case) -> None:
-    """The handlers of a worker that is stopped by SIGSTOP are dead in time, and stay so when it goes on."""
+    """If SIGSTOP freezes the worker, its handlers stop before their leases expire and do not resume after SIGCONT."""
     session, trace, _ = await begin(it, "stubborn")
     it.worker.signal(signal.SIGSTOP)
     await until(session, DEAD + SLACK)
@@ -84,7 +84,7 @@ async def frozen_worker_has_no_living_handlers(it: Case) -> None:
 
 @check("3")
 async def blocked_worker_has_no_living_handlers(it: Case) -> None:
-    """A handler that blocks the worker's own thread, so that no heartbeat is sent, is dead in time."""
+    """A handler that blocks the worker's heartbeat thread is killed before its lease expires."""
     _, session = await it.begin("block")
     trace = it.trace()
     await session.open("block", trace.payload(40))
@@ -95,7 +95,7 @@ async def blocked_worker_has_no_living_handlers(it: Case) -> None:
 
 @check("6")
 async def heir_of_a_dead_worker_reports_lost(it: Case) -> None:
-    """After a kill -9, whoever speaks for the instance drains, holds nothing, and reports LOST."""
+    """After kill -9, the watchdog connects as the same instance, draining and without tokens, and reports LOST."""
     leader, session = await it.begin("stubborn")
     trace = it.trace()
     token = await session.open("stubborn", trace.payload(40))
@@ -104,11 +104,11 @@ async def heir_of_a_dead_worker_reports_lost(it: Case) -> None:
     try:
         heir = await leader.session(within=8)
     except Failed as error:
-        raise Skipped("nobody speaks for a dead worker: its lease is waited for") from error
+        raise Skipped("no watchdog connected, so the cluster would wait for the lease to expire") from error
     hello = heir.hello
-    must(hello.instance == session.hello.instance, "the heir names another instance")
-    must(hello.draining and not hello.tokens, "the heir does not drain, or holds something")
-    await trace.must_be_dead("when the heir speaks")
+    must(hello.instance == session.hello.instance, "the watchdog's Hello has a different instance")
+    must(hello.draining and not hello.tokens, "the watchdog's Hello lists tokens or does not set draining")
+    await trace.must_be_dead("when the watchdog connected")
     await heir.welcome()
     await heir.open("stubborn", trace.payload(40), token)
     must_end(await heir.report(token), "lost")

@@ -13,7 +13,7 @@ async def must_drain(session: Session) -> None:
 
 @check("leaving")
 async def sigterm_lets_handlers_finish(it: Case) -> None:
-    """At SIGTERM nothing new is started, what runs may finish, and the process ends with 0."""
+    """After SIGTERM, the worker starts no new attempts, lets running ones finish and exits with status 0."""
     _, session = await it.begin("sleep", "echo")
     trace = it.trace()
     token = await session.open("sleep", trace.payload(2))
@@ -22,12 +22,12 @@ async def sigterm_lets_handlers_finish(it: Case) -> None:
     await must_drain(session)
     must_end(await session.report(await session.open("echo", "too late"), within=2), "interrupted")
     must_end(await session.report(token), "succeeded")
-    must(await it.worker.exit_code(5) == 0, "it did not end with 0")
+    must(await it.worker.exit_code(5) == 0, "the worker did not exit with status 0")
 
 
 @check("leaving")
 async def sigterm_hands_back_what_does_not_finish(it: Case) -> None:
-    """After DTASK_DRAIN_TIMEOUT what still runs is stopped and reported as INTERRUPTED."""
+    """Attempts that are still running after DTASK_DRAIN_TIMEOUT are stopped and reported as INTERRUPTED."""
     _, session = await it.begin("sleep")
     trace = it.trace()
     token = await session.open("sleep", trace.payload(40))
@@ -35,21 +35,21 @@ async def sigterm_hands_back_what_does_not_finish(it: Case) -> None:
     it.worker.signal(signal.SIGTERM)
     must_end(await session.report(token, within=7), "interrupted")
     await trace.must_be_dead("after its report")
-    must(await it.worker.exit_code(5) == 0, "it did not end with 0")
+    must(await it.worker.exit_code(5) == 0, "the worker did not exit with status 0")
 
 
 @check("leaving")
 async def idle_worker_ends_at_sigterm(it: Case) -> None:
-    """A worker that runs nothing says Draining and ends at once."""
+    """After SIGTERM, an idle worker sends Draining and exits immediately."""
     _, session = await it.begin()
     it.worker.signal(signal.SIGTERM)
     await must_drain(session)
-    must(await it.worker.exit_code(5) == 0, "it did not end with 0")
+    must(await it.worker.exit_code(5) == 0, "the worker did not exit with status 0")
 
 
 @check("leaving")
 async def last_result_is_waited_for(it: Case) -> None:
-    """A worker that drains stays until its last result is acknowledged."""
+    """A draining worker does not exit until its last result is acknowledged."""
     leader, session = await it.begin("sleep")
     session.acknowledges = False
     trace = it.trace()
@@ -59,14 +59,14 @@ async def last_result_is_waited_for(it: Case) -> None:
     await session.report(token)
     session.end()
     session = await leader.welcomed()
-    must(session.hello.draining, "the new Hello does not say that it drains")
+    must(session.hello.draining, "the new Hello does not set draining")
     must_end(await session.report(token), "succeeded")
-    must(await it.worker.exit_code(5) == 0, "it did not end with 0")
+    must(await it.worker.exit_code(5) == 0, "the worker did not exit with status 0")
 
 
 @check("leaving")
 async def dismissed_worker_finishes_and_ends(it: Case) -> None:
-    """When it is dismissed it takes nothing new, finishes however long that takes, and ends with 0."""
+    """A dismissed worker starts no new attempts, finishes running ones without a time limit and exits with status 0."""
     _, session = await it.begin("sleep", "echo")
     trace = it.trace()
     token = await session.open("sleep", trace.payload(5))
@@ -75,4 +75,4 @@ async def dismissed_worker_finishes_and_ends(it: Case) -> None:
     await must_drain(session)
     must_end(await session.report(await session.open("echo", "too late"), within=2), "interrupted")
     must_end(await session.report(token, within=8), "succeeded")
-    must(await it.worker.exit_code(5) == 0, "it did not end with 0")
+    must(await it.worker.exit_code(5) == 0, "the worker did not exit with status 0")

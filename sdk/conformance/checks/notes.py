@@ -10,7 +10,7 @@ TELL = {"progress": 40, "note": "größer", "again_ms": 30_000}
 
 @check("notes")
 async def handler_is_given_and_hands_on(it: Case) -> None:
-    """Step, upstreams and saved data reach a handler; its last save and its wish to run again are in the report."""
+    """A handler receives its step, upstreams and saved data, and the report has its last save and again_after_ms."""
     _, session = await it.begin("given", "tell")
     assignment = session.assignment("given")
     assignment.step, assignment.saved = "load", b'{"page":7}'
@@ -27,24 +27,24 @@ async def handler_is_given_and_hands_on(it: Case) -> None:
 
     at_once = {**TELL, "saves": [], "seconds": 0, "again_ms": 0}
     report = await session.report(await session.open("tell", at_once), within=15)
-    must(report.HasField("again_after_ms"), "a wait of zero is left out")
-    must(not report.HasField("saved"), "it saved nothing, and makes the run forget what it has")
+    must(report.HasField("again_after_ms"), "the report omits again_after_ms when the delay is 0")
+    must(not report.HasField("saved"), "the handler saved nothing, but the report sets saved, erasing earlier data")
 
 
 @check("notes")
 async def saves_keep_their_pace(it: Case) -> None:
-    """Of many saves one leaves in 10 s, and it is the newest."""
+    """The worker sends at most one save per attempt every 10 s, and sends the newest one."""
     _, session = await it.begin("tell")
     await session.open("tell", {**TELL, "saves": list(range(400)), "seconds": 0.1})
     await session.until("two saves", lambda: len(session.heard("save")) >= 2, within=30)
     # The handler is the clock: a busy machine delays frames, and never makes it count faster.
     first, second = (int(save.data) for save in session.heard("save")[:2])
-    must(second - first >= 40, f"save {second} followed save {first}, where the handler makes ten a second")
+    must(second - first >= 40, f"save {second} was sent too soon after save {first} (the handler saves 10 per second)")
 
 
 @check("notes")
 async def new_leader_hears_progress_and_save(it: Case) -> None:
-    """Progress that does not change is told once; after a Welcome it is told again, and so is the newest save."""
+    """The worker sends unchanged progress and the newest save once per session, and again after each Welcome."""
     leader, session = await it.begin("tell")
     token = await session.open("tell", {**TELL, "saves": [7], "seconds": 60})
     for again in (False, True):
@@ -55,6 +55,6 @@ async def new_leader_hears_progress_and_save(it: Case) -> None:
         await session.next_heartbeat()
         await session.next_heartbeat()
         told = [(one.token, one.percent, one.note) for frame in session.heard("progress") for one in frame.attempts]
-        must(told == [(token, 40, TELL["note"])], f"the progress told is {told}")
+        must(told == [(token, 40, TELL["note"])], f"the reported progress is {told}")
         saves = [(save.token, save.data) for save in session.heard("save")]
         must(saves == [(token, b"7")], f"the saves are {saves}")

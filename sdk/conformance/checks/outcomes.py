@@ -102,7 +102,7 @@ async def stubborn_handler_of_a_draining_worker_is_reported_as_started(it: Case)
 
 @check("1")
 async def hanging_handler_of_a_draining_worker_is_reported_as_started(it: Case) -> None:
-    """A handler that hangs in one call does not hold up a drain, and is never reported as not started."""
+    """A handler that hangs in one call does not block a drain, and is never reported as not started."""
     await drain_with(it, "hang")
 
 
@@ -168,7 +168,7 @@ async def worker_that_exits_over_a_hanging_handler_leaves_true_reports(it: Case)
     must_end(reports[token], "timed_out")
     must_end(reports[other], "interrupted")
     must_admit_start(reports[other])
-    must("hang-task" in it.worker.log.read_text(), "the worker's log does not name the task that did not stop")
+    must("hang-task" in it.worker.log.read_text(), "the worker's log does not mention the task that did not stop")
 
 
 @check("frames")

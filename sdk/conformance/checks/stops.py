@@ -21,7 +21,7 @@ async def stop(it: Case, kind: str, reason: int) -> tuple[object, float, str]:
     report = None
     while report is None and not it.worker.ended:
         report = (session.reports.get(token) or [None])[0]
-        must(time.monotonic() < asked + GRACE + SLACK, f"neither a report nor an end within {GRACE + SLACK} s")
+        must(time.monotonic() < asked + GRACE + SLACK, f"no report and no worker exit within {GRACE + SLACK} s")
         await asyncio.sleep(0.02)
     took = time.monotonic() - asked
     await trace.must_be_dead("after its report")
@@ -30,10 +30,10 @@ async def stop(it: Case, kind: str, reason: int) -> tuple[object, float, str]:
 
 @check("5")
 async def stop_cancelled_asks_and_reports_cancelled(it: Case) -> None:
-    """A cancelled handler is asked to end, ends at once, and is reported as CANCELLED."""
+    """A cancelled handler is asked to stop, stops immediately and is reported as CANCELLED."""
     report, took, text = await stop(it, "sleep", p.STOP_REASON_CANCELLED)
     must_end(report, "cancelled")
-    must("c" in text and took < 2, f"the handler was not asked, or took {took:.1f} s")
+    must("c" in text and took < 2, f"the handler was not asked to stop, or stopped too slowly ({took:.1f} s)")
 
 
 @check("5")
@@ -41,30 +41,30 @@ async def stop_timed_out_reports_timed_out(it: Case) -> None:
     """A handler that is stopped for its timeout is reported as TIMED_OUT."""
     report, took, _ = await stop(it, "sleep", p.STOP_REASON_TIMED_OUT)
     must_end(report, "timed_out")
-    must(took < 2, f"it took {took:.1f} s")
+    must(took < 2, f"stopping the handler took {took:.1f} s; expected less than 2 s")
 
 
 @check("5")
 async def stop_kills_a_stubborn_handler_after_its_grace(it: Case) -> None:
-    """A handler that ignores the request is dead after 5 s."""
+    """A handler that ignores a stop request is killed after a grace period of 5 s."""
     report, took, _ = await stop(it, "stubborn", p.STOP_REASON_CANCELLED)
     if report is not None:
         must_end(report, "cancelled")
-    must(took > GRACE - 1, f"it had a grace of {took:.1f} s, not of {GRACE}")
+    must(took > GRACE - 1, f"the grace period was {took:.1f} s; expected {GRACE} s")
 
 
 @check("5")
 async def stop_terminated_kills_without_a_grace(it: Case) -> None:
-    """A terminated handler is killed at once, also a stubborn one, and reported as CANCELLED."""
+    """A terminated handler is killed without a grace period and reported as CANCELLED."""
     report, took, _ = await stop(it, "stubborn", p.STOP_REASON_TERMINATED)
     if report is not None:
         must_end(report, "cancelled")
-    must(took < 2, f"it took {took:.1f} s")
+    must(took < 2, f"stopping the handler took {took:.1f} s; expected less than 2 s")
 
 
 @check("5")
 async def stop_before_the_open_is_remembered(it: Case) -> None:
-    """A Stop that overtakes its Open is kept: the attempt is reported and not started."""
+    """If a Stop arrives before its Open, the worker reports the attempt without starting it."""
     _, session = await it.begin("sleep")
     trace = it.trace()
     assignment = session.assignment("sleep", trace.payload(5))
@@ -76,7 +76,7 @@ async def stop_before_the_open_is_remembered(it: Case) -> None:
 
 @check("5")
 async def run_timeout_is_kept_by_the_worker(it: Case) -> None:
-    """The run timeout counts on the worker, which needs no Stop for it."""
+    """The worker enforces an attempt's timeout itself, without waiting for a Stop."""
     _, session = await it.begin("sleep")
     trace = it.trace()
     token = await session.open("sleep", trace.payload(40), timeout_ms=1_500)
@@ -86,7 +86,7 @@ async def run_timeout_is_kept_by_the_worker(it: Case) -> None:
 
 @check("5")
 async def stop_of_an_unknown_token_harms_nobody(it: Case) -> None:
-    """Stops of attempts that have ended, or never come, change nothing for others."""
+    """A Stop for a finished or unknown attempt does not affect other attempts."""
     _, session = await it.begin("echo", "sleep")
     trace = it.trace()
     running = await session.open("sleep", trace.payload(2))
@@ -95,5 +95,5 @@ async def stop_of_an_unknown_token_harms_nobody(it: Case) -> None:
     for token in (done, 9_999_999):
         await session.stop(token, p.STOP_REASON_CANCELLED)
     must_end(await session.report(running), "succeeded")
-    must(len(session.reports[done]) == 1, "the ended attempt is reported again")
+    must(len(session.reports[done]) == 1, "the finished attempt was reported again")
     await asyncio.sleep(0)
