@@ -105,8 +105,7 @@ impl Client {
     /// Repeats a finished run of a task with that run's payload. `None` selects the latest run.
     ///
     /// # Errors
-    /// `NOT_FOUND` if the task does not exist. The cluster also rejects a run that has not
-    /// finished.
+    /// `NOT_FOUND` if the task does not exist, or `RUNNING` if the run has not finished.
     pub async fn retry(&self, id: &str, run: Option<u32>) -> Result<(), Error> {
         self.repeat_run(id, run, Vec::new()).await
     }
@@ -241,7 +240,8 @@ impl Client {
         });
         list.await?.executions.pop().ok_or_else(|| {
             let said = format!(
-                "task {id} succeeded, but its result is not in the history database; try again later"
+                "task {id} succeeded, but its result is not in the history database; \
+                 try again later"
             );
             Error::new("HISTORY_UNAVAILABLE", said)
         })
