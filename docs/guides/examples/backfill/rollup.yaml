@@ -1,5 +1,5 @@
 id: rollup
 cron_expr: 0 3 * * *
 type: exec
-# The day comes from the fire time, never from the clock: then a run does the same whenever it runs.
+# Take the date from the fire time, not the clock, so that a late or backfilled run gets the right day.
 payload: {argv: [sh, -c, 'echo summed > "day-${DTASK_TASK_SCHEDULED_FOR%T*}.txt"']}

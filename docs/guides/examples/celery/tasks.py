@@ -6,7 +6,7 @@ app = dtask.App()  # Celery("tasks", broker=…, backend=…)
 @app.task(retries=5, retry_delay="100ms")  # bind=True, autoretry_for=(Exception,), retry_backoff=True
 def charge(cents: int, context: dtask.Context) -> int:
     if context.attempt == 1:  # self.request.retries == 0
-        raise ConnectionError("the bank does not answer")
+        raise ConnectionError("the bank is not responding")
     return cents
 
 

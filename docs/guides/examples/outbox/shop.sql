@@ -1,7 +1,7 @@
 CREATE TABLE orders (id int PRIMARY KEY);
 CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), type text NOT NULL, payload jsonb NOT NULL);
 
--- The task is written by the transaction that it belongs to: both happen, or neither.
+-- The order and its task are written in one transaction, so both are committed or neither is.
 BEGIN;
 INSERT INTO orders VALUES (17);
 INSERT INTO outbox (type, payload) VALUES ('confirm', '{"order": 17}');

@@ -7,6 +7,6 @@ steps:
     after: [europe, asia]
     type: exec
     payload: {argv: [sh, -c, "cat europe.csv asia.csv > staged.csv && mv staged.csv warehouse/sales.csv"]}
-  - {name: announce, after: [load], type: exec, payload: {argv: [echo, the sales are in]}}
-  # Only after a failure: what was half done goes away.
+  - {name: announce, after: [load], type: exec, payload: {argv: [echo, sales data loaded]}}
+  # Runs only if the load fails, and removes its partial output.
   - {name: clean, after: [load], on_upstream_failure: only, type: exec, payload: {argv: [rm, -f, staged.csv]}}

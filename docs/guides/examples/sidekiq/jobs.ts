@@ -4,7 +4,7 @@ import { Again, Fail, task } from 'dtask';
 export const welcome = task(
   'welcome',
   (address: string) => {
-    if (!address.includes('@')) throw new Fail(`${address} is no address`); // straight to the dead set
+    if (!address.includes('@')) throw new Fail(`invalid address: ${address}`); // straight to the dead set
     return `welcomed ${address}`;
   },
   { queue: 'mail', retries: 25, backoff: { base: '15s', max: '24h' } },
@@ -19,5 +19,5 @@ export const digest = task('digest', (users: string[], { saved, save, progress, 
     save(cursor + 1);
     progress((100 * (cursor + 1)) / users.length);
   }
-  return `went on at ${saved ?? 0} of ${users.length}`;
+  return `resumed at ${saved ?? 0} of ${users.length}`;
 });

@@ -14,7 +14,7 @@ def thumbnail(photo: Path, width: int = 200) -> tuple[int, int]:
             image.save(photo.with_suffix(f".{width}.jpg"))
             return image.size
     except UnidentifiedImageError:
-        raise dtask.Fail(f"{photo} is no picture") from None  # a retry would not make it one
+        raise dtask.Fail(f"{photo} is not an image") from None  # a retry would not make it one
 
 
 def uploaded(customer: str, photo: Path) -> dtask.Submitted[tuple[int, int]]:
