@@ -8,10 +8,10 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes end inside a field.
-    #[error("the bytes end inside a field")]
+    #[error("the data ends in the middle of a field")]
     Truncated,
     /// Bytes are left over after the last field.
-    #[error("bytes are left over after the last field")]
+    #[error("there is trailing data after the last field")]
     Trailing,
     /// The layout's version is not ours.
     #[error("layout version {0} is unknown")]

@@ -197,10 +197,9 @@ pub enum Note {
 }
 
 /// What an operator does about [`Note::Diverged`].
-pub const DIVERGED: &str = "this node's state is not the majority's: it serves nothing and never \
-                            leads; keep a copy of its data directory and restart it; if it says \
-                            so again, remove it (`dtask cluster remove`) and start it with an \
-                            empty one: it joins anew";
+pub const DIVERGED: &str = "this node's state has diverged from the majority, so it serves no requests and cannot become \
+     leader. Keep a copy of its data directory and restart it. If it diverges again, remove it \
+     with `dtask cluster remove` and start it with an empty data directory to rejoin";
 
 /// Why a node should not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -219,10 +218,10 @@ impl Unfit {
     /// For people.
     pub const fn reason(self) -> &'static str {
         match self {
-            Self::Clock => "its clock is more than a second from the voters' median",
-            Self::State => "its state is not the majority's",
-            Self::Disk => "its disk takes longer than half an election timeout to sync",
-            Self::Leaves => "it is to be removed from the cluster",
+            Self::Clock => "its clock differs from the voters' median by more than 1 second",
+            Self::State => "its state has diverged from the majority",
+            Self::Disk => "fsync on its disk takes longer than half the election timeout",
+            Self::Leaves => "it is being removed from the cluster",
         }
     }
 }

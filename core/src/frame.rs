@@ -152,8 +152,8 @@ impl Report {
             self.retryable = false;
             self.output = Bytes::new();
             self.error = alloc::format!(
-                "RESULT_TOO_LARGE: the result exceeds {} bytes; store it elsewhere and return its \
-                 address",
+                "RESULT_TOO_LARGE: the result exceeds {} bytes; store it elsewhere and return a \
+                 reference to it",
                 limits::RESULT_BYTES_MAX
             )
             .into();
@@ -163,8 +163,8 @@ impl Report {
             self.outcome = AttemptOutcome::Failed;
             self.retryable = false;
             self.error = alloc::format!(
-                "SAVED_TOO_LARGE: the saved data exceed {} bytes; store them elsewhere and save \
-                 their address",
+                "SAVED_TOO_LARGE: the saved data exceeds {} bytes; store it elsewhere and save a \
+                 reference to it",
                 limits::SAVED_BYTES_MAX
             )
             .into();

@@ -9,8 +9,9 @@ use alloc::boxed::Box;
 use core::fmt;
 
 /// What helps a node whose disk has lost what it confirmed: as the one that it was it must not vote again.
-pub const REPLACE: &str = "mend the disk (never put an older copy back), or replace the node: `dtask cluster remove`, then start it \
-                           with an empty data directory, and it joins as a new one";
+pub const REPLACE: &str = "repair the disk (never put back an older copy of the data directory), or replace the node: \
+     run `dtask cluster remove`, then start it with an empty data directory to join as a new \
+     member";
 
 /// The feature levels that a program knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -114,7 +114,7 @@ pub fn display(stored: &str) -> Cow<'_, str> {
 /// Returns the detail of an audit entry as users should read it. `act` is the entry's action.
 pub fn display_audit<'a>(act: &str, stored: &'a str) -> Cow<'a, str> {
     match (act, stored) {
-        ("resume", AUDIT_REVIVED) => "revived a cancelled schedule".into(),
+        ("resume", AUDIT_REVIVED) => "reactivated a cancelled schedule".into(),
         ("resume_cluster", AUDIT_SKIPPED_AHEAD) => "missed fire times are skipped".into(),
         ("trigger" | "retry", _) => stored.replace(OWN_PAYLOAD, "with a custom payload of ").into(),
         _ => display(stored),
@@ -166,7 +166,7 @@ mod tests {
             assert_eq!(display(text), text);
         }
         assert_eq!(display_audit("pause", AUDIT_REVIVED), AUDIT_REVIVED);
-        assert_eq!(display_audit("resume", AUDIT_REVIVED), "revived a cancelled schedule");
+        assert_eq!(display_audit("resume", AUDIT_REVIVED), "reactivated a cancelled schedule");
         assert_eq!(
             display_audit("retry", &format!("run 2, {}", own_payload_detail(7))),
             "run 2, with a custom payload of 7 bytes"

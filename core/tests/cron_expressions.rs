@@ -105,7 +105,7 @@ fn rare_days_are_found_and_impossible_ones_refused() {
     assert!(fires("0 0 0 1 1 * 2020", 1).is_empty());
     for never in ["0 0 30 2 *", "0 0 31 4,6,9,11 *", "0 0 0 29 2 * 2027"] {
         let error = Expression::parse(never).expect_err(never);
-        assert_eq!(error.detail, "no day of any year matches");
+        assert_eq!(error.detail, "the expression never matches any date");
     }
 }
 
@@ -121,28 +121,33 @@ fn an_error_names_the_field_its_place_and_a_remedy() {
             "0 0 * * foo",
             Part::DayOfWeek,
             8..11,
-            "day of week (field 5): \"foo\" means nothing here",
+            "day of week (field 5): \"foo\" is not a valid value",
         ),
         ("0 0 0 1 1 * 1969", Part::Year, 12..16, "year (field 7): 1969 is below 1970"),
-        ("*/0 * * * *", Part::Minute, 0..3, "minute (field 1): a step of 0 never moves on"),
+        ("*/0 * * * *", Part::Minute, 0..3, "minute (field 1): the step must not be 0"),
         (
             "*/90 * * * *",
             Part::Minute,
             0..4,
-            "minute (field 1): a step of 90 is longer than the field",
+            "minute (field 1): the step 90 is larger than the field's range",
         ),
         ("0 22-2 * * *", Part::Hour, 2..6, "hour (field 2): the range 22-2 runs backwards"),
         ("0 1,,2 * * *", Part::Hour, 2..6, "hour (field 2): a value is missing"),
-        ("0 L * * *", Part::Hour, 2..3, "hour (field 2): \"L\" means nothing here"),
-        ("0 0 * * L", Part::DayOfWeek, 8..9, "day of week (field 5): L needs a day before it"),
+        ("0 L * * *", Part::Hour, 2..3, "hour (field 2): \"L\" is not a valid value"),
+        (
+            "0 0 * * L",
+            Part::DayOfWeek,
+            8..9,
+            "day of week (field 5): L must follow a day of the week",
+        ),
         (
             "0 0 * * 5#6",
             Part::DayOfWeek,
             8..11,
-            "day of week (field 5): \"5#6\" names no week of the month",
+            "day of week (field 5): \"5#6\" is not a valid week of the month",
         ),
-        ("? * * * *", Part::Minute, 0..1, "minute (field 1): \"?\" means nothing here"),
-        ("-1 * * * *", Part::Minute, 0..2, "minute (field 1): \"\" means nothing here"),
+        ("? * * * *", Part::Minute, 0..1, "minute (field 1): \"?\" is not a valid value"),
+        ("-1 * * * *", Part::Minute, 0..2, "minute (field 1): \"\" is not a valid value"),
     ] {
         let error = Expression::parse(expr).expect_err(expr);
         assert_eq!((error.part, error.span), (Some(part), span), "{expr}");
@@ -159,8 +164,8 @@ fn an_expression_of_the_wrong_shape_is_refused_as_a_whole() {
         ("", "the expression has 0 fields, not 5, 6 or 7"),
         ("* * * *", "the expression has 4 fields, not 5, 6 or 7"),
         ("* * * * * * * *", "the expression has 8 fields, not 5, 6 or 7"),
-        ("@reboot", "@reboot is no known nickname"),
-        (&"1,".repeat(200), "the expression has 400 characters, at most 256"),
+        ("@reboot", "unknown shorthand @reboot"),
+        (&"1,".repeat(200), "the expression has 400 characters, but the limit is 256"),
     ] {
         let error = Expression::parse(expr).expect_err(expr);
         assert_eq!((error.part, error.detail.as_str()), (None, detail));

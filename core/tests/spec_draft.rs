@@ -62,29 +62,29 @@ fn each_bound_is_refused_with_its_field_and_its_number() {
     let long = "x".repeat(129);
     let codes: Vec<i32> = (0..65).collect();
     let cases: Vec<(Draft<'_>, &str, &str)> = vec![
-        (Draft { id: "", ..draft() }, "id", "it is empty"),
+        (Draft { id: "", ..draft() }, "id", "must not be empty"),
         (Draft { id: "a b", ..draft() }, "id", "' ' at position 2 is not allowed"),
         (Draft { id: "-a", ..draft() }, "id", "'-' at position 1 is not allowed"),
         (Draft { id: "né", ..draft() }, "id", "'é' at position 2 is not allowed"),
-        (Draft { id: &long, ..draft() }, "id", "129 characters, at most 128"),
-        (Draft { name: &long, ..draft() }, "name", "129 characters, at most 128"),
+        (Draft { id: &long, ..draft() }, "id", "has 129 characters, but the limit is 128"),
+        (Draft { name: &long, ..draft() }, "name", "has 129 characters, but the limit is 128"),
         (
             Draft { name: "a\nb", ..draft() },
             "name",
             "the character at position 2 is a control character",
         ),
-        (Draft { kind: "", ..draft() }, "type", "it is empty"),
-        (Draft { queue: " q", ..draft() }, "queue", "it begins or ends with a space"),
-        (Draft { priority: Some(10), ..draft() }, "priority", "10 is above the largest value, 9"),
+        (Draft { kind: "", ..draft() }, "type", "must not be empty"),
+        (Draft { queue: " q", ..draft() }, "queue", "must not begin or end with a space"),
+        (Draft { priority: Some(10), ..draft() }, "priority", "10 is above the maximum of 9"),
         (
             Draft { max_retries: Some(10_001), ..draft() },
             "max_retries",
-            "10001 is above the largest value, 10000",
+            "10001 is above the maximum of 10000",
         ),
         (
             Draft { backoff_base_ms: Some(3_000), backoff_max_ms: Some(2_000), ..draft() },
             "backoff_base",
-            "3s is longer than backoff_max, 2s",
+            "3s is longer than backoff_max (2s)",
         ),
         (Draft { backoff_max_ms: Some(-1), ..draft() }, "backoff_max", "-1 ms is negative"),
         (Draft { run_timeout_ms: Some(0), ..draft() }, "timeout", "0s is too short"),
@@ -94,27 +94,27 @@ fn each_bound_is_refused_with_its_field_and_its_number() {
             "106751991167d7h12m55s807ms is too long",
         ),
         (Draft { every_ms: Some(999), ..draft() }, "every", "999ms is too short"),
-        (Draft { no_retry_exit: &codes, ..draft() }, "no_retry_exit", "65 codes, at most 64"),
+        (
+            Draft { no_retry_exit: &codes, ..draft() },
+            "no_retry_exit",
+            "lists 65 exit codes, but the limit is 64",
+        ),
         (
             Draft { no_retry_exit: &[2, 300], ..draft() },
             "no_retry_exit",
-            "no process ends with 300",
+            "300 is not a valid exit code",
         ),
         (
             Draft { starts_at: Some(Timestamp::default()), ..draft() },
             "starts_at",
-            "it needs every or cron_expr, and neither is given",
+            "requires every or cron_expr",
         ),
         (
             Draft { overlap: Some(Overlap::Allow), ..draft() },
             "overlap",
-            "it needs every or cron_expr, and neither is given",
+            "requires every or cron_expr",
         ),
-        (
-            Draft { dst_gap: Some(DstGap::Skip), ..draft() },
-            "dst_gap",
-            "it needs cron_expr, which is not given",
-        ),
+        (Draft { dst_gap: Some(DstGap::Skip), ..draft() }, "dst_gap", "requires cron_expr"),
     ];
     for (draft, field, detail) in cases {
         let fault = only_fault(draft);
@@ -136,13 +136,13 @@ fn reasons_tell_a_bad_cron_a_bad_zone_and_a_large_payload_apart() {
     let payload = Bytes::from(vec![0; (1 << 20) + 1]);
     let fault = only_fault(Draft { payload, ..draft() });
     assert_eq!(fault.reason.as_str(), "PAYLOAD_TOO_LARGE");
-    assert_eq!(fault.detail, "1048577 bytes, at most 1048576");
+    assert_eq!(fault.detail, "is 1048577 bytes, but the limit is 1048576");
 }
 
 #[test]
 fn only_one_schedule_may_be_given() {
     let fault = only_fault(Draft { cron: Some("@daily"), every_ms: Some(60_000), ..draft() });
-    assert_eq!(fault.detail, "more than one of at, every and cron_expr is given");
+    assert_eq!(fault.detail, "only one of at, every and cron_expr can be set");
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn a_word_that_is_none_of_the_choices_is_refused_with_the_list() {
     let fault = parse_word("misfire", "fire_twice", &words::MISFIRE).expect_err("no choice");
     assert_eq!(
         fault.to_string(),
-        "misfire: \"fire_twice\" is none of its values (use one of skip, fire_once, fire_all)"
+        "misfire: \"fire_twice\" is not a valid value (use one of skip, fire_once, fire_all)"
     );
 }
 
@@ -210,7 +210,7 @@ fn a_task_that_runs_once_has_two_words_for_others_of_its_key() {
     assert_eq!(refused.field, "overlap");
     assert!(refused.hint.contains("buffer_one or buffer_latest"), "{refused}");
     let refused = only_fault(Draft { key: "", ..latest() });
-    assert_eq!((&*refused.field, refused.hint.contains("give key")), ("overlap", true));
+    assert_eq!((&*refused.field, refused.hint.contains("set `key`")), ("overlap", true));
     for draft in [
         Draft { overlap: None, ..bounded.clone() },
         Draft { overlap: Some(Overlap::BufferOne), ..bounded.clone() },

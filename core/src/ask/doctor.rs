@@ -109,7 +109,7 @@ impl ClusterView {
 
     /// What the node asked says of itself; its host knows more.
     pub fn trouble(&self) -> Option<String> {
-        let remedy = "look at what else uses that disk, or give the node a faster one";
-        self.slow_sync_ms.map(|ms| format!("its disk takes {ms} ms for a sync: {remedy}"))
+        let remedy = "check what else is using the disk, or move the node to a faster one";
+        self.slow_sync_ms.map(|ms| format!("the node's disk takes {ms} ms per fsync; {remedy}"))
     }
 }

@@ -69,8 +69,8 @@ impl Bootstrap {
     ) -> Met {
         if !config.voters.contains(&from.0) {
             return Met::Odd(format!(
-                "node {} introduced itself, but no --peer names it; its own list is {}: start all \
-                 with the same list",
+                "node {} connected but is not in this node's --peer list (its own list is {}); \
+                 start all nodes with the same --peer list",
                 from.0,
                 list(voters)
             ));
@@ -81,8 +81,8 @@ impl Bootstrap {
                 return two_of(from.0);
             }
             return Met::Odd(format!(
-                "{} was started with a --peer for {}, this node for {}: start all with the same \
-                 list",
+                "{} has nodes {} in its --peer list, but this node has {}; start all nodes with \
+                 the same --peer list",
                 config.describe(from.0),
                 list(voters),
                 list(&config.voters)
@@ -133,7 +133,7 @@ impl Bootstrap {
 }
 
 fn two_of(id: NodeId) -> Met {
-    Met::Odd(format!("two nodes say that they are node {id}: each needs an --id of its own"))
+    Met::Odd(format!("two nodes claim to be node {id}; give each node a unique --id"))
 }
 
 /// Judges an introduction to a node whose cluster is formed. Who may come in asks for that (P13.5), and
@@ -145,8 +145,8 @@ pub(super) fn meet_formed(members: &Membership, from: (NodeId, Incarnation), ask
         Standing::Member => Met::Noted,
         Standing::OtherDisk => Met::Reject(other_disk(id)),
         Standing::Removed | Standing::Unheard => Met::Reject(format!(
-            "its cluster is there, with the nodes {}, and node {id} is not one of them; started again, \
-             it joins",
+            "the cluster already exists with nodes {}, and node {id} is not a member; restart \
+             this node to join it",
             list(&members.ids().collect::<Vec<_>>())
         )),
     }
@@ -155,10 +155,10 @@ pub(super) fn meet_formed(members: &Membership, from: (NodeId, Incarnation), ask
 /// What a node is told whose id another disk has.
 pub fn other_disk(id: NodeId) -> String {
     format!(
-        "the cluster knows node {id} by another data directory; mount that very one, never an older copy \
-         of it, or, if node {id} runs elsewhere, start this one with the --id that it had. If that \
-         directory is lost, say `dtask cluster remove {id}` and start this node again: it joins as a \
-         new one"
+        "node {id} is registered with a different data directory. Mount the original directory \
+         (never an older copy of it), or, if node {id} is running elsewhere, start this node with \
+         its own --id. If the directory is lost, run `dtask cluster remove {id}` and restart this \
+         node to join as a new member"
     )
 }
 

@@ -470,8 +470,8 @@ impl Group {
     /// What `Stop::LostTail` means for the operator.
     pub(super) fn lost_tail(why: &str) -> String {
         alloc::format!(
-            "this node's disk has lost acknowledged entries: {why}; it must not vote again: \
-             {REPLACE}"
+            "this node's disk has lost acknowledged log entries ({why}), so it must not vote \
+             again; {REPLACE}"
         )
     }
 }

@@ -73,7 +73,7 @@ pub(super) fn judge(kind: Kind, message: &RaftMessage, facts: &Facts) -> Result<
             // The leader names no more than this node has acknowledged, and acknowledgements
             // follow persistence: raft-rs panics here, at every heartbeat to come.
             Err(Stop::LostTail(format!(
-                "the log ends at index {}, yet the leader was told that {} is durable here",
+                "the log ends at index {}, but the node had acknowledged index {} to the leader",
                 facts.last_index, message.commit
             )))
         }

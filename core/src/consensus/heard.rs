@@ -43,8 +43,8 @@ impl Consensus {
         let (id, members) = (self.config.id, self.members());
         if changes > members.changes || !members.has(id) {
             self.halt = Some(format!(
-                "node {id} was removed from the cluster; to let this machine join it again, as a new \
-                 node, empty the data directory and start it"
+                "node {id} was removed from the cluster; to rejoin as a new node, empty the data \
+                 directory and start it again"
             ));
         }
     }
@@ -78,18 +78,18 @@ impl Consensus {
         let (id, named) = (self.config.id, self.config.describe(from));
         match self.stage {
             Stage::Introducing { .. } if self.config.voters.contains(&from) => {
-                self.halt = Some(format!("{named} refuses this node: {reason}"));
+                self.halt = Some(format!("{named} rejected this node: {reason}"));
             }
             // Its own cluster knows it: this is the answer to another one that came with its id, and
             // answers go to where the id belongs.
             Stage::Running(_) if cluster.is_some() && cluster == self.cluster_id() => {
                 self.warn(format!(
-                    "{named} hears of another node {id}, with another data directory than this one's: \
-                     each node needs an --id of its own"
+                    "{named} is in contact with another node {id} that has a different data \
+                     directory; give each node a unique --id"
                 ));
             }
             Stage::Introducing { .. } | Stage::Running(_) => {
-                self.warn(format!("{named} does not know this node: {reason}"));
+                self.warn(format!("{named} does not recognize this node: {reason}"));
             }
         }
     }

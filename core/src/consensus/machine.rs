@@ -382,7 +382,9 @@ impl Consensus {
         let Stage::Running(group) = &mut self.stage else { return };
         match group.step(from, message) {
             Ok(()) | Err(Stop::Stale) => {}
-            Err(Stop::Hostile(why)) => self.warn(format!("node {from} sent {why}: refused")),
+            Err(Stop::Hostile(why)) => {
+                self.warn(format!("rejected an invalid Raft message from node {from}: {why}"))
+            }
             Err(Stop::LostTail(why)) => self.halt = Some(Group::lost_tail(&why)),
         }
     }

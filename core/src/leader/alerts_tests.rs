@@ -125,10 +125,10 @@ fn failed_one_off_tasks_are_a_trouble_until_they_succeed_again() {
     let [trouble] = &troubles[..] else { panic!("{troubles:?}") };
     assert_eq!((trouble.count, trouble.since, &*trouble.tasks[0]), (300, at(0).wall, "t300"));
     assert_eq!(
-        trouble.message,
+        format!("{}; {}", trouble.summary, trouble.advice),
         "300 of 300 one-off tasks of type exec in queue default failed in the last hour: \
-         <!channel> a & b; `dtask task logs t300` shows the latest failure and \
-         `dtask errors --queue default --type exec` groups the errors"
+         <!channel> a & b; see the latest failure with `dtask task logs t300`, or all errors \
+         with `dtask errors --queue default --type exec`"
     );
     rig.one_offs(9, Succeeded);
     assert_eq!(rig.failing(), [300]);
@@ -183,7 +183,7 @@ fn tasks_that_are_being_retried_are_a_trouble_until_they_succeed() {
     rig.one_offs(5, Interrupted);
     assert_eq!(rig.failing(), NONE, "a requeued attempt has not failed");
     let tasks = rig.one_offs(4, Failed);
-    let message = rig.troubles(TroubleKind::Failing).remove(0).message;
+    let message = rig.troubles(TroubleKind::Failing).remove(0).summary;
     assert!(message.starts_with("4 of 4 ") && message.contains("will be retried"), "{message}");
     for task in tasks {
         let token = rig.open(task, 2);
@@ -213,7 +213,7 @@ fn missed_fire_time_is_a_trouble_until_the_next_run() {
     let troubles = rig.troubles(TroubleKind::Skipping);
     let [trouble] = &troubles[..] else { panic!("{troubles:?}") };
     assert_eq!((trouble.since, &*trouble.tasks[0]), (at(300).wall, "job"));
-    assert!(trouble.message.contains("backfill job --from 1970-01-01T00:21:40Z"), "{trouble:?}");
+    assert!(trouble.advice.contains("backfill job --from 1970-01-01T00:21:40Z"), "{trouble:?}");
     rig.now.wall = rig.now.wall + Duration::from_secs(4 * 86_400);
     assert_eq!(rig.troubles(TroubleKind::Skipping), []);
     rig.turn_at(600);

@@ -263,8 +263,8 @@ pub fn unknown(rule: &Rule) -> String {
         Rule::Every { .. } => "",
     };
     alloc::format!(
-        "the program of the leading node does not know its calendar (time zone {zone}); it fires, \
-         late, once a node with a newer program leads: upgrade this one"
+        "the leader's version of DTask does not know time zone {zone}; upgrade the leader, and \
+         the schedule will fire late"
     )
 }
 

@@ -461,7 +461,7 @@ fn is_free(queue: &str, state: &State) -> bool {
 fn unknown_calendar(due: &DueSchedule, state: &State) -> Note {
     let id = state.task_view(due.task).map(|view| view.id).unwrap_or_default();
     let text = alloc::format!(
-        "task {id} was due at {} and does not fire: {}",
+        "task {id} was due at {} but cannot fire: {}",
         due.fire_time,
         firing::unknown(&due.recurrence.rule)
     );

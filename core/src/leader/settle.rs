@@ -173,10 +173,11 @@ impl Leader {
             }
             Origin::Valve { ticket, queue } => {
                 let most = match crate::namespace::of(&queue) {
-                    "" => (limits::QUEUES_SET_MAX, "queues have settings"),
+                    "" => (limits::QUEUES_SET_MAX, "queues with settings"),
                     _ => (
                         limits::QUEUES_OF_NAMESPACE_MAX,
-                        "queues of this namespace have settings, or ten times as many of all",
+                        "queues with settings per namespace (or 10 times that over all \
+                         namespaces)",
                     ),
                 };
                 let reply = not_set(answer, &queue, most, state)
@@ -185,7 +186,7 @@ impl Leader {
             }
             Origin::Pass { ticket, name } => {
                 let (index, changes) = (state.applied_index(), state.changes());
-                let reply = not_set(answer, &name, (limits::PASSES_MAX, "tokens are there"), state)
+                let reply = not_set(answer, &name, (limits::PASSES_MAX, "access tokens"), state)
                     .unwrap_or(Reply::Applied { index, changes });
                 out.push(Effect::Answer { ticket, reply });
             }
@@ -202,7 +203,8 @@ impl Leader {
                     && let Some(projection) = &mut self.projection
                 {
                     self.stored_through = state.stored();
-                    let text = "the log does not know what history holds; it is looked at again";
+                    let text = "the position of the history database does not match the Raft log; \
+                         checking it again";
                     projection.refused(now.mono, text.into(), out);
                 }
             }

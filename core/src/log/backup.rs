@@ -27,15 +27,16 @@ pub struct BackupHead {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     /// It is something else.
-    #[error("it is no backup of a DTask cluster")]
+    #[error("the file is not a DTask backup")]
     NotOne,
     /// Another program wrote it.
     #[error(
-        "it has format version {0}, this program reads version {VERSION}: use the program that wrote it"
+        "the backup has format version {0}, but this release reads version {VERSION}; use the \
+         release that wrote it"
     )]
     Version(u32),
     /// Its beginning is damaged.
-    #[error("its beginning is damaged: take another backup")]
+    #[error("the backup's header is corrupt; use another backup")]
     Damaged,
 }
 

@@ -43,7 +43,8 @@ pub struct Found {
 pub enum RecoverError {
     /// The directory is another node's.
     #[error(
-        "this data directory belongs to node {found}, not to node {expected}: give each node its own directory, or start with --id {found}"
+        "this data directory belongs to node {found}, not to node {expected}; give each node its \
+         own directory, or start with --id {found}"
     )]
     OtherNode {
         /// Whose it is.
@@ -61,7 +62,8 @@ pub enum RecoverError {
     },
     /// A newer program wrote it.
     #[error(
-        "{file} has format version {version}, but this release reads only versions 1 and 2: start the release that wrote it"
+        "{file} has format version {version}, but this release reads only versions 1 and 2; start \
+         the release that wrote it"
     )]
     Version {
         /// Which file.
@@ -70,7 +72,7 @@ pub enum RecoverError {
         version: u32,
     },
     /// Something acknowledged cannot be read back.
-    #[error("{file} is damaged at byte {at}: {what}; this node must not go on with it: {REPLACE}")]
+    #[error("{file} is corrupt at byte {at} ({what}), so this node cannot start; {REPLACE}")]
     Damaged {
         /// Which file.
         file: String,
@@ -80,7 +82,7 @@ pub enum RecoverError {
         what: &'static str,
     },
     /// A file that the log needs is not there.
-    #[error("{file} is missing, yet the log needs it: {REPLACE}")]
+    #[error("{file} is missing from the Raft log; {REPLACE}")]
     Missing {
         /// Which file.
         file: String,
@@ -149,7 +151,7 @@ fn read_header(
         Err(HeaderFault::Version(version)) => {
             return Err(RecoverError::Version { file: file(), version });
         }
-        Err(HeaderFault::Damaged) => return Err(damaged(number, 0, "its header is not whole")),
+        Err(HeaderFault::Damaged) => return Err(damaged(number, 0, "the header is incomplete")),
     };
     let found = header.identity;
     if found.node != owner.node && owner.others.contains(&found.node) {
@@ -159,10 +161,10 @@ fn read_header(
         return Err(RecoverError::OtherGroup { found: found.group, expected: owner.group });
     }
     if header.number != number {
-        return Err(damaged(number, 24, "it is another segment under this name"));
+        return Err(damaged(number, 24, "the segment number does not match the file name"));
     }
     if header.len != bytes.len() as u64 {
-        return Err(damaged(number, 72, "its length is not what its header says"));
+        return Err(damaged(number, 72, "the length does not match the header"));
     }
     let numbers = [number, header.life, header.base, header.last_index];
     if number == 0
@@ -174,7 +176,7 @@ fn read_header(
     }
     if header.last_index < header.snapshot.index {
         // Entries behind the snapshot would not follow what it sums up.
-        return Err(damaged(number, 120, "its log ends before its own snapshot"));
+        return Err(damaged(number, 120, "the log ends before its snapshot"));
     }
     Ok(header)
 }
@@ -222,7 +224,7 @@ impl Walk {
         if (header.base, header.seed) != (self.tail.offset, self.tail.seed)
             || header.identity != self.tail.identity
         {
-            return Err(damaged(number, 20, "it does not continue the segment before it"));
+            return Err(damaged(number, 20, "the segment does not continue the previous one"));
         }
         self.tail.segments.push_back(Segment { number, highest: 0 });
         (self.tail.base, self.tail.len) = (header.base, header.len);
@@ -235,10 +237,10 @@ impl Walk {
         match next {
             // Upholds S25: a segment before the newest was synced to its end.
             Some(next) if (next.base, next.seed) != (self.tail.offset, self.tail.seed) => {
-                Err(damaged(number, at as u64, "a record that was synced is not whole"))
+                Err(damaged(number, at as u64, "a synced record is incomplete"))
             }
             None if self.was_durable(bytes, at) => {
-                Err(damaged(number, at as u64, "a record that was synced is not whole"))
+                Err(damaged(number, at as u64, "a synced record is incomplete"))
             }
             Some(_) | None => Ok(()),
         }
@@ -314,7 +316,7 @@ impl Walk {
 
     fn append(&mut self, entry: LogEntry) -> Result<(), &'static str> {
         if entry.index <= self.tail.snapshot.index {
-            return Err("an entry takes a place that its snapshot holds");
+            return Err("an entry overlaps the snapshot");
         }
         while self.entries.back().is_some_and(|last| last.index >= entry.index) {
             self.entries.pop_back();
@@ -324,7 +326,7 @@ impl Walk {
         }
         let last = self.entries.back().map_or(self.below, |last| last.index);
         if entry.index != last + 1 {
-            return Err("its entries do not follow each other");
+            return Err("the entry indexes are not consecutive");
         }
         self.entries.push_back(entry);
         Ok(())
@@ -352,7 +354,7 @@ impl Walk {
         }
         let last_index = snapshot.index + entries.len() as u64;
         if hard_state.commit > last_index {
-            return Err(damaged(newest, 0, "it ends before what is known to be committed"));
+            return Err(damaged(newest, 0, "the log ends before the commit index"));
         }
         tail.hard_state = hard_state;
         tail.last_index = last_index;
@@ -370,7 +372,7 @@ impl Walk {
     }
 }
 
-const OUT_OF_RANGE: &str = "it holds a number that is never reached";
+const OUT_OF_RANGE: &str = "an index or term is impossibly large";
 
 fn in_range(state: &HardState) -> bool {
     state.term <= TERM_MAX && state.commit <= NUMBER_MAX

@@ -120,7 +120,7 @@ impl Node {
             {
                 view.wait = Some(WaitView {
                     code: WaitCode::NoLeader,
-                    message: "no node leads".into(),
+                    message: "the cluster has no leader".into(),
                     since: view.updated_at,
                     until: None,
                     position: None,

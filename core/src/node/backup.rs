@@ -30,7 +30,8 @@ impl Backup {
         levels: Levels,
         first: &dyn Fn(IndexKey) -> State,
     ) -> Result<Self, String> {
-        let (cluster, founders) = found.formed.as_ref().ok_or("it belongs to no cluster")?;
+        let (cluster, founders) =
+            found.formed.as_ref().ok_or("the node has never joined a cluster")?;
         let (state, meta) = match &found.meta {
             Some(meta) => (snapshots::decode(levels, meta.index, &found.snapshot)?, meta.clone()),
             None => (first(index_key(founders)).knowing(levels), SnapshotMeta::founded(founders)),

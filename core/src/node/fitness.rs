@@ -58,8 +58,8 @@ impl Node {
                 self.split = Some(index);
                 if before.is_none() {
                     let text = alloc::format!(
-                        "voters have different states at index {index}, and no majority agrees: \
-                         nothing is dispatched; stop the nodes, keep copies of their data \
+                        "the voters' states differ at log index {index} and no majority agrees, \
+                         so no task is dispatched; stop the nodes, keep copies of their data \
                          directories, and restore the newest backup"
                     );
                     out.push(Effect::Note(Note::Warning { text }));

@@ -87,7 +87,10 @@ impl Wishes {
 }
 
 fn nobody_fit() -> Rejection {
-    let reason = "no such node is alive, caught up and has a right clock".into();
+    let reason =
+        "no eligible node can take over leadership; it must be up, caught up with the log, and \
+         have a correct clock"
+            .into();
     Rejection::Unavailable { reason }
 }
 
@@ -109,7 +112,8 @@ impl Node {
             }
             return self.wishes.open.push((ticket, wish, since));
         }
-        let what = format!("{WISHES_MAX} changes of the membership wait").into();
+        let what =
+            format!("{WISHES_MAX} membership changes are already pending; try again later").into();
         let reply = Reply::Rejected(Rejection::Full { what, retry_after_ms: 1_000 });
         out.push(Effect::Answer { ticket, reply });
     }
@@ -121,21 +125,26 @@ impl Node {
                 let (level, known) = (self.state.level(), member.levels);
                 let release = release(level);
                 let detail = format!(
-                    "the cluster is at level {level}, this program knows {known}: use {release}"
+                    "the cluster is at feature level {level}, but the joining node supports \
+                     {known}; run version {release} on it"
                 );
                 ("levels", detail)
             }
             MemberWish::Join { member, .. }
                 if member.grpc.len().max(member.http.len()) > ADDRESS_BYTES_MAX =>
             {
-                ("grpc", format!("an address has at most {ADDRESS_BYTES_MAX} bytes"))
+                ("grpc", format!("the address is longer than {ADDRESS_BYTES_MAX} bytes"))
             }
-            MemberWish::Remove { node: NodeId(0) } => ("id", "say which node".into()),
-            MemberWish::Remove { node } if *node > self.consensus.members().highest => {
-                ("id", format!("there never was a node {node}: `dtask cluster status` lists them"))
-            }
+            MemberWish::Remove { node: NodeId(0) } => ("id", "a node id is required".into()),
+            MemberWish::Remove { node } if *node > self.consensus.members().highest => (
+                "id",
+                format!(
+                    "node {node} has never been a member; `dtask cluster status` lists the \
+                     members"
+                ),
+            ),
             MemberWish::Seats { count } if !(1..=SEATS_MAX).contains(count) => {
-                ("seats", format!("write a number from 1 to {SEATS_MAX}, best an odd one"))
+                ("seats", format!("must be from 1 to {SEATS_MAX}; an odd number is recommended"))
             }
             MemberWish::Join { .. } | MemberWish::Remove { .. } | MemberWish::Seats { .. } => {
                 return None;
@@ -257,8 +266,8 @@ impl Node {
                     Some(former) => Next::Propose(Amendment::Remove(former)),
                     None if table.nodes.len() >= NODES_MAX => Next::Refuse(Rejection::Full {
                         what: format!(
-                            "the cluster has {NODES_MAX} members, and can have no more; `dtask cluster \
-                             doctor` names those that are gone and can be removed"
+                            "the cluster already has the maximum of {NODES_MAX} members; `dtask \
+                             cluster doctor` lists unreachable nodes that you can remove"
                         )
                         .into(),
                         retry_after_ms: 10_000,
@@ -298,14 +307,16 @@ impl Node {
         let (living, dead): (Vec<NodeId>, Vec<NodeId>) = rest.iter().partition(|id| alive(id));
         if rest.is_empty() {
             return Some(
-                "it is the only node that votes; let others join first, and give them seats".into(),
+                "cannot remove the only voter; add another node and make it a voter with `dtask \
+                 cluster seats` first"
+                    .into(),
             );
         }
         (living.len() < quorum(rest.len())).then(|| {
             let dead: Vec<_> = dead.iter().map(|id| format!("{id}")).collect();
             format!(
-                "without node {node}, {} of {} voters would be left alive, and no majority; first bring \
-                 back or remove node {}",
+                "removing node {node} would leave only {} of {} voters up, which is not a quorum; \
+                 first restart or remove node {}",
                 living.len(),
                 rest.len(),
                 dead.join(", ")
@@ -379,7 +390,7 @@ impl Node {
         let chosen = match to {
             Some(id) if !self.votes(id) => Err(Rejection::Invalid {
                 field: "id".into(),
-                detail: format!("node {id} does not vote, so it cannot lead").into(),
+                detail: format!("node {id} is not a voter, so it cannot become leader").into(),
             }),
             Some(id) => Ok(self.is_fit(now, id, Unfit::Clock).then_some(id)),
             None => Ok(self.successor(now, Unfit::Clock)),
@@ -388,7 +399,7 @@ impl Node {
             Ok(Some(to)) if self.consensus.transfer_leader(Some(to)) => {
                 let next = (ticket, now.mono + TRANSFER_MAX);
                 if let Some((former, _)) = self.wishes.transfer.replace(next) {
-                    let reason = "somebody else has asked for another leader since".into();
+                    let reason = "a later leadership transfer request replaced this one".into();
                     let reply = Reply::Rejected(Rejection::Unavailable { reason });
                     out.push(Effect::Answer { ticket: former, reply });
                 }
@@ -408,7 +419,7 @@ impl Node {
             self.transferred(ticket, out);
         } else if now.mono >= until {
             self.wishes.transfer = None;
-            let reason = "the other node did not take over in time; try again".into();
+            let reason = "the leadership transfer timed out; try again".into();
             let reply = Reply::Rejected(Rejection::Unavailable { reason });
             out.push(Effect::Answer { ticket, reply });
         }

@@ -166,13 +166,13 @@ pub(super) fn decode(levels: Levels, index: u64, pieces: &[Bytes]) -> Result<Sta
 fn finish(loader: Loader, index: u64) -> Result<State, SnapshotError> {
     let state = loader.finish()?;
     if state.applied_index() != index {
-        return Err(SnapshotError::Inconsistent("it is the state at another index"));
+        return Err(SnapshotError::Inconsistent("its log index is not the expected one"));
     }
     Ok(state)
 }
 
 fn unreadable(error: &impl core::fmt::Display) -> String {
-    alloc::format!("the snapshot cannot be read: {error}")
+    alloc::format!("cannot read the snapshot: {error}")
 }
 
 impl Node {
@@ -319,7 +319,10 @@ impl Node {
         let index = meta.index;
         let received = self.snapshots.received.take_if(|received| received.index == index);
         let Some(Received { bytes, shadow: Shadow::Loaded(state), .. }) = received else {
-            return self.halt(alloc::format!("snapshot {index} was taken but not decoded"), out);
+            return self.halt(
+                alloc::format!("internal error: snapshot {index} was accepted but not decoded"),
+                out,
+            );
         };
         let replaced = core::mem::replace(&mut self.state, *state);
         self.snapshots.replaced = Some(Box::new(replaced));
@@ -338,11 +341,12 @@ impl Node {
     pub(super) fn pressure(&self) -> Option<Rejection> {
         let encoded = self.snapshots.own.as_ref().map_or(0, |own| own.rest.len());
         let what = if self.state.snapshot_backlog() + encoded > BACKLOG_BYTES_MAX {
-            "a snapshot is being taken, and 64 MiB of changes wait for it"
+            "the leader is taking a snapshot and has 64 MiB of changes buffered; try again later"
         } else if self.consensus.transferring()
             && self.consensus.log_bytes() > TRANSFER_LOG_BYTES_MAX
         {
-            "a snapshot is being sent, and the log has grown to 512 MiB meanwhile"
+            "the Raft log has grown to 512 MiB while a snapshot is being sent to a follower; try \
+             again later"
         } else {
             return None;
         };

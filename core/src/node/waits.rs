@@ -42,7 +42,12 @@ impl Waits {
         }
         if self.tasks.len() >= limits::WAITERS_MAX {
             return Some(Reply::Rejected(Rejection::Full {
-                what: alloc::format!("{} callers wait on this node", limits::WAITERS_MAX).into(),
+                what: alloc::format!(
+                    "{} clients are already waiting for tasks on this node, which is the limit; \
+                     try another node",
+                    limits::WAITERS_MAX
+                )
+                .into(),
                 retry_after_ms: 1_000,
             }));
         }

@@ -232,8 +232,12 @@ impl ConditionsDraft<'_> {
             notify: self.notify(faults),
         };
         if self.late_after_ms.is_some() && checked.url(Event::Late).is_none() {
-            let hint = "give notify a URL for late, or leave it out";
-            faults.push(FieldError::invalid("late_after", "nobody is told of late runs", hint));
+            let hint = "add a `notify` URL for the event `late`, or remove late_after";
+            faults.push(FieldError::invalid(
+                "late_after",
+                "has no effect without a notification for late runs",
+                hint,
+            ));
         }
         checked.boxed()
     }
@@ -242,7 +246,7 @@ impl ConditionsDraft<'_> {
         let (slots, most) = (self.slots.unwrap_or(1), limits::WORKER_SLOTS_MAX);
         if !(1..=most).contains(&slots) {
             let hint = format!("use a value from 1 to {most}");
-            faults.push(FieldError::invalid("slots", format!("no run takes {slots} slots"), hint));
+            faults.push(FieldError::invalid("slots", format!("{slots} is out of range"), hint));
         }
         Needs {
             require: labels("require", &self.require, faults),
@@ -254,13 +258,20 @@ impl ConditionsDraft<'_> {
 
     fn after(&self, faults: &mut Vec<FieldError>) -> Vec<Box<str>> {
         if self.after.len() > limits::UPSTREAMS_MAX {
-            let detail = format!("{} tasks, at most {}", self.after.len(), limits::UPSTREAMS_MAX);
-            faults.push(FieldError::invalid("after_task", detail, "make them steps of one task"));
+            let detail = format!(
+                "lists {} tasks, but the limit is {}",
+                self.after.len(),
+                limits::UPSTREAMS_MAX
+            );
+            faults.push(FieldError::invalid(
+                "after_task",
+                detail,
+                "use a workflow with steps instead",
+            ));
             return Vec::new();
         }
         if self.after.is_empty() && self.on_failure.is_some() {
-            let (detail, hint) =
-                ("it comes after nothing", "say what it comes after, or leave it out");
+            let (detail, hint) = ("requires after_task", "set after_task, or remove this field");
             faults.push(FieldError::invalid("on_upstream_failure", detail, hint));
         }
         faults.extend(self.after.iter().filter_map(|id| check_whole_id("after_task", id).err()));
@@ -274,10 +285,10 @@ impl ConditionsDraft<'_> {
         let mut notify = Vec::new();
         for &(name, url) in &self.notify {
             let Some(event) = Event::ALL.into_iter().find(|event| event.name() == name) else {
-                let hint = "events are failure, recovered, late, missed and overlap";
+                let hint = "use failure, recovered, late, missed or overlap";
                 faults.push(FieldError::invalid(
                     "notify",
-                    format!("{:?} is no event", shown(name)),
+                    format!("unknown event {:?}", shown(name)),
                     hint,
                 ));
                 break;
@@ -286,9 +297,15 @@ impl ConditionsDraft<'_> {
             let plain =
                 url.len() <= limits::URL_BYTES_MAX && url.bytes().all(|it| it.is_ascii_graphic());
             if host.is_none_or(str::is_empty) || !plain {
-                let hint =
-                    format!("write https://HOST/PATH, of at most {} bytes", limits::URL_BYTES_MAX);
-                faults.push(FieldError::invalid("notify", format!("{name} has no URL"), hint));
+                let hint = format!(
+                    "use an http:// or https:// URL of at most {} bytes",
+                    limits::URL_BYTES_MAX
+                );
+                faults.push(FieldError::invalid(
+                    "notify",
+                    format!("the URL for {name} is invalid"),
+                    hint,
+                ));
             }
             notify.push((event, url.into()));
         }
@@ -299,16 +316,17 @@ impl ConditionsDraft<'_> {
 
 fn labels(field: &str, given: &[(&str, &str)], faults: &mut Vec<FieldError>) -> Vec<Box<str>> {
     if given.len() > limits::TASK_LABELS_MAX {
-        let detail = format!("{} labels, at most {}", given.len(), limits::TASK_LABELS_MAX);
-        faults.push(FieldError::invalid(field, detail, "give fewer labels"));
+        let detail =
+            format!("has {} labels, but the limit is {}", given.len(), limits::TASK_LABELS_MAX);
+        faults.push(FieldError::invalid(field, detail, "use fewer labels"));
         return Vec::new();
     }
     for (name, value) in given {
         if !is_key(name) {
-            let hint = "a name has one character at least, no =, and is not <<";
+            let hint = "a name must not be empty, contain `=`, or be `<<`";
             faults.push(FieldError::invalid(
                 field,
-                format!("{:?} cannot name a label", shown(name)),
+                format!("{:?} is not a valid label name", shown(name)),
                 hint,
             ));
         }

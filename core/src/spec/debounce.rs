@@ -73,23 +73,23 @@ impl Draft<'_> {
         if overlap.is_some() && debounce.is_none() {
             faults.push(FieldError::invalid(
                 "overlap",
-                "it needs every or cron_expr, and neither is given",
-                "leave it out, or give one; a task that runs once takes buffer_one or buffer_latest, \
-                 together with a key",
+                "requires every or cron_expr",
+                "set one of them or remove this field; a one-off task can use buffer_one or \
+                 buffer_latest together with `key`",
             ));
         }
         if debounce.is_some() && self.key.is_empty() {
             faults.push(FieldError::invalid(
                 "overlap",
-                "a task that runs once has it for others of its key, and no key is given",
-                "give key, such as the customer's name, or leave it out",
+                "requires a concurrency key on a one-off task",
+                "set `key`, for example to the customer id, or remove this field",
             ));
         }
         if self.postpone_max_ms.is_some() && overlap != Some(Overlap::BufferLatest) {
             faults.push(FieldError::invalid(
                 "postpone_max",
-                "it bounds how long buffer_latest puts off a task that runs once",
-                "leave it out, or give key and overlap buffer_latest",
+                "applies only to a one-off task with overlap buffer_latest",
+                "set `key` and overlap buffer_latest, or remove this field",
             ));
         }
         debounce

@@ -53,8 +53,8 @@ impl Day {
     pub fn parse(field: &str, text: &str) -> Result<Self, FieldError> {
         let wrong = || {
             let shown: alloc::string::String = text.chars().take(40).collect();
-            let hint = "write 2026-12-25, or 12-25 for each year";
-            FieldError::invalid(field, format!("{shown:?} is no date"), hint)
+            let hint = "use 2026-12-25, or 12-25 for every year";
+            FieldError::invalid(field, format!("{shown:?} is not a valid date"), hint)
         };
         let parts: Vec<&str> = text.trim().split('-').collect();
         let number = |text: &str, digits: usize| {
@@ -107,7 +107,7 @@ mod tests {
         for text in ["", "25-12", "2026-02-29", "2026-1-1", "1", "-12-25", "0000-01-01", "1-2-3-4"]
         {
             let error = Day::parse("except", text).expect_err(text);
-            assert_eq!(error.hint, "write 2026-12-25, or 12-25 for each year");
+            assert_eq!(error.hint, "use 2026-12-25, or 12-25 for every year");
         }
     }
 }

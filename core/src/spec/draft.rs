@@ -164,18 +164,26 @@ impl Draft<'_> {
         let mut wrong =
             |field, detail: &str, hint| faults.0.push(FieldError::invalid(field, detail, hint));
         if !conditions.after.is_empty() && (self.every_ms.is_some() || self.cron.is_some()) {
-            wrong("after_task", "it is for tasks that run once", "make both steps of one schedule");
+            wrong(
+                "after_task",
+                "cannot be used with a schedule",
+                "use a scheduled workflow with both tasks as steps",
+            );
         }
         if conditions.after.iter().any(|id| namespace::whole(namespace::of(self.id), id) == self.id)
         {
-            wrong("after_task", "a task cannot come after itself", "name another one");
+            wrong("after_task", "a task cannot depend on itself", "use the id of another task");
         }
         let (bytes, most) = (self.payload.len(), limits::BROADCAST_PAYLOAD_BYTES_MAX);
         if conditions.needs.broadcast && self.kind == steps::KIND {
-            wrong("broadcast", "the task has steps of its own", "give one of the two");
+            wrong("broadcast", "cannot be combined with steps", "remove either broadcast or steps");
         } else if conditions.needs.broadcast && bytes > most {
-            let hint = "put the data in a store and pass its address";
-            wrong("payload", &format!("{bytes} bytes, at most {most} in a broadcast"), hint);
+            let hint = "store the data elsewhere and pass a reference to it";
+            wrong(
+                "payload",
+                &format!("is {bytes} bytes, but the limit for a broadcast is {most}"),
+                hint,
+            );
         }
         Some(conditions)
     }
@@ -184,14 +192,14 @@ impl Draft<'_> {
         faults.keep(check_name("owner", self.owner));
         let (tags, max) = (self.tags.len(), limits::TAGS_MAX);
         if tags > max {
-            let detail = format!("{tags} tags, at most {max}");
-            faults.0.push(FieldError::invalid("tags", detail, "give fewer tags"));
+            let detail = format!("has {tags} tags, but the limit is {max}");
+            faults.0.push(FieldError::invalid("tags", detail, "use fewer tags"));
             return About::default();
         }
         for (name, value) in &self.tags {
             if !is_key(name) {
-                let detail = format!("{:?} cannot name a tag", shown(name));
-                let hint = "a name has one character at least, no =, and is not <<";
+                let detail = format!("{:?} is not a valid tag name", shown(name));
+                let hint = "a name must not be empty, contain `=`, or be `<<`";
                 faults.0.push(FieldError::invalid("tags", detail, hint));
             }
             faults.keep(check_name("tags", name));
@@ -223,7 +231,7 @@ impl Draft<'_> {
             faults.0.push(FieldError::invalid(
                 "backoff_base",
                 format!(
-                    "{} is longer than backoff_max, {}",
+                    "{} is longer than backoff_max ({})",
                     format_duration_ms(base),
                     format_duration_ms(max)
                 ),
@@ -236,15 +244,19 @@ impl Draft<'_> {
         if no_retry_exit.len() > limits::NO_RETRY_EXIT_MAX {
             faults.0.push(FieldError::invalid(
                 "no_retry_exit",
-                format!("{} codes, at most {}", no_retry_exit.len(), limits::NO_RETRY_EXIT_MAX),
-                "name fewer codes",
+                format!(
+                    "lists {} exit codes, but the limit is {}",
+                    no_retry_exit.len(),
+                    limits::NO_RETRY_EXIT_MAX
+                ),
+                "list fewer exit codes",
             ));
         }
         if let Some(code) = no_retry_exit.iter().find(|code| !limits::EXIT_CODES.contains(*code)) {
             faults.0.push(FieldError::invalid(
                 "no_retry_exit",
-                format!("no process ends with {code}"),
-                "exit codes are 0 to 255, and a signal counts as its negative, such as -9",
+                format!("{code} is not a valid exit code"),
+                "use 0 to 255, or a negative signal number such as -9",
             ));
         }
         Some(Retry {
@@ -264,8 +276,8 @@ impl Draft<'_> {
         if rules.iter().filter(|given| **given).count() > 1 {
             faults.0.push(FieldError::invalid(
                 if self.cron.is_some() { "cron_expr" } else { "every" },
-                "more than one of at, every and cron_expr is given",
-                "keep one of them",
+                "only one of at, every and cron_expr can be set",
+                "remove the others",
             ));
             return None;
         }
@@ -292,8 +304,9 @@ impl Draft<'_> {
         if misfire == Misfire::FireAll && self.overlap == Some(Overlap::Skip) {
             faults.0.push(FieldError::invalid(
                 "overlap",
-                "skip would skip nearly all that misfire fire_all runs",
-                "leave it out for buffer_all, or choose another one",
+                "skip cannot be combined with misfire fire_all, because it would skip nearly all \
+                 catch-up runs",
+                "remove this field to get buffer_all, or choose another policy",
             ));
         }
         let details = self.details(faults)?;
@@ -316,29 +329,29 @@ impl Draft<'_> {
         if self.cron.is_none() && !self.except.is_empty() {
             faults.0.push(FieldError::invalid(
                 "except",
-                "dates are those of a calendar, and cron_expr is not given",
-                "give cron_expr, such as \"0 * * * *\" for every hour",
+                "requires cron_expr",
+                "set cron_expr, such as \"0 * * * *\" for every hour",
             ));
         }
         if self.every_ms.is_none() && self.from_finish.is_some() {
             faults.0.push(FieldError::invalid(
                 "every_from",
-                "it says what every counts from, which is not given",
-                "give every, or leave it out",
+                "requires `every`",
+                "set `every`, or remove this field",
             ));
         }
         if let (Some(start), Some(end)) = (self.starts_at, self.ends_at)
             && end < start
         {
-            let (detail, hint) = ("it lies before starts_at", "name a later moment");
+            let (detail, hint) = ("is earlier than starts_at", "use a later time");
             faults.0.push(FieldError::invalid("ends_at", detail, hint));
         }
         for (field, count) in
             [("max_runs", self.max_runs), ("pause_after_failures", self.pause_after_failures)]
         {
             if count == Some(0) {
-                let hint = "use a value from 1 on, or leave it out";
-                faults.0.push(FieldError::invalid(field, "0 is no number of runs", hint));
+                let hint = "use 1 or more, or remove this field";
+                faults.0.push(FieldError::invalid(field, "must not be 0", hint));
             }
         }
         let mut except = Vec::with_capacity(self.except.len().min(limits::EXCEPT_MAX));
@@ -348,8 +361,12 @@ impl Draft<'_> {
         except.sort_unstable();
         except.dedup();
         if self.except.len() > limits::EXCEPT_MAX {
-            let detail = format!("{} dates, at most {}", self.except.len(), limits::EXCEPT_MAX);
-            let hint = "leave those out that have passed";
+            let detail = format!(
+                "lists {} dates, but the limit is {}",
+                self.except.len(),
+                limits::EXCEPT_MAX
+            );
+            let hint = "remove dates that are in the past";
             faults.0.push(FieldError::invalid("except", detail, hint));
         }
         Some(Details {
@@ -382,8 +399,8 @@ impl Draft<'_> {
             if given {
                 faults.0.push(FieldError::invalid(
                     field,
-                    "it needs cron_expr, which is not given",
-                    "leave it out, or give cron_expr",
+                    "requires cron_expr",
+                    "set cron_expr, or remove this field",
                 ));
             }
         }
@@ -405,8 +422,8 @@ impl Draft<'_> {
             if given {
                 faults.0.push(FieldError::invalid(
                     field,
-                    "it needs every or cron_expr, and neither is given",
-                    "leave it out, or give every or cron_expr",
+                    "requires every or cron_expr",
+                    "set every or cron_expr, or remove this field",
                 ));
             }
         }
@@ -418,8 +435,8 @@ fn check_payload(payload: &[u8]) -> Result<(), FieldError> {
     if bytes > max {
         return Err(FieldError::invalid(
             "payload",
-            format!("{bytes} bytes, at most {max}"),
-            "put the data in a store and pass its address",
+            format!("is {bytes} bytes, but the limit is {max}"),
+            "store the data elsewhere and pass a reference to it",
         )
         .because(InvalidReason::PayloadTooLarge));
     }
@@ -428,7 +445,7 @@ fn check_payload(payload: &[u8]) -> Result<(), FieldError> {
 
 fn within(field: &str, value: u64, max: u64) -> Result<u64, FieldError> {
     if value > max {
-        let detail = format!("{value} is above the largest value, {max}");
+        let detail = format!("{value} is above the maximum of {max}");
         return Err(FieldError::invalid(field, detail, format!("use a value from 0 to {max}")));
     }
     Ok(value)

@@ -19,8 +19,13 @@ pub fn check_namespace(field: &str, name: &str) -> Result<(), FieldError> {
     if short && name.bytes().all(fits) && !name.starts_with('-') {
         return Ok(());
     }
-    let detail = format!("\"{:.40}\" is no namespace", format!("{}", name.escape_debug()));
-    Err(FieldError::invalid(field, detail, "namespaces match [a-z0-9][a-z0-9-]{0,31}"))
+    let detail =
+        format!("\"{:.40}\" is not a valid namespace name", format!("{}", name.escape_debug()));
+    Err(FieldError::invalid(
+        field,
+        detail,
+        "use 1 to 32 lowercase letters, digits and hyphens, starting with a letter or digit",
+    ))
 }
 
 /// Checks an id, before which a namespace may stand.
@@ -56,18 +61,23 @@ impl NewTask {
 fn bring(field: &str, home: &str, name: &mut Box<str>) -> Result<(), FieldError> {
     let own = namespace::short(home, name);
     if own.contains('/') {
-        let detail = format!("{name} is in another namespace than the task");
-        let hint = "write it without a slash; --namespace, or the task's id, says where both are";
+        let detail = format!("{name} is not in the task's namespace");
+        let hint =
+            "remove the namespace prefix; the namespace comes from --namespace or the task id";
         return Err(FieldError::invalid(field, detail, hint));
     }
     if ["", namespace::ALL].contains(&own) {
-        return Err(FieldError::invalid(field, "it stands for a whole namespace", "name one"));
+        return Err(FieldError::invalid(
+            field,
+            "must not be empty or a wildcard",
+            "use a specific name",
+        ));
     }
     *name = namespace::whole(home, name).into();
     check_length(field, name)
 }
 
 fn check_length(field: &str, whole: &str) -> Result<(), FieldError> {
-    let hint = "shorten it; its namespace counts too";
+    let hint = "use a shorter name; the namespace prefix counts toward the limit";
     check_name(field, whole).map_err(|wrong| FieldError { hint: hint.into(), ..wrong })
 }

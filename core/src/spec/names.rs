@@ -12,9 +12,10 @@ use crate::time::Timestamp;
 /// # Errors
 /// Names `field` and the first character that does not fit.
 pub fn check_id(field: &str, id: &str) -> Result<(), FieldError> {
-    let hint = "ids match [A-Za-z0-9][A-Za-z0-9._:-]{0,127}";
+    let hint =
+        "use 1 to 128 letters, digits and the characters . _ : -, starting with a letter or digit";
     if id.is_empty() {
-        return Err(FieldError::invalid(field, "it is empty", hint));
+        return Err(FieldError::invalid(field, "must not be empty", hint));
     }
     let first = id.starts_with(|c: char| c.is_ascii_alphanumeric());
     let fits = |c: char| first && u8::try_from(c).is_ok_and(is_of_ids);
@@ -72,8 +73,8 @@ pub fn check_name(field: &str, name: &str) -> Result<(), FieldError> {
     if name.trim().len() != name.len() {
         return Err(FieldError::invalid(
             field,
-            "it begins or ends with a space",
-            "take the space away",
+            "must not begin or end with a space",
+            "remove the space",
         ));
     }
     Ok(())
@@ -81,15 +82,19 @@ pub fn check_name(field: &str, name: &str) -> Result<(), FieldError> {
 
 pub(super) fn required_name<'a>(field: &str, name: &'a str) -> Result<&'a str, FieldError> {
     if name.is_empty() {
-        let hint = "name the handler, such as exec";
-        return Err(FieldError::invalid(field, "it is empty", hint));
+        let hint = "set the task type, such as exec";
+        return Err(FieldError::invalid(field, "must not be empty", hint));
     }
     check_name(field, name).map(|()| name)
 }
 
 fn too_long(field: &str, chars: usize) -> FieldError {
     let max = limits::NAME_CHARS_MAX;
-    FieldError::invalid(field, format!("{chars} characters, at most {max}"), "shorten it")
+    FieldError::invalid(
+        field,
+        format!("has {chars} characters, but the limit is {max}"),
+        "use a shorter value",
+    )
 }
 
 /// Whether it can name a tag or a label. In a YAML file `<<` merges maps.

@@ -22,18 +22,19 @@ impl Rate {
     /// # Errors
     /// Names `field`, shows the text, and says how to write one.
     pub fn parse(field: &str, text: &str) -> Result<Self, FieldError> {
-        let hint = "write a rate like 100/1m: so many starts in a period";
+        let hint = "use COUNT/PERIOD, such as 100/1m for 100 starts per minute";
         let shown: alloc::string::String = text.chars().take(32).collect();
         let wrong = |detail: &str| FieldError::invalid(field, format!("{shown:?} {detail}"), hint);
         let Some((starts, period)) = text.split_once('/') else {
-            return Err(wrong("is not a rate"));
+            return Err(wrong("is not a valid rate"));
         };
-        let starts: u32 = starts.trim().parse().map_err(|_| wrong("has no number of starts"))?;
+        let starts: u32 =
+            starts.trim().parse().map_err(|_| wrong("does not start with a whole number"))?;
         if starts == 0 {
-            let remedy = "to let a queue start nothing, pause it";
+            let remedy = "to stop a queue, use `dtask queue pause`";
             return Err(FieldError::invalid(
                 field,
-                format!("{shown:?} lets nothing start"),
+                format!("{shown:?} would never start a run"),
                 remedy,
             ));
         }
@@ -46,12 +47,16 @@ impl Rate {
         let rate = Self { starts, period_ms };
         if period_ms == 0 || period_ms > RATE_PERIOD_MS_MAX {
             let most = format_duration_ms(RATE_PERIOD_MS_MAX);
-            return Err(wrong(&format!("has a period that is not within 1ms and {most}")));
+            return Err(wrong(&format!("has a period outside the range of 1ms to {most}")));
         }
         if !rate.is_bounded() {
             let most = 1_000_000 / RATE_GAP_MICROS_MIN;
-            let detail = format!("{shown:?} is more than {most} starts a second");
-            return Err(FieldError::invalid(field, detail, "so much needs no limit"));
+            let detail = format!("{shown:?} is more than the maximum of {most} starts per second");
+            return Err(FieldError::invalid(
+                field,
+                detail,
+                "use a lower rate, or remove the limit",
+            ));
         }
         Ok(rate)
     }

@@ -150,12 +150,12 @@ pub fn read(table: &[u8]) -> Result<Vec<Step>, DecodeError> {
 pub fn table(steps: &[Step]) -> Result<Bytes, FieldError> {
     at_most(steps.len(), "steps", limits::STEPS_MAX)?;
     let edges = steps.iter().map(|step| step.after.len()).sum();
-    at_most(edges, "names in after", limits::STEP_EDGES_MAX)?;
+    at_most(edges, "dependencies", limits::STEP_EDGES_MAX)?;
     let before = before(steps)?;
     let order = order(&before).map_err(|cycle| {
         let names: Vec<&str> = cycle.into_iter().map(|step| &*steps[step].name).collect();
-        let detail = format!("they wait for each other: {}", names.join(" after "));
-        FieldError::invalid("steps", detail, "take one of these out of an after")
+        let detail = format!("the dependencies form a cycle: {}", names.join(" after "));
+        FieldError::invalid("steps", detail, "remove one of these steps from an `after` list")
             .because(InvalidReason::StepCycle)
     })?;
     let places: BTreeMap<usize, u16> = order.iter().copied().zip(0..).collect();
@@ -186,8 +186,8 @@ pub fn at_most(given: usize, what: &str, most: usize) -> Result<(), FieldError> 
     if given <= most {
         return Ok(());
     }
-    let hint = "let each step take a slice of the items, and pass addresses instead of data";
-    Err(FieldError::invalid("steps", format!("{given} {what}, at most {most}"), hint))
+    let hint = "process several items per step, and pass references instead of large data";
+    Err(FieldError::invalid("steps", format!("has {given} {what}, but the limit is {most}"), hint))
 }
 
 /// For each step, where those stand that it comes after.
@@ -197,18 +197,26 @@ fn before(steps: &[Step]) -> Result<Vec<BTreeSet<usize>>, FieldError> {
         let field = format!("steps[{place}].name");
         check_id(&field, name)?;
         if name.len() > limits::STEP_NAME_CHARS_MAX {
-            let detail =
-                format!("{} characters, at most {}", name.len(), limits::STEP_NAME_CHARS_MAX);
-            return Err(FieldError::invalid(field, detail, "shorten it"));
+            let detail = format!(
+                "has {} characters, but the limit is {}",
+                name.len(),
+                limits::STEP_NAME_CHARS_MAX
+            );
+            return Err(FieldError::invalid(field, detail, "use a shorter name"));
         }
         if places.insert(&**name, place).is_some() {
-            return Err(FieldError::invalid(field, format!("{name} is given twice"), "rename one"));
+            return Err(FieldError::invalid(
+                field,
+                format!("the step name {name} is used twice"),
+                "rename one of the steps",
+            ));
         }
     }
     let of_step = |(place, step): (usize, &Step)| {
         let unknown = |name: &str| {
-            let (field, hint) = (format!("steps[{place}].after"), "name a step of this task");
-            FieldError::invalid(field, format!("no step is called {:?}", shown(name)), hint)
+            let (field, hint) =
+                (format!("steps[{place}].after"), "use the name of a step in this workflow");
+            FieldError::invalid(field, format!("unknown step {:?}", shown(name)), hint)
         };
         step.after
             .iter()

@@ -67,7 +67,9 @@ pub fn parse_duration_ms(field: &str, text: &str) -> Result<u64, FieldError> {
             return Err(wrong(format!("{shown:?} has the unknown unit {unit:?}")));
         };
         if at < smaller {
-            return Err(wrong(format!("{shown:?} does not name larger units first, each once")));
+            return Err(wrong(format!(
+                "{shown:?} must list units from largest to smallest, each at most once"
+            )));
         }
         smaller = at + 1;
         total = number
@@ -78,7 +80,7 @@ pub fn parse_duration_ms(field: &str, text: &str) -> Result<u64, FieldError> {
             .filter(|total| *total <= DURATION_MS_MAX)
             .ok_or_else(|| {
                 let max = format_duration_ms(DURATION_MS_MAX);
-                wrong(format!("{shown:?} is longer than the longest duration, {max}"))
+                wrong(format!("{shown:?} is longer than the maximum of {max}"))
             })?;
         rest = after;
     }
@@ -127,7 +129,8 @@ pub(super) fn duration(
         Ok(ms) => return Ok(ms),
         Err(_) => format!("{ms} ms is negative"),
     };
-    let hint = format!("from {} to {}", format_duration_ms(min), format_duration_ms(max));
+    let hint =
+        format!("use a duration from {} to {}", format_duration_ms(min), format_duration_ms(max));
     Err(FieldError::invalid(field, fault, hint))
 }
 
@@ -159,7 +162,7 @@ pub fn parse_time(
         ));
     };
     let Some(timezone) = timezone else {
-        return Err(missing_offset(field, text, civil, "give a timezone"));
+        return Err(missing_offset(field, text, civil, "set a time zone"));
     };
     let zone = zone::find("timezone", timezone)?;
     let moment = zone.to_ambiguous_timestamp(civil).compatible();
@@ -180,7 +183,7 @@ pub fn parse_end_time(
     let date = text.parse::<civil::Date>().ok().filter(|_| !text.contains(['T', 't', ' ']));
     match date.map(|date| (date, date.tomorrow())) {
         Some((date, _)) if timezone.is_none() => {
-            Err(missing_offset(field, text, date.at(23, 59, 59, 0), "give a timezone"))
+            Err(missing_offset(field, text, date.at(23, 59, 59, 0), "set a time zone"))
         }
         Some((_, Ok(next))) => Ok(parse_time(field, &format!("{next}"), timezone)?.plus_micros(-1)),
         Some((_, Err(_))) | None => parse_time(field, text, timezone),
@@ -209,7 +212,7 @@ fn is_too_late(text: &str) -> bool {
 
 /// What is wrong with a moment that not everybody can write.
 pub(super) fn outside_calendar(field: &str, shown: String) -> FieldError {
-    let detail = format!("{shown} lies outside the calendar");
+    let detail = format!("{shown} is outside the supported date range");
     FieldError::invalid(field, detail, "use a year from 1 to 9998")
 }
 
@@ -285,11 +288,11 @@ mod tests {
             ("1h 30m", "\"1h 30m\" contains a space"),
             ("1:30", "\"1:30\" is not a duration"),
             ("-5s", "\"-5s\" is negative"),
-            ("5s1h", "\"5s1h\" does not name larger units first, each once"),
-            ("1s1s", "\"1s1s\" does not name larger units first, each once"),
+            ("5s1h", "\"5s1h\" must list units from largest to smallest, each at most once"),
+            ("1s1s", "\"1s1s\" must list units from largest to smallest, each at most once"),
             (
                 "99999999999999999999h",
-                "\"99999999999999999999h\" is longer than the longest duration, 3650d",
+                "\"99999999999999999999h\" is longer than the maximum of 3650d",
             ),
         ] {
             let error = parse_duration_ms("every", text).expect_err(text);
@@ -305,7 +308,7 @@ mod tests {
         assert_eq!(parse_time("at", "2026-03-01T09:00:00", Some("Europe/Paris")), Ok(nine));
         assert_eq!(parse_time("at", "2026-03-01 09:00", Some("Europe/Paris")), Ok(nine));
         let error = parse_time("at", "2026-03-01T09:00:00", None).expect_err("no offset, no zone");
-        assert!(error.hint.contains("timezone"), "{error}");
+        assert!(error.hint.contains("time zone"), "{error}");
         let error = parse_time("at", "tomorrow", None).expect_err("not a time");
         assert_eq!(error.detail, "\"tomorrow\" is not a time");
         for late in ["9999-12-31T23:59:59Z", "12026-01-01T00:00:00Z", "9999-12-31T23:00"] {

@@ -19,7 +19,7 @@ pub fn parse_word<T: Copy>(field: &str, word: &str, words: &[(&str, T)]) -> Resu
     let shown: String = word.chars().take(32).collect();
     Err(FieldError::invalid(
         field,
-        format!("{shown:?} is none of its values"),
+        format!("{shown:?} is not a valid value"),
         format!("use one of {}", known.join(", ")),
     ))
 }

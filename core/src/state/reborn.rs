@@ -18,7 +18,10 @@ const AHEAD_A_SECOND: u64 = 1_000_000;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RebornError {
     /// The clock shows an earlier time than the state.
-    #[error("this machine's clock shows {now}, and the backup is of {then}: set the clock first")]
+    #[error(
+        "this machine's clock ({now}) is earlier than the time of the backup ({then}); correct \
+         the clock first"
+    )]
     Clock {
         /// The clock.
         now: Timestamp,
@@ -29,7 +32,7 @@ pub enum RebornError {
     #[error("{0}")]
     Entry(String),
     /// History holds what no node has written.
-    #[error("{0} is not as a node wrote it: {1}; mend or delete the row")]
+    #[error("the history database has invalid data for {0}: {1}; fix or delete the row")]
     Row(Box<str>, Box<str>),
 }
 

@@ -22,10 +22,10 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
     /// The oneof is empty or holds something newer than this program.
-    #[error("the message holds nothing that this version knows")]
+    #[error("the message type is unknown to this version")]
     Unknown,
     /// raft-rs numbers its messages below 256.
-    #[error("there is no raft message {0}")]
+    #[error("unknown Raft message type {0}")]
     Kind(u32),
 }
 

@@ -13,6 +13,7 @@ use super::said::Said;
 use crate::frame::{Assignment, Report};
 use crate::id::Token;
 use crate::limits;
+use crate::spec::text::format_duration_ms;
 use crate::spec::{AttemptOutcome, StopWhy};
 use crate::time::{Instant, Now, Timestamp};
 
@@ -65,6 +66,8 @@ pub(super) struct Running {
     name: AttemptName,
     run_timeout_ms: u64,
     timeout_at: Option<Instant>,
+    /// The worker stopped the attempt at `timeout_at`. A stop by the leader may be for a deadline.
+    exceeded_timeout: bool,
     stop: Option<Stop>,
     killed: bool,
 }
@@ -124,6 +127,7 @@ impl Running {
             },
             run_timeout_ms: assignment.run_timeout_ms,
             timeout_at: (assignment.run_timeout_ms > 0).then(|| now.mono + timeout),
+            exceeded_timeout: false,
             stop: None,
             killed: false,
         }
@@ -181,6 +185,7 @@ impl Running {
                 Some(Expiry { signal: Signal::Term, fenced: true })
             }
             None if self.timeout_at.is_some_and(|at| now >= at) => {
+                self.exceeded_timeout = true;
                 self.stop(AttemptOutcome::TimedOut, now + kill_grace);
                 Some(Expiry { signal: Signal::Term, fenced: false })
             }
@@ -273,10 +278,13 @@ impl Running {
 
     fn reason(&self, outcome: AttemptOutcome, error: &str) -> Box<str> {
         let reason: Box<str> = match outcome {
-            AttemptOutcome::TimedOut => {
-                format!("the run timeout of {} ms passed", self.run_timeout_ms).into()
+            AttemptOutcome::TimedOut if self.exceeded_timeout => {
+                format!("timed out after {}", format_duration_ms(self.run_timeout_ms)).into()
             }
-            AttemptOutcome::Lost => "the lease ended before the handler did".into(),
+            AttemptOutcome::TimedOut => {
+                "stopped because the task's deadline or timeout passed".into()
+            }
+            AttemptOutcome::Lost => "the lease expired before the handler finished".into(),
             AttemptOutcome::Interrupted => "the worker shut down".into(),
             AttemptOutcome::Cancelled => "stopped on request".into(),
             // No stop carries these.

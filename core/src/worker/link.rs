@@ -129,11 +129,12 @@ impl Link {
     /// Gives up what takes too long and begins a try that is due.
     pub(super) fn tick(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         let overdue = match &self.state {
-            State::Connecting { until, .. } => (now >= *until).then_some("no connection"),
-            State::Greeting { until, .. } => (now >= *until).then_some("no welcome"),
-            State::Open(session) => {
-                session.silent_at().is_some_and(|at| now >= at).then_some("no answer")
-            }
+            State::Connecting { until, .. } => (now >= *until).then_some("connecting timed out"),
+            State::Greeting { until, .. } => (now >= *until).then_some("the handshake timed out"),
+            State::Open(session) => session
+                .silent_at()
+                .is_some_and(|at| now >= at)
+                .then_some("the leader did not answer heartbeats"),
             State::Waiting { .. } | State::Closed => None,
         };
         if let Some(why) = overdue {
@@ -204,7 +205,7 @@ impl Link {
 
     /// The host says that the connection has ended.
     pub(super) fn disconnected(&mut self, now: Instant, out: &mut Outbox<Effect>) {
-        self.part("the connection ended", out);
+        self.part("the connection was closed", out);
         self.avoid();
         self.retry(now);
     }
@@ -236,7 +237,7 @@ impl Link {
         out: &mut Outbox<Effect>,
     ) {
         out.push(Effect::Disconnect { connection: self.connection });
-        self.part("the server does not lead", out);
+        self.part("the node is not the leader", out);
         if leader.is_some() && self.hops < HOPS_MAX {
             self.hops += 1;
             self.state = State::Waiting { until: now };

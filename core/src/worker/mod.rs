@@ -162,7 +162,7 @@ impl Worker {
             }
             frame if self.link.session().is_none() => {
                 drop(frame);
-                self.leave(now, "a frame before the welcome", out);
+                self.leave(now, "protocol error: message before the handshake", out);
             }
             LeaderFrame::Open(list) => self.open(now, list, out),
             LeaderFrame::Renewed { seq, extends } => {
@@ -206,7 +206,7 @@ impl Worker {
         // A leader's slip may not silence the worker nor make it flood.
         let every = Duration::from_millis(heartbeat_ms.max(100)).min(limits::LEASE_HEARTBEAT);
         let Some(sent) = self.link.welcomed(session, every, out) else {
-            return self.leave(now, "a second welcome", out);
+            return self.leave(now, "protocol error: second handshake", out);
         };
         // The Hello named everything that is held: nothing is opened between it and the Welcome.
         self.attempts.extend(now.mono, sent, u64::MAX, extends, out);
@@ -219,12 +219,12 @@ impl Worker {
     fn open(&mut self, now: Now, list: Vec<Assignment>, out: &mut Outbox<Effect>) {
         let Some(lease_from) = self.link.answered() else { return };
         if self.attempts.len() + list.len() > limits::WORKER_HELD_MAX {
-            return self.leave(now, "the leader opens more than can be held", out);
+            return self.leave(now, "protocol error: the leader assigned too many attempts", out);
         }
         // The leader's lease of a new attempt begins after it answered the newest answered
         // heartbeat, since frames arrive in order; so counting from that one's sending ends first.
         let refusal = if self.config.heir {
-            let why = "the worker's process died, and every handler with it";
+            let why = "the worker process died, and its handlers were killed";
             Some((AttemptOutcome::Lost, why))
         } else {
             let draining = self.drain.is_some();

@@ -46,7 +46,7 @@ fn a_node_whose_directory_was_emptied_halts_with_the_remedy() {
     cluster.start(emptied);
     cluster.run(2_000);
     let reason = cluster.member(emptied).halted.clone().expect("it halts");
-    assert!(reason.contains("another data directory; mount that very one"), "{reason}");
+    assert!(reason.contains("a different data directory. Mount the original"), "{reason}");
     let spoke = |envelope: &Envelope| {
         envelope.from.0 == emptied && !matches!(envelope.body, Body::Introduce { .. })
     };
@@ -71,7 +71,7 @@ fn a_member_is_not_blamed_for_another_that_says_it_is_the_same_node() {
     let mut turn = Turn::default();
     cluster.machine(member).drain(now, &mut turn);
     let said = turn.warnings.join("\n");
-    assert!(said.contains(&alloc::format!("hears of another node {member}")), "{said}");
+    assert!(said.contains(&alloc::format!("in contact with another node {member}")), "{said}");
     assert!(turn.halt.is_none());
 }
 

@@ -219,5 +219,5 @@ fn a_heartbeat_that_proves_a_lost_tail_halts_the_node() {
     cluster.start(victim);
     cluster.run(1_000);
     let reason = cluster.member(victim).halted.clone().expect("it halts instead of panicking");
-    assert!(reason.contains("lost acknowledged entries"), "{reason}");
+    assert!(reason.contains("lost acknowledged log entries"), "{reason}");
 }

@@ -242,7 +242,8 @@ impl Admission {
             return None;
         }
         let what = alloc::format!(
-            "{} KiB of changes are on their way; new work is taken below {} KiB",
+            "the cluster is overloaded: {} KiB of changes are waiting to be committed, and new \
+             work is accepted only below {} KiB; try again later",
             taken >> 10,
             max >> 10
         );

@@ -245,8 +245,12 @@ impl Leader {
         let Asked { ticket, id, change, confirmed: _, past: _, by: _ } = asked;
         // Whoever writes to the database could make an entry that no node can be sent.
         if !stored.view.is_bounded() {
-            let (field, detail) =
-                ("id".into(), "its row in history is larger than a node writes one".into());
+            let (field, detail) = (
+                "id".into(),
+                "the task's row in the history database exceeds the size limits, so DTask did \
+                     not write it; fix or delete the row"
+                    .into(),
+            );
             let reply = Reply::Rejected(Rejection::Invalid { field, detail });
             return out.push(Effect::Answer { ticket, reply });
         }
@@ -450,7 +454,7 @@ fn moved(task: RecordRef, refusal: Refusal, state: &State) -> Option<Reply> {
     if refusal == Refusal::Revision {
         return Some(Reply::Rejected(Rejection::Revision { is: state.revision_of(task) }));
     }
-    let reason = "the task has moved on meanwhile; ask again".into();
+    let reason = "the task changed while the request was being processed; try again".into();
     (refusal == Refusal::Stale).then_some(Reply::Rejected(Rejection::Unavailable { reason }))
 }
 

@@ -125,7 +125,7 @@ impl Leader {
         if fires && (self.still || self.hold_until.is_some()) {
             // The last plan was refused, perhaps this very fire time, or the cluster is split: nobody
             // waits for that.
-            let reason = "a fire time of the task is due and cannot be taken yet; ask again";
+            let reason = "the task has a due fire time that cannot be processed yet; try again";
             return Due::Refused(Rejection::Unavailable { reason: reason.into() });
         }
         if fires {
@@ -165,12 +165,17 @@ impl Leader {
             detail: detail.into(),
         };
         let Some(recurrence) = state.recurrence(target) else {
-            return Err(wrong("id", "the task has no schedule: to run it once more, trigger it"));
+            return Err(wrong(
+                "id",
+                "only schedules can be backfilled; use `dtask task trigger` to run a one-off task \
+                 again",
+            ));
         };
         if recurrence.details.from_finish {
             return Err(wrong(
                 "id",
-                "its fire times count from the end of runs, so the past has none",
+                "a schedule with `every_from: finish` has no fixed past fire times, so it cannot \
+                 be backfilled",
             ));
         }
         let own = state.due_time(target, Timestamp::MAX);
@@ -179,9 +184,7 @@ impl Leader {
         let known = own.or_else(|| state.last_fire_time(target)).unwrap_or(at);
         match self.firing.from(recurrence, known, range.from).filter(|next| *next < end) {
             Some(next) => Ok(BackfillView { next, end, parallel: range.parallel }),
-            None => {
-                Err(wrong("from", "the schedule names no fire time in this range that has passed"))
-            }
+            None => Err(wrong("from", "the schedule has no past fire time in this range")),
         }
     }
 
@@ -227,24 +230,27 @@ enum Due {
 
 /// To guess its first fire time, or none, would end the schedule.
 fn unknown_zone() -> Rejection {
-    let detail = "the program of the leading node does not know this time zone: upgrade that node";
+    let detail = "the leader's version of DTask does not know this time zone; upgrade the leader";
     Rejection::Invalid { field: "timezone".into(), detail: detail.into() }
 }
 
 /// It would end the schedule, which nobody asks for by another time.
 fn never_fires() -> Rejection {
-    let detail = "the schedule names no moment that is still to come; to end the task, cancel it";
+    let detail = "the schedule would have no future fire time; to end the task, cancel it instead";
     Rejection::Invalid { field: "cron_expr".into(), detail: detail.into() }
 }
 
 /// A task of the other kind cannot be made by an edit: its runs would mean something else.
 fn other_kind(recurs: bool) -> Rejection {
     let (field, detail) = if recurs {
-        ("schedule", "the task runs once and cannot become recurring: delete it and submit it anew")
+        (
+            "schedule",
+            "a one-off task cannot be changed into a schedule; delete it and submit it again",
+        )
     } else {
         (
             "schedule",
-            "the task recurs and cannot become one that runs once: delete it and submit it anew",
+            "a schedule cannot be changed into a one-off task; delete it and submit it again",
         )
     };
     Rejection::Invalid { field: field.into(), detail: detail.into() }

@@ -73,7 +73,8 @@ impl Leader {
             return None;
         }
         let what = alloc::format!(
-            "{} KiB of changes wait for history; new work is taken below three quarters of {} KiB",
+            "the history backlog is {} KiB, and new work is accepted only below 75% of {} KiB; \
+             check the history database with `dtask cluster doctor`",
             bytes >> 10,
             max >> 10
         );

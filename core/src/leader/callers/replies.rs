@@ -19,7 +19,7 @@ pub(in crate::leader) fn not_set(
 ) -> Option<Reply> {
     match answer {
         Applied::Refused(Refusal::Full) => {
-            let what = format!("{most} {there}").into();
+            let what = format!("the limit of {most} {there} is reached").into();
             Some(Reply::Rejected(Rejection::Full { what, retry_after_ms: 10_000 }))
         }
         Applied::Refused(refusal) => Some(refused(name, refusal, None, state)),
@@ -69,10 +69,9 @@ pub(in crate::leader) fn accepted(
         | Applied::Stopping { .. }
         | Applied::Done => Err(Rejection::Invalid {
             field: "task".into(),
-            detail:
-                "the log refused it as malformed, which no node should have proposed: report it \
-                     with the task"
-                    .into(),
+            detail: "internal error: the state machine rejected the command as malformed; please \
+                 report this bug with the task definition"
+                .into(),
         }),
     }
 }
@@ -95,8 +94,8 @@ pub(in crate::leader) fn refused(
         Refusal::NamespaceFull => namespace_full(),
         Refusal::PayloadsKept => Rejection::Full {
             what: format!(
-                "runs that have begun hold {} MiB of earlier payloads of this task: change it again \
-                 once they have ended",
+                "unfinished runs still use {} MiB of this task's earlier payloads, which is the \
+                 limit; update the task again after they finish",
                 limits::KEPT_PAYLOADS_MAX >> 20
             )
             .into(),
@@ -105,37 +104,46 @@ pub(in crate::leader) fn refused(
         Refusal::Backfilling => Rejection::Backfilling,
         Refusal::OwnPayload => Rejection::Invalid {
             field: "payload".into(),
-            detail: "the task runs once and has not ended: change its payload with an update".into(),
+            detail:
+                "this one-off task has not finished; change its payload with `dtask task update`"
+                    .into(),
         },
         Refusal::OtherKind => Rejection::Invalid {
             field: "type".into(),
-            detail: "a run waits with a payload of its own, which was meant for the present type and \
-                     queue: cancel that run, or let it begin"
-                .into(),
+            detail:
+                "a queued run has a custom payload for the current type and queue; cancel that \
+                 run or wait until it starts"
+                    .into(),
         },
         Refusal::Forgotten => Rejection::Forgotten,
         Refusal::UpstreamUnknown => Rejection::UpstreamUnknown,
         Refusal::Awaited => awaited(),
         Refusal::OtherUpstreams => Rejection::Invalid {
             field: "after_task".into(),
-            detail: "no edit changes it: delete the task, and submit it anew".into(),
+            detail: "cannot be updated; delete the task and submit it again".into(),
         },
         Refusal::Step => Rejection::Invalid {
             field: "id".into(),
-            detail: "it is a step: change or retry its task, named before the ~".into(),
+            detail:
+                "this task is a workflow step; update or retry the workflow instead (the part of \
+                 the id before `~`)"
+                    .into(),
         },
         Refusal::Begun => Rejection::Begun,
         Refusal::Forbidden => Rejection::Forbidden,
         Refusal::Revision => Rejection::Revision { is: 0 },
         Refusal::Deleted => Rejection::Deleted { id: id.into() },
         Refusal::RequestReused => Rejection::RequestReused,
-        Refusal::NoSuchRun => {
-            Rejection::Invalid { field: "run".into(), detail: "the task has no such run; to run it now, trigger it".into() }
-        }
+        Refusal::NoSuchRun => Rejection::Invalid {
+            field: "run".into(),
+            detail: "the task has no such run; use `dtask task trigger` to start a new one".into(),
+        },
         Refusal::Stale | Refusal::Paused | Refusal::UnknownInstance | Refusal::Malformed => {
             Rejection::Invalid {
                 field: "task".into(),
-                detail: "it changed while this was decided: look at it, and ask again".into(),
+                detail: "changed while the request was being processed; check its status and try \
+                     again"
+                    .into(),
             }
         }
     })
@@ -160,15 +168,19 @@ pub(in crate::leader) const fn require_level(
 }
 
 fn awaited() -> Rejection {
-    let what =
-        format!("{} runs wait for a task of after_task, the most that may", limits::AWAITING_MAX);
+    let what = format!(
+        "a task in after_task already has {} runs waiting for it, which is the limit; try \
+             again later",
+        limits::AWAITING_MAX
+    );
     Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
 }
 
 fn namespace_full() -> Rejection {
     let what = format!(
-        "its namespace holds {} MiB, the most that one may: a task weighs its payload and {} bytes, \
-         each combination of queue, type and labels {} KiB; let some end, or cancel them",
+        "the namespace has used its memory quota of {} MiB (each task counts as its payload plus \
+         {} bytes, and each combination of queue, type and labels as {} KiB); wait for tasks to \
+         finish, or cancel some",
         limits::NAMESPACE_WEIGHT_MAX >> 20,
         limits::RECORD_WEIGHT,
         limits::CLASS_WEIGHT >> 10
@@ -181,16 +193,18 @@ fn full(state: &State) -> Rejection {
     let (live, most) = (state.live_tasks(), limits::LIVE_TASKS_MAX);
     let records = state.records() as u64;
     let what = if live >= most {
-        format!("{live} tasks have not ended, and at most {most} may")
+        format!("the cluster has {live} unfinished tasks, and the limit is {most}; try again later")
     } else if records >= 2 * most {
         format!(
-            "{records} tasks and runs wait in memory for history; there is room for {}",
+            "{records} tasks and runs are in memory until the history database stores them, and \
+             the limit is {}; check the database with `dtask cluster doctor`",
             2 * most
         )
     } else {
         let runs = limits::UNFINISHED_RUNS_MAX;
         let what = format!(
-            "the task has {runs} unfinished runs, the most there may be: wait, or cancel some"
+            "the task has {runs} unfinished runs, which is the limit; wait for them, or cancel \
+             some"
         );
         // Of one task, and not of the cluster: it lasts as long as its runs do.
         return Rejection::Full { what: what.into(), retry_after_ms: 10_000 };

@@ -48,8 +48,8 @@ pub(super) fn inputs_to_keep(
         && last.is_some_and(|last| last.status == TaskStatus::Skipped);
     if *wish == Wish::RetryLatest && hides_a_failure {
         let detail = format!(
-            "the latest run, {run}, was skipped, and an earlier one failed: name the run to repeat with \
-             --run; `dtask task runs` lists them"
+            "the latest run ({run}) was skipped and an earlier run failed; choose the run to \
+             retry with --run (`dtask task runs` lists them)"
         );
         return Err(Rejection::Invalid { field: "run".into(), detail: detail.into() });
     }
@@ -68,8 +68,9 @@ pub(super) fn inputs_to_keep(
     let known = known.into_iter().flatten().filter(|it| (it.serial, it.run) == (task.serial, run));
     let Some(mut input) = known.min_by_key(|it| it.payload == OwnPayload::Unrecorded) else {
         return Err(unknown(format!(
-            "run {run} is no longer in the history, so its fire time is unknown: use `dtask task \
-             backfill` to run a past fire time, or `dtask task trigger` to run the task now"
+            "run {run} is no longer in the history database, so its fire time is unknown; use \
+             `dtask task backfill` to run a past fire time, or `dtask task trigger` to run the \
+             task now"
         )));
     };
     // The caller's payload wins, and the steps of a task take none.
@@ -81,9 +82,9 @@ pub(super) fn inputs_to_keep(
         OwnPayload::Unrecorded if is_unfinished && state.level() >= SECOND => return Ok(None),
         OwnPayload::Unrecorded => {
             return Err(unknown(format!(
-                "run {run} was started by hand, and whether it had a payload of its own is not on record \
-                 (it is from feature level 2 on): pass --payload, retry an earlier run with --run, or \
-                 use `dtask task trigger` to run the task's payload"
+                "run {run} was started manually before feature level 2, so it is not known \
+                 whether it had a custom payload; pass --payload, retry an earlier run with \
+                 --run, or use `dtask task trigger` to run with the task's payload"
             )));
         }
         // The payload was meant, and authorized, for that type and queue only (S22).
@@ -91,8 +92,8 @@ pub(super) fn inputs_to_keep(
             if *kind != task.profile.kind || *queue != task.profile.queue =>
         {
             return Err(unknown(format!(
-                "run {run} had a payload of its own for type {kind} in queue {queue}, and the task has \
-                 another type or queue now: pass --payload"
+                "run {run} had a custom payload for type {kind} in queue {queue}, but the task's \
+                 type or queue has changed since; pass --payload"
             )));
         }
         // Only an edited database holds these.
@@ -100,7 +101,7 @@ pub(super) fn inputs_to_keep(
             if bytes.len() > limits::PAYLOAD_BYTES_MAX || steps::is_table(bytes) =>
         {
             return Err(unknown(format!(
-                "the stored payload of run {run} is invalid: pass --payload"
+                "the stored payload of run {run} is invalid; pass --payload"
             )));
         }
         OwnPayload::Given { .. } | OwnPayload::Absent => {}

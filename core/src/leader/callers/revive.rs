@@ -14,7 +14,7 @@ impl Leader {
     /// schedule has no fire time left.
     ///
     /// # Errors
-    /// When a cancelled schedule cannot be revived.
+    /// When a cancelled schedule cannot be reactivated.
     pub(super) fn revival(
         &mut self,
         task: &TaskView,
@@ -26,8 +26,8 @@ impl Leader {
             if task.status != TaskStatus::Cancelled {
                 return Ok(None);
             }
-            let detail = "a cancelled schedule with max_runs cannot be revived, because its count of runs is \
-                          not kept: submit it again under a new id";
+            let detail = "a cancelled schedule with max_runs cannot be revived because its run count is \
+                 not stored; submit it again with a new id";
             return Err(Rejection::Invalid { field: "id".into(), detail: detail.into() });
         }
         let next = match recurrence.rule {
@@ -42,7 +42,7 @@ impl Leader {
             }
         };
         if next.is_some() {
-            require_level("reviving a cancelled schedule", SECOND, state)?;
+            require_level("reactivating a cancelled schedule", SECOND, state)?;
         }
         Ok(next)
     }

@@ -66,26 +66,27 @@ impl Fit {
 
 fn a_newer_word(through: u64, state: &State) -> String {
     alloc::format!(
-        "history holds change {through}, this node has applied changes up to {}: a newer leader may \
-         be writing; nothing is stored until the other nodes have answered",
+        "the history database is at change {through}, but this node has applied only up to change \
+         {}; a newer leader may be writing, so history writes are paused until the other nodes \
+         respond",
         state.changes()
     )
 }
 
 fn an_older_copy(through: u64, state: &State) -> String {
     alloc::format!(
-        "history ends at change {through}, and changes up to {} have left memory: the database was \
-         restored from an older copy, or was away for too long; the gap is noted there and all \
-         current tasks are written again",
+        "the history database ends at change {through}, but changes up to {} are no longer in \
+         memory; it was restored from an older copy or was unavailable for too long. Recording \
+         the gap in dtask_gaps and rewriting all current tasks",
         state.stored()
     )
 }
 
 fn a_new_one(state: &State) -> String {
     alloc::format!(
-        "the history database is new and empty, and takes the place of the one before: changes up \
-         to {} have left memory and are noted there as a gap, all current tasks are written again. \
-         If the one before still exists, this node was given another --history than the others",
+        "switching to a new, empty history database; changes up to {} are no longer in memory and \
+         are recorded in dtask_gaps, and all current tasks are rewritten. If the previous \
+         database still exists, check that this node has the same --history as the others",
         state.stored()
     )
 }
@@ -93,17 +94,18 @@ fn a_new_one(state: &State) -> String {
 pub(super) fn an_earlier_one(cursor: HistoryCursor, known: u64) -> String {
     let HistoryCursor { epoch, through } = cursor;
     alloc::format!(
-        "this node was given an earlier history database of this cluster (epoch {epoch}, up to \
-         change {through}), and history has moved on to another one (epoch {known}): nothing is \
-         stored while this node leads. Give all nodes the same --history; to go on with the earlier \
-         one, give it to all of them and run there: UPDATE dtask_cursor SET epoch = {known}"
+        "this node's --history points to a previous database of this cluster (epoch {epoch}, up \
+         to change {through}), but the cluster has switched to another (epoch {known}); history \
+         is not written while this node is leader. Give all nodes the same --history. To return \
+         to the previous database, configure it on every node and run this in it: UPDATE \
+         dtask_cursor SET epoch = {known}"
     )
 }
 
 pub(super) fn another_log(through: u64) -> String {
     alloc::format!(
-        "history belongs to another cluster, or is a newer copy than the log: it held change \
-         {through} before this log had one; nothing is stored until another database is given, and \
-         an empty one will do"
+        "the history database belongs to another cluster or is newer than the Raft log: it was at \
+         change {through} before this cluster wrote anything. History is not written until you \
+         point --history to another database, which may be empty"
     )
 }

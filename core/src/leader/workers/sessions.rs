@@ -404,7 +404,7 @@ impl Sessions {
         if name_chars == 0 || name_chars > limits::NAME_CHARS_MAX {
             return Some(
                 alloc::format!(
-                    "name: {name_chars} characters; 1 to {} fit",
+                    "name: has {name_chars} characters, but must have 1 to {}",
                     limits::NAME_CHARS_MAX
                 )
                 .into(),
@@ -412,28 +412,36 @@ impl Sessions {
         }
         if hello.slots > limits::WORKER_SLOTS_MAX {
             return Some(
-                alloc::format!("slots: {}; at most {}", hello.slots, limits::WORKER_SLOTS_MAX)
-                    .into(),
+                alloc::format!(
+                    "slots: {} is above the limit of {}",
+                    hello.slots,
+                    limits::WORKER_SLOTS_MAX
+                )
+                .into(),
             );
         }
         let fits = limits::LEASE_TTL_MIN..=limits::LEASE_TTL_MAX;
         if !fits.contains(&hello.lease) {
             let (given, low, high) = (hello.lease, fits.start(), fits.end());
-            let reason = alloc::format!("lease: {given:?}; {low:?} to {high:?} fit");
+            let reason = alloc::format!(
+                "lease: {given:?} is outside the allowed range of {low:?} to {high:?}"
+            );
             return Some(reason.into());
         }
         // It becomes part of the ids and labels of a broadcast's steps.
         if hello.name.contains(char::is_control) {
-            return Some("name: it has a control character".into());
+            return Some("name: must not contain control characters".into());
         }
         let named = || hello.kinds.iter().chain(&hello.queues).chain(&hello.labels);
         if let Some(odd) = named().find(|name| name.contains(char::is_control)) {
-            return Some(alloc::format!("{odd:?}: it has a control character").into());
+            return Some(alloc::format!("{odd:?}: must not contain control characters").into());
         }
         let bytes: usize = named().map(|name| name.len()).sum();
         let most = limits::WORKER_NAMES_BYTES_MAX;
-        (bytes > most)
-            .then(|| alloc::format!("types, queues, labels: {bytes} bytes; {most} fit").into())
+        (bytes > most).then(|| {
+            alloc::format!("types, queues and labels total {bytes} bytes, but the limit is {most}")
+                .into()
+        })
     }
 }
 

@@ -163,7 +163,7 @@ fn a_header_whose_log_ends_before_its_snapshot_is_damage() {
         };
         let segments = BTreeMap::from([(1, header.encode())]);
         let found = recover(&owner(), &segments, &[File::Snapshot(9)]);
-        let what = "its log ends before its own snapshot";
+        let what = "the log ends before its snapshot";
         let file = File::Segment(1).name();
         match found {
             Ok(found) => assert!(sound, "{found:?}"),
@@ -248,7 +248,7 @@ fn another_nodes_or_groups_directory_is_refused_in_words() {
     let other = open(Owner { node: NodeId(3), others, ..owner() });
     assert_eq!(
         alloc::format!("{other}"),
-        "this data directory belongs to node 2, not to node 3: give each node its own directory, \
+        "this data directory belongs to node 2, not to node 3; give each node its own directory, \
          or start with --id 2"
     );
     let other = open(Owner { group: crate::id::GroupId(9), ..owner() });

@@ -81,16 +81,17 @@ impl Expression {
         };
         let chars = source.chars().count();
         if chars > CRON_CHARS_MAX {
-            let detail = format!("the expression has {chars} characters, at most {CRON_CHARS_MAX}");
-            return Err(whole(detail, "shorten its lists to ranges"));
+            let detail =
+                format!("the expression has {chars} characters, but the limit is {CRON_CHARS_MAX}");
+            return Err(whole(detail, "replace long lists with ranges"));
         }
         let text = source.trim();
         let text = match NICKNAMES.iter().find(|(name, _)| text.eq_ignore_ascii_case(name)) {
             Some((_, fields)) => fields,
             None if text.starts_with('@') => {
-                let hint = "use @hourly, @daily, @weekly, @monthly or @yearly; for a fixed period, \
-                            an every schedule";
-                return Err(whole(format!("{text} is no known nickname"), hint));
+                let hint = "use @hourly, @daily, @weekly, @monthly or @yearly; for a fixed interval, use \
+                     `every` instead of a cron expression";
+                return Err(whole(format!("unknown shorthand {text}"), hint));
             }
             None => source,
         };
@@ -98,16 +99,16 @@ impl Expression {
         let with_seconds = words.len() >= 6;
         if !(5..=7).contains(&words.len()) {
             let detail = format!("the expression has {} fields, not 5, 6 or 7", words.len());
-            let hint = "write: minute hour day-of-month month day-of-week, with a second before \
-                        them and a year after";
+            let hint = "use `minute hour day-of-month month day-of-week`, optionally with seconds first \
+                 and the year last";
             return Err(whole(detail, hint));
         }
         let field = |part: Part| parse_part(&words, with_seconds, part);
         let expression = Self::assemble(source.trim().into(), field)?;
         if expression.first_day(NaiveDate::MIN).is_none() {
             return Err(whole(
-                String::from("no day of any year matches"),
-                "check day of month against month: February has at most 29 days",
+                String::from("the expression never matches any date"),
+                "check the day of month and the month; for example, February has at most 29 days",
             ));
         }
         Ok(expression)

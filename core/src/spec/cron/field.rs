@@ -237,10 +237,10 @@ fn parse_step(part: Part, text: &str) -> Result<u32, Fault> {
     let fault = |detail: String| Fault { detail, hint: format!("use a step from 1 to {most}") };
     match number(text) {
         None => Err(fault(format!("the step {text:?} is not a number"))),
-        Some(0) => Err(fault(String::from("a step of 0 never moves on"))),
+        Some(0) => Err(fault(String::from("the step must not be 0"))),
         Some(step) if step > most => Err(Fault {
-            detail: format!("a step of {step} is longer than the field"),
-            hint: format!("use a step from 1 to {most}, or an every schedule"),
+            detail: format!("the step {step} is larger than the field's range"),
+            hint: format!("use a step from 1 to {most}, or use `every` for a fixed interval"),
         }),
         Some(step) => Ok(step),
     }
@@ -262,7 +262,7 @@ fn parse_value(part: Part, text: &str) -> Result<u32, Fault> {
     });
     match known {
         Some(at) => Ok(at as u32 + part.span().0),
-        None => Err(Fault { detail: format!("{text:?} means nothing here"), hint: part.hint() }),
+        None => Err(Fault { detail: format!("{text:?} is not a valid value"), hint: part.hint() }),
     }
 }
 
@@ -289,7 +289,9 @@ fn special_day(part: Part, piece: &str) -> Result<Option<Term>, Fault> {
                 return match number(before) {
                     Some(before) if before <= 30 => Ok(Some(Term::Last { before })),
                     _ => Err(Fault {
-                        detail: format!("{piece:?} is not a day before the last"),
+                        detail: format!(
+                            "{piece:?} is not a valid offset from the last day of the month"
+                        ),
                         hint: String::from("write L-1 to L-30"),
                     }),
                 };
@@ -305,14 +307,14 @@ fn special_day(part: Part, piece: &str) -> Result<Option<Term>, Fault> {
                 return match number(nth) {
                     Some(nth) if (1..=5).contains(&nth) => Ok(Some(Term::Nth { weekday, nth })),
                     _ => Err(Fault {
-                        detail: format!("{piece:?} names no week of the month"),
+                        detail: format!("{piece:?} is not a valid week of the month"),
                         hint: String::from("write #1 to #5, or 5L for the last Friday"),
                     }),
                 };
             }
             if upper == "L" {
                 return Err(Fault {
-                    detail: String::from("L needs a day before it"),
+                    detail: String::from("L must follow a day of the week"),
                     hint: String::from("write 5L for the last Friday, or sat for Saturday"),
                 });
             }

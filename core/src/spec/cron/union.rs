@@ -145,7 +145,7 @@ pub fn check(expr: &str) -> Result<(), CronError> {
                 part: None,
                 span: begin..expr.len(),
                 detail: format!("there are more than {EXPRESSIONS_MAX} expressions"),
-                hint: String::from("join them in the fields, or submit a second task"),
+                hint: String::from("combine them with lists and ranges, or submit a second task"),
             });
         }
         Expression::parse(part).map_err(|error| CronError {

@@ -14,8 +14,8 @@ use crate::state::view::TaskStatus;
 pub enum ApplyError {
     /// Another program wrote it.
     #[error(
-        "entry {index} has frame version {version}, which this program does not know: start the \
-         version of dtask that wrote it"
+        "log entry {index} has frame version {version}, which this version does not support; \
+         start the version of DTask that wrote it"
     )]
     Frame {
         /// The entry.
@@ -25,8 +25,8 @@ pub enum ApplyError {
     },
     /// It needs a newer program.
     #[error(
-        "entry {index} needs feature level {needed}, this program knows {known}: start dtask \
-         {release} or newer"
+        "log entry {index} needs feature level {needed}, but this version supports {known}; start \
+         DTask {release} or newer"
     )]
     Level {
         /// The entry.

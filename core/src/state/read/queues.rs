@@ -133,12 +133,14 @@ impl State {
             false => run.body.id(),
         });
         let go = match limits.per_key {
-            1 => format!("one run of key {} goes at a time", key.name),
-            ANY => format!("runs of key {} take turns with others", key.name),
-            most => format!("{most} runs of key {} go at a time", key.name),
+            1 => format!("concurrency key {} allows 1 run at a time", key.name),
+            ANY => {
+                format!("runs of concurrency key {} start round-robin with other keys", key.name)
+            }
+            most => format!("concurrency key {} allows {most} runs at a time", key.name),
         };
         let message = match task {
-            Some(task) => format!("{go}, and {task} is before it"),
+            Some(task) => format!("{go}, and task {task} is ahead of this one"),
             None => go,
         };
         Some(WaitView { code: WaitCode::KeyLimit, message, since, until: None, position: None })
@@ -275,11 +277,14 @@ impl State {
         let (code, message, until) = match (limits.concurrency, limits.rate) {
             (_, Some(rate)) if limits.starts_at(self.meta.at) == 0 => {
                 let next = limits.next_start;
-                let message = format!("queue {queue} starts {rate}, the next one at {next}");
+                let message = format!(
+                    "queue {queue} is at its rate limit of {rate}; the next run can start at \
+                     {next}"
+                );
                 (WaitCode::RateLimit, message, Some(next))
             }
             (Some(most), _) => {
-                let message = format!("queue {queue} runs {most} at once, and they are running");
+                let message = format!("queue {queue} is at its concurrency limit of {most}");
                 (WaitCode::QueueLimit, message, None)
             }
             (None, _) => return None,

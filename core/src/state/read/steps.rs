@@ -126,10 +126,10 @@ impl State {
     pub(super) fn wait_for_upstream(&self, slot: u32, since: Timestamp) -> Option<WaitView> {
         let mut left = self.courses.at(slot)?.upstreams().iter().filter(|it| it.end.is_none());
         let message = match (left.next(), left.count()) {
-            (None, _) => "what it comes after has just ended".into(),
-            (Some(one), 0) => format!("it comes after {}, which has not ended", one.name),
+            (None, _) => "the upstream tasks have just finished".into(),
+            (Some(one), 0) => format!("waiting for upstream task {} to finish", one.name),
             (Some(one), more) => {
-                format!("it comes after {} and {more} more that have not ended", one.name)
+                format!("waiting for upstream task {} and {more} more to finish", one.name)
             }
         };
         Some(WaitView { code: WaitCode::Dependency, message, since, until: None, position: None })

@@ -182,7 +182,10 @@ impl State {
             Phase::Waiting { until, backoff: false, .. } => Some(not_due(record.updated_at, until)),
             Phase::Waiting { until, backoff: true, .. } => Some(WaitView {
                 code: WaitCode::Backoff,
-                message: format!("attempt {} did not succeed; retry at {until}", record.attempts),
+                message: format!(
+                    "waiting to retry after attempt {}; due at {until}",
+                    record.attempts
+                ),
                 since: record.updated_at,
                 until: Some(until),
                 position: None,
@@ -201,7 +204,7 @@ impl State {
         let before = self.slab.at(before)?;
         let (run, before, since) =
             (run.body.run_head().number, before.body.run_head().number, run.updated_at);
-        let message = format!("run {run} waits for run {before}, which has not ended");
+        let message = format!("run {run} is waiting for run {before} to finish");
         Some(WaitView { code: WaitCode::PreviousRun, message, since, until: None, position: None })
     }
 

@@ -194,14 +194,14 @@ impl Loader {
             return Err(SnapshotError::Level { needed: level, known, release });
         }
         if release != member::release(level) {
-            return Err(SnapshotError::Inconsistent("its head names another release"));
+            return Err(SnapshotError::Inconsistent("the header has a different version"));
         }
         let mut key = [0; 16];
         key.copy_from_slice(from.take(16)?);
         let mut state = State::new(IndexKey(key)).knowing(self.levels);
         state.meta = Meta::read(from)?;
         if state.meta.level != level {
-            return Err(SnapshotError::Inconsistent("its head names another level"));
+            return Err(SnapshotError::Inconsistent("the header has a different feature level"));
         }
         let (newest, stored) = (from.u64()?, from.u64()?);
         let ended_first = from.u64()?;
@@ -256,7 +256,9 @@ impl Loader {
         for kept in extras.iter_mut().flat_map(|extras| &mut extras.kept) {
             kept.payload = from.bytes()?.into();
             if kept.hash != state.digest.content(&kept.payload) {
-                return Err(SnapshotError::Inconsistent("a kept payload is another one"));
+                return Err(SnapshotError::Inconsistent(
+                    "a retained payload does not match its reference",
+                ));
             }
         }
         if slot as usize >= 4 * limits::LIVE_TASKS_MAX as usize
@@ -276,7 +278,7 @@ impl Loader {
         }
         state.profiles.retain_number(record.profile);
         if !state.slab.insert_at(slot, record) {
-            return Err(SnapshotError::Inconsistent("a slot is taken twice"));
+            return Err(SnapshotError::Inconsistent("two records use the same slot"));
         }
         if let Some(schedule) = &mut schedule {
             schedule.stands = extras.as_ref().is_some_and(|extras| extras.paused.is_some());
@@ -364,7 +366,7 @@ fn attempt(state: &mut State, from: &mut Cursor<'_>) -> Result<(u64, u64), Snaps
         instance.held += 1;
         instance.open += u32::from(attempt.ending.is_none());
     } else if attempt.instance != InstanceId::SCHEDULER {
-        return Err(SnapshotError::Inconsistent("an attempt's instance is missing"));
+        return Err(SnapshotError::Inconsistent("an attempt's worker is missing"));
     }
     let change = attempt.change;
     if let Some(ending) = &attempt.ending {
@@ -425,7 +427,7 @@ fn pass(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
 fn act(state: &mut State, from: &mut Cursor<'_>) -> Result<u64, SnapshotError> {
     let (number, act) = read_act(from)?;
     if number <= state.outbox.stored() || state.acts.contains_key(&number) {
-        return Err(SnapshotError::Inconsistent("an act is out of range"));
+        return Err(SnapshotError::Inconsistent("an audit entry is out of range"));
     }
     let row = state.digest.row(kind::ACT, |out| put_act(out, number, &act));
     state.digest.add(row);
@@ -437,7 +439,7 @@ fn act(state: &mut State, from: &mut Cursor<'_>) -> Result<u64, SnapshotError> {
 fn ended(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
     let (number, ended) = codec::read_ended(from)?;
     if number != state.ids.ended_numbers().1 {
-        return Err(SnapshotError::Inconsistent("ended ids are out of order"));
+        return Err(SnapshotError::Inconsistent("finished task ids are out of order"));
     }
     let row = state.digest.ended(number, &ended);
     state.digest.add(row);

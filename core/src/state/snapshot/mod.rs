@@ -44,11 +44,13 @@ pub struct SnapshotStep {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// No walk is running.
-    #[error("no walk is running")]
+    #[error("no snapshot is in progress")]
     NotRunning,
     /// The walked rows do not sum to the digest that the state had: the stream must be thrown
     /// away. Memory was damaged, or the walk has a bug.
-    #[error("the walk's digest {walked:032x} is not the state's {expected:032x}")]
+    #[error(
+        "the snapshot's digest {walked:032x} does not match the state's digest {expected:032x}"
+    )]
     Diverged {
         /// Over the rows of the stream.
         walked: u128,
@@ -56,12 +58,13 @@ pub enum SnapshotError {
         expected: u128,
     },
     /// The stream cannot be decoded.
-    #[error("the snapshot's bytes are malformed")]
+    #[error("the snapshot is malformed")]
     Decode(#[from] DecodeError),
     /// Another program wrote it (P15.2).
     #[error(
-        "the state is at feature level {needed}, this program knows {known}: start dtask {release}{}",
-        if *needed > known.to { " or newer" } else { ", and this one once the level has risen" }
+        "the data is at feature level {needed}, but this version supports {known}; start DTask \
+         {release}{}",
+        if *needed > known.to { " or newer" } else { ", then start this version after the level has risen" }
     )]
     Level {
         /// The state's level.
@@ -72,10 +75,10 @@ pub enum SnapshotError {
         release: Box<str>,
     },
     /// Rows contradict each other.
-    #[error("the snapshot contradicts itself: {0}")]
+    #[error("the snapshot is inconsistent: {0}")]
     Inconsistent(&'static str),
     /// The stream ends before its end mark.
-    #[error("the snapshot ends before its end mark")]
+    #[error("the snapshot is truncated")]
     Incomplete,
 }
 

@@ -84,7 +84,7 @@ fn a_member_that_went_back_refuses_the_raise_or_halts_at_it() {
     // The raise came first.
     let mut state = begun(&[]);
     let halted = halts(&mut state, &entry(FIRST, &[raise(&[1, 2])]));
-    assert!(alloc::format!("{halted}").contains("start dtask 9.9.9 or newer"), "{halted}");
+    assert!(alloc::format!("{halted}").contains("start DTask 9.9.9 or newer"), "{halted}");
     // Its announcement came first.
     let mut state = begun(&[announce(2, OLD)]);
     let mut changes = Changes::default();
@@ -100,7 +100,7 @@ fn a_snapshot_of_another_level_is_refused_with_the_program_to_use() {
     rig.submit("a");
     rig.state.begin_snapshot();
     let data = rig.state.step_snapshot(1 << 20).expect("it is small").data;
-    for (levels, words) in [(OLD, "or newer"), (Levels { from: 8, to: 9 }, "once the level")] {
+    for (levels, words) in [(OLD, "or newer"), (Levels { from: 8, to: 9 }, "after the level")] {
         let refused = Loader::knowing(levels).push(&data).expect_err("it is another level");
         assert!(matches!(refused, SnapshotError::Level { needed: SECOND, .. }));
         assert!(alloc::format!("{refused}").contains(words), "{refused}");

@@ -84,7 +84,7 @@ fn runs_wait_for_each_other_in_their_order() {
     let token = it.rig.start(runs[0], 1);
     let wait = it.rig.state.task_view(it.task).and_then(|view| view.wait).expect("two wait");
     assert_eq!(wait.code, WaitCode::PreviousRun);
-    assert_eq!(wait.message, "run 3 waits for run 1, which has not ended");
+    assert_eq!(wait.message, "run 3 is waiting for run 1 to finish");
     // What waits for its retry has not ended.
     it.rig.end(token, AttemptOutcome::Failed);
     assert_eq!(it.in_line(), [0; 0]);

@@ -97,7 +97,7 @@ fn a_cycle_is_named() {
     let wrong = steps::table(&[step("a", &["b"]), step("b", &["c"]), step("c", &["b"])]);
     assert_eq!(
         wrong.map_err(|it| it.detail),
-        Err("they wait for each other: b after c after b".into())
+        Err("the dependencies form a cycle: b after c after b".into())
     );
 }
 

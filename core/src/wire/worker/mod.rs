@@ -27,7 +27,7 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The oneof is empty or holds something newer than this program.
-    #[error("the message holds no frame that this version knows")]
+    #[error("the frame type is unknown to this version")]
     Unknown,
     /// A field is empty, zero or out of its range.
     #[error("{field} is missing or out of range")]
@@ -36,7 +36,7 @@ pub enum FrameError {
         field: &'static str,
     },
     /// A field is longer than its bound.
-    #[error("{field} holds {len}, at most {max} are allowed")]
+    #[error("{field} has size {len}, but the limit is {max}")]
     TooLong {
         /// Its name in the schema.
         field: &'static str,

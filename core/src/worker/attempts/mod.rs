@@ -145,13 +145,16 @@ impl Attempts {
         }
         self.seen.insert(token);
         let declined = if let Some(why) = self.early.remove(&token) {
-            Some((outcome_of(why), "stopped before it came"))
+            Some((outcome_of(why), "stopped before the worker received it"))
         } else if arrival.refusal.is_some() {
             arrival.refusal
         } else if self.running >= self.slots {
-            Some((AttemptOutcome::Interrupted, "no free slot"))
+            Some((AttemptOutcome::Interrupted, "the worker had no free slot"))
         } else if now.mono >= arrival.lease_from + self.fence.term {
-            Some((AttemptOutcome::Interrupted, "its lease was over when it came"))
+            Some((
+                AttemptOutcome::Interrupted,
+                "the lease had expired when the worker received the attempt",
+            ))
         } else {
             None
         };

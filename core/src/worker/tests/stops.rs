@@ -76,7 +76,17 @@ fn a_timed_out_attempt_may_be_retried() {
     bench.advance(secs(1));
     let report = reports(&bench.end(5, Ending::failure("", false))).swap_remove(0);
     assert_eq!((report.outcome, report.retryable), (AttemptOutcome::TimedOut, true));
-    assert_eq!(&*report.error, "the run timeout of 1000 ms passed");
+    assert_eq!(&*report.error, "timed out after 1s");
+}
+
+#[test]
+fn stop_for_a_deadline_does_not_claim_that_the_timeout_passed() {
+    let mut bench = Bench::joined(1);
+    let attempt = Assignment { run_timeout_ms: 86_400_000, ..assignment(5) };
+    bench.hear(LeaderFrame::Open(vec![attempt]));
+    bench.hear(LeaderFrame::Stop { token: Token(5), why: StopWhy::TimedOut });
+    let report = reports(&bench.end(5, Ending::failure("", false))).swap_remove(0);
+    assert_eq!(&*report.error, "stopped because the task's deadline or timeout passed");
 }
 
 #[test]

@@ -118,6 +118,8 @@ impl State {
     pub(super) fn retain_profile_of(&mut self, view: &TaskView) -> Result<u32, &'static str> {
         let mut bytes = Vec::new();
         put_profile(&mut bytes, &view.profile);
-        self.profiles.retain(&bytes, &mut self.classes).map_err(|_| "its spec cannot be read")
+        self.profiles
+            .retain(&bytes, &mut self.classes)
+            .map_err(|_| "the task definition cannot be decoded")
     }
 }

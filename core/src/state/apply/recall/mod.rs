@@ -84,7 +84,7 @@ impl Recall {
     /// The clock is wrong, or the database's numbers are.
     pub fn begin(mut state: State, found: Survivor, now: Timestamp) -> Result<Self, RebornError> {
         if (found.epoch / 2).max(found.through).max(found.token) >= NUMBER_MAX {
-            return Err(RebornError::Row("the cursor".into(), "a number is too large".into()));
+            return Err(RebornError::Row("dtask_cursor".into(), "a number is too large".into()));
         }
         let (after, stored, taken) = (state.changes(), state.stored(), state.at());
         state.leap(now)?;
@@ -172,7 +172,7 @@ impl Recall {
             self.told.accepted += u64::from(known != Some(serial));
             self.state.evict(held, &mut self.remains);
             if self.plans.insert(serial, plan).is_some() {
-                return Err(wrong(&id, "another task has its incarnation"));
+                return Err(wrong(&id, "another task has the same incarnation number"));
             }
         }
         Ok(())
@@ -236,15 +236,20 @@ impl Recall {
             // Whoever resumes this one has to say again that nothing is made up for.
             Verb::ResumeCluster => {
                 if !detail.is_empty() {
-                    let doubt = "the cluster was resumed with --missed skip after the backup: what it \
-                                 had not skipped yet runs, unless you say so again";
+                    let doubt = "the cluster was resumed with --missed skip after the backup; pass \
+                         --missed skip again when you resume it, or the remaining missed fire \
+                         times will run";
                     self.doubt(doubt.into());
                 }
                 true
             }
         };
         if !done {
-            self.doubt(format!("{} {target} came after the backup: do it again", verb.name()));
+            self.doubt(format!(
+                "the action `{} {target}` happened after the backup and was not restored; repeat \
+                 it",
+                verb.name()
+            ));
         }
     }
 
@@ -270,18 +275,18 @@ impl Recall {
         state.rejoin(&self.ties, &mut self.told.doubts);
         state.settle();
         state.stand_still(note)?;
-        state.audit().map_err(|why| RebornError::Row("what it holds".into(), why.into()))?;
+        state.audit().map_err(|why| RebornError::Row("the restored data".into(), why.into()))?;
         Ok((state, self.told))
     }
 
     /// Whoever can write to the database has had his say: a row is held to the bounds of a submit.
     fn check(&self, TaskRow { number, view, .. }: &TaskRow) -> Result<(), &'static str> {
-        State::check_names(&view.id, &view.name).map_err(|_| "its id or name is too long")?;
+        State::check_names(&view.id, &view.name).map_err(|_| "the id or name is too long")?;
         if view.priority > 9 || !view.is_bounded() {
-            return Err("its priority or its payload is out of bounds");
+            return Err("the priority or payload size is out of range");
         }
         if view.serial >= NUMBER_MAX || *number > self.level + AHEAD_MAX {
-            return Err("its incarnation or its change is too large");
+            return Err("the incarnation or change number is too large");
         }
         Ok(())
     }

@@ -90,23 +90,32 @@ impl Plan {
         runs.sort_by_key(|it| (it.view.attempts == 0, it.view.status != TaskStatus::Ready));
         let mut doubt = |what: &str| doubts.push(format!("task {}: {what}", view.id));
         for run in swept {
-            doubt(&format!("run {} has no row any more (retain), and counts as ended", run.run));
+            doubt(&format!(
+                "run {} is no longer in the history database because `retain` expired; it is \
+                 treated as finished",
+                run.run
+            ));
         }
         runs.iter().filter_map(|run| run.doubt(state, view)).for_each(|what| doubt(&what));
         if !has_runs(view) {
             let own = runs.len() == 1;
-            return if own { Ok(Self { row, schedule: None, runs }) } else { Err("it has no run") };
+            return if own {
+                Ok(Self { row, schedule: None, runs })
+            } else {
+                Err("the task has no run")
+            };
         }
         let counts = view.recurrence.as_ref().is_some_and(|it| it.details.max_runs.is_some());
         if counts && view.revision != before.map_or(1, |it| it.revision) {
             doubt(
-                "it was edited, and runs before that may count against max_runs: look at how many are left",
+                "it was updated after the backup, so earlier runs may count against max_runs; \
+                 check how many runs remain",
             );
         }
         if before.is_some_and(|it| it.hand.is_some())
             || runs.iter().any(|run| run.view.cause == RunCause::Backfill)
         {
-            doubt("a backfill was under way: ask again for the fire times that have no run");
+            doubt("a backfill was in progress; start it again for the fire times that have no run");
         }
         let schedule = schedule(view, before, &all)?;
         // Its row is the same whether the schedule was cancelled, or its runs while its clock stood.
@@ -167,12 +176,14 @@ impl Run {
             task.updated_at.since(open.opened_at).as_millis() >= task.profile.run_timeout_ms.into()
         };
         let what = match self.open.as_deref() {
-            _ if self.void => "had not ended, and does not go on: ask for it again",
+            _ if self.void => "was unfinished and cannot be continued; trigger or retry it",
             Some(open) if open.stop_requested && overdue(open) => {
-                "was being stopped, and ends as cancelled: retry it if that was its timeout"
+                "was being stopped and is now cancelled; retry it if it was stopped by its \
+                 timeout"
             }
             Some(open) if task.profile.has_steps() && outlives(state, task, open.opened_at) => {
-                "is older than its retain: steps that history has forgotten run again"
+                "is older than its `retain` period, so steps that are no longer in the history \
+                 database will run again"
             }
             Some(_) | None => return None,
         };
@@ -228,7 +239,7 @@ fn hidden_fire(
     recurrence: &Recurrence,
     last: Option<Timestamp>,
 ) -> Result<Option<Timestamp>, &'static str> {
-    let work = Clockwork::new(&recurrence.rule).map_err(|_| "its rule cannot be read")?;
+    let work = Clockwork::new(&recurrence.rule).map_err(|_| "the schedule cannot be parsed")?;
     let clock = Clock::new(&work, &recurrence.details);
     let stood = view.paused.as_ref().map_or(view.updated_at, |pause| pause.since);
     let stood = stood.max(last.unwrap_or_default());

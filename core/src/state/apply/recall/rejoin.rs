@@ -128,11 +128,13 @@ impl State {
                 let task = self.id_of(self.reference(slot)).unwrap_or_default();
                 if waits && part.as_ref().is_some_and(|part| self.has_missed(slot, part)) {
                     doubts.push(format!(
-                        "task {task} waits for the next run of {id}, though one has ended"
+                        "task {task} will wait for the next run of {id}, although an earlier run \
+                         has finished"
                     ));
                 } else if part.is_none() && waits {
                     doubts.push(format!(
-                        "task {task} comes after {id}, which history lacks and which counts as cancelled"
+                        "task {task} depends on {id}, which is not in the history database and is \
+                         treated as cancelled"
                     ));
                     parts
                         .push(Part { end: Some(Handed::bare(Fate::Cancelled)), ..Part::named(id) });

@@ -13,7 +13,7 @@ use crate::state::view::TaskStatus;
 use crate::state::{Changes, State};
 use crate::stored_text;
 
-const FULL: &str = "there is no room for it";
+const FULL: &str = "the cluster's task limit is exceeded";
 
 impl State {
     pub(super) fn remake(&mut self, plan: &Plan) -> Result<(), &'static str> {
@@ -36,7 +36,8 @@ impl State {
         self.schedules.judge(task);
         self.end_schedule_if_over(task, changes);
         if plan.row.deleted {
-            self.delete(self.reference(task), true, changes).map_err(|_| "it cannot be deleted")?;
+            self.delete(self.reference(task), true, changes)
+                .map_err(|_| "the task cannot be deleted")?;
         }
         Ok(())
     }
@@ -143,14 +144,15 @@ impl State {
         // A run with steps goes on with those that have not ended.
         if !self.profile_of(self.reference(slot)).is_some_and(Profile::has_steps) {
             instance = InstanceId(id_hash(self.key, worker.as_bytes()).max(1));
-            self.register(instance, worker, 0).map_err(|_| "there is no room for its worker")?;
+            self.register(instance, worker, 0)
+                .map_err(|_| "the cluster's worker limit is exceeded")?;
         }
         let Some(open) = &run.open else {
             self.start_attempt(slot, instance, changes);
             return Ok(());
         };
         if open.token.0 >= self.meta.next_token || self.attempts.at(open.token.0).is_some() {
-            return Err("its execution has the id of another");
+            return Err("two executions have the same id");
         }
         let next = replace(&mut self.meta.next_token, open.token.0);
         let now = replace(&mut self.meta.at, open.opened_at);
