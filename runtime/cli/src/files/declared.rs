@@ -137,7 +137,7 @@ impl Members {
     fn take_paused(&mut self) -> Result<Option<bool>, Fault> {
         const OTHER_NAMES: [&str; 5] = ["pause", "suspend", "suspended", "disabled", "enabled"];
         if let Some((name, _)) = self.0.iter().find(|(name, _)| OTHER_NAMES.contains(&&**name)) {
-            return Err(Fault::invalid(name, "no such field", "did you mean `paused`?"));
+            return Err(Fault::invalid(name, "unknown field", "did you mean `paused`?"));
         }
         let given: Vec<_> = self.0.extract_if(.., |(name, _)| name == "paused").collect();
         let hint = "write true or false without quotes, or leave it out to keep the current state";

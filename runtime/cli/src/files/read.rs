@@ -296,7 +296,11 @@ mod tests {
 
     #[test]
     fn a_mistake_is_told_with_its_line_and_remedy() {
-        refused("id: a\ntype: x\nprioritty: 3\n", "a.yaml:3: prioritty: no such", "`priority`");
+        refused(
+            "id: a\ntype: x\nprioritty: 3\n",
+            "a.yaml:3: prioritty: unknown field",
+            "`priority`",
+        );
         refused("- {id: a, type: x}\n- id: b\n  type: x\n  timeout: 30\n", "a.yaml:4: timeout", "");
         refused(
             "\nid: a\ntype: x\ncron_expr: 0 25 * * *\n",
@@ -308,8 +312,12 @@ mod tests {
         refused("id: 5\ntype: x\n", "a.yaml:1: id", "write \"5\"");
         refused("id: a\ntype: exec\npayload:\n  argv: []\n", "a.yaml:3: payload", "argv");
         refused("id: a\ntype: x\nid: b\n", "duplicate", "");
-        refused("id: a\ntype: x\ncron_expr: ''\n", "a.yaml:3: cron_expr: it is empty", "leave");
-        refused("hello", "a.yaml:1: a text where an object belongs", "");
+        refused(
+            "id: a\ntype: x\ncron_expr: ''\n",
+            "a.yaml:3: cron_expr: must not be empty",
+            "omit",
+        );
+        refused("hello", "a.yaml:1: expected an object, but found a string", "");
         refused("id: a\ntype: x\npayload: .nan\n", "not a valid JSON number", "");
     }
 
