@@ -1,5 +1,5 @@
-//! What a comment cites stands in `docs/internals/protocol-rules.md` or `docs/internals/invariants.md`, and what stands there is
-//! cited: whoever reads the one finds the other.
+//! Checks that every id that the code or docs cite is defined in `docs/internals/protocol-rules.md`
+//! or `docs/internals/invariants.md`, and that the code cites every id that is defined there.
 
 use std::collections::BTreeSet;
 
@@ -48,10 +48,12 @@ fn every_invariant_has_its_checker() {
     assert!(unchecked.is_empty(), "no checker in sim/ names {unchecked:?}");
 }
 
-/// The ids that begin a paragraph of the rules, or a row of the invariants' table.
+/// The ids that begin a paragraph of the rules, or an item in the list of invariants.
 fn entries() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for (name, mark) in [("docs/internals/protocol-rules.md", "**"), ("docs/internals/invariants.md", "| ")] {
+    for (name, mark) in
+        [("docs/internals/protocol-rules.md", "**"), ("docs/internals/invariants.md", "- **")]
+    {
         let (_, document) = text(&root().join(name));
         for entry in document.lines().filter_map(|line| line.strip_prefix(mark)) {
             let id = entry.split(['*', ' ']).next().unwrap_or_default();
