@@ -125,7 +125,7 @@ fn go_on(disk: &mut Plain, found: &Found, mended: bool) {
 fn look(disk: &Plain, mended: bool) -> Option<Found> {
     match recover(&owner(), disk.segments(), &disk.others()) {
         Ok(found) => Some(found.expect("there is a log")),
-        Err(error) if mended && error.to_string().contains("never reached") => None,
+        Err(error) if mended && error.to_string().contains("impossibly large") => None,
         Err(error) => panic!("it was opened before: {error}"),
     }
 }

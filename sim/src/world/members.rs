@@ -281,7 +281,7 @@ impl World {
     /// A node halts for what became of its place: true when that is so.
     pub(super) fn halts_for_its_place(&mut self, who: usize, reason: &str) -> bool {
         let refused =
-            reason.contains("another data directory") || reason.contains("not one of them");
+            reason.contains("a different data directory") || reason.contains("is not a member");
         let removed = reason.contains("was removed from the cluster");
         if refused && self.enrolment.lost.contains(&who) {
             self.probes.hit(Probe::EmptiedRefused);
