@@ -1,4 +1,4 @@
-//! Every bound in the system, with the reason for its number.
+//! The limits that several modules share, each with the reason for its value.
 
 use core::ops::RangeInclusive;
 use core::time::Duration;
@@ -55,7 +55,7 @@ pub const TAGS_MAX: usize = 32;
 pub const EXIT_CODES: RangeInclusive<i32> = -64..=255;
 /// The highest priority; 0 is the lowest.
 pub const PRIORITY_MAX: u8 = 9;
-/// Live tasks in a cluster: about 4.5 GB a node at 450 bytes each.
+/// Live tasks in a cluster: a few GB per node (docs/reference/performance.md has the size of one).
 pub const LIVE_TASKS_MAX: u64 = 10_000_000;
 /// What a namespace may weigh before it takes nothing new: a million small tasks, a tenth of the cluster's.
 /// At twice as much its fire times are skipped and its steps fail.

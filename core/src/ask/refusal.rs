@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use crate::id::NodeId;
 use crate::state::view::TaskStatus;
 
-/// Why the answer is no. The reasons are the closed list of docs/reference/task.md.
+/// Why the answer is no. The reasons are the closed list of docs/reference/errors.md.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rejection {
     /// The id names a task with another spec. HTTP 409.

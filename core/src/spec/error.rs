@@ -6,7 +6,7 @@ use core::fmt;
 /// One fault of a submitted spec. The caller's move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldError {
-    /// The kind of fault, in a word of docs/reference/task.md.
+    /// The kind of fault, in a word of docs/reference/errors.md.
     pub reason: InvalidReason,
     /// Which field, as callers know it (`cron_expr`, `priority`, …); inside a cron expression, the
     /// part (`cron_expr: hour`).
@@ -17,7 +17,7 @@ pub struct FieldError {
     pub hint: String,
 }
 
-/// The reasons of docs/reference/task.md that a spec alone can have.
+/// The reasons of docs/reference/errors.md that a spec alone can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum InvalidReason {
     /// A cron expression does not parse, or names no moment.

@@ -20,7 +20,7 @@ const ELECTION_RETRY_MS: i64 = 500;
 pub struct Fault(pub v1::Error);
 
 impl Fault {
-    /// A refusal with a reason of the closed list in docs/reference/task.md.
+    /// A refusal with a reason of the closed list in docs/reference/errors.md.
     pub fn new(code: Code, reason: Reason, detail: impl Into<String>) -> Self {
         Self(v1::Error {
             code: code_name(code).to_owned(),

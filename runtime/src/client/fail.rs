@@ -8,7 +8,7 @@ use tonic::Code;
 
 use crate::api::{Fault, Reason};
 
-/// The exit codes of docs/reference/task.md.
+/// The exit codes of docs/reference/errors.md.
 pub mod code {
     /// Done.
     pub const DONE: u8 = 0;

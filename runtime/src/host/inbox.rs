@@ -2,7 +2,7 @@
 //! their answer goes.
 //!
 //! Everything that talks to a node (services, peers' streams, worker sessions, disk and history)
-//! holds a [`NodeHandle`]; the host loop (`host.rs`) alone holds the [`Inbox`]. Full means wait:
+//! holds a [`NodeHandle`]; the host loop (`turns.rs`) alone holds the [`Inbox`]. Full means wait:
 //! each sender is one connection's task, so the wait is that connection's backpressure.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The JSON surface of a node (docs/reference/task.md): the schema's messages in DTask's own mapping
+//! The JSON surface of a node (docs/reference/http-api.md): the schema's messages in DTask's own mapping
 //! over the same calls that gRPC has.
 //!
 //! It runs on a runtime of its own beside the node's, so that a long list or a slow reader never
