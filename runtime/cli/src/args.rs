@@ -12,8 +12,8 @@ use super::show::out::Format;
 use super::task::{run, runs, submit};
 use super::{cluster, cron, import, task};
 
-/// A distributed task scheduler: run this now, at nine, or every weekday at 02:30 in Paris, on
-/// one of your workers, through crashes and deployments.
+/// DTask is a distributed task scheduler. It runs commands and handlers on your workers: now, at a
+/// given time or on a cron schedule
 #[derive(Debug, Parser)]
 #[command(
     name = "dtask",
@@ -21,7 +21,11 @@ use super::{cluster, cron, import, task};
     arg_required_else_help = false,
     subcommand_required = true,
     propagate_version = true,
-    after_help = "Examples:\n  dtask dev                               # everything on this machine\n  dtask run -- echo hello                 # run a command on a worker\n  dtask submit --cron '30 2 * * 1-5' --timezone Europe/Paris -- ./report.sh\n  dtask task list"
+    after_help = "Examples:
+  dtask dev                 # start a local cluster with one worker
+  dtask run -- echo hello   # in another terminal: run a command on the worker
+  dtask submit --cron '30 2 * * 1-5' --timezone Europe/Paris -- ./report.sh
+  dtask task list"
 )]
 pub(crate) struct Line {
     /// What every command takes.
@@ -35,83 +39,44 @@ pub(crate) struct Line {
 /// What every command takes.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Shared {
-    /// Scheduler nodes to ask (gRPC), separated by commas
+    /// gRPC addresses of the scheduler nodes, comma-separated. Overrides the addresses in the
+    /// access file
     #[arg(
         long,
         env = "DTASK_SERVER",
         global = true,
         value_name = "HOST:PORT",
         value_delimiter = ',',
-        default_value = "127.0.0.1:7100",
-        help_heading = "Shared options"
+        default_value = "127.0.0.1:7100"
     )]
     pub server: Vec<String>,
-    /// What opens a closed cluster: its nodes, its certificates and a token, as `dtask token create`
-    /// writes them
-    #[arg(
-        long,
-        env = "DTASK_ACCESS",
-        global = true,
-        value_name = "FILE",
-        help_heading = "Shared options"
-    )]
+    /// Access file for a secured cluster, written by `dtask token create`. It contains the node
+    /// addresses, the CA certificates and an access token
+    #[arg(long, env = "DTASK_ACCESS", global = true, value_name = "FILE")]
     pub access: Option<PathBuf>,
-    /// Where ids, queues and request ids are meant; that of the token by default
-    #[arg(
-        long,
-        env = "DTASK_NAMESPACE",
-        global = true,
-        value_name = "NAME",
-        help_heading = "Shared options"
-    )]
+    /// Namespace in which task ids and queue names are resolved (default: the access token's
+    /// namespace, if it has one)
+    #[arg(long, env = "DTASK_NAMESPACE", global = true, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// Ask a node of this machine as its administrator: its data directory, or the admin.sock there
-    #[arg(
-        long,
-        env = "DTASK_SOCKET",
-        global = true,
-        value_name = "PATH",
-        help_heading = "Shared options"
-    )]
+    /// Connect as an administrator through the Unix socket of a node on this machine. PATH is the
+    /// node's data directory or the admin.sock in it
+    #[arg(long, env = "DTASK_SOCKET", global = true, value_name = "PATH")]
     pub socket: Option<PathBuf>,
-    /// The cluster's key: closes a node's door, and opens every other; for schedulers and those who
-    /// manage them
-    #[arg(
-        long,
-        env = "DTASK_CLUSTER_KEY",
-        global = true,
-        value_name = "FILE",
-        help_heading = "Shared options"
-    )]
+    /// Cluster key file. With `serve`, enables TLS and authentication. With other commands,
+    /// authenticates you as an administrator
+    #[arg(long, env = "DTASK_CLUSTER_KEY", global = true, value_name = "FILE")]
     pub cluster_key: Option<PathBuf>,
-    /// In place of --cluster-key: a certificate for node.dtask.internal by your own authority, as PEM
-    #[arg(
-        long,
-        env = "DTASK_NODE_CERT",
-        global = true,
-        value_name = "FILE",
-        help_heading = "Shared options"
-    )]
+    /// PEM certificate for node.dtask.internal, issued by your own CA. Use it instead of
+    /// --cluster-key, together with --node-key and --node-ca
+    #[arg(long, env = "DTASK_NODE_CERT", global = true, value_name = "FILE")]
     pub node_cert: Option<PathBuf>,
-    /// The key of --node-cert
-    #[arg(
-        long,
-        env = "DTASK_NODE_KEY",
-        global = true,
-        value_name = "FILE",
-        help_heading = "Shared options"
-    )]
+    /// PEM private key for --node-cert
+    #[arg(long, env = "DTASK_NODE_KEY", global = true, value_name = "FILE")]
     pub node_key: Option<PathBuf>,
-    /// The authorities that sign --node-cert, as PEM
-    #[arg(
-        long,
-        env = "DTASK_NODE_CA",
-        global = true,
-        value_name = "FILE",
-        help_heading = "Shared options"
-    )]
+    /// PEM certificates of the CAs that issue the node certificates
+    #[arg(long, env = "DTASK_NODE_CA", global = true, value_name = "FILE")]
     pub node_ca: Option<PathBuf>,
-    /// How to print
+    /// Output format
     #[arg(
         short,
         long,
@@ -119,82 +84,93 @@ pub(crate) struct Shared {
         global = true,
         value_name = "FORMAT",
         value_enum,
-        default_value = "table",
-        help_heading = "Shared options"
+        default_value = "table"
     )]
     pub output: Format,
-    /// Read options from this file instead of ./dtask.toml
-    #[arg(
-        long,
-        env = "DTASK_CONFIG",
-        global = true,
-        value_name = "FILE",
-        help_heading = "Shared options"
-    )]
+    /// Configuration file with global, `serve` and `work` options (default: ./dtask.toml). Flags
+    /// and environment variables override it
+    #[arg(long, env = "DTASK_CONFIG", global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
 
-/// Verbs start processes, nouns manage things.
+/// The commands, in the order of the help. `help::GROUPS` names the first command of each group.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run schedulers, workers and history on this machine, in one process
+    /// Start a local cluster with workers, for development
+    ///
+    /// Runs the scheduler nodes, the workers, the web UI and an SQLite history database in one
+    /// process, without authentication. The workers run any command that is submitted.
     Dev(dev::DevArgs),
-    /// Run one scheduler node
+    /// Start a scheduler node
     Serve(serve::ServeArgs),
-    /// Run a worker
+    /// Start a worker
+    ///
+    /// A worker needs at least one of --handler, --allow-exec and --allow-http.
     Work(work::WorkArgs),
-    /// Run a command on a worker: stream its output, exit with its exit code
-    Run(run::RunArgs),
-    /// Submit a task and print its id
+
+    /// Submit a one-off or recurring task and print its id
     Submit(submit::SubmitArgs),
-    /// Look at tasks, wait for them, change them, stop them
+    /// Run a command on a worker and stream its output
+    ///
+    /// Exits with the command's exit code, or with 124 if the command timed out, 125 if DTask could
+    /// not run it to completion, and 123 if it succeeded but output was lost or repeated. Ctrl-C
+    /// cancels the task.
+    Run(run::RunArgs),
+    /// Inspect, update, pause, cancel, retry and delete tasks
     #[command(subcommand)]
     Task(task::TaskCommand),
-    /// Make the cluster's tasks what files say
+    /// Create or update tasks from YAML or JSON files
     Apply(apply::ApplyArgs),
-    /// Write the cluster's tasks as files
+    /// Export task definitions as YAML for `dtask apply`
     Export(export::ExportArgs),
-    /// Write what another scheduler has as files
+    /// Convert crontab, Dkron or Kubernetes jobs to task files
     #[command(subcommand)]
     Import(import::ImportCommand),
-    /// List attempts over all tasks: what ran last night, and how it ended
-    Executions(runs::ExecutionsArgs),
-    /// List what goes wrong, with what to do about it; exit code 4 when anything does
-    Troubles(troubles::TroublesArgs),
-    /// List what runs next, over all tasks
-    Fires(fires::FiresArgs),
-    /// List what was skipped, failed or was cancelled lately, over all schedules
-    Runs(lately::RunsArgs),
-    /// List failures by their error, over all tasks
-    Errors(errors::ErrorsArgs),
-    /// List who did what, where tokens are asked for
-    Audit(audit::AuditArgs),
-    /// Show how much ended, hour by hour
-    Stats(stats::StatsArgs),
-    /// Look at queues, and stop them for a while
-    #[command(subcommand)]
-    Queue(admin::QueueCommand),
-    /// Look at workers
-    #[command(subcommand)]
-    Worker(admin::WorkerCommand),
-    /// Look at the cluster, and stop it for a while
-    #[command(subcommand)]
-    Cluster(cluster::ClusterCommand),
-    /// Say who may come in to a closed cluster
-    #[command(subcommand)]
-    Token(token::TokenCommand),
-    /// Try cron expressions, offline
+    /// Check cron expressions without a cluster
     #[command(subcommand)]
     Cron(cron::CronCommand),
-    /// Measure a cluster under load
+
+    /// List current problems and their fixes; exit with status 4 if any
+    Troubles(troubles::TroublesArgs),
+    /// List failed attempts, grouped by error message
+    Errors(errors::ErrorsArgs),
+    /// List the attempts (executions) of all tasks, newest first
+    Executions(runs::ExecutionsArgs),
+    /// List the failed, skipped and cancelled runs of all schedules
+    Runs(lately::RunsArgs),
+    /// List the upcoming fire times (scheduled starts) of all tasks
+    Fires(fires::FiresArgs),
+    /// Show how many runs finished in each time interval
+    Stats(stats::StatsArgs),
+    /// Show the audit log of a secured cluster
+    Audit(audit::AuditArgs),
+
+    /// List, limit, pause and resume queues
+    #[command(subcommand)]
+    Queue(admin::QueueCommand),
+    /// List and drain workers
+    #[command(subcommand)]
+    Worker(admin::WorkerCommand),
+    /// Manage the cluster: status, membership, backups and keys
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
+    /// Manage the access tokens of a secured cluster
+    #[command(subcommand)]
+    Token(token::TokenCommand),
+
+    /// Measure a cluster's throughput and latency with no-op tasks
     Bench(bench::BenchArgs),
-    /// Look at the configuration
+    /// Inspect the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Print a completion script for a shell; in bash, zsh and fish it completes ids and names, too
-    #[command(after_help = "Example:\n  dtask completions bash > /etc/bash_completion.d/dtask")]
+    /// Print a shell completion script
+    ///
+    /// In bash, zsh and fish, the script also completes task ids, queue names and worker names by
+    /// querying the cluster.
+    #[command(after_help = "Examples:
+  dtask completions bash > /etc/bash_completion.d/dtask")]
     Completions {
-        /// Which shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
 }
@@ -202,7 +178,8 @@ pub(crate) enum Command {
 /// `dtask config …`
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Print every option that can be configured, its value, and where the value came from
-    #[command(after_help = "Example:\n  DTASK_SLOTS=4 dtask config print")]
+    /// Print every configurable option with its value and the source of that value
+    #[command(after_help = "Examples:
+  DTASK_SLOTS=4 dtask config print")]
     Print,
 }

@@ -17,12 +17,13 @@ const LINE: usize = 100;
 /// `dtask cron …`
 #[derive(Debug, Subcommand)]
 pub(crate) enum CronCommand {
-    /// Print the next fire times, one RFC 3339 instant with offset a line
+    /// Print the next fire times of a cron expression, one per line
     Next(NextArgs),
-    /// Say in plain English when an expression fires
-    #[command(after_help = "Example:\n  dtask cron explain '30 2 * * 1-5'")]
+    /// Describe a cron expression in English
+    #[command(after_help = "Examples:
+  dtask cron explain '30 2 * * 1-5'")]
     Explain {
-        /// The expression
+        /// Cron expression, in quotes
         #[arg(value_name = "EXPR", allow_hyphen_values = true)]
         expr: String,
     },
@@ -30,27 +31,33 @@ pub(crate) enum CronCommand {
 
 /// `dtask cron next`
 #[derive(Args, Debug)]
-#[command(
-    after_help = "Example:\n  dtask cron next '30 2 * * *' --timezone Europe/Paris --after 2026-03-28T00:00:00Z --count 3"
-)]
+#[command(after_help = "Examples:
+  dtask cron next '30 2 * * *' --timezone Europe/Paris --count 3")]
 pub(crate) struct NextArgs {
-    /// Five fields (minute to day of week), six (second first), seven (year last), or @daily; several
-    /// are joined by `;`
+    /// Cron expression with 5 fields, 6 (seconds first) or 7 (year last), or a macro such as
+    /// @daily. Separate multiple expressions with `;`
     #[arg(value_name = "EXPR", allow_hyphen_values = true)]
     expr: String,
-    /// The IANA zone that the expression is read in
+    /// IANA time zone of the expression
     #[arg(long, value_name = "ZONE", default_value = "UTC")]
     timezone: String,
-    /// Fire times after this moment; now by default
+    /// Print fire times after this time (default: now)
     #[arg(long, value_name = "TIME")]
     after: Option<String>,
-    /// How many
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    /// Number of fire times to print
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 5,
+        value_parser = clap::value_parser!(u32).range(1..=10_000)
+    )]
     count: u32,
-    /// Fire times inside the hour that spring skips: auto, skip, next
+    /// Policy for fire times that a daylight saving change skips: auto, skip or next. See `dtask
+    /// submit --help` [default: auto]
     #[arg(long, value_name = "RULE")]
     dst_gap: Option<String>,
-    /// Fire times inside the hour that autumn repeats: auto, first, second, both
+    /// Policy for fire times that a daylight saving change repeats: auto, first, second or both
+    /// [default: auto]
     #[arg(long, value_name = "RULE")]
     dst_fold: Option<String>,
 }
@@ -109,7 +116,7 @@ impl NextArgs {
             fire_times: moments.map(|at| format_time_in(at, calendar.zone())).collect(),
         };
         if next.fire_times.is_empty() {
-            out::note("note: the expression names no moment after that");
+            out::note("note: the expression has no further fire times");
         }
         out.show(&next, |next| next.fire_times.join("\n"))
     }

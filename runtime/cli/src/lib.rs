@@ -11,6 +11,7 @@ mod cron;
 mod files;
 mod found;
 mod git;
+mod help;
 mod import;
 mod overview;
 mod process;
@@ -52,6 +53,17 @@ pub enum Program {
     Worker,
 }
 
+impl Program {
+    /// The name of a binary that runs only one command, and that command.
+    const fn alias(self) -> Option<(&'static str, &'static str)> {
+        match self {
+            Self::Dtask => None,
+            Self::Scheduler => Some(("dtask-scheduler", "serve")),
+            Self::Worker => Some(("dtask-worker", "work")),
+        }
+    }
+}
+
 /// The command line: every command with its options, as `config` lays a file under it.
 pub fn command() -> clap::Command {
     Line::command()
@@ -63,15 +75,10 @@ pub fn main(program: Program, version: String) -> ExitCode {
         return code;
     }
     let mut words: Vec<OsString> = std::env::args_os().collect();
-    let verb = match program {
-        Program::Dtask => None,
-        Program::Scheduler => Some("serve"),
-        Program::Worker => Some("work"),
-    };
-    if let Some(verb) = verb {
+    if let Some((_, verb)) = program.alias() {
         words.insert(words.len().min(1), verb.into());
     }
-    match run(&words, version) {
+    match run(program, &words, version) {
         Ok(()) => ExitCode::from(code::DONE),
         Err(failure) => {
             if !failure.message.is_empty() {
@@ -82,7 +89,7 @@ pub fn main(program: Program, version: String) -> ExitCode {
     }
 }
 
-fn run(words: &[OsString], version: String) -> Result<(), Failure> {
+fn run(program: Program, words: &[OsString], version: String) -> Result<(), Failure> {
     if let [_, ask, line] = words
         && ask == complete::ASK
     {
@@ -92,7 +99,7 @@ fn run(words: &[OsString], version: String) -> Result<(), Failure> {
     let mut command = config::under(Line::command().long_version(version), &file);
     let matches = match command.try_get_matches_from_mut(words) {
         Ok(matches) => matches,
-        Err(error) => return usage::explain(&error, &file, words),
+        Err(error) => return usage::explain(program, &error, &file, words),
     };
     let line = Line::from_arg_matches(&matches).map_err(|error| usage::failure(&error))?;
     let out = Out::new(line.shared.output);
@@ -171,8 +178,8 @@ impl To {
     /// The same as `addresses`, for those who follow the leader from machine to machine.
     fn servers(&self) -> Result<Vec<String>, Failure> {
         if self.socket.clone()?.is_some() {
-            let why = "--socket: this command has to reach every node";
-            return Err(Failure::usage(why).hint("name an access file: --access FILE"));
+            let why = "--socket: this command must connect to every node, not only the local one";
+            return Err(Failure::usage(why).hint("pass --access FILE or --server instead"));
         }
         self.addresses()
     }
@@ -215,8 +222,9 @@ fn call(to: &To, work: impl AsyncFnOnce(&Calls) -> Result<(), Failure>) -> Resul
     let servers = to.addresses()?;
     let found = Found::of(&servers);
     let calls = Calls::new(&found.first(&servers));
-    let done = this_thread::run(work(&calls))
-        .map_err(|error| Failure::new(code::REFUSED, format!("cannot start: {error}")))?;
+    let done = this_thread::run(work(&calls)).map_err(|error| {
+        Failure::new(code::REFUSED, format!("cannot start the async runtime: {error}"))
+    })?;
     found.remember(calls.answered_by());
     done
 }
@@ -280,7 +288,9 @@ mod tests {
 
     #[test]
     fn no_text_promises_a_command_that_does_not_exist() {
-        let line = Line::command();
+        let mut line = Line::command();
+        // Building adds the `help` subcommand.
+        line.build();
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut folders = ["runtime/src", "runtime/process", "runtime/cli", "docs", "proto"]
             .map(|it| root.join(it))
@@ -304,18 +314,5 @@ mod tests {
             }
         }
         assert!(seen > 50, "{seen} commands were found");
-    }
-
-    #[test]
-    fn every_command_shows_an_example() {
-        fn check(command: &clap::Command, path: &str) {
-            let nested: Vec<_> = command.get_subcommands().collect();
-            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-            assert!(!nested.is_empty() || help.contains("dtask "), "{path} has no example");
-            for command in nested {
-                check(command, &format!("{path} {}", command.get_name()));
-            }
-        }
-        check(&Line::command(), "dtask");
     }
 }

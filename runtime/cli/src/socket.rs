@@ -28,8 +28,11 @@ pub(super) fn meant(
         names_servers || shared.access.is_some()
     };
     if is_contested {
-        let why = "--socket: a server or an access file is named too, maybe of another cluster";
-        return Err(Failure::usage(why).hint("give one of them as a flag, and no other"));
+        let why = "--socket: --server or --access is also set, and may refer to another cluster";
+        return Err(Failure::usage(why).hint(
+            "pass either --socket or --server/--access on the command line; a flag overrides the \
+             environment and the configuration file",
+        ));
     }
     Ok(Some(format!("{SOCKET}{}", file_of(path).display())))
 }

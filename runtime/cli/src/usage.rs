@@ -8,19 +8,26 @@ use dtask_core::spec::text::quoted;
 use super::fail::Failure;
 use super::show::out;
 use crate::config::File;
+use crate::{Program, help};
 
 /// Prints help or the version; anything else is a failure, with the place in the file when the
 /// wrong value came from there.
 ///
 /// # Errors
 /// Wrong usage.
-pub(crate) fn explain(error: &clap::Error, file: &File, words: &[OsString]) -> Result<(), Failure> {
+pub(crate) fn explain(
+    program: Program,
+    error: &clap::Error,
+    file: &File,
+    words: &[OsString],
+) -> Result<(), Failure> {
     if let ErrorKind::DisplayHelp | ErrorKind::DisplayVersion = error.kind() {
-        return out::text(error.render().to_string().trim_end());
+        let page = (error.kind() == ErrorKind::DisplayHelp).then(|| help::page(program, words));
+        return out::text(page.flatten().unwrap_or_else(|| error.render().to_string()).trim_end());
     }
     let failure = meant(error, words).unwrap_or_else(|| failure(error));
     match blamed(&failure.message, file, words) {
-        Some(place) => Err(Failure { hint: format!("the value is from {place}"), ..failure }),
+        Some(place) => Err(Failure { hint: format!("this value is set in {place}"), ..failure }),
         None => Err(failure),
     }
 }
@@ -28,6 +35,13 @@ pub(crate) fn explain(error: &clap::Error, file: &File, words: &[OsString]) -> R
 /// The failure that an error of clap's is.
 pub(crate) fn failure(error: &clap::Error) -> Failure {
     let text = error.render().to_string();
+    if let ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand =
+        error.kind()
+    {
+        let command = command(&text);
+        return Failure::usage(format!("`{command}` requires a subcommand"))
+            .hint(format!("run `{command} --help` to list them"));
+    }
     let mut lines = text.lines().map(str::trim);
     let message: Vec<_> = lines.by_ref().take_while(|line| !line.is_empty()).collect();
     let message = message.join(" ");
@@ -35,7 +49,7 @@ pub(crate) fn failure(error: &clap::Error) -> Failure {
     let tip = text.lines().find_map(|line| line.trim().strip_prefix("tip: "));
     let hint = match tip {
         Some(tip) => tip.to_owned(),
-        None => format!("`{} --help` shows how it is used", command(&text)),
+        None => format!("run `{} --help` for usage", command(&text)),
     };
     Failure::usage(message).hint(hint)
 }
@@ -58,11 +72,11 @@ fn meant(error: &clap::Error, words: &[OsString]) -> Option<Failure> {
         let at = words.iter().position(is_it)?;
         let option = words.get(at.checked_sub(1)?).filter(|word| word.starts_with("--"))?;
         let wrong = format!("{option}: {} is negative", words[at]);
-        return Some(Failure::usage(wrong).hint("it must be zero or more"));
+        return Some(Failure::usage(wrong).hint("use a value of zero or more"));
     }
     let verb = words.iter().position(|word| word == "run" || word == "submit")?;
     if unexpected == "--type" {
-        let hint = "the type is the first word: dtask submit TYPE";
+        let hint = "pass the type as an argument: dtask submit TYPE";
         return Some(failure(error).hint(hint));
     }
     if words.iter().any(|word| word == "--") || error.get(ContextKind::SuggestedArg).is_some() {
@@ -77,12 +91,12 @@ fn meant(error: &clap::Error, words: &[OsString]) -> Option<Failure> {
     }
     // Behind an option that word may be its value.
     let hint = match is_type && words[at - 2].starts_with("--") {
-        true => format!("a command stands behind --, as in: dtask {} -- ls -l", words[verb]),
+        true => format!("put the command after --, for example: dtask {} -- ls -l", words[verb]),
         false => {
             let texts = before[1..].iter().map(String::as_str).chain(["--"]);
             let line: Vec<_> =
                 texts.chain(command.iter().map(String::as_str)).map(quoted).collect();
-            format!("a command stands behind --: dtask {}", line.join(" "))
+            format!("put the command after --: dtask {}", line.join(" "))
         }
     };
     Some(failure(error).hint(hint))
@@ -91,7 +105,11 @@ fn meant(error: &clap::Error, words: &[OsString]) -> Option<Failure> {
 /// The command that a usage line is about: its words before options and arguments.
 fn command(text: &str) -> String {
     let usage = text.lines().find_map(|line| line.trim().strip_prefix("Usage: "));
-    let words = usage.unwrap_or("dtask").split_whitespace();
+    let mut words = usage.unwrap_or("dtask").split_whitespace().peekable();
+    // These binaries insert their only subcommand themselves.
+    if let Some(name) = words.next_if(|word| ["dtask-scheduler", "dtask-worker"].contains(word)) {
+        return name.to_owned();
+    }
     let path: Vec<_> = words.take_while(|word| word.chars().all(char::is_alphanumeric)).collect();
     if path.is_empty() { "dtask".to_owned() } else { path.join(" ") }
 }

@@ -69,8 +69,8 @@ impl File {
         let text = std::fs::File::open(path).and_then(text_of).map_err(|error| FileError {
             path: path.to_owned(),
             line: 0,
-            detail: format!("cannot be read: {error}"),
-            hint: "name another file with --config, or leave it out".to_owned(),
+            detail: format!("cannot read the configuration file: {error}"),
+            hint: "check the path in --config or DTASK_CONFIG".to_owned(),
         })?;
         Self::parse(path, &text, known)
     }
@@ -151,7 +151,7 @@ impl Reader<'_> {
                 Err(self.error(
                     at,
                     detail,
-                    "write a string, a number, true, false, or a list of them",
+                    "use a string, an integer, a boolean or a list of these",
                 ))
             }
         }
@@ -170,7 +170,7 @@ impl Reader<'_> {
     fn unknown(&self, at: usize, detail: String, word: &str, known: &[&str]) -> FileError {
         let hint = match nearest(word, known) {
             Some(near) => format!("did you mean `{near}`?"),
-            None => format!("known are {}", known.join(", ")),
+            None => format!("expected one of: {}", known.join(", ")),
         };
         self.error(at, detail, &hint)
     }

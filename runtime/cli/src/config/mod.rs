@@ -43,16 +43,16 @@ fn unnamed(path: &Path, known: &[(String, String)]) -> Result<File, FileError> {
         path: path.to_owned(),
         line: 0,
         detail,
-        hint: format!("if you trust it, name it: --config {FILE}"),
+        hint: format!("if you trust the file, pass --config {FILE}"),
     };
-    let foreign = || wrong("it is another user's".to_owned());
+    let foreign = || wrong("refusing a configuration file that another user owns".to_owned());
     if std::fs::symlink_metadata(path).is_ok_and(|name| !is_trusted(name)) {
         return Err(foreign());
     }
     if !path.exists() {
         return Ok(File::default());
     }
-    let unreadable = |error| wrong(format!("cannot be read: {error}"));
+    let unreadable = |error| wrong(format!("cannot read the configuration file: {error}"));
     let file = std::fs::File::open(path).map_err(unreadable)?;
     if !file.metadata().is_ok_and(is_trusted) {
         return Err(foreign());

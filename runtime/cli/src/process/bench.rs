@@ -10,48 +10,105 @@ use crate::show::out::Out;
 
 /// `dtask bench`
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  dtask bench --local 3 --tasks 100000 --clients 512\n  dtask bench --server 127.0.0.1:7101 --batch 1000 -o json"
-)]
+#[command(after_help = "Examples:
+  dtask bench --local 3 --tasks 100000 --clients 512
+  dtask bench --server 127.0.0.1:7101 --batch 1000 -o json
+
+Without --local, the cluster needs a worker for the task type `bench`, unless you pass \
+--waiting. Start one with `dtask work --noop bench`.")]
 pub(crate) struct BenchArgs {
-    /// How many tasks
-    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
+    /// Number of tasks to submit
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 100_000,
+        value_parser = clap::value_parser!(u64).range(1..),
+        help_heading = "Load"
+    )]
     tasks: u64,
-    /// Callers (or batches on their way) at once
-    #[arg(long, value_name = "C", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    /// Number of concurrent submit requests
+    #[arg(
+        long,
+        value_name = "C",
+        default_value_t = 64,
+        value_parser = clap::value_parser!(u32).range(1..=100_000),
+        help_heading = "Load"
+    )]
     clients: u32,
-    /// Tasks in one call; 1 is a call for each
-    #[arg(long, value_name = "B", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    /// Number of tasks per request
+    #[arg(
+        long,
+        value_name = "B",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..=10_000),
+        help_heading = "Load"
+    )]
     batch: u32,
-    /// Tasks a second; as fast as answers come when absent
-    #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Tasks to submit per second (default: as fast as the cluster responds)
+    #[arg(
+        long,
+        value_name = "R",
+        value_parser = clap::value_parser!(u64).range(1..),
+        help_heading = "Load"
+    )]
     rate: Option<u64>,
-    /// Bytes of each payload
-    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
+    /// Payload size of each task
+    #[arg(
+        long,
+        value_name = "BYTES",
+        default_value_t = 100,
+        value_parser = clap::value_parser!(u32).range(0..=1_000_000),
+        help_heading = "Load"
+    )]
     payload_bytes: u32,
-    /// Start this many schedulers, and workers, in a temporary directory
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=7))]
+    /// Start and measure a temporary cluster of N nodes. The other options in this group apply only
+    /// to that cluster
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u32).range(1..=7),
+        help_heading = "Local cluster"
+    )]
     local: Option<u32>,
-    /// With --local: worker processes
-    #[arg(long, value_name = "W", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
+    /// Number of worker processes
+    #[arg(
+        long,
+        value_name = "W",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..=64),
+        help_heading = "Local cluster"
+    )]
     workers: u32,
-    /// With --local: slots of each worker; with few of them the figures are theirs
-    #[arg(long, value_name = "S", default_value_t = 4_000, value_parser = clap::value_parser!(u32).range(1..=i64::from(dtask_core::limits::WORKER_SLOTS_MAX)))]
+    /// Slots per worker. Too few make the workers the bottleneck
+    #[arg(
+        long,
+        value_name = "S",
+        default_value_t = 4_000,
+        value_parser = clap::value_parser!(u32).range(1..=i64::from(dtask_core::limits::WORKER_SLOTS_MAX)),
+        help_heading = "Local cluster"
+    )]
     slots: u32,
-    /// With --local: where history goes; an SQLite file of its own when absent
-    #[arg(long, value_name = "URL", requires = "local", conflicts_with = "history_file")]
+    /// History database URL (default: a temporary SQLite file)
+    #[arg(
+        long,
+        value_name = "URL",
+        requires = "local",
+        conflicts_with = "history_file",
+        help_heading = "Local cluster"
+    )]
     history: Option<String>,
-    /// With --local: a file that holds the URL of the history database
-    #[arg(long, value_name = "FILE", requires = "local")]
+    /// File that contains the history database URL
+    #[arg(long, value_name = "FILE", requires = "local", help_heading = "Local cluster")]
     history_file: Option<PathBuf>,
-    /// Let the tasks wait for an hour and measure the memory that they take
-    #[arg(long, conflicts_with = "failover")]
+    /// Submit tasks that are due in 1 hour, so that none runs. With --local, report the memory used
+    /// per task
+    #[arg(long, conflicts_with = "failover", help_heading = "Load")]
     waiting: bool,
-    /// With --local: kill the leader at the end and measure the gap
-    #[arg(long, requires = "local")]
+    /// Kill the leader at the end and measure how long no task starts (needs 3 or more nodes)
+    #[arg(long, requires = "local", help_heading = "Local cluster")]
     failover: bool,
-    /// With --local: give the cluster a key, so that all is encrypted
-    #[arg(long, requires = "local")]
+    /// Secure the cluster with TLS and authentication
+    #[arg(long, requires = "local", help_heading = "Local cluster")]
     closed: bool,
 }
 

@@ -16,45 +16,66 @@ use crate::fail::Failure;
 
 /// `dtask dev`
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  dtask dev\n  dtask dev --nodes 3 --workers 2 --dir /tmp/dtask"
-)]
+#[command(after_help = "Examples:
+  dtask dev
+  dtask dev --nodes 3 --workers 2 --dir /tmp/dtask")]
 pub(crate) struct DevArgs {
-    /// Scheduler nodes; further nodes take the ports after the first one's
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=7))]
+    /// Number of scheduler nodes, 1 to 7. Additional nodes use the ports after the first node's
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..=7)
+    )]
     nodes: u32,
-    /// Workers
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=64))]
+    /// Number of workers, 0 to 64
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(0..=64)
+    )]
     workers: u32,
-    /// Where everything is kept
+    /// Data directory, which is reused on the next start
     #[arg(long, value_name = "DIR", default_value = "./dtask-data")]
     dir: PathBuf,
-    /// HTTP address of the first node; the next free port when the default is taken
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7180")]
+    /// HTTP and web UI address of the first node. If the default port is in use, the next free one
+    /// is chosen
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        default_value = "127.0.0.1:7180",
+        help_heading = "Network"
+    )]
     http: String,
-    /// A further host name by which callers reach this node's HTTP; others than localhost, IP addresses
-    /// and advertised names are refused, lest a web page come in by a name of its own
-    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    /// Additional host names to accept in HTTP requests, comma-separated. To prevent DNS rebinding,
+    /// a node otherwise accepts only localhost, IP addresses and its advertised names
+    #[arg(long, value_name = "HOST", value_delimiter = ',', help_heading = "Network")]
     http_name: Vec<String>,
-    /// gRPC address of the first node; the next free port when the default is taken
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7100")]
+    /// gRPC address of the first node. If the default port is in use, the next free one is chosen
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        default_value = "127.0.0.1:7100",
+        help_heading = "Network"
+    )]
     grpc: String,
-    /// Run tasks of type http whose URL begins so
+    /// Run tasks of type `http` whose URL starts with one of these comma-separated prefixes
     #[arg(long, value_name = "URL-PREFIX", value_delimiter = ',')]
     allow_http: Vec<dtask_process::work::UrlPrefix>,
     /// Grace periods of commands
     #[command(flatten)]
     grace: GraceOptions,
-    /// Throw away what an earlier `dtask dev` left in the directory
+    /// Delete the data of an earlier `dtask dev` in --dir before starting
     #[arg(long)]
     fresh: bool,
-    /// What is logged: error, warn, info, debug
+    /// Log level: error, warn, info or debug
     #[arg(long, env = "DTASK_LOG", value_name = "FILTER", default_value = "warn")]
     log: String,
-    /// Listen beyond this machine, without encryption and tokens
-    #[arg(long)]
+    /// Allow listening on non-loopback addresses without TLS or authentication
+    #[arg(long, help_heading = "Network")]
     insecure: bool,
-    /// For test kits: the calendar stands at this moment, and moves by lines on stdin
+    /// For the SDK test kits: freeze the clock at this time and advance it through standard input
     #[arg(long, value_name = "TIME", hide = true)]
     clock: Option<String>,
 }

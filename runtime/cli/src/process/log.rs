@@ -11,12 +11,13 @@ use crate::fail::Failure;
 
 /// How a process logs.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Log")]
+#[command(next_help_heading = "Logging")]
 pub(crate) struct LogOptions {
-    /// What is logged: error, warn, info, debug, or a list such as info,dtask_runtime=debug
+    /// Log level (error, warn, info or debug), or levels by module, such as
+    /// info,dtask_runtime=debug
     #[arg(long, env = "DTASK_LOG", value_name = "FILTER", default_value = "info")]
     log: String,
-    /// How a line is written
+    /// Format of the log lines on standard error
     #[arg(
         long,
         env = "DTASK_LOG_FORMAT",
@@ -30,9 +31,9 @@ pub(crate) struct LogOptions {
 /// How a log line is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// For people.
+    /// Human-readable text
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line
     Json,
 }
 
@@ -50,7 +51,8 @@ pub(crate) fn start(options: &LogOptions) -> Result<(), Failure> {
 /// A filter that means nothing.
 pub(crate) fn start_at(filter: &str, format: LogFormat) -> Result<(), Failure> {
     let filter = filter.parse::<Targets>().map_err(|error| {
-        Failure::usage(format!("--log: {error}")).hint("write info, or info,dtask_runtime=debug")
+        Failure::usage(format!("--log: {error}"))
+            .hint("use a level such as info, or a list such as info,dtask_runtime=debug")
     })?;
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(io::stderr)

@@ -20,78 +20,154 @@ use crate::signals::Signals;
 
 /// `dtask serve`
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Example (one of three nodes; --peer names all of them, itself too):\n  dtask serve --id 1 --data ./node1 --grpc 127.0.0.1:7101 --http 127.0.0.1:7181 \\\n    --peer 1=127.0.0.1:7101 --peer 2=127.0.0.1:7102 --peer 3=127.0.0.1:7103 \\\n    --history sqlite:./history.db"
-)]
+#[command(after_help = "Examples:
+  # Node 1 of a new three-node cluster on this machine
+  dtask serve --id 1 --data ./node1 --history sqlite:./history.db \\
+    --grpc 127.0.0.1:7101 --http 127.0.0.1:7181 \\
+    --peer 1=127.0.0.1:7101,2=127.0.0.1:7102,3=127.0.0.1:7103
+  # Add a node to that cluster
+  dtask serve --data ./node4 --history sqlite:./history.db \\
+    --grpc 127.0.0.1:7104 --http 127.0.0.1:7184 --join 127.0.0.1:7101")]
 pub(crate) struct ServeArgs {
-    /// This node's number, never 0 and never used twice; one that joins is given its own
-    #[arg(long, env = "DTASK_ID", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Node id, 1 or higher and never reused. Required to form a new cluster. A node that joins
+    /// with --join is assigned an id
+    #[arg(
+        long,
+        env = "DTASK_ID",
+        value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..),
+        help_heading = "Cluster"
+    )]
     id: Option<u64>,
-    /// Where this node keeps its log and its snapshots
-    #[arg(long, env = "DTASK_DATA", value_name = "DIR")]
+    /// Data directory for the Raft log and snapshots
+    #[arg(long, env = "DTASK_DATA", value_name = "DIR", help_heading = "Cluster")]
     data: PathBuf,
-    /// Where to listen for peers, workers and clients (gRPC)
-    #[arg(long, env = "DTASK_GRPC", value_name = "HOST:PORT", default_value = "127.0.0.1:7100")]
+    /// gRPC listen address for other nodes, workers and clients
+    #[arg(
+        long,
+        env = "DTASK_GRPC",
+        value_name = "HOST:PORT",
+        default_value = "127.0.0.1:7100",
+        help_heading = "Network"
+    )]
     grpc: String,
-    /// Where to listen for HTTP
-    #[arg(long, env = "DTASK_HTTP", value_name = "HOST:PORT", default_value = "127.0.0.1:7180")]
+    /// Listen address for the HTTP API, the web UI and metrics
+    #[arg(
+        long,
+        env = "DTASK_HTTP",
+        value_name = "HOST:PORT",
+        default_value = "127.0.0.1:7180",
+        help_heading = "Network"
+    )]
     http: String,
-    /// A node that the cluster is formed of; name all of them, this node too
-    #[arg(long, env = "DTASK_PEER", value_name = "ID=HOST:PORT", value_delimiter = ',')]
+    /// Ids and gRPC addresses of all initial nodes, including this one, comma-separated. Required
+    /// to form a new cluster
+    #[arg(
+        long,
+        env = "DTASK_PEER",
+        value_name = "ID=HOST:PORT",
+        value_delimiter = ',',
+        help_heading = "Cluster"
+    )]
     peer: Vec<String>,
-    /// A node of the cluster that this one is to join, if its directory is empty; best name several
-    #[arg(long, env = "DTASK_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
+    /// Join an existing cluster through these comma-separated gRPC addresses. Used only when the
+    /// data directory is empty
+    #[arg(
+        long,
+        env = "DTASK_JOIN",
+        value_name = "HOST:PORT",
+        value_delimiter = ',',
+        help_heading = "Cluster"
+    )]
     join: Vec<String>,
-    /// The gRPC address that others reach this node by, if it is not --grpc
-    #[arg(long, env = "DTASK_ADVERTISE_GRPC", value_name = "HOST:PORT")]
+    /// gRPC address at which others reach this node (default: this node's --peer address, or else
+    /// --grpc)
+    #[arg(long, env = "DTASK_ADVERTISE_GRPC", value_name = "HOST:PORT", help_heading = "Network")]
     advertise_grpc: Option<String>,
-    /// The HTTP address that others reach this node by, if it is not --http
-    #[arg(long, env = "DTASK_ADVERTISE_HTTP", value_name = "HOST:PORT")]
+    /// HTTP address at which others reach this node (default: --http)
+    #[arg(long, env = "DTASK_ADVERTISE_HTTP", value_name = "HOST:PORT", help_heading = "Network")]
     advertise_http: Option<String>,
-    /// A further host name by which callers reach this node's HTTP; others than localhost, IP addresses
-    /// and advertised names are refused, lest a web page come in by a name of its own
-    #[arg(long, env = "DTASK_HTTP_NAME", value_name = "HOST", value_delimiter = ',')]
+    /// Additional host names to accept in HTTP requests, comma-separated. To prevent DNS rebinding,
+    /// a node otherwise accepts only localhost, IP addresses and its advertised names
+    #[arg(
+        long,
+        env = "DTASK_HTTP_NAME",
+        value_name = "HOST",
+        value_delimiter = ',',
+        help_heading = "Network"
+    )]
     http_name: Vec<String>,
-    /// The history database: sqlite:PATH, postgres://USER@HOST:PORT/DATABASE, or none, as without it
+    /// Database that stores finished tasks, runs and attempts: `sqlite:PATH`,
+    /// `postgres://USER@HOST:PORT/DATABASE` or `none` (default: no database)
     #[arg(
         long,
         env = "DTASK_HISTORY",
         hide_env_values = true,
         value_name = "URL",
-        conflicts_with = "history_file"
+        conflicts_with = "history_file",
+        help_heading = "History database"
     )]
     history: Option<String>,
-    /// A file that holds the URL of the history database (and so keeps its password out of `ps`)
-    #[arg(long, env = "DTASK_HISTORY_FILE", value_name = "FILE")]
+    /// Read the --history URL from this file, which keeps its password out of the process list
+    #[arg(
+        long,
+        env = "DTASK_HISTORY_FILE",
+        value_name = "FILE",
+        help_heading = "History database"
+    )]
     history_file: Option<PathBuf>,
-    /// How many bytes may wait in memory for the history database; above three quarters of them new
-    /// tasks are refused
+    /// Memory limit for changes that are not yet written to the history database. Above 75% of it,
+    /// new tasks are rejected
     #[arg(
         long,
         env = "DTASK_HISTORY_MEMORY",
         value_name = "BYTES",
         default_value_t = limits::OUTBOX_BYTES_MAX,
-        value_parser = clap::value_parser!(u64).range(limits::OUTBOX_BYTES_MIN..)
+        value_parser = clap::value_parser!(u64).range(limits::OUTBOX_BYTES_MIN..),
+        help_heading = "History database"
     )]
     history_memory: u64,
     /// Hold the cluster at this feature level during an upgrade, so that you can still roll back.
     /// Restart without it to let the level rise
-    #[arg(long, env = "DTASK_MAX_LEVEL", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        env = "DTASK_MAX_LEVEL",
+        value_name = "N",
+        value_parser = clap::value_parser!(u32).range(1..),
+        help_heading = "Cluster"
+    )]
     max_level: Option<u32>,
-    /// A certificate of your own for browsers and other programs, as PEM; renewed files are taken by
-    /// themselves
-    #[arg(long, env = "DTASK_TLS_CERT", value_name = "FILE", requires = "tls_key")]
+    /// Your own PEM certificate to present to browsers and API clients of a secured cluster. It is
+    /// reloaded when the file changes
+    #[arg(
+        long,
+        env = "DTASK_TLS_CERT",
+        value_name = "FILE",
+        requires = "tls_key",
+        help_heading = "Security"
+    )]
     tls_cert: Option<PathBuf>,
-    /// The key of --tls-cert
-    #[arg(long, env = "DTASK_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
+    /// PEM private key for --tls-cert
+    #[arg(
+        long,
+        env = "DTASK_TLS_KEY",
+        value_name = "FILE",
+        requires = "tls_cert",
+        help_heading = "Security"
+    )]
     tls_key: Option<PathBuf>,
-    /// Listen beyond this machine, without encryption and tokens
-    #[arg(long, env = "DTASK_INSECURE", value_parser = clap::builder::BoolishValueParser::new())]
+    /// Allow listening on non-loopback addresses without TLS or authentication
+    #[arg(
+        long,
+        env = "DTASK_INSECURE",
+        value_parser = clap::builder::BoolishValueParser::new(),
+        help_heading = "Security"
+    )]
     insecure: bool,
     /// What is logged
     #[command(flatten)]
     log: LogOptions,
-    /// The smallest log that is worth a snapshot (for tests)
+    /// For tests: minimum size of the Raft log before a snapshot is taken
     #[arg(long, value_name = "BYTES", hide = true)]
     snapshot_log_bytes_min: Option<u64>,
 }
@@ -122,9 +198,9 @@ impl ServeArgs {
         let is_known = !self.join.is_empty() || serve::is_known(&self.data);
         if !is_known && (self.id.is_none() || self.peer.is_empty()) {
             let lacks = if self.id.is_none() { "--id N" } else { "--peer ID=HOST:PORT" };
-            return Err(Failure::usage(format!("{lacks} is missing")).hint(
-                "a node that forms a cluster has a number and names all nodes by --peer, itself too; one \
-                 that joins a cluster says --join HOST:PORT",
+            return Err(Failure::usage(format!("{lacks} is required to form a new cluster")).hint(
+                "pass --id and a --peer for every node, including this one; to join an existing \
+                 cluster, pass --join HOST:PORT instead",
             ));
         }
         let far = self.insecure || proof.is_some();
@@ -204,8 +280,8 @@ fn peer(text: &str) -> Result<(NodeId, String), Failure> {
     let parts = text.split_once('=').and_then(|(id, address)| Some((id.parse().ok()?, address)));
     match parts {
         Some((id, address)) => Ok((NodeId(id), address.to_owned())),
-        None => Err(Failure::usage(format!("--peer: `{text}` is not a peer"))
-            .hint("write ID=HOST:PORT, such as 2=127.0.0.1:7102")),
+        None => Err(Failure::usage(format!("--peer: invalid value `{text}`"))
+            .hint("use ID=HOST:PORT, such as 2=127.0.0.1:7102")),
     }
 }
 
@@ -219,7 +295,7 @@ pub(crate) fn history_of(file: Option<&Path>, url: Option<&str>) -> Result<Histo
 }
 
 fn history(option: &str, url: &str) -> Result<HistoryChoice, Failure> {
-    let hint = "write sqlite:PATH, postgres://USER@HOST:PORT/DATABASE, or none";
+    let hint = "use sqlite:PATH, postgres://USER@HOST:PORT/DATABASE or none";
     if PostgresUrl::is_one(url) {
         // The error does not repeat the URL, which may hold a password.
         let url = url.parse::<PostgresUrl>();
@@ -232,11 +308,10 @@ fn history(option: &str, url: &str) -> Result<HistoryChoice, Failure> {
         None if url == "none" => Ok(HistoryChoice::None),
         // A URL of another kind may hold a password: it is not repeated.
         Some((scheme, _)) if !scheme.contains('=') => {
-            Err(Failure::usage(format!("{option}: no history in `{scheme}:`")).hint(hint))
+            Err(Failure::usage(format!("{option}: unsupported database scheme `{scheme}:`"))
+                .hint(hint))
         }
-        Some(_) | None => {
-            Err(Failure::usage(format!("{option}: not a history database")).hint(hint))
-        }
+        Some(_) | None => Err(Failure::usage(format!("{option}: invalid database URL")).hint(hint)),
     }
 }
 
@@ -262,8 +337,8 @@ pub(crate) fn check_address(option: &str, given: &str, port: u16) -> Result<(), 
         return Ok(());
     }
     let meant = address::meant_by(given, port);
-    Err(Failure::usage(format!("{option}: `{given}` is not an address"))
-        .hint(format!("write HOST:PORT, such as {meant}")))
+    Err(Failure::usage(format!("{option}: invalid address `{given}`"))
+        .hint(format!("use HOST:PORT, such as {meant}")))
 }
 
 /// Refuses an address that is none, or that others reach unless they may (`far`).
@@ -278,8 +353,11 @@ pub(crate) fn check_listen(option: &str, address: &str, far: bool) -> Result<(),
     if local || far {
         return Ok(());
     }
-    Err(Failure::usage(format!("{option}: {address} can be reached from other machines")).hint(
-        "give the node a key: `dtask cluster key FILE` makes one, --cluster-key FILE names it; or \
-             listen on 127.0.0.1, or add --insecure",
+    let why = format!(
+        "{option}: {address} is reachable from other machines, and authentication is not enabled"
+    );
+    Err(Failure::usage(why).hint(
+        "listen on 127.0.0.1, or pass --insecure; to enable authentication, create a key with \
+         `dtask cluster key FILE` and run `dtask serve` with --cluster-key FILE",
     ))
 }

@@ -16,14 +16,15 @@ use crate::signals::Signals;
 
 /// `dtask work`
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  dtask work --allow-exec\n  dtask work --server 127.0.0.1:7101,127.0.0.1:7102 --handler resize=./resize.sh --slots 4"
-)]
+#[command(after_help = "Examples:
+  dtask work --allow-exec
+  dtask work --access worker.access --handler resize=./resize.sh --slots 4")]
 pub(crate) struct WorkArgs {
-    /// The name that executions show; the host's name by default
+    /// Worker name (default: the host name)
     #[arg(long, env = "DTASK_NAME", value_name = "NAME")]
     name: Option<String>,
-    /// How many attempts run at once
+    /// Number of slots, which limits concurrent attempts. An attempt takes 1 slot unless its task
+    /// asks for more
     #[arg(
         long,
         env = "DTASK_SLOTS",
@@ -32,36 +33,72 @@ pub(crate) struct WorkArgs {
         value_parser = clap::value_parser!(u32).range(1..=i64::from(dtask_core::limits::WORKER_SLOTS_MAX))
     )]
     slots: u32,
-    /// A label, by which tasks --require or --prefer it
+    /// Worker labels, comma-separated, that tasks select with --require or --prefer
     #[arg(long, env = "DTASK_LABEL", value_name = "K=V", value_delimiter = ',')]
     label: Vec<String>,
-    /// A queue to serve; all queues when none is named
+    /// Queues to take tasks from, comma-separated (default: all)
     #[arg(long, env = "DTASK_QUEUE", value_name = "QUEUE", value_delimiter = ',')]
     queue: Vec<String>,
-    /// A type to run, and the command that runs it: payload on stdin, result on stdout
-    #[arg(long, env = "DTASK_HANDLER", value_name = "TYPE=COMMAND")]
+    /// Run tasks of this type with this shell command, which reads the payload from standard input
+    /// and writes the result to standard output (repeatable)
+    #[arg(long, env = "DTASK_HANDLER", value_name = "TYPE=COMMAND", help_heading = "Handlers")]
     handler: Vec<String>,
-    /// Run any command line that a task of type exec names
-    #[arg(long, env = "DTASK_ALLOW_EXEC", value_parser = clap::builder::BoolishValueParser::new())]
+    /// Run tasks of type `exec`. Anyone who can submit such a task can then run any command on this
+    /// worker
+    #[arg(
+        long,
+        env = "DTASK_ALLOW_EXEC",
+        value_parser = clap::builder::BoolishValueParser::new(),
+        help_heading = "Handlers"
+    )]
     allow_exec: bool,
-    /// Run tasks of type http whose URL begins so: scheme, host, port and whole segments of the path
-    #[arg(long, env = "DTASK_ALLOW_HTTP", value_name = "URL-PREFIX", value_delimiter = ',')]
+    /// Run tasks of type `http` whose URL starts with one of these comma-separated prefixes. The
+    /// scheme, host, port and whole path segments must match
+    #[arg(
+        long,
+        env = "DTASK_ALLOW_HTTP",
+        value_name = "URL-PREFIX",
+        value_delimiter = ',',
+        help_heading = "Handlers"
+    )]
     allow_http: Vec<UrlPrefix>,
-    /// Sign these requests with the secrets in this file, as Standard Webhooks says
-    #[arg(long, env = "DTASK_HTTP_SECRET", value_name = "FILE")]
+    /// Sign the requests of `http` tasks with the secrets in this file, in the Standard Webhooks
+    /// format
+    #[arg(long, env = "DTASK_HTTP_SECRET", value_name = "FILE", help_heading = "Handlers")]
     http_secret: Option<PathBuf>,
-    /// For these requests, believe the certificate authorities in this file beside the public ones
-    #[arg(long, env = "DTASK_HTTP_AUTHORITY", value_name = "FILE")]
+    /// PEM file of CA certificates that `http` tasks trust in addition to the public CAs
+    #[arg(long, env = "DTASK_HTTP_AUTHORITY", value_name = "FILE", help_heading = "Handlers")]
     http_authority: Option<PathBuf>,
-    /// A variable of this environment that handlers see
-    #[arg(long, env = "DTASK_PASS_ENV", value_name = "NAME", value_delimiter = ',')]
+    /// Names of the worker's environment variables to pass to commands, comma-separated. Commands
+    /// otherwise get a minimal environment
+    #[arg(
+        long,
+        env = "DTASK_PASS_ENV",
+        value_name = "NAME",
+        value_delimiter = ',',
+        help_heading = "Handlers"
+    )]
     pass_env: Vec<String>,
-    /// How long running attempts may take to finish at SIGTERM before they are handed back
-    #[arg(long, env = "DTASK_DRAIN_TIMEOUT", value_name = "DURATION", default_value = "30s")]
+    /// How long running attempts may continue after SIGTERM before the worker stops and requeues
+    /// them
+    #[arg(
+        long,
+        env = "DTASK_DRAIN_TIMEOUT",
+        value_name = "DURATION",
+        default_value = "30s",
+        help_heading = "Timeouts"
+    )]
     drain_timeout: String,
-    /// How long the schedulers wait for what this worker runs when its machine vanishes; its commands
-    /// outlive the schedulers' absence for four fifths of it
-    #[arg(long, env = "DTASK_LEASE", value_name = "DURATION", default_value = "90s")]
+    /// How long the cluster waits for an unresponsive worker before it treats the worker's attempts
+    /// as lost, 15s to 1h. A worker that cannot reach the cluster stops its attempts after at most
+    /// 80% of this time
+    #[arg(
+        long,
+        env = "DTASK_LEASE",
+        value_name = "DURATION",
+        default_value = "90s",
+        help_heading = "Timeouts"
+    )]
     lease: String,
     /// Grace periods of commands
     #[command(flatten)]
@@ -69,7 +106,7 @@ pub(crate) struct WorkArgs {
     /// What is logged
     #[command(flatten)]
     log: LogOptions,
-    /// A type that ends at once, in this process (for `dtask bench`)
+    /// For `dtask bench`: complete tasks of this type immediately, without running anything
     #[arg(long, value_name = "TYPE", hide = true)]
     noop: Option<String>,
 }
@@ -78,10 +115,22 @@ pub(crate) struct WorkArgs {
 #[derive(Args, Clone, Debug)]
 pub(super) struct GraceOptions {
     /// How long child processes may keep running after their command exits, before they are killed
-    #[arg(long, env = "DTASK_CHILD_GRACE", value_name = "DURATION", default_value = "10s")]
+    #[arg(
+        long,
+        env = "DTASK_CHILD_GRACE",
+        value_name = "DURATION",
+        default_value = "10s",
+        help_heading = "Timeouts"
+    )]
     child_grace: String,
     /// Time between SIGTERM and SIGKILL when a command or its child processes are stopped
-    #[arg(long, env = "DTASK_KILL_GRACE", value_name = "DURATION", default_value = "5s")]
+    #[arg(
+        long,
+        env = "DTASK_KILL_GRACE",
+        value_name = "DURATION",
+        default_value = "5s",
+        help_heading = "Timeouts"
+    )]
     kill_grace: String,
 }
 
@@ -126,7 +175,9 @@ impl WorkArgs {
                 signal = signals.next() => signal,
             };
             let span = &self.drain_timeout;
-            out::note(&format!("draining for at most {span}; the signal again kills what runs"));
+            out::note(&format!(
+                "draining for up to {span}; send the signal again to kill running attempts"
+            ));
             let _gone = stop.send(());
             tokio::select! {
                 biased;
@@ -143,9 +194,11 @@ impl WorkArgs {
     /// It starts commands, and its user has a key or an admin socket within reach.
     pub(crate) fn check_user(&self, within_reach: Option<PathBuf>) -> Result<(), Failure> {
         let Some(path) = within_reach.filter(|_| self.starts_commands()) else { return Ok(()) };
-        let why = "commands of this worker could read the key, or open the admin socket";
+        let why = "this worker's user can open this key or admin socket, so any task's command \
+                   could gain administrator access";
         Err(Failure::usage(format!("{}: {why}", path.display())).hint(
-            "run it as a user of its own, with a token: `dtask token create NAME --role worker --out FILE`",
+            "run the worker as a separate user, with an access file from \
+             `dtask token create NAME --role worker --out FILE`",
         ))
     }
 
@@ -172,8 +225,8 @@ impl WorkArgs {
     fn config(&self, servers: &[String], access: Option<PathBuf>) -> Result<WorkConfig, Failure> {
         for label in &self.label {
             if label.split_once('=').is_none_or(|(key, _)| key.is_empty()) {
-                return Err(Failure::usage(format!("--label: `{label}` is not a label"))
-                    .hint("write K=V, such as zone=a"));
+                return Err(Failure::usage(format!("--label: invalid label `{label}`"))
+                    .hint("use K=V, such as zone=a"));
             }
         }
         let drain = parse_duration_ms("drain_timeout", &self.drain_timeout)?;
@@ -191,7 +244,7 @@ impl WorkArgs {
         if self.starts_commands() {
             let watched = handlers.watchdog(work::OWN_PROGRAM, Some(heir.clone()));
             handlers = watched.map_err(|error| {
-                let why = format!("the watchdog of its commands: {error}");
+                let why = format!("the worker's watchdog process failed: {error}");
                 not_started(std::io::Error::new(error.kind(), why))
             })?;
         }
@@ -230,9 +283,9 @@ fn ended_of(ended: Result<work::Drained, WorkError>) -> Result<(), Failure> {
         Ok(work::Drained { unacknowledged: 0 }) => Ok(()),
         Ok(work::Drained { unacknowledged }) => Err(Failure::new(
             code::REFUSED,
-            format!("{unacknowledged} results were not acknowledged: no leader answered in time"),
+            format!("no leader acknowledged {unacknowledged} results before the worker exited"),
         )
-        .hint("their attempts end with their leases and run again if they may")),
+        .hint("these attempts count as lost when their leases expire, and may be retried")),
         Err(error @ WorkError::Config(_)) => Err(Failure::usage(error.to_string())),
         Err(error @ WorkError::Refused { .. }) => {
             Err(Failure::new(code::REFUSED, error.to_string()))
@@ -258,7 +311,7 @@ fn check_files(slots: u32, files: usize) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "--slots {slots}: this process may open {files} files, enough for {fit} slots: raise the limit \
-         (`ulimit -n`, LimitNOFILE=) or take fewer"
+        "--slots {slots}: the open file limit of {files} is enough for {fit} slots; raise the \
+         limit (`ulimit -n`, or LimitNOFILE= in a systemd unit) or lower --slots"
     )))
 }

@@ -26,7 +26,7 @@ pub(super) async fn run(
     let task = cancel(calls, id, run).await?;
     if run.is_none() && is_schedule(&task) {
         out::note(&format!(
-            "the schedule {id} is cancelled and will not fire again; {}",
+            "schedule {id} is cancelled and will not fire again; {}",
             way_back(&task)
         ));
     }
@@ -49,8 +49,8 @@ async fn confirm_schedules(calls: &Calls, ids: &[String]) -> Result<(), Failure>
         if is_schedule(&task) && task.finished_at.is_none() {
             any = true;
             out::note(&format!(
-                "{id} is a schedule: this cancels all its future runs. To stop one run, pass --run N; to \
-                 stop it for a while, use `dtask task pause {id}`. After a cancel, {}",
+                "{id} is a schedule, so this cancels all its future runs. To cancel one run, pass \
+                 --run N. To stop it temporarily, use `dtask task pause {id}`. After a cancel, {}",
                 way_back(&task)
             ));
         }
@@ -60,8 +60,8 @@ async fn confirm_schedules(calls: &Calls, ids: &[String]) -> Result<(), Failure>
 
 fn way_back(schedule: &v1::Task) -> String {
     match schedule.max_runs {
-        Some(_) => "it cannot be revived, because it has max_runs".to_owned(),
-        None => format!("`dtask task resume {}` revives it", schedule.id),
+        Some(_) => "it cannot be reactivated, because it has max_runs".to_owned(),
+        None => format!("`dtask task resume {}` reactivates it", schedule.id),
     }
 }
 

@@ -11,44 +11,48 @@ use crate::fail::Failure;
 
 /// Of `submit`, `run` and `task update`.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Conditions")]
 pub(crate) struct ConditionOptions {
-    /// Fail when a run has waited this long for a worker
-    #[arg(long, value_name = "DURATION")]
+    /// Fail a run that waits this long for a worker (default: no limit)
+    #[arg(long, value_name = "DURATION", help_heading = "Retries and timeouts")]
     queue_timeout: Option<String>,
-    /// Fail when a run has not ended this long after it was due, retries included
-    #[arg(long, value_name = "DURATION")]
+    /// Fail a run that has not finished this long after it was due, including retries (default: no
+    /// limit)
+    #[arg(long, value_name = "DURATION", help_heading = "Retries and timeouts")]
     deadline: Option<String>,
-    /// Whether what a lost worker ran is run again: at-least-once (it is), at-most-once
-    #[arg(long, value_name = "RULE")]
+    /// What happens to a run whose worker is lost: at-least-once retries it, at-most-once fails it
+    /// [default: at-least-once]
+    #[arg(long, value_name = "RULE", help_heading = "Retries and timeouts")]
     delivery: Option<String>,
-    /// A label that its worker must have; each has worker=NAME
-    #[arg(long, value_name = "NAME=VALUE")]
+    /// Run only on workers with this label (repeatable). Every worker has the label worker=NAME
+    #[arg(long, value_name = "NAME=VALUE", help_heading = "Placement")]
     require: Vec<String>,
-    /// A label that chooses among the workers that have room
-    #[arg(long, value_name = "NAME=VALUE")]
+    /// Prefer workers with this label if they have free slots (repeatable)
+    #[arg(long, value_name = "NAME=VALUE", help_heading = "Placement")]
     prefer: Vec<String>,
-    /// How many of a worker's slots it takes
-    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    /// Number of worker slots that each attempt takes [default: 1]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, help_heading = "Placement")]
     slots: Option<String>,
-    /// Run it on every worker that could
-    #[arg(long)]
+    /// Run the task on every eligible worker
+    #[arg(long, help_heading = "Placement")]
     pub broadcast: bool,
-    /// Wait for the end of this task, and get its result
-    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    /// Start after these tasks (comma-separated) have finished, and receive their results
+    #[arg(long, value_name = "ID", value_delimiter = ',', help_heading = "Dependencies")]
     after_task: Vec<String>,
-    /// What follows when that has not succeeded: skip, run, fail, only (run just then)
-    #[arg(long, value_name = "RULE")]
+    /// What this task does if an --after-task task did not succeed: skip, run, fail, or only (run
+    /// in that case only) [default: skip]
+    #[arg(long, value_name = "RULE", help_heading = "Dependencies")]
     on_upstream_failure: Option<String>,
-    /// Post to a URL on these events: failure, recovered, late, missed, overlap. Example:
-    /// failure,missed=https://… A URL alone means failure,recovered,late; late also covers missed and overlap
-    #[arg(long, value_name = "EVENTS=URL")]
+    /// POST to a URL on these comma-separated events: failure, recovered, late, missed, overlap
+    /// (repeatable). A URL without events receives all of them. A worker must allow the URL with
+    /// --allow-http
+    #[arg(long, value_name = "EVENTS=URL", help_heading = "Notifications")]
     notify: Vec<String>,
-    /// A run is late when it has not started this long after it was due [default: 10m]
-    #[arg(long, value_name = "DURATION")]
+    /// Send the `late` event if a run has not started this long after it was due [default: 10m]
+    #[arg(long, value_name = "DURATION", help_heading = "Notifications")]
     late_after: Option<String>,
-    /// Let history forget its runs this long after their end
-    #[arg(long, value_name = "DURATION")]
+    /// Delete runs from the history database this long after they finish, at least 1h (default:
+    /// keep forever)
+    #[arg(long, value_name = "DURATION", help_heading = "Metadata and retention")]
     retain: Option<String>,
 }
 
@@ -94,10 +98,11 @@ fn pairs(option: &str, form: &str, given: &[String]) -> Result<BTreeMap<String, 
     let mut pairs = BTreeMap::new();
     for text in given {
         let wrong = |what: &str| Failure::usage(format!("{option}: `{text}` {what}"));
-        let (name, value) =
-            text.split_once('=').ok_or_else(|| wrong("has no =").hint(format!("write {form}")))?;
+        let (name, value) = text
+            .split_once('=')
+            .ok_or_else(|| wrong("is missing `=`").hint(format!("use {form}")))?;
         if pairs.insert(name.to_owned(), value.to_owned()).is_some() {
-            return Err(wrong("names what was named before").hint("give each one value"));
+            return Err(wrong("repeats a name").hint("specify each name only once"));
         }
     }
     Ok(pairs)

@@ -9,37 +9,37 @@ use crate::fail::Failure;
 
 /// Options that choose tasks.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Which tasks")]
 pub(crate) struct FilterArgs {
-    /// Only these: waiting, ready, pending (both), running, succeeded, failed, cancelled, skipped
-    #[arg(long, value_name = "STATUS", value_delimiter = ',')]
+    /// Only tasks in these statuses, comma-separated: waiting (not yet due), ready (needs a
+    /// worker), pending (either), running, succeeded, failed, cancelled, skipped
+    #[arg(long, value_name = "STATUS", value_delimiter = ',', help_heading = "Filters")]
     status: Vec<String>,
-    /// Only of this type
-    #[arg(long, value_parser = not_empty)]
+    /// Only tasks of this type
+    #[arg(long, value_parser = not_empty, help_heading = "Filters")]
     r#type: Option<String>,
-    /// Only of this queue
-    #[arg(long, value_parser = not_empty)]
+    /// Only tasks in this queue
+    #[arg(long, value_parser = not_empty, help_heading = "Filters")]
     queue: Option<String>,
-    /// Only of this name
-    #[arg(long, value_parser = not_empty)]
+    /// Only tasks with this name
+    #[arg(long, value_parser = not_empty, help_heading = "Filters")]
     name: Option<String>,
-    /// Only of this owner
-    #[arg(long, value_parser = not_empty)]
+    /// Only tasks with this owner
+    #[arg(long, value_parser = not_empty, help_heading = "Filters")]
     owner: Option<String>,
-    /// Only with this tag
-    #[arg(long, value_name = "NAME=VALUE")]
+    /// Only tasks with this tag (repeatable)
+    #[arg(long, value_name = "NAME=VALUE", help_heading = "Filters")]
     tag: Vec<String>,
-    /// Only from this moment on: a time, or -24h for how long ago
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    /// Only tasks created at or after this time, which can be relative, such as -24h
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, help_heading = "Filters")]
     created_after: Option<String>,
-    /// Only before this moment
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    /// Only tasks created before this time
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, help_heading = "Filters")]
     created_before: Option<String>,
-    /// Only tasks with a schedule that has not ended
-    #[arg(long)]
+    /// Only schedules (recurring tasks) that have not ended
+    #[arg(long, help_heading = "Filters")]
     recurring: bool,
-    /// Only tasks with a schedule that failed since they last succeeded
-    #[arg(long)]
+    /// Only schedules that have failed since their last success
+    #[arg(long, help_heading = "Filters")]
     failing: bool,
 }
 
@@ -71,7 +71,7 @@ impl FilterArgs {
 /// An empty word is most likely a variable that was not set, and would mean all tasks.
 pub(crate) fn not_empty(word: &str) -> Result<String, &'static str> {
     if word.is_empty() {
-        Err("it is empty; name one, or leave the option out")
+        Err("the value is empty; pass a value or omit the option")
     } else {
         Ok(word.to_owned())
     }

@@ -156,7 +156,10 @@ fn print_piece(out: &Out, piece: &v1::LogChunk, place: &mut Place) -> Result<(),
         *place = Place { execution: Some(piece.execution_id), offset: 0 };
     }
     if piece.offset > place.offset {
-        out::note(&format!("note: {} bytes of output were not kept", piece.offset - place.offset));
+        out::note(&format!(
+            "note: {} bytes of output were not retained",
+            piece.offset - place.offset
+        ));
     }
     // What an earlier stream has brought is not printed again.
     let known = usize::try_from(place.offset.saturating_sub(piece.offset)).unwrap_or(usize::MAX);

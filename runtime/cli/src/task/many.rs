@@ -26,20 +26,21 @@ const SHOWN: usize = 5;
 /// The tasks that a command acts on: one by its id, or many.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ManyArgs {
-    /// The task's id; several are taken, too, or options that choose tasks
+    /// Task ids. Omit them to select tasks with filters or --all
     #[arg(value_name = "ID")]
     ids: Vec<String>,
     /// What they have in common
     #[command(flatten)]
     filter: FilterArgs,
-    /// Every task
-    #[arg(long, help_heading = "Which tasks")]
+    /// Select all tasks
+    #[arg(long, help_heading = "Bulk operations")]
     all: bool,
-    /// Say how many tasks there are, and do nothing
-    #[arg(long, help_heading = "Many tasks")]
+    /// Show how many tasks match, without changing them
+    #[arg(long, help_heading = "Bulk operations")]
     dry_run: bool,
-    /// Do not ask
-    #[arg(long, help_heading = "Many tasks")]
+    /// Do not ask for confirmation. Required with filters or --all when standard input is not a
+    /// terminal
+    #[arg(long, help_heading = "Bulk operations")]
     yes: bool,
 }
 
@@ -52,11 +53,12 @@ impl ManyArgs {
         let chosen = self.filter.request()? != v1::ListTasksRequest::default() || self.all;
         match (&self.ids[..], alone) {
             ([id], _) if !chosen && !self.dry_run => Ok(Some(id)),
-            ([], _) if !chosen => Err(Failure::usage("no task is named")
-                .hint("give its id, or choose tasks, such as by --status, --queue or --all")),
-            (_, Some(option)) => {
-                Err(Failure::usage(format!("{option} belongs to one task, which its id names")))
-            }
+            ([], _) if !chosen => Err(Failure::usage("no task specified")
+                .hint("pass a task id, a filter such as --status or --queue, or --all")),
+            (_, Some(option)) => Err(Failure::usage(format!(
+                "{option} requires exactly one task id, and cannot be used with filters, \
+                 --all or --dry-run"
+            ))),
             (_, None) => Ok(None),
         }
     }
@@ -125,7 +127,7 @@ async fn work(
             return Ok(sum);
         }
         let of = whole.as_ref().map(|whole| format!(" of {whole}")).unwrap_or_default();
-        out::note(&format!("{}{of}", sum.count));
+        out::note(&format!("{}{of} tasks processed", sum.count));
     }
 }
 
@@ -134,7 +136,7 @@ fn cut_short(done: u32, failure: Failure) -> Failure {
     if done == 0 {
         return failure;
     }
-    let message = format!("{done} are done, and others may be: {}", failure.message);
+    let message = format!("stopped after changing at least {done} tasks: {}", failure.message);
     Failure { code: code::UNKNOWN, message, no_effect: false, ..failure }
 }
 
@@ -165,11 +167,11 @@ fn add(sum: &mut v1::ActOnTasksResponse, some: v1::ActOnTasksResponse) {
 
 /// Asks a person. A script says beforehand that it means it.
 pub(super) fn confirm(question: &str) -> Result<(), Failure> {
-    let nothing = || Failure::usage("nothing was done");
+    let nothing = || Failure::usage("not confirmed; nothing was done");
     if !io::stdin().is_terminal() {
-        return Err(nothing().hint("--yes does it without asking"));
+        return Err(nothing().hint("pass --yes to confirm without a prompt"));
     }
-    out::note(&format!("{question} Type yes:"));
+    out::note(&format!("{question} Type yes to confirm:"));
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(|_| nothing())?;
     match answer.trim() {
@@ -201,7 +203,7 @@ fn told(seen: &v1::ActOnTasksResponse) -> String {
         first.push("…");
     }
     match (seen.count, seen.capped) {
-        (0, false) => "no task".to_owned(),
+        (0, false) => "no tasks".to_owned(),
         (1, false) => format!("1 task ({})", first.join(", ")),
         _ => format!("{} tasks ({})", amount(seen), first.join(", ")),
     }
@@ -213,7 +215,7 @@ fn summary(done: &v1::ActOnTasksResponse, word: &str) -> String {
         parts.push(format!("{} refused", done.refused));
     }
     if done.left > 0 {
-        parts.push(format!("{} left alone: changed since the dry run", done.left));
+        parts.push(format!("{} left unchanged (created or modified after the count)", done.left));
     }
     parts.join(", ")
 }
@@ -221,7 +223,8 @@ fn summary(done: &v1::ActOnTasksResponse, word: &str) -> String {
 fn warn(answer: &v1::ActOnTasksResponse) {
     if answer.partial {
         out::note(
-            "the history database is unavailable, behind or incomplete: ended tasks may be missing",
+            "note: the history database is unavailable, behind or incomplete; finished tasks may \
+             be missing",
         );
     }
 }
@@ -235,7 +238,10 @@ fn refusals(done: &v1::ActOnTasksResponse) -> Result<(), Failure> {
         format!("{}: {why}", refused.id)
     });
     let lines = lines.collect::<Vec<_>>().join("\n  ");
-    Err(Failure::new(code::REFUSED, format!("{} refused:\n  {lines}", done.refused)))
+    Err(Failure::new(
+        code::REFUSED,
+        format!("the cluster refused {} of the tasks:\n  {lines}", done.refused),
+    ))
 }
 
 #[cfg(test)]
@@ -247,7 +253,7 @@ mod tests {
         let ids = |count: u32| (0..count.min(20)).map(|n| n.to_string()).collect();
         let seen =
             |count| v1::ActOnTasksResponse { count, first: ids(count), ..Default::default() };
-        assert_eq!(told(&seen(0)), "no task");
+        assert_eq!(told(&seen(0)), "no tasks");
         assert_eq!(told(&seen(1)), "1 task (0)");
         assert_eq!(told(&seen(5)), "5 tasks (0, 1, 2, 3, 4)");
         assert_eq!(told(&seen(1204)), "1204 tasks (0, 1, 2, 3, 4, …)");
@@ -265,6 +271,6 @@ mod tests {
         let after = cut_short(1_000, away());
         assert_eq!(after.code, code::UNKNOWN);
         assert!(!after.no_effect);
-        assert_eq!(after.message, "1000 are done, and others may be: no leader is known");
+        assert_eq!(after.message, "stopped after changing at least 1000 tasks: no leader is known");
     }
 }

@@ -2,6 +2,7 @@
 
 mod attach;
 mod cancelling;
+mod command;
 mod conditions;
 pub(super) mod filter;
 mod logs;
@@ -17,7 +18,7 @@ mod wait;
 use std::cell::Cell;
 
 use bytes::Bytes;
-use clap::{Args, Subcommand};
+use clap::Args;
 use dtask_core::client::Repeat;
 use dtask_proto::v1::{self, Act};
 use dtask_runtime::calls::fresh_id;
@@ -26,206 +27,30 @@ use super::calls::Calls;
 use super::fail::{Failure, code};
 use super::show::out::Out;
 use super::show::tables;
+pub(crate) use command::TaskCommand;
 use filter::FilterArgs;
 use logs::Which;
-use many::ManyArgs;
 use runs::{PageArgs, moment};
-use steps::StepsArgs;
-use update::UpdateArgs;
-
-/// `dtask task …`
-#[derive(Debug, Subcommand)]
-pub(crate) enum TaskCommand {
-    /// List tasks, newest first
-    List(ListArgs),
-    /// Show a task with all its effective values
-    #[command(after_help = "Example:\n  dtask task get report -o json")]
-    Get {
-        /// The task's id
-        id: String,
-        /// Ask one node, which may lag behind
-        #[arg(long)]
-        stale: bool,
-    },
-    /// List the occasions of a task, newest first, the skipped ones with their reason
-    #[command(after_help = "Example:\n  dtask task runs report")]
-    Runs {
-        /// The task's id
-        id: String,
-        /// Which part of the list
-        #[command(flatten)]
-        page: PageArgs,
-    },
-    /// Show how the steps of a run stand
-    #[command(after_help = "Example: dtask task steps nightly --run 3")]
-    Steps(StepsArgs),
-    /// List the attempts of a task, newest first
-    #[command(after_help = "Example:\n  dtask task executions report --run 3")]
-    Executions {
-        /// The task's id
-        id: String,
-        /// Only of this run
-        #[arg(long, value_name = "N")]
-        run: Option<u32>,
-        /// Which part of the list
-        #[command(flatten)]
-        page: PageArgs,
-    },
-    /// Print what an attempt printed; the latest attempt of the latest run by default
-    #[command(after_help = "Examples:\n  dtask task logs report\n  dtask task logs -f report")]
-    Logs {
-        /// The task's id
-        id: String,
-        /// Stay until the attempt ends
-        #[arg(short, long)]
-        follow: bool,
-        /// Of this run
-        #[arg(long, value_name = "N")]
-        run: Option<u32>,
-        /// Of this attempt of the run
-        #[arg(long, value_name = "N")]
-        attempt: Option<u32>,
-    },
-    /// Wait for a task's end: exit code 0 when it succeeded, 1 when not, 7 when the time is up
-    #[command(after_help = "Example:\n  dtask task wait report --timeout 10m")]
-    Wait {
-        /// The task's id
-        id: String,
-        /// A certain run
-        #[arg(long, value_name = "N")]
-        run: Option<u32>,
-        /// How long to wait
-        #[arg(long, value_name = "DURATION")]
-        timeout: Option<String>,
-    },
-    /// Change a task: only what is given changes
-    Update(Box<UpdateArgs>),
-    /// Hold a task's runs and stop its clock; what runs goes on
-    #[command(
-        after_help = "Examples:\n  dtask task pause report --note 'holidays, back on 7 January'\n  dtask task pause --recurring --queue mail --dry-run"
-    )]
-    Pause {
-        /// Which
-        #[command(flatten)]
-        many: ManyArgs,
-        /// Why, for people
-        #[arg(long, value_name = "TEXT", default_value = "")]
-        note: String,
-    },
-    /// Resume a paused task, or revive a cancelled schedule with its history
-    #[command(
-        after_help = "Examples:\n  dtask task resume report --missed run\n  dtask task resume --queue mail --yes"
-    )]
-    Resume {
-        /// Which
-        #[command(flatten)]
-        many: ManyArgs,
-        /// What becomes of the fire times that have passed: skip, or run as its --misfire says
-        #[arg(long, value_name = "RULE", default_value = "skip")]
-        missed: String,
-    },
-    /// Cancel a task, a whole schedule, or one run of it. On a terminal it asks before it ends a schedule
-    #[command(
-        after_help = "Examples:\n  dtask task cancel report --run 3\n  dtask task cancel --status pending --queue mail"
-    )]
-    Cancel {
-        /// Which
-        #[command(flatten)]
-        many: ManyArgs,
-        /// Only this run
-        #[arg(long, value_name = "N")]
-        run: Option<u32>,
-    },
-    /// Add a run now, beside the schedule, also of a task that has ended
-    #[command(
-        after_help = "Examples:\n  dtask task trigger report\n  dtask task trigger resize --payload '{\"width\":640}' --overlap allow"
-    )]
-    Trigger {
-        /// The task's id
-        id: String,
-        /// What this run gets instead of the task's payload: TEXT, @FILE, or - for standard input
-        #[arg(long, value_name = "TEXT|@FILE|-")]
-        payload: Option<String>,
-        /// allow: beside the task's other runs, whatever its --overlap says
-        #[arg(long, value_name = "RULE")]
-        overlap: Option<String>,
-    },
-    /// Repeat a run that has ended, with its fire time and its own payload: the latest run, or --run
-    #[command(
-        after_help = "Examples:\n  dtask task retry report --run 3\n  dtask task retry --status failed --queue mail --dry-run"
-    )]
-    Retry {
-        /// Which
-        #[command(flatten)]
-        many: ManyArgs,
-        /// This run
-        #[arg(long, value_name = "N")]
-        run: Option<u32>,
-        /// Use this payload instead of the repeated run's: TEXT, @FILE, or - for standard input
-        #[arg(long, value_name = "TEXT|@FILE|-")]
-        payload: Option<String>,
-        /// Run those steps again too that had succeeded
-        #[arg(long)]
-        all_steps: bool,
-    },
-    /// Run a schedule's fire times of the past once more, beside its own runs
-    #[command(
-        after_help = "Examples:\n  dtask task backfill report --from 2026-03-01T00:00:00Z --to 2026-04-01T00:00:00Z\n  dtask task backfill report --from -7d --parallel 4\n  dtask task backfill report --from -30d --dry-run\n  dtask task backfill report --stop"
-    )]
-    Backfill {
-        /// The task's id
-        id: String,
-        /// The moment to begin with: a time, or -7d for how long ago
-        #[arg(
-            long,
-            value_name = "TIME",
-            allow_hyphen_values = true,
-            required_unless_present = "stop"
-        )]
-        from: Option<String>,
-        /// Only fire times before this moment; now by default
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
-        to: Option<String>,
-        /// How many of its runs may be unfinished at once
-        #[arg(long, value_name = "N", default_value_t = 1)]
-        parallel: u32,
-        /// End the backfill that is under way; its runs go on
-        #[arg(long, conflicts_with_all = ["from", "to", "parallel", "dry_run"])]
-        stop: bool,
-        /// Say how many fire times there are, and do nothing
-        #[arg(long)]
-        dry_run: bool,
-    },
-    /// Remove a task
-    #[command(
-        after_help = "Examples:\n  dtask task delete report --cancel\n  dtask task delete --status succeeded --created-before -30d"
-    )]
-    Delete {
-        /// Which
-        #[command(flatten)]
-        many: ManyArgs,
-        /// Also when it runs: stop it first
-        #[arg(long)]
-        cancel: bool,
-    },
-}
 
 /// `dtask task list`
 #[derive(Args, Debug)]
-#[command(
-    after_help = "Examples:\n  dtask task list --failing\n  dtask task list --status pending,running\n  dtask task list --queue mail --created-after -24h -o json"
-)]
+#[command(after_help = "Examples:
+  dtask task list --failing
+  dtask task list --status pending,running
+  dtask task list --queue mail --created-after -24h -o json")]
 pub(crate) struct ListArgs {
     /// Which tasks
     #[command(flatten)]
     filter: FilterArgs,
-    /// Schedules by what runs next, the paused ones last; with --recurring or --failing
+    /// Sort schedules by next fire time, paused ones last (requires --recurring or --failing)
     #[arg(long, conflicts_with = "oldest_first")]
     by_next_run: bool,
-    /// Only tasks whose id or name begins like this
+    /// Only tasks whose id or name starts with this text. The only filters that you can combine it
+    /// with are --recurring and --failing
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
-    /// Fetch payloads, as -o json and -o yaml always do; pages of large tasks are shorter
+    /// Also fetch payloads, as -o json and -o yaml always do. Large payloads can make a page
+    /// shorter
     #[arg(long)]
     full: bool,
     /// Which part of the list
@@ -476,6 +301,6 @@ async fn execution(
             code::NOT_FOUND,
             format!("task {id} has no attempt {attempt} in that run"),
         )
-        .hint(format!("dtask task executions {id}"))),
+        .hint(format!("list its attempts with `dtask task executions {id}`"))),
     }
 }

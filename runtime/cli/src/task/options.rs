@@ -20,10 +20,14 @@ use crate::fail::Failure;
 use crate::files::input;
 use crate::show::out;
 
+/// The help heading of [`ScheduleOptions`].
+pub(crate) const SCHEDULE: &str = "Schedule";
+
 /// The options that define a task, of `submit` and `run`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TaskOptions {
-    /// Its id; repeating a submit with the same id is safe
+    /// Task id (default: a new UUID). Submitting the same task again with the same id does not
+    /// create a duplicate
     #[arg(long)]
     pub id: Option<String>,
     /// Everything else
@@ -34,30 +38,16 @@ pub(crate) struct TaskOptions {
 /// The options that say what can be changed later, too.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SpecOptions {
-    /// A name for people
-    #[arg(long)]
-    pub name: Option<String>,
-    /// The team that it belongs to
-    #[arg(long)]
-    pub owner: Option<String>,
-    /// Something to find it by
-    #[arg(long, value_name = "NAME=VALUE")]
-    pub tag: Vec<String>,
-    /// The line that its runs stand in
-    #[arg(long)]
+    /// Queue for the task's runs (default: the queue named `default`)
+    #[arg(long, help_heading = "Queueing")]
     pub queue: Option<String>,
-    /// Runs of a queue that share it go one at a time, and take turns with those of other keys
-    #[arg(long)]
+    /// Concurrency key, such as a customer id. Runs with the same queue and key execute one at a
+    /// time, unless `dtask queue limit --per-key` allows more
+    #[arg(long, help_heading = "Queueing")]
     pub key: Option<String>,
-    /// 0 to 9, 9 first
-    #[arg(long, value_name = "0..9", allow_negative_numbers = true)]
+    /// Priority within the queue, where 9 runs first [default: 5]
+    #[arg(long, value_name = "0..9", allow_negative_numbers = true, help_heading = "Queueing")]
     pub priority: Option<String>,
-    /// A variable for the command
-    #[arg(long, value_name = "NAME=VALUE", requires = "command")]
-    pub env: Vec<String>,
-    /// The directory that the command runs in, on the worker
-    #[arg(long, value_name = "DIR", requires = "command")]
-    pub cwd: Option<String>,
     /// When, and what if that cannot be
     #[command(flatten)]
     pub schedule: ScheduleOptions,
@@ -67,67 +57,101 @@ pub(crate) struct SpecOptions {
     /// What few tasks ask
     #[command(flatten)]
     pub conditions: ConditionOptions,
+    /// Display name (default: the task id)
+    #[arg(long, help_heading = "Metadata and retention")]
+    pub name: Option<String>,
+    /// Team or person that owns the task, for filtering
+    #[arg(long, help_heading = "Metadata and retention")]
+    pub owner: Option<String>,
+    /// Tag for filtering (repeatable)
+    #[arg(long, value_name = "NAME=VALUE", help_heading = "Metadata and retention")]
+    pub tag: Vec<String>,
+    /// Set an environment variable for the command (repeatable)
+    #[arg(
+        long,
+        value_name = "NAME=VALUE",
+        requires = "command",
+        help_heading = "Command environment"
+    )]
+    pub env: Vec<String>,
+    /// Working directory of the command on the worker
+    #[arg(long, value_name = "DIR", requires = "command", help_heading = "Command environment")]
+    pub cwd: Option<String>,
 }
 
 /// The options that say when a task runs.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "When")]
 pub(crate) struct ScheduleOptions {
-    /// Once, not before this moment (RFC 3339; without an offset it needs --timezone)
-    #[arg(long, value_name = "TIME", group = "when")]
+    /// Run once at this time. A time without a UTC offset needs --timezone
+    #[arg(long, value_name = "TIME", group = "when", help_heading = SCHEDULE)]
     pub at: Option<String>,
-    /// Once, after this span
-    #[arg(long, value_name = "DURATION", group = "when")]
+    /// Run once after this delay
+    #[arg(long, value_name = "DURATION", group = "when", help_heading = SCHEDULE)]
     pub r#in: Option<String>,
-    /// Again and again, this far apart
-    #[arg(long, value_name = "DURATION", group = "when")]
-    pub every: Option<String>,
-    /// What --every counts from: start (the fire time before), or finish (the end of the run before)
-    #[arg(long = "from", value_name = "RULE")]
-    pub every_from: Option<String>,
-    /// With --every: the moment to count from; with --cron: nothing fires before
-    #[arg(long, value_name = "TIME")]
-    pub starts_at: Option<String>,
-    /// Nothing fires after this time; a date alone includes that whole day
-    #[arg(long, value_name = "TIME")]
-    pub ends_at: Option<String>,
-    /// Again and again, by a cron expression of five, six or seven fields; several are joined by `;`
-    #[arg(long, value_name = "EXPR", group = "when", allow_hyphen_values = true)]
+    /// Run on a cron schedule with 5 fields, 6 (seconds first) or 7 (year last). Separate multiple
+    /// expressions with `;`
+    #[arg(
+        long,
+        value_name = "EXPR",
+        group = "when",
+        allow_hyphen_values = true,
+        help_heading = SCHEDULE
+    )]
     pub cron: Option<String>,
-    /// With --cron: a date on which nothing fires, 2026-12-25 or each year's 12-25
-    #[arg(long, value_name = "DATE", value_delimiter = ',')]
-    pub except: Vec<String>,
-    /// Start each run up to this long after its fire time
-    #[arg(long, value_name = "DURATION")]
-    pub jitter: Option<String>,
-    /// End the schedule with so many runs
-    #[arg(long, value_name = "N", allow_negative_numbers = true)]
-    pub max_runs: Option<String>,
-    /// Pause the task after so many failed runs in a row
-    #[arg(long, value_name = "N", allow_negative_numbers = true)]
-    pub pause_after_failures: Option<String>,
-    /// The IANA zone of --cron, --at, --starts-at and --ends-at
-    #[arg(long, value_name = "ZONE")]
+    /// IANA time zone for --cron (default: UTC) and for times without a UTC offset
+    #[arg(long, value_name = "ZONE", help_heading = SCHEDULE)]
     pub timezone: Option<String>,
-    /// Fire times inside the hour that spring skips: auto, skip, next
-    #[arg(long, value_name = "RULE")]
+    /// Run repeatedly at this interval
+    #[arg(long, value_name = "DURATION", group = "when", help_heading = SCHEDULE)]
+    pub every: Option<String>,
+    /// Measure --every from the previous fire time (start) or from the end of the previous run
+    /// (finish) [default: start]
+    #[arg(long = "from", value_name = "RULE", help_heading = SCHEDULE)]
+    pub every_from: Option<String>,
+    /// Start the schedule at this time. With --every, this is the first fire time
+    #[arg(long, value_name = "TIME", help_heading = SCHEDULE)]
+    pub starts_at: Option<String>,
+    /// End the schedule at this time. A date without a time includes that whole day
+    #[arg(long, value_name = "TIME", help_heading = SCHEDULE)]
+    pub ends_at: Option<String>,
+    /// Dates on which --cron does not fire, comma-separated: 2026-12-25, or 12-25 for every year
+    #[arg(long, value_name = "DATE", value_delimiter = ',', help_heading = SCHEDULE)]
+    pub except: Vec<String>,
+    /// Delay each run by a random time of up to this duration
+    #[arg(long, value_name = "DURATION", help_heading = SCHEDULE)]
+    pub jitter: Option<String>,
+    /// End the schedule after this many runs
+    #[arg(long, value_name = "N", allow_negative_numbers = true, help_heading = SCHEDULE)]
+    pub max_runs: Option<String>,
+    /// Pause the schedule after this many consecutive failed runs
+    #[arg(long, value_name = "N", allow_negative_numbers = true, help_heading = SCHEDULE)]
+    pub pause_after_failures: Option<String>,
+    /// Policy for fire times that a daylight saving change skips: skip, next (fire when the gap
+    /// ends), or auto (skip if the minute or hour field starts with `*`, otherwise next) [default:
+    /// auto]
+    #[arg(long, value_name = "RULE", help_heading = SCHEDULE)]
     pub dst_gap: Option<String>,
-    /// Fire times inside the hour that autumn repeats: auto, first, second, both
-    #[arg(long, value_name = "RULE")]
+    /// Policy for fire times that a daylight saving change repeats: first, second, both, or auto
+    /// (both if the minute or hour field starts with `*`, otherwise first) [default: auto]
+    #[arg(long, value_name = "RULE", help_heading = SCHEDULE)]
     pub dst_fold: Option<String>,
-    /// What follows missed fire times: skip, fire-once (the latest), fire-all
-    #[arg(long, value_name = "RULE")]
+    /// Policy for fire times missed during an outage: skip, fire-once (run the latest) or fire-all
+    /// (run up to 100) [default: fire-once]
+    #[arg(long, value_name = "RULE", help_heading = SCHEDULE)]
     pub misfire: Option<String>,
-    /// A fire time older than this is skipped
-    #[arg(long, value_name = "DURATION")]
+    /// Never run a missed fire time that is older than this [default: 24h]
+    #[arg(long, value_name = "DURATION", help_heading = SCHEDULE)]
     pub catch_up: Option<String>,
-    /// What follows a fire time while a run is not over: allow, skip, buffer-one, buffer-latest,
-    /// buffer-all, cancel-running, terminate-running; without a schedule, but with --key, what follows
-    /// while another task of the key waits: buffer-one (it stays), buffer-latest (this one replaces it)
-    #[arg(long, value_name = "RULE")]
+    /// Policy when a schedule fires while an earlier run is unfinished: allow, skip, buffer-one,
+    /// buffer-latest, buffer-all, cancel-running or terminate-running (default: skip, or buffer-all
+    /// with --misfire fire-all). For one-off tasks with --key, buffer-one skips this task if
+    /// another with the key is waiting, and buffer-latest replaces the waiting one (debounce). See
+    /// docs/reference/cron.md
+    #[arg(long, value_name = "RULE", help_heading = SCHEDULE)]
     pub overlap: Option<String>,
-    /// With --key and --overlap buffer-latest: run this long after the first of those replaced, at last
-    #[arg(long, value_name = "DURATION")]
+    /// Maximum debounce delay, counted from the first task of a burst (requires --key and --overlap
+    /// buffer-latest)
+    #[arg(long, value_name = "DURATION", help_heading = SCHEDULE)]
     pub postpone_max: Option<String>,
 }
 
@@ -162,25 +186,36 @@ impl ScheduleOptions {
 
 /// The options that say what follows a failure.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Failures")]
 pub(crate) struct RetryOptions {
-    /// Further attempts after the first
-    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    /// Maximum number of retries after the first attempt (default: 3, but 0 for `dtask run` and
+    /// with --delivery at-most-once)
+    #[arg(
+        long,
+        value_name = "N",
+        allow_negative_numbers = true,
+        help_heading = "Retries and timeouts"
+    )]
     pub max_retries: Option<String>,
-    /// How the wait between attempts grows: fixed, exponential
-    #[arg(long, value_name = "RULE")]
+    /// Delay between retries: fixed or exponential [default: exponential]
+    #[arg(long, value_name = "RULE", help_heading = "Retries and timeouts")]
     pub backoff: Option<String>,
-    /// The wait before the first retry
-    #[arg(long, value_name = "DURATION")]
+    /// Delay before the first retry [default: 1s]
+    #[arg(long, value_name = "DURATION", help_heading = "Retries and timeouts")]
     pub backoff_base: Option<String>,
-    /// The longest wait before a retry
-    #[arg(long, value_name = "DURATION")]
+    /// Maximum delay between retries (default: 10m, or --backoff-base if that is longer)
+    #[arg(long, value_name = "DURATION", help_heading = "Retries and timeouts")]
     pub backoff_max: Option<String>,
-    /// An exit code that fails for good; a signal as its negative
-    #[arg(long, value_name = "CODE", value_delimiter = ',', allow_hyphen_values = true)]
+    /// Exit codes that fail the run without a retry, comma-separated. Use -N for signal N
+    #[arg(
+        long,
+        value_name = "CODE",
+        value_delimiter = ',',
+        allow_hyphen_values = true,
+        help_heading = "Retries and timeouts"
+    )]
     pub no_retry_exit: Vec<i32>,
-    /// The longest that one attempt may run
-    #[arg(long, value_name = "DURATION")]
+    /// Time limit for each attempt [default: 24h]
+    #[arg(long, value_name = "DURATION", help_heading = "Retries and timeouts")]
     pub timeout: Option<String>,
 }
 
@@ -306,7 +341,7 @@ impl SpecOptions {
             for variable in &self.env {
                 let (name, value) = variable.split_once('=').ok_or_else(|| {
                     Failure::usage(format!("--env: `{variable}` has no value"))
-                        .hint("write NAME=VALUE")
+                        .hint("use NAME=VALUE")
                 })?;
                 env.insert(name.to_owned(), value.into());
             }
@@ -332,7 +367,7 @@ pub(crate) fn payload(text: &str) -> Result<Bytes, Failure> {
     let bytes = read("--payload", path)?;
     if bytes.is_empty() {
         let name = input::name_of(Path::new(path));
-        out::note(&format!("note: --payload: {name} is empty, so no payload is given"));
+        out::note(&format!("note: --payload: {name} is empty, so the payload is empty"));
     }
     // A byte order mark makes JSON unreadable for handlers. Any other payload keeps its bytes.
     let is_marked =
@@ -367,7 +402,7 @@ pub(crate) fn number(field: &str, text: Option<&str>, max: u32) -> Result<Option
     let parse = |text: &str| {
         text.parse().map_err(|_| {
             let hint = format!("use a value from 0 to {max}");
-            FieldError::invalid(field, format!("`{text}` is not a number from 0 on"), hint)
+            FieldError::invalid(field, format!("`{text}` is not a non-negative integer"), hint)
         })
     };
     text.map(parse).transpose()

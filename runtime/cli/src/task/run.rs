@@ -19,20 +19,22 @@ use crate::{signals, task};
 
 /// `dtask run`
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  dtask run -- sh -c 'echo hello from $DTASK_TASK_ID'\n  dtask run --timeout 10m --queue build -- make all\n  dtask run --detach -- ./report.sh"
-)]
+#[command(after_help = "Examples:
+  dtask run -- sh -c 'echo hello from $DTASK_TASK_ID'
+  dtask run --timeout 10m --queue build -- make all
+  dtask run --detach -- ./report.sh")]
 pub(crate) struct RunArgs {
     /// Everything about the task
     #[command(flatten)]
     options: TaskOptions,
-    /// Print the id and return; the task runs on
+    /// Print the task id and exit without waiting
     #[arg(long)]
     detach: bool,
-    /// Give the command what this one reads from its own stdin, up to 1 MiB; else it reads nothing
+    /// Read standard input to its end (UTF-8, up to 1 MiB) and pass it to the command, which
+    /// otherwise gets no input
     #[arg(long)]
     stdin: bool,
-    /// The command line
+    /// Command and arguments to run, on a worker with --allow-exec
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -46,14 +48,21 @@ impl RunArgs {
     pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
         if let Some(option) = self.options.what.schedule.first_given() {
             let command: Vec<_> = self.command.iter().map(|word| quoted(word)).collect();
-            return Err(Failure::usage(format!("{option}: `dtask run` runs a command now"))
-                .hint(format!("dtask submit {option} … -- {}", command.join(" "))));
+            return Err(Failure::usage(format!(
+                "{option}: `dtask run` only runs a command immediately"
+            ))
+            .hint(format!(
+                "to schedule it, use: dtask submit {option} … -- {}",
+                command.join(" ")
+            )));
         }
         if self.options.what.conditions.broadcast && !self.detach {
-            let hint = "`dtask submit --broadcast --wait -- COMMAND`, then `dtask task steps ID`";
-            return Err(
-                Failure::usage("--broadcast: `dtask run` shows what one worker prints").hint(hint)
-            );
+            let hint = "use `dtask submit --broadcast --wait -- COMMAND`, then \
+                        `dtask task steps ID`";
+            return Err(Failure::usage(
+                "--broadcast: `dtask run` can stream output from only one worker",
+            )
+            .hint(hint));
         }
         let mut payload = self.options.what.exec_payload(&self.command)?;
         if !self.detach {
@@ -62,8 +71,8 @@ impl RunArgs {
         }
         if self.stdin {
             let text = String::from_utf8(read("--stdin", "-")?).map_err(|_| {
-                Failure::usage("--stdin: this is not UTF-8")
-                    .hint("put it into a file that the worker can read")
+                Failure::usage("--stdin: the input is not valid UTF-8")
+                    .hint("put the data in a file that the worker can read")
             })?;
             payload.insert("stdin".to_owned(), text.into());
         }
@@ -108,8 +117,8 @@ async fn attend(calls: &Calls, id: &str, once: bool) -> Result<(), Failure> {
                 return outcome;
             }
             out::note(&format!(
-                "{missing} bytes of the output are lost: they came while nobody read; `dtask task \
-                 logs {id}` shows the last of it"
+                "{missing} bytes of output were lost while this client was disconnected; \
+                 `dtask task logs {id}` shows the end of the output"
             ));
             outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)))
         }
@@ -160,7 +169,9 @@ async fn stream(calls: &Calls, id: &str) -> Result<Flaws, Failure> {
         let Some(next) = next_attempt(calls, id, place.execution).await? else { return Ok(flaws) };
         if place.offset > 0 {
             flaws.twice = true;
-            out::note("note: the command is run again, and its output begins anew");
+            out::note(
+                "note: the command is running again, so its output restarts from the beginning",
+            );
         }
         place = Place { execution: Some(next), offset: 0 };
     }
@@ -185,7 +196,7 @@ async fn next_attempt(calls: &Calls, id: &str, past: Option<u64>) -> Result<Opti
 /// The command was stopped, and so is the task; a second signal does not wait for its end.
 async fn cancel(calls: &Calls, id: &str, signal: u8) -> Result<(), Failure> {
     let interrupted = code::SIGNAL + signal;
-    out::note(&format!("cancelling {id}; Ctrl-C again leaves without waiting"));
+    out::note(&format!("cancelling {id}; press Ctrl-C again to exit without waiting"));
     let cancelled = async {
         task::cancel(calls, id, None).await?;
         wait::until_done(calls, id, None, None).await
@@ -228,7 +239,7 @@ fn outcome(
         }
         (ExecutionStatus::Lost, _, _) => Err(Failure::new(
             code::RUN_FAILED,
-            format!("the worker {} fell silent while it ran task {id}", last.worker_id),
+            format!("worker {} stopped responding while running task {id}", last.worker_id),
         )),
         (ExecutionStatus::Failed, Some(exit), _) if exit != 0 => {
             let code = u8::try_from(exit).unwrap_or(code::RUN_FAILED);

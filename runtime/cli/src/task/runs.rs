@@ -16,40 +16,53 @@ use crate::show::tables;
 /// Which part of a long list.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct PageArgs {
-    /// Oldest first
-    #[arg(long)]
+    /// List the oldest first
+    #[arg(long, help_heading = "Listing")]
     pub oldest_first: bool,
-    /// At most this many
-    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    /// Maximum number of rows, up to 1000
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 50,
+        value_parser = clap::value_parser!(u32).range(1..=1_000),
+        help_heading = "Listing"
+    )]
     pub page_size: u32,
-    /// Go on where an earlier list ended
-    #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
+    /// Continue from the page token that the previous page printed
+    #[arg(
+        long,
+        value_name = "TOKEN",
+        default_value = "",
+        hide_default_value = true,
+        help_heading = "Listing"
+    )]
     pub page_token: String,
-    /// Ask one node, which may lag behind
-    #[arg(long)]
+    /// Read from one node without consulting the leader. The result may be out of date
+    #[arg(long, help_heading = "Listing")]
     pub stale: bool,
 }
 
 /// `dtask executions`
 #[derive(Args, Debug)]
-#[command(
-    after_help = "Examples:\n  dtask executions --status failed,timed_out,lost --from -12h\n  dtask executions --worker w1 --from 2026-01-05T00:00:00Z --to 2026-01-06T00:00:00Z -o json"
-)]
+#[command(after_help = "Examples:
+  dtask executions --status failed,timed_out,lost --from -12h
+  dtask executions --worker w1 --from 2026-01-05T00:00:00Z -o json")]
 pub(crate) struct ExecutionsArgs {
-    /// Only these: running, succeeded, failed, timed_out, lost, cancelled, interrupted
-    #[arg(long, value_name = "STATUS", value_delimiter = ',')]
+    /// Only attempts in these statuses, comma-separated: running, succeeded, failed, timed_out,
+    /// lost, cancelled, interrupted
+    #[arg(long, value_name = "STATUS", value_delimiter = ',', help_heading = "Filters")]
     status: Vec<String>,
-    /// Only by this worker
-    #[arg(long, value_name = "NAME")]
+    /// Only attempts on this worker
+    #[arg(long, value_name = "NAME", help_heading = "Filters")]
     worker: Option<String>,
-    /// Only of this queue
-    #[arg(long)]
+    /// Only attempts in this queue
+    #[arg(long, help_heading = "Filters")]
     queue: Option<String>,
-    /// Only those that began at this moment or later: a time, or -12h for how long ago
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    /// Only attempts started at or after this time, which can be relative, such as -12h
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, help_heading = "Filters")]
     from: Option<String>,
-    /// Only those that began before
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    /// Only attempts started before this time
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, help_heading = "Filters")]
     to: Option<String>,
     /// Which part of the list
     #[command(flatten)]
@@ -171,7 +184,7 @@ async fn list(
 fn say_what_is_gone(list: &v1::ListRunsResponse) {
     let first = list.runs.iter().map(|run| run.run).min();
     if let Some(first) = first.filter(|first| *first > 1 && !list.partial) {
-        out::note(&format!("note: history begins with run {first}; earlier ones are gone from it"));
+        out::note(&format!("note: runs before run {first} are no longer in the history database"));
     }
 }
 
@@ -230,13 +243,13 @@ pub(crate) async fn progress(calls: &Calls, task: &v1::Task, stale: bool) -> Str
         calls.call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await);
     let running = list.await.unwrap_or_default().executions;
     let lines = running.iter().filter_map(|it| {
-        Some(format!("\nexecution {} is at {}", it.id, how_far(it.progress.as_ref()?)))
+        Some(format!("\nprogress of execution {}: {}", it.id, how_far(it.progress.as_ref()?)))
     });
     lines.collect()
 }
 
-/// `40 % rows (2026-01-05T09:00:00Z)`.
+/// `40% rows (2026-01-05T09:00:00Z)`.
 pub(crate) fn how_far(progress: &v1::Progress) -> String {
-    let said = format!("{} % {}", progress.percent, progress.note.replace(char::is_control, " "));
+    let said = format!("{}% {}", progress.percent, progress.note.replace(char::is_control, " "));
     format!("{} ({})", said.trim_end(), tables::when(Some(progress.at)))
 }

@@ -15,9 +15,9 @@ const AFTER_MAX: usize = 4;
 /// `dtask task steps`
 #[derive(Args, Debug)]
 pub(crate) struct StepsArgs {
-    /// The task's id
+    /// Task id
     id: String,
-    /// This run, instead of the latest that has begun
+    /// Run number (default: the latest run that has started)
     #[arg(long, value_name = "N")]
     run: Option<u32>,
 }
@@ -32,7 +32,10 @@ impl StepsArgs {
             table(["STEP", "STATUS", "AFTER", "TASK", "REASON"], graph.steps.iter().map(row))
         })?;
         if graph.run.is_none() {
-            out::note(&format!("note: it has not begun; `dtask task get {}` says why", self.id));
+            out::note(&format!(
+                "note: the run has not started; `dtask task get {}` shows why",
+                self.id
+            ));
         }
         Ok(())
     }

@@ -28,29 +28,36 @@ const NOTE_MAX: Duration = Duration::from_secs(1);
 
 /// `dtask submit`
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  dtask submit -- ./report.sh --all\n  dtask submit resize --payload '{\"image\": 7}' --queue media --priority 9\n  dtask submit --cron '30 2 * * 1-5' --timezone Europe/Paris --id report -- ./report.sh\n  dtask submit resize --payload @image.json --wait"
-)]
+#[command(after_help = "Examples:
+  dtask submit -- ./report.sh --all
+  dtask submit resize --payload '{\"image\": 7}' --queue media --wait
+  dtask submit --id report --cron '30 2 * * 1-5' --timezone Europe/Paris \\
+    -- ./report.sh")]
 pub(crate) struct SubmitArgs {
-    /// The task's type: the handler that runs it
-    #[arg(value_name = "TYPE", required_unless_present_any = ["command", "file"], conflicts_with = "command")]
+    /// Task type, which selects the handler on the worker. Omit it with COMMAND or --file
+    #[arg(
+        value_name = "TYPE",
+        required_unless_present_any = ["command", "file"],
+        conflicts_with = "command"
+    )]
     pub kind: Option<String>,
     /// Everything about the task
     #[command(flatten)]
     pub options: TaskOptions,
-    /// What the handler gets: TEXT, @FILE, or - for standard input
+    /// Input for the handler: text, @FILE to read a file, or `-` to read standard input
     #[arg(long, value_name = "TEXT|@FILE|-", conflicts_with = "command")]
     pub payload: Option<String>,
-    /// The task as YAML or JSON, such as one with steps; options take the place of what it says
+    /// Read the task or workflow from a YAML or JSON file. Other options override its fields
     #[arg(long, short, value_name = "FILE", conflicts_with_all = ["kind", "command", "payload"])]
     pub file: Option<PathBuf>,
-    /// Wait for its end and print its result
+    /// Wait for the task to finish and print its result instead of its id. Exit with status 1 if it
+    /// does not succeed
     #[arg(long)]
     pub wait: bool,
-    /// With --wait: how long to wait (exit code 7 when it passes)
+    /// Stop waiting after this long and exit with status 7. The task is not cancelled
     #[arg(long, value_name = "DURATION", requires = "wait")]
     pub wait_timeout: Option<String>,
-    /// A command line to run (type exec)
+    /// Command and arguments to run as a task of type `exec`, on a worker with --allow-exec
     #[arg(last = true, value_name = "COMMAND")]
     pub command: Vec<String>,
 }
@@ -62,9 +69,9 @@ impl SubmitArgs {
     /// Invalid options; what the cluster refused; with `--wait`, a task that failed.
     pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
         if let (Some(kind), Some(option)) = (&self.kind, self.options.what.of_command()) {
-            let wrong = format!("{option}: it belongs to a command, and `{kind}` is a type");
+            let wrong = format!("{option}: applies only to a command, but `{kind}` is a task type");
             return Err(Failure::usage(wrong)
-                .hint("write the command after --, or put what the handler needs into --payload"));
+                .hint("put the command after --, or pass the handler's input with --payload"));
         }
         let now = crate::now();
         let spec = match (&self.kind, &self.file) {
@@ -82,13 +89,13 @@ impl SubmitArgs {
         let timeout = span("wait_timeout", self.wait_timeout.as_ref())?;
         let recurring = spec.every.is_some() || !spec.cron_expr.is_empty();
         if self.wait && recurring {
-            return Err(Failure::usage("--wait: a recurring task has no end")
+            return Err(Failure::usage("--wait: cannot wait for a recurring task to finish")
                 .hint("submit it without --wait; `dtask task wait ID --run N` waits for one run"));
         }
         let why_skipped = match spec.after_task.is_empty() {
-            _ if recurring => "its schedule names no moment that is still to come",
-            true => "another one of its key waits",
-            false => "what it comes after has ended otherwise than it wants",
+            _ if recurring => "its schedule has no future fire time",
+            true => "another task with the same concurrency key is already waiting",
+            false => "the outcome of its --after-task tasks does not satisfy --on-upstream-failure",
         };
         let accepted = submit(calls, spec.clone()).await?;
         // `--in` is relative to now, so it has no date or zone to get wrong. A schedule that never
@@ -103,21 +110,22 @@ impl SubmitArgs {
             if accepted.created && accepted.status() == TaskStatus::Skipped {
                 let id = &accepted.id;
                 if recurring {
-                    let why = format!("task {id} never fires: {why_skipped}");
-                    let remedy =
-                        format!("`dtask task delete {id}`, then submit it with other times");
+                    let why = format!("task {id} will never fire: {why_skipped}");
+                    let remedy = format!(
+                        "run `dtask task delete {id}`, then submit it with another schedule"
+                    );
                     return Err(Failure::new(code::REFUSED, why).hint(remedy));
                 }
-                out::note(&format!("note: task {id} is skipped: {why_skipped}"));
+                out::note(&format!("note: task {id} was skipped: {why_skipped}"));
             }
             if let Some(how) = ended_before(&accepted) {
                 // Whoever submits it again wants it to fire; one that came to its end has.
                 if recurring && accepted.status() == TaskStatus::Cancelled {
                     let why =
-                        format!("the schedule {} has ended ({how}): it never fires", accepted.id);
+                        format!("schedule {} has ended ({how}) and will not fire", accepted.id);
                     let remedy = format!(
-                        "`dtask task resume {0}` revives it with its history; or run `dtask task \
-                         delete {0}` and submit it again",
+                        "run `dtask task resume {0}` to reactivate it with its history, or run \
+                         `dtask task delete {0}` and submit it again",
                         accepted.id
                     );
                     return Err(Failure::new(code::REFUSED, why).hint(remedy));
@@ -146,8 +154,8 @@ impl SubmitArgs {
     /// The task of a file, with the options laid over it.
     fn of_file(&self, file: &Path) -> Result<v1::TaskSpec, Failure> {
         if let Some(option) = self.options.what.of_command() {
-            let hint = "write it into the payload there";
-            return Err(api::Fault::invalid(option, "it does not go with --file", hint).into());
+            let hint = "set it in the payload in the file";
+            return Err(api::Fault::invalid(option, "cannot be used with --file", hint).into());
         }
         let Declared { spec: read, paused, notes } = files::read::one(&files::source(file)?)?;
         if paused == Some(true) {
@@ -175,23 +183,27 @@ impl SubmitArgs {
         let wait = task.wait?;
         let hint = match (wait.code(), &self.kind) {
             (WaitCode::NoWorkerForType, Some(kind)) if kind == dtask_runtime::api::http::HTTP => {
-                "`dtask work --allow-http URL-PREFIX` starts one".to_owned()
+                "start a worker with `dtask work --allow-http URL-PREFIX`".to_owned()
             }
             (WaitCode::NoWorkerForType, Some(kind)) => format!(
-                "`dtask work --handler {kind}=COMMAND` starts one; if {kind} is a command: dtask \
-                 submit -- {kind}"
+                "start a worker with `dtask work --handler {kind}=COMMAND`; if {kind} is a \
+                 command, use `dtask submit -- {kind}`"
             ),
-            (WaitCode::NoWorkerForType, None) => "`dtask work --allow-exec` starts one".to_owned(),
+            (WaitCode::NoWorkerForType, None) => {
+                "start a worker with `dtask work --allow-exec`".to_owned()
+            }
             (WaitCode::NoWorkerForLabels, _) => {
-                "`dtask worker list` shows what they have".to_owned()
+                "run `dtask worker list` to see the workers' labels and slots".to_owned()
             }
             (WaitCode::PausedQueue, _) => {
-                format!("`dtask queue resume {}` lets it go on", quoted(&task.queue))
+                format!("resume the queue with `dtask queue resume {}`", quoted(&task.queue))
             }
-            (WaitCode::PausedCluster, _) => "`dtask cluster resume` lets it go on".to_owned(),
+            (WaitCode::PausedCluster, _) => {
+                "resume the cluster with `dtask cluster resume`".to_owned()
+            }
             _ => return None,
         };
-        out::note(&format!("note: it waits, since {}\nhint: {hint}", wait.message));
+        out::note(&format!("note: the task cannot start yet: {}\nhint: {hint}", wait.message));
         Some(wait.message)
     }
 }
@@ -235,16 +247,17 @@ async fn is_known(calls: &Calls, id: &str) -> bool {
 fn ended_note(id: &str, how: &str, known: bool) -> String {
     let remedy = if known {
         format!(
-            "`dtask task retry {id}` runs it again; after `dtask task delete {id}` the id is free for \
-             a new task"
+            "run it again with `dtask task retry {id}`, or free its id for a new task with \
+             `dtask task delete {id}`"
         )
     } else {
-        "what it was is lost with an earlier history database; take another id, or this one an hour \
-         after its end"
+        "the task is not in the history database, so it cannot be retried; use another id, or \
+         reuse this one 1 hour after the task ended"
             .to_owned()
     };
     format!(
-        "note: task {id} was submitted before and has ended ({how}): nothing runs now\nhint: {remedy}"
+        "note: task {id} was already submitted and has ended ({how}), so it does not run again\n\
+         hint: {remedy}"
     )
 }
 

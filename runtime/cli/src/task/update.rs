@@ -21,31 +21,33 @@ use crate::show::{pitfalls, tables};
 
 /// `dtask task update`
 #[derive(Args, Clone, Debug)]
-#[command(
-    after_help = "Examples:\n  dtask task update report --cron '0 4 * * *'\n  dtask task update report --timeout 2h --max-retries 5 --dry-run\n  dtask task update report -- ./report.sh --all"
-)]
+#[command(after_help = "Examples:
+  dtask task update report --cron '0 4 * * *'
+  dtask task update report --timeout 2h --max-retries 5 --dry-run
+  dtask task update report -- ./report.sh --all")]
 pub(crate) struct UpdateArgs {
-    /// The task's id
+    /// Task id
     id: String,
-    /// Another type: the handler that runs it
+    /// New task type
     #[arg(long, value_name = "TYPE", conflicts_with = "command")]
     r#type: Option<String>,
     /// What changes; all else stays
     #[command(flatten)]
     options: SpecOptions,
-    /// What the handler gets: TEXT, @FILE, or - for standard input
+    /// New payload: text, @FILE to read a file, or `-` to read standard input
     #[arg(long, value_name = "TEXT|@FILE|-", conflicts_with = "command")]
     payload: Option<String>,
-    /// A field that goes back to its default, such as priority
+    /// Reset these comma-separated fields to their defaults, such as priority,timeout
     #[arg(long, value_name = "FIELD", value_delimiter = ',')]
     reset: Vec<String>,
-    /// Change it only if it still has this revision
+    /// Update only if the task still has this revision, to avoid overwriting a concurrent change
     #[arg(long, value_name = "N")]
     revision: Option<u32>,
-    /// Show what would change, and change nothing
+    /// Show the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Another command line (type exec); variables and directory stay unless they are given
+    /// New command and arguments. The environment and working directory are kept unless you pass
+    /// --env or --cwd
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -86,7 +88,8 @@ impl UpdateArgs {
         let changes = tables::changes(&held, &views::defined(after));
         if self.dry_run {
             if is_fixed(&held) {
-                let why = format!("task {} has begun or ended, and stays as it is", self.id);
+                let why =
+                    format!("cannot update task {}: it has already started or ended", self.id);
                 return Err(Failure::new(code::REFUSED, why));
             }
             say_what_ends(&held, keeps_clock);
@@ -100,7 +103,7 @@ impl UpdateArgs {
         announce(Timing::changed(&task));
         out.show(&task, |_| tables::changed(&changes))?;
         if !changes.is_empty() && out.is_table() {
-            out::note(&format!("{} has revision {}", task.id, task.revision));
+            out::note(&format!("{} is now at revision {}", task.id, task.revision));
         }
         Ok(())
     }
@@ -130,8 +133,9 @@ impl UpdateArgs {
             }
         }
         if task == v1::TaskSpec::default() && reset.is_empty() {
-            return Err(Failure::usage("nothing is to be changed")
-                .hint("name what changes, as in `dtask task update ID --cron '0 4 * * *'`"));
+            return Err(Failure::usage("no changes specified").hint(
+                "pass the options to change, as in `dtask task update ID --cron '0 4 * * *'`",
+            ));
         }
         task.id = self.id.clone();
         Ok(v1::UpdateTaskRequest {
@@ -155,8 +159,9 @@ fn keeps_clock(held: &v1::Task, after: &NewTask) -> Result<bool, Failure> {
         (Schedule::Now | Schedule::At(_), Schedule::Now | Schedule::At(_)) => Ok(true),
         (Schedule::Recurring(_), Schedule::Now | Schedule::At(_))
         | (Schedule::Now | Schedule::At(_), Schedule::Recurring(_)) => {
-            let why = "what runs once cannot become a schedule, nor the reverse";
-            let anew = format!("`dtask task delete {}`, and submit it anew", held.id);
+            let why = "cannot change a one-off task into a schedule, or a schedule into a \
+                       one-off task";
+            let anew = format!("run `dtask task delete {}`, then submit the task again", held.id);
             Err(Failure::usage(why).hint(anew))
         }
     }
@@ -166,7 +171,10 @@ fn keeps_clock(held: &v1::Task, after: &NewTask) -> Result<bool, Failure> {
 fn say_what_ends(held: &v1::Task, keeps_clock: bool) {
     if let Some(backfill) = held.backfill.as_ref().filter(|_| !keeps_clock) {
         let left = tables::when(Some(backfill.next_run_at));
-        out::note(&format!("note: with the old rule its backfill ends, which has come to {left}"));
+        out::note(&format!(
+            "note: changing the schedule ends its backfill; fire times from {left} on are not \
+             backfilled"
+        ));
     }
 }
 

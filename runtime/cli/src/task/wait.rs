@@ -89,7 +89,7 @@ pub(crate) async fn say_why(calls: &Calls, id: &str, mut said: String) -> Infall
 fn timed_out(id: &str, timeout_ms: Option<i64>, task: Option<&v1::Task>) -> Failure {
     let span = duration::format(timeout_ms.unwrap_or_default());
     let failure =
-        Failure::new(code::WAIT_TIMED_OUT, format!("task {id} has not ended within {span}"));
+        Failure::new(code::WAIT_TIMED_OUT, format!("task {id} did not finish within {span}"));
     match task.and_then(|task| task.wait.as_ref()) {
         Some(wait) if !wait.message.is_empty() => failure.hint(wait.message.clone()),
         _ => failure,
@@ -102,7 +102,7 @@ pub(crate) fn left_alone(id: &str, failure: Failure) -> Failure {
         return failure;
     }
     Failure::new(code::UNKNOWN, format!("{}; task {id} was accepted", failure.message))
-        .hint(format!("dtask task wait {id}"))
+        .hint(format!("wait for it with `dtask task wait {id}`"))
 }
 
 impl Ended {
@@ -151,7 +151,7 @@ impl Ended {
         if status == TaskStatus::Succeeded {
             return Ok(());
         }
-        let word = names::name::<TaskStatus>(status.into()).unwrap_or("in an unknown state");
+        let word = names::name::<TaskStatus>(status.into()).unwrap_or("is in an unknown state");
         let why = execution.map(why).unwrap_or_default();
         let why = match &self.task.last_run {
             Some(run) if why.is_empty() => run.reason.clone(),
@@ -160,9 +160,9 @@ impl Ended {
         let id = &self.task.id;
         let (was, hint) = match status {
             TaskStatus::Cancelled | TaskStatus::Skipped => {
-                ("was ", format!("`dtask task retry {id}` runs it again"))
+                ("was ", format!("run it again with `dtask task retry {id}`"))
             }
-            _ => ("", format!("dtask task executions {id}")),
+            _ => ("", format!("list its attempts with `dtask task executions {id}`")),
         };
         let mut message = format!("task {id} {was}{word}");
         if !why.is_empty() {

@@ -1,0 +1,207 @@
+//! The subcommands of `dtask task`, with their arguments and help.
+
+use clap::Subcommand;
+
+use super::ListArgs;
+use super::many::ManyArgs;
+use super::runs::PageArgs;
+use super::steps::StepsArgs;
+use super::update::UpdateArgs;
+
+/// `dtask task …`
+#[derive(Debug, Subcommand)]
+pub(crate) enum TaskCommand {
+    /// List tasks, newest first
+    List(ListArgs),
+    /// Show a task's settings and status, and why it is waiting
+    #[command(after_help = "Examples:
+  dtask task get report -o json")]
+    Get {
+        /// Task id
+        id: String,
+        /// Read from one node without consulting the leader. The result may be out of date
+        #[arg(long)]
+        stale: bool,
+    },
+    /// List a task's runs, newest first, including skipped ones
+    #[command(after_help = "Examples:
+  dtask task runs report")]
+    Runs {
+        /// Task id
+        id: String,
+        /// Which part of the list
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// Show the status of each step of a workflow run
+    #[command(after_help = "Examples:
+  dtask task steps nightly --run 3")]
+    Steps(StepsArgs),
+    /// List a task's attempts (executions), newest first
+    #[command(after_help = "Examples:
+  dtask task executions report --run 3")]
+    Executions {
+        /// Task id
+        id: String,
+        /// Only attempts of this run number
+        #[arg(long, value_name = "N")]
+        run: Option<u32>,
+        /// Which part of the list
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// Print the log output of an attempt
+    #[command(after_help = "Examples:
+  dtask task logs -f report
+  dtask task logs report --run 3 --attempt 1")]
+    Logs {
+        /// Task id
+        id: String,
+        /// Stream the output until the attempt ends
+        #[arg(short, long)]
+        follow: bool,
+        /// Run number (default: the latest)
+        #[arg(long, value_name = "N")]
+        run: Option<u32>,
+        /// Attempt number within the run (default: the latest)
+        #[arg(long, value_name = "N")]
+        attempt: Option<u32>,
+    },
+    /// Wait for a task to finish
+    ///
+    /// Exits with status 0 if the task succeeded, 1 if it did not, and 7 if --timeout expires.
+    #[command(after_help = "Examples:
+  dtask task wait report --timeout 10m")]
+    Wait {
+        /// Task id
+        id: String,
+        /// Run number to wait for (default: the latest)
+        #[arg(long, value_name = "N")]
+        run: Option<u32>,
+        /// Stop waiting after this long (default: no limit)
+        #[arg(long, value_name = "DURATION")]
+        timeout: Option<String>,
+    },
+    /// Change a task's settings
+    ///
+    /// Only the options that you pass change; a default applies only if you --reset the field.
+    /// Runs that have already started keep their old settings.
+    Update(Box<UpdateArgs>),
+    /// Pause tasks: stop starting new runs, and let running attempts finish
+    #[command(after_help = "Examples:
+  dtask task pause report --note 'database migration'
+  dtask task pause --recurring --queue mail --dry-run")]
+    Pause {
+        /// Which
+        #[command(flatten)]
+        many: ManyArgs,
+        /// Reason for the pause, shown with the task
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+        note: String,
+    },
+    /// Resume paused tasks, or reactivate cancelled schedules
+    #[command(after_help = "Examples:
+  dtask task resume report --missed run
+  dtask task resume --queue mail --yes")]
+    Resume {
+        /// Which
+        #[command(flatten)]
+        many: ManyArgs,
+        /// Policy for fire times that passed during the pause: skip, or run (apply the task's
+        /// --misfire policy)
+        #[arg(long, value_name = "RULE", default_value = "skip")]
+        missed: String,
+    },
+    /// Cancel tasks or one run, and stop their running attempts
+    ///
+    /// Without --run, cancelling a schedule also cancels all its future runs. On a terminal, you
+    /// are asked to confirm that.
+    #[command(after_help = "Examples:
+  dtask task cancel report --run 3
+  dtask task cancel --status pending --queue mail")]
+    Cancel {
+        /// Which
+        #[command(flatten)]
+        many: ManyArgs,
+        /// Cancel only the run with this number
+        #[arg(long, value_name = "N")]
+        run: Option<u32>,
+    },
+    /// Start an extra run now, even if the task is paused or has ended
+    ///
+    /// A one-off task that is not yet due runs now instead of later.
+    #[command(after_help = "Examples:
+  dtask task trigger report
+  dtask task trigger resize --payload '{\"width\":640}' --overlap allow")]
+    Trigger {
+        /// Task id
+        id: String,
+        /// Payload for this run only: text, @FILE to read a file, or `-` to read standard input
+        #[arg(long, value_name = "TEXT|@FILE|-")]
+        payload: Option<String>,
+        /// Pass `allow` to start at once instead of waiting for the task's unfinished runs
+        #[arg(long, value_name = "RULE")]
+        overlap: Option<String>,
+    },
+    /// Repeat a finished run, with its original fire time
+    ///
+    /// The new run uses the task's current payload, unless the original run had a payload of its
+    /// own. With filters and no --status, only failed tasks are retried.
+    #[command(after_help = "Examples:
+  dtask task retry report --run 3
+  dtask task retry --status failed --queue mail --dry-run")]
+    Retry {
+        /// Which
+        #[command(flatten)]
+        many: ManyArgs,
+        /// Run number to repeat (default: the latest)
+        #[arg(long, value_name = "N")]
+        run: Option<u32>,
+        /// Use this payload instead: text, @FILE to read a file, or `-` to read standard input
+        #[arg(long, value_name = "TEXT|@FILE|-")]
+        payload: Option<String>,
+        /// Also rerun the workflow steps that succeeded
+        #[arg(long)]
+        all_steps: bool,
+    },
+    /// Run a schedule for each of its fire times in a past period
+    #[command(after_help = "Examples:
+  dtask task backfill report --from -7d --parallel 4
+  dtask task backfill report --stop")]
+    Backfill {
+        /// Task id
+        id: String,
+        /// Start of the period, which can be relative, such as -7d
+        #[arg(
+            long,
+            value_name = "TIME",
+            allow_hyphen_values = true,
+            required_unless_present = "stop"
+        )]
+        from: Option<String>,
+        /// End of the period, exclusive (default: now)
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        to: Option<String>,
+        /// Maximum number of backfill runs in progress at once
+        #[arg(long, value_name = "N", default_value_t = 1)]
+        parallel: u32,
+        /// Stop the backfill in progress. Runs that it has already created continue
+        #[arg(long, conflicts_with_all = ["from", "to", "parallel", "dry_run"])]
+        stop: bool,
+        /// Count the fire times without running them
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Delete tasks and free their ids
+    #[command(after_help = "Examples:
+  dtask task delete report --cancel
+  dtask task delete --status succeeded --created-before -30d")]
+    Delete {
+        /// Which
+        #[command(flatten)]
+        many: ManyArgs,
+        /// Cancel a running task first. Without this option, a running task is not deleted
+        #[arg(long)]
+        cancel: bool,
+    },
+}
