@@ -269,7 +269,8 @@ mod tests {
             before.strip_suffix(' ').is_some_and(|said| said.ends_with(char::is_alphabetic))
         };
         text.match_indices("dtask ")
-            .filter(|(at, _)| !prose(&text[..*at]))
+            // After a period it is the extension of a backup file.
+            .filter(|(at, _)| !prose(&text[..*at]) && !text[..*at].ends_with('.'))
             .map(|(at, found)| {
                 let line = text[at + found.len()..].split('`').next().unwrap_or_default();
                 let mut words = line.split(' ');
