@@ -1,5 +1,6 @@
 //! The shells as a cluster: the runtime's own host loops, peer streams, worker sessions, gRPC
-//! services and HTTP routes, unchanged, over madsim's executor and network.
+//! services and HTTP routes over madsim's executor and network. Authentication and connection
+//! limits are compiled out.
 //!
 //! What a shell gets from outside is ours: disks that lose what was not synced ([`disk`]), a
 //! history database that disappoints ([`database`]), clocks that disagree ([`clock`]), handlers by

@@ -74,7 +74,7 @@ impl ExportArgs {
         let mut tasks = BTreeMap::new();
         for id in &self.ids {
             let task = apply::look(calls, id).await?.ok_or_else(|| {
-                Failure::new(code::NOT_FOUND, format!("no task has the id {id:?}"))
+                Failure::new(code::NOT_FOUND, format!("task {id:?} not found"))
                     .hint("`dtask task list` shows the ids")
             })?;
             tasks.insert(id.clone(), task);
