@@ -17,6 +17,7 @@ pub(crate) fn interpreters() -> Result<()> {
 pub(crate) fn all() -> Result<()> {
     let services = [
         ("postgresql", has_postgresql()),
+        ("iproute2", succeeds("ip", &["-Version"])),
         ("curl", succeeds("curl", &["--version"])),
         ("openssl", succeeds("openssl", &["version"])),
         ("chromium", succeeds("chromium", &["--version"])),
