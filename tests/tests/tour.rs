@@ -1,35 +1,67 @@
-//! Every command that the README, the reference and the pages on schedules print runs as printed,
-//! against `dtask dev`; then a restart finds what was waiting.
+//! Runs the commands of the README and the manual as printed, each page against its own `dtask dev`.
 
 use std::io::{BufRead as _, BufReader};
-use std::path::Path;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::{binary, dtask};
-use dtask_tests::root;
+use dtask_tests::{files, root, text};
+use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};
 
-/// The pages whose commands run, in this order.
-const PAGES: [&str; 4] = ["README.md", "docs/reference/task.md", "docs/guides/schedules.md", "docs/guides/config-as-code.md"];
+/// The page whose data the restart check looks for.
+const QUICKSTART: &str = "docs/quickstart.md";
 
-/// The lines after `$ ` in the pages' console blocks, but for the two commands themselves.
-fn tour() -> Result<Vec<String>> {
-    let pages = PAGES.map(|page| std::fs::read_to_string(root().join(page)));
-    let pages = pages.into_iter().collect::<std::io::Result<Vec<_>>>()?;
-    let lines = pages.iter().flat_map(|page| page.lines());
-    let commands = lines.filter_map(|line| line.strip_prefix("$ "));
-    Ok(commands.filter(|line| !line.starts_with("cargo ")).map(str::to_owned).collect())
+/// The pages whose commands run here. Operations pages need several machines: see `operating.rs`.
+fn pages() -> Vec<PathBuf> {
+    let mut pages =
+        ["README.md", QUICKSTART, "docs/concepts.md"].map(|it| root().join(it)).to_vec();
+    pages.extend(files("docs/guides", "md"));
+    pages.extend(files("docs/reference", "md"));
+    pages
 }
 
-/// Writes the files that the page about git shows, each under the name in its first line.
-fn write_files(folder: &Path) -> Result<()> {
-    let page = std::fs::read_to_string(root().join("docs/guides/config-as-code.md"))?;
-    for block in page.split("\n```yaml\n# ").skip(1) {
-        let (name, text) = block.split_once('\n').context("a name")?;
+/// The language and content of each fenced code block.
+fn code_blocks(page: &str) -> Vec<(String, String)> {
+    let mut blocks = Vec::new();
+    let mut events = Parser::new(page);
+    while let Some(event) = events.next() {
+        if let Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))) = event {
+            let content = events.by_ref().map_while(|event| match event {
+                Event::Text(text) => Some(text.into_string()),
+                _ => None,
+            });
+            blocks.push((language.into_string(), content.collect()));
+        }
+    }
+    blocks
+}
+
+/// The lines after `$ ` in `console` blocks, with continuation lines joined.
+fn commands(blocks: &[(String, String)]) -> Vec<String> {
+    let mut commands = Vec::new();
+    for (_, content) in blocks.iter().filter(|(language, _)| language == "console") {
+        let content = content.replace("\\\n", "");
+        commands.extend(content.lines().filter_map(|it| it.strip_prefix("$ ")).map(str::to_owned));
+    }
+    commands
+}
+
+/// Writes each block that starts with `# PATH` as that file. After a `#!` line, it is executable.
+fn write_files(blocks: &[(String, String)], folder: &Path) -> Result<()> {
+    for (_, content) in blocks {
+        let is_script = content.starts_with("#!");
+        let name = content.lines().nth(is_script.into()).and_then(|line| line.strip_prefix("# "));
+        let Some(name) = name.filter(|it| it.contains('.') && !it.contains(' ')) else { continue };
+        ensure!(!name.starts_with('/') && !name.contains(".."), "{name} is outside the directory");
         let path = folder.join(name);
-        std::fs::create_dir_all(path.parent().context("a folder")?)?;
-        std::fs::write(path, text.split("```").next().unwrap_or_default())?;
+        std::fs::create_dir_all(path.parent().context("a parent directory")?)?;
+        std::fs::write(&path, content)?;
+        if is_script {
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755))?;
+        }
     }
     Ok(())
 }
@@ -97,26 +129,44 @@ fn shell(within: &Path, line: &str) -> Result<std::process::Output> {
     Ok(output)
 }
 
+// One test for all pages, because their commands use the default ports.
 #[test]
-fn every_command_of_the_readme_runs_as_printed() -> Result<()> {
-    let lines = tour()?;
-    ensure!(lines.len() > 15, "the tour has only {} commands", lines.len());
-    let folder = tempfile::tempdir()?;
-    write_files(folder.path())?;
-    let shell = |line: &str| shell(folder.path(), line);
-    let mut dev = Dev::start(folder.path())?;
-    dev.until("7180", Duration::from_secs(20))?;
-    for line in &lines {
-        let output = shell(line)?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`{line}` ended with {}: {said}", output.status);
+fn documented_commands_run_as_printed() -> Result<()> {
+    let mut total = 0;
+    for path in pages() {
+        let (name, page) = text(&path);
+        let blocks = code_blocks(&page);
+        let commands = commands(&blocks);
+        if commands.is_empty() {
+            continue;
+        }
+        let folder = tempfile::tempdir()?;
+        write_files(&blocks, folder.path())?;
+        let dev = Dev::start(folder.path())?;
+        dev.until("7180", Duration::from_secs(20))?;
+        for line in &commands {
+            let output = shell(folder.path(), line)?;
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            ensure!(output.status.success(), "{name}: `{line}`: {}: {stderr}", output.status);
+        }
+        total += commands.len();
+        if name == QUICKSTART {
+            restart_keeps_tasks(dev, folder.path())?;
+        }
     }
+    ensure!(total > 80, "only {total} commands were found");
+    Ok(())
+}
+
+/// The quickstart promises that Ctrl-C stops `dtask dev` and that the next start has its tasks.
+fn restart_keeps_tasks(mut dev: Dev, folder: &Path) -> Result<()> {
+    let shell = |line: &str| shell(folder, line);
     ensure!(shell("dtask submit --id later --in 1h -- date")?.status.success());
     let took = dev.interrupt()?;
     println!("Ctrl-C to the end: {} ms", took.as_millis());
     ensure!(took < Duration::from_secs(10), "a clean stop took {took:?}");
 
-    let mut dev = Dev::start(folder.path())?;
+    let mut dev = Dev::start(folder)?;
     dev.until("7180", Duration::from_secs(20))?;
     let listed = shell("dtask task list -o json")?;
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
