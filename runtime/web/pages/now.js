@@ -128,7 +128,11 @@ function troubleTable(at) {
     paused
       ? html`<p class="notice">
           ${shape('paused')} The cluster has been paused since ${when(paused.since, at)}. ${line(paused.note)}
-          <button @click=${() => at.act(restOfCluster().resume)}>Resume</button>
+          ${
+            at.got.cluster.superseded_by
+              ? nothing
+              : html`<button @click=${() => at.act(restOfCluster().resume)}>Resume</button>`
+          }
         </p>`
       : nothing
   }

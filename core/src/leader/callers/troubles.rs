@@ -340,12 +340,17 @@ fn paused(now: Now, state: &State) -> (Vec<Trouble>, bool) {
     let old = |pause: &PauseView| now.wall.since(pause.since) > FORGOTTEN;
     let note = |pause: &PauseView| because(&pause.note);
     let queues = state.paused_queues().filter(|(_, pause)| old(pause)).map(|(queue, pause)| {
-        let (what, remedy) = match queue {
-            "" => ("the cluster".into(), "dtask cluster resume".into()),
-            queue => (format!("queue {queue}"), format!("dtask queue resume {}", quoted(queue))),
+        let (what, advice) = match queue {
+            "" if stored_text::superseded_by(&pause.note).is_some() => {
+                ("the cluster".into(), "stop its nodes".into())
+            }
+            "" => ("the cluster".into(), "resume it with `dtask cluster resume`".into()),
+            queue => (
+                format!("queue {queue}"),
+                format!("resume it with `dtask queue resume {}`", quoted(queue)),
+            ),
         };
-        let summary = format!("{what} is paused{}", note(pause));
-        let text = Text::new(summary, format!("resume it with `{remedy}`"));
+        let text = Text::new(format!("{what} is paused{}", note(pause)), advice);
         text.trouble(TroubleKind::Paused, pause.since, 1)
     });
     let mut troubles: Vec<Trouble> = queues.collect();
@@ -420,5 +425,21 @@ mod tests {
         let forgotten = told(86_401).pop().expect("both");
         assert_eq!((forgotten.kind, &*forgotten.tasks[0]), (TroubleKind::Paused, "paused"));
         assert!(forgotten.summary.contains("holidays"), "{}", forgotten.summary);
+    }
+
+    #[test]
+    fn superseded_cluster_is_not_advised_to_resume() {
+        let advice = |note: &str| {
+            let mut state = State::new(IndexKey([7; 16]));
+            let mut entry = EntryBuilder::new(1, at(0).wall);
+            entry.push(&Command::Valve { queue: "", pause: Some(note) });
+            state.apply(1, &entry.finish(), &mut Changes::default()).expect("the level is ours");
+            paused(at(86_401), &state).0.remove(0).advice
+        };
+        assert_eq!(advice("maintenance"), "resume it with `dtask cluster resume`");
+        assert_eq!(
+            advice(&stored_text::superseded_note(crate::id::ClusterId(1))),
+            "stop its nodes"
+        );
     }
 }

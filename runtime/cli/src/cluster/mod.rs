@@ -354,7 +354,7 @@ pub(super) async fn say_paused(calls: &Calls, out: &Out) {
     }
     if let Ok(v1::Cluster { paused: Some(pause), .. }) = status(calls).await {
         let held = tables::held("the cluster", Some(&pause));
-        out::note(&format!("note: {held}; no schedule fires until you run `dtask cluster resume`"));
+        out::note(&format!("note: {held}; no schedule fires during the pause"));
     }
 }
 

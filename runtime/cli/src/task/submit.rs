@@ -198,8 +198,9 @@ impl SubmitArgs {
             (WaitCode::PausedQueue, _) => {
                 format!("resume the queue with `dtask queue resume {}`", quoted(&task.queue))
             }
+            // A cluster that a restore has replaced is paused too, and must not be resumed.
             (WaitCode::PausedCluster, _) => {
-                "resume the cluster with `dtask cluster resume`".to_owned()
+                "run `dtask cluster doctor` to see how to continue".to_owned()
             }
             _ => return None,
         };
