@@ -140,7 +140,7 @@ pub(crate) enum Command {
     Runs(lately::RunsArgs),
     /// List the upcoming fire times (scheduled starts) of all tasks
     Fires(fires::FiresArgs),
-    /// Show how many runs finished in each time interval
+    /// Count the finished attempts and skipped runs in each time interval
     Stats(stats::StatsArgs),
     /// Show the audit log of a secured cluster
     Audit(audit::AuditArgs),

@@ -1,6 +1,6 @@
 //! The command line: arguments and configuration in, calls to the cluster, text out.
 //!
-//! Verbs start processes, nouns manage things (docs/reference/task.md). Nothing is decided here about
+//! Verbs start processes, nouns manage things (docs/reference/cli.md). Nothing is decided here about
 //! tasks; a mistake is told before anything is asked, with the same checks that nodes apply.
 
 mod args;

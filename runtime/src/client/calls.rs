@@ -348,8 +348,9 @@ impl Calls {
                 let failure = Failure::from(Fault::outcome_unknown());
                 Err(match repeat {
                     Repeat::Read | Repeat::SameId => failure,
-                    Repeat::Once => failure
-                        .hint("run `dtask task get ID` to check whether the request was applied"),
+                    Repeat::Once => {
+                        failure.hint("check whether the request was applied before you repeat it")
+                    }
                 })
             }
             (Outcome::Busy, Err(why)) => Err(Failure { code: code::REFUSED, ..why }),

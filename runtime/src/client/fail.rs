@@ -121,14 +121,17 @@ impl From<Fault> for Failure {
                 "run `dtask task get ID` to check whether it ran; to run it again, use a new --id"
                     .to_owned()
             }
-            Some(Reason::OutcomeUnknown) => "repeat the command with the same --id".to_owned(),
+            Some(Reason::OutcomeUnknown) => {
+                "repeat the command; when submitting a task, use the same --id".to_owned()
+            }
             Some(Reason::IdConflict) => {
                 "to change an existing task, use `dtask task update ID`".to_owned()
             }
             Some(Reason::Deleted) => "run the command again to submit it as a new task".to_owned(),
             _ => hints.join("; "),
         };
-        Self::new(exit, fault.0.detail).hint(hint)
+        // Nodes of release e756e8d6 append this, which is wrong after a partly finished command.
+        Self::new(exit, fault.0.detail.trim_end_matches("; nothing was done")).hint(hint)
     }
 }
 
@@ -156,6 +159,15 @@ mod tests {
         for (fault, exit) in cases {
             assert_eq!(Failure::from(fault.clone()).code, exit, "{fault:?}");
         }
+    }
+
+    #[test]
+    fn only_no_effect_claims_that_nothing_changed() {
+        let detail = "no leader is known; nothing was done";
+        let from_old_node = Failure::from(Fault::new(Code::Unavailable, Reason::NoLeader, detail));
+        assert_eq!(from_old_node.to_string(), "error: no leader is known");
+        let failure = Failure { no_effect: true, ..from_old_node };
+        assert_eq!(failure.to_string(), "error: no leader is known; nothing was changed");
     }
 
     #[test]

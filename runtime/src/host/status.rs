@@ -112,7 +112,8 @@ impl NodeStatus {
             }
             Note::Failed { task, run, attempts, why, untold } => {
                 let (run, untold) = (run.0, (*untold > 0).then_some(*untold));
-                tracing::info!(node, %task, run, attempts, why = &**why, untold, "task failed");
+                let why = dtask_core::stored_text::display(why);
+                tracing::info!(node, %task, run, attempts, why = &*why, untold, "task failed");
             }
             Note::Fenced { token } => {
                 self.metrics.fenced();

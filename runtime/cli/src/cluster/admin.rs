@@ -114,7 +114,7 @@ fn rate(text: &str) -> Result<Often, String> {
     match Rate::parse("rate", text) {
         Ok(rate) => Ok(Often(Some(rate.to_string()))),
         Err(wrong) => {
-            Err(format!("{}; {}, or `none` to remove the limit", wrong.detail, wrong.hint))
+            Err(format!("{}; {}; pass `none` to remove the limit", wrong.detail, wrong.hint))
         }
     }
 }

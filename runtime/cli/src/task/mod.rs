@@ -45,8 +45,8 @@ pub(crate) struct ListArgs {
     /// Sort schedules by next fire time, paused ones last (requires --recurring or --failing)
     #[arg(long, conflicts_with = "oldest_first")]
     by_next_run: bool,
-    /// Only tasks whose id or name starts with this text. The only filters that you can combine it
-    /// with are --recurring and --failing
+    /// Only tasks whose id or name starts with this text. To combine it with other filters, also
+    /// pass --recurring or --failing
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
     /// Also fetch payloads, as -o json and -o yaml always do. Large payloads can make a page
