@@ -56,7 +56,7 @@ pub(crate) fn run(data: &[u8]) {
         Ok(calendar) => calendar,
         // Such as 30 February.
         Err(error) => {
-            assert_eq!(error.detail, "no day of any year matches", "{text}");
+            assert_eq!(error.detail, "the expression never matches any date", "{text}");
             return;
         }
     };
