@@ -285,7 +285,11 @@ impl Calls {
             Ok(reply) => Err(odd(&reply).into()),
             // The node knows what is in memory; whether the id once was a task history knows.
             Err(No::Refused(fault)) if fault.code() == Code::NotFound => {
-                Err(self.not_live(id).await.into())
+                // History keeps the row of a deleted task for a moment. A read is not misled by it.
+                match self.view(id, false).await {
+                    Err(missing) if missing.code() == Code::NotFound => Err(missing.into()),
+                    Ok(_) | Err(_) => Err(self.not_live(id).await.into()),
+                }
             }
             Err(no) => Err(no),
         }

@@ -238,3 +238,19 @@ async fn what_would_be_passed_over_is_refused() {
     refused(&call(&cluster, 0, &format!("PATCH {TASK}"), "", &never).await, 400, "FIELD_INVALID");
     cluster.stop_all().await;
 }
+
+#[tokio::test]
+async fn deleted_schedule_is_not_found_while_history_still_has_its_row() {
+    let cluster = Nodes::start(1, None);
+    nightly(&cluster).await;
+    let stored = async || (cluster.view(0).await.history_lag == 0).then_some(());
+    cluster.until("the schedule is stored", stored).await;
+    let deleted = call(&cluster, 0, &format!("DELETE {TASK}"), "", "").await;
+    assert_eq!(deleted.status, 200, "{}", deleted.text);
+    for action in ["cancel", "pause"] {
+        let said = call(&cluster, 0, &format!("POST {TASK}/{action}"), "", "{}").await;
+        refused(&said, 404, "NOT_FOUND");
+        assert!(said.text.contains("report\\\" not found"), "{}", said.text);
+    }
+    cluster.stop_all().await;
+}
