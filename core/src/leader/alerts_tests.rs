@@ -127,7 +127,7 @@ fn failed_one_off_tasks_are_a_trouble_until_they_succeed_again() {
     assert_eq!(
         format!("{}; {}", trouble.summary, trouble.advice),
         "300 of 300 one-off tasks of type exec in queue default failed in the last hour: \
-         <!channel> a & b; see the latest failure with `dtask task logs t300`, or all errors \
+         <!channel> a & b; see the latest failure with `dtask task get t300`, or all errors \
          with `dtask errors --queue default --type exec`"
     );
     rig.one_offs(9, Succeeded);

@@ -25,7 +25,7 @@ pub(crate) fn explain(
         let page = (error.kind() == ErrorKind::DisplayHelp).then(|| help::page(program, words));
         return out::text(page.flatten().unwrap_or_else(|| error.render().to_string()).trim_end());
     }
-    let failure = meant(error, words).unwrap_or_else(|| failure(error));
+    let failure = nested(error).or_else(|| meant(error, words)).unwrap_or_else(|| failure(error));
     match blamed(&failure.message, file, words) {
         Some(place) => Err(Failure { hint: format!("this value is set in {place}"), ..failure }),
         None => Err(failure),
@@ -52,6 +52,20 @@ pub(crate) fn failure(error: &clap::Error) -> Failure {
         None => format!("run `{} --help` for usage", command(&text)),
     };
     Failure::usage(message).hint(hint)
+}
+
+/// Suggests the full form of a nested command, such as `logs`, that was typed without its group.
+fn nested(error: &clap::Error) -> Option<Failure> {
+    let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else {
+        return None;
+    };
+    let root = <crate::args::Line as clap::CommandFactory>::command();
+    let groups = root.get_subcommands().filter(|group| group.find_subcommand(name).is_some());
+    let lines: Vec<_> =
+        groups.map(|group| format!("`dtask {} {name}`", group.get_name())).collect();
+    let is_top_level = command(&error.render().to_string()) == "dtask";
+    (error.kind() == ErrorKind::InvalidSubcommand && is_top_level && !lines.is_empty())
+        .then(|| failure(error).hint(format!("did you mean {}?", lines.join(" or "))))
 }
 
 /// What clap's own advice misses: it takes a value below zero for an option, and a command without `--`
@@ -124,4 +138,23 @@ fn blamed(message: &str, file: &File, words: &[OsString]) -> Option<String> {
             message.contains(&format!("'{flag} ")) || message.contains(&format!("'{flag}'"));
         if named && !given { Some(format!("{path}:{}", value.line)) } else { None }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[test]
+    fn nested_command_without_its_group_gets_a_suggestion() {
+        let hint = |line: &str| {
+            let words = ["dtask"].into_iter().chain(line.split(' '));
+            let error = crate::args::Line::try_parse_from(words).expect_err(line);
+            nested(&error).map(|failure| failure.hint)
+        };
+        assert_eq!(hint("logs x").as_deref(), Some("did you mean `dtask task logs`?"));
+        assert_eq!(hint("status").as_deref(), Some("did you mean `dtask cluster status`?"));
+        assert_eq!([hint("nonsense"), hint("task status")], [None, None]);
+    }
 }

@@ -233,8 +233,8 @@ impl From<Rejection> for Fault {
                 Code::AlreadyExists,
                 Reason::IdConflict,
                 format!(
-                    "task {id:?} already exists with a different specification (a relative delay \
-                     differs on every submit); update or delete that task, or use another id"
+                    "task {id:?} already exists with a different definition or due time; update \
+                     or delete that task, or use another id"
                 ),
             ),
             Rejection::RequestReused => Self::new(
@@ -249,9 +249,11 @@ impl From<Rejection> for Fault {
                 Reason::Terminal,
                 format!("the task has already finished with status {}", views::status_word(status)),
             ),
-            Rejection::Running => {
-                Self::new(Code::FailedPrecondition, Reason::Running, "the task is running")
-            }
+            Rejection::Running => Self::new(
+                Code::FailedPrecondition,
+                Reason::Running,
+                "the task has an unfinished run",
+            ),
             Rejection::Revision { is } => Self::new(
                 Code::Aborted,
                 Reason::RevisionMismatch,

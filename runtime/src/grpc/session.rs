@@ -103,7 +103,8 @@ async fn listen(
             Err(error) => {
                 tracing::warn!(
                     session = session.0, %error,
-                    "closing a worker session: cannot decode a frame from the worker"
+                    "closing a worker's connection because it sent an invalid message; check that \
+                     the worker uses a supported SDK version"
                 );
                 break;
             }

@@ -88,7 +88,9 @@ pub enum OpenError {
         reason: RecoverError,
     },
     /// A snapshot of release a33e213 is damaged.
-    #[error("cannot convert {}, a snapshot of release a33e213: {reason}. The file is damaged and was not changed: repair the disk, or replace this node once the others are upgraded", path.display())]
+    #[error("cannot convert {}, a snapshot of release a33e213 (0.1.0): {reason}. The file is damaged \
+         and was not changed. Upgrade the other nodes first, then replace this one \
+         (docs/operations/membership.md)", path.display())]
     LegacySnapshot {
         /// The snapshot file.
         path: PathBuf,

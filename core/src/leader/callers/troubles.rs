@@ -250,7 +250,7 @@ fn failing_type(failing: &FailingType<'_>) -> Trouble {
         because(error)
     );
     let advice = format!(
-        "see the latest failure with `dtask task logs {task}`, or all errors with `dtask errors \
+        "see the latest failure with `dtask task get {task}`, or all errors with `dtask errors \
          --queue {} --type {}`",
         quoted(queue),
         quoted(kind)

@@ -42,9 +42,8 @@ pub(crate) enum TokenCommand {
         /// Role to grant
         #[arg(long, value_enum)]
         role: Role,
-        /// Restrict the token to this task type; repeatable. By default it covers all types, but
-        /// only an admin can submit or run `exec` and `http` tasks without listing them. '*' covers
-        /// all types, including those two
+        /// Restrict the token to this task type; repeatable. Default: every type except `exec` and
+        /// `http`, which only an admin token has by default. Use '*' to include them
         #[arg(long = "type", value_name = "TYPE")]
         types: Vec<String>,
         /// Restrict the token to this queue; repeatable [default: all queues]
@@ -266,10 +265,15 @@ fn table(tokens: &[v1::AccessToken]) -> String {
     let rows = tokens.iter().map(|token| {
         let all =
             |words: &[String]| if words.is_empty() { "all".to_owned() } else { words.join(",") };
+        let is_limited = !matches!(token.role(), v1::AccessRole::Admin | v1::AccessRole::Read);
+        let types = match token.types.is_empty() && is_limited {
+            true => "all except exec and http".to_owned(),
+            false => all(&token.types),
+        };
         [
             token.name.clone(),
             name::<v1::AccessRole>(token.role).unwrap_or_default().to_owned(),
-            all(&token.types),
+            types,
             all(&token.queues),
             times::distance(now(), token.created_at),
             token.expires_at.map_or_else(|| "never".to_owned(), |at| times::distance(now(), at)),

@@ -9,7 +9,7 @@ use dtask_proto::v1;
 
 use super::apply::{Act, Row, look};
 use crate::calls::Calls;
-use crate::fail::Failure;
+use crate::fail::{Failure, code};
 use crate::task::delete;
 
 /// Makes a task of the files the owner's.
@@ -85,13 +85,13 @@ pub(crate) async fn prune(
         }
         rows.push(match delete(calls, &task.id, false).await {
             Ok(_) => removed,
-            Err(failure) if task.status() == v1::TaskStatus::Running => {
-                let remedy = format!(
-                    "apply again after the current run has finished, or cancel the run with \
-                     `dtask task delete {} --cancel`",
+            Err(failure) if task.status() == v1::TaskStatus::Running && failure.code == code::REFUSED => {
+                let message = format!(
+                    "the task is running and was not deleted; apply again later, or stop and delete \
+                     it with `dtask task delete {} --cancel`",
                     task.id
                 );
-                Row::failed(task.id, &failure.hint(remedy))
+                Row::failed(task.id, &Failure { message, ..failure })
             }
             Err(failure) => Row::failed(task.id, &failure),
         });

@@ -280,7 +280,10 @@ pub(crate) fn executions(executions: &[v1::Execution]) -> String {
             why(execution),
         ]
     });
-    table(["ID", "TASK", "RUN", "WORKER", "STATUS", "EXIT", "STARTED", "TOOK", "ERROR"], rows)
+    table(
+        ["ID", "TASK", "RUN/ATTEMPT", "WORKER", "STATUS", "EXIT", "STARTED", "TOOK", "ERROR"],
+        rows,
+    )
 }
 
 /// One attempt.

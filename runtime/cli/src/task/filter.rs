@@ -10,8 +10,8 @@ use crate::fail::Failure;
 /// Options that choose tasks.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct FilterArgs {
-    /// Only tasks in these statuses, comma-separated: waiting (not yet due), ready (needs a
-    /// worker), pending (either), running, succeeded, failed, cancelled, skipped
+    /// Only tasks in these statuses, comma-separated: waiting (not yet due, or blocked), ready
+    /// (needs a worker), pending (either), running, succeeded, failed, cancelled, skipped
     #[arg(long, value_name = "STATUS", value_delimiter = ',', help_heading = "Filters")]
     status: Vec<String>,
     /// Only tasks of this type

@@ -103,9 +103,10 @@ pub async fn recover(
         let others: Vec<String> = others.iter().map(ToString::to_string).collect();
         let SnapshotMeta { index, term, .. } = backup.head.meta;
         return Err(format!(
-            "--lost: the log of node {own} ends with entry {index} of term {term}. Recovery loses \
-             any data that only the other nodes have, and tasks run twice if those nodes come \
-             back. Shut them down permanently, then pass --lost {}",
+            "--lost: the log of node {own} ends with entry {index} of term {term}. If several \
+             nodes survive, recover from the one with the highest term, then the highest entry. \
+             Recovery loses any data that only the other nodes have, and tasks run twice if those \
+             nodes come back. Shut them down permanently, then pass --lost {}",
             others.join(",")
         ));
     }

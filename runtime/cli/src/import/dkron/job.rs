@@ -245,7 +245,8 @@ impl Job {
             self.task.require.insert(name, label.to_owned());
         }
         match nodes {
-            0 => return Err("the node count in its `tags` is 0 or invalid, so it never runs".into()),
+            0 => return Err("the job's `tags` select 0 nodes or have an invalid node count, so Dkron never \
+                 runs it; correct the count and import again".into()),
             1 => {}
             usize::MAX => self.notes.push(
                 "Dkron ran the job on every matching node, but the task runs on one worker. A task \
