@@ -1,5 +1,6 @@
 //! Commands, arguments and flags. They are read from `--help`, because released binaries describe
-//! environment variables, defaults and accepted values nowhere else.
+//! environment variables, defaults and accepted values nowhere else. Flags that a help page leaves
+//! out are found by passing them to the command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -25,7 +26,16 @@ pub(super) fn read(surface: &mut Surface, name: &str, program: &[&Path]) -> Resu
     let mut pending = vec![Vec::<String>::new()];
     while let Some(path) = pending.pop() {
         let words: Vec<&Path> = program.iter().copied().chain(path.iter().map(Path::new)).collect();
-        let help = help(&words)?;
+        let mut help = help(&words)?;
+        add_unlisted(&mut help, &words, &root)?;
+        // `run` parses the schedule options of `submit`, to refuse them with a hint.
+        if path == ["run"] {
+            add_unlisted(
+                &mut help,
+                &words,
+                &self::help(&[program, &[Path::new("submit")]].concat())?,
+            )?;
+        }
         let command = path.iter().fold(format!("cli {name}"), |all, word| format!("{all} {word}"));
         let mut properties = Vec::new();
         if !help.has_required_flag {
@@ -49,6 +59,33 @@ pub(super) fn read(surface: &mut Surface, name: &str, program: &[&Path]) -> Resu
     Ok(())
 }
 
+/// Adds the flags of `other` that the command `words` accepts although its help does not list them.
+fn add_unlisted(help: &mut Help, words: &[&Path], other: &Help) -> Result<()> {
+    // The parser stops at an unknown flag, before it reaches `--help`.
+    let accepts = |arguments: &[&str], flag: &str| -> Result<bool> {
+        let mut command = isolated(words[0]);
+        command.args(&words[1..]).args(arguments).args([flag, "--help"]);
+        Ok(command.output()?.status.success())
+    };
+    // An argument that may begin with a hyphen would take any flag, so it gets a value first.
+    let unknown = "--no-such-flag=1";
+    let arguments: &[&str] = if accepts(&[], unknown)? { &["1"] } else { &[] };
+    ensure!(!accepts(arguments, unknown)?, "{words:?} accepts any flag before --help");
+    for (name, details) in &other.parameters {
+        if !name.starts_with("--") || help.parameters.contains_key(name) {
+            continue;
+        }
+        let choice = details.iter().find_map(|it| it.strip_prefix("accepts "));
+        let value = choice.unwrap_or(if name == "--config" { "/dev/null" } else { "1" });
+        let flag =
+            if details.contains("switch") { name.clone() } else { format!("{name}={value}") };
+        if accepts(arguments, &flag)? {
+            help.parameters.insert(name.clone(), details.clone());
+        }
+    }
+    Ok(())
+}
+
 fn help(words: &[&Path]) -> Result<Help> {
     let output = isolated(words[0]).args(&words[1..]).arg("--help").output();
     let output = output.with_context(|| format!("cannot start {words:?}"))?;
@@ -63,7 +100,7 @@ fn parse(text: &str) -> Result<Help> {
     let mut position = 0;
     for (section, head, description) in entries(text) {
         let mut properties = annotations(&description);
-        if section == "Commands:" {
+        if section == "Commands:" || section.ends_with(" commands:") {
             help.subcommands.extend((head != "help").then(|| head.to_owned()));
         } else if section == "Arguments:" {
             position += 1;
