@@ -158,7 +158,7 @@ fn whoever_comes_to_the_wrong_port_is_told_the_right_one() -> Result<()> {
     let output = dtask().args(["task", "list", "--server", &http]).output()?;
     let text = said(&output);
     ensure!(output.status.code() == Some(2), "{:?}: {text}", output.status);
-    let line = format!("--server {http}: this is an HTTP port; gRPC is at {grpc}");
+    let line = format!("--server {http}: this is the node's HTTP port; its gRPC address is {grpc}");
     ensure!(text.contains(&line), "{text}");
 
     let answer = ureq::get(format!("http://{grpc}/v1/tasks"))
@@ -168,7 +168,8 @@ fn whoever_comes_to_the_wrong_port_is_told_the_right_one() -> Result<()> {
         .call()?;
     ensure!(answer.status() == 421, "{answer:?}");
     let text = answer.into_body().read_to_string()?;
-    ensure!(text == format!("this is a gRPC port; HTTP is at {http}\n"), "{text}");
+    let line = format!("this is the node's gRPC port; the HTTP API and web UI are at {http}\n");
+    ensure!(text == line, "{text}");
     Ok(())
 }
 
@@ -182,8 +183,9 @@ fn a_worker_that_reaches_nobody_says_whom_it_asked_and_what_it_found() -> Result
     let servers = format!("{nobody},{http}");
     let words = ["work", "--allow-exec", "--server", &servers].map(String::from);
     stage.start("worker", &words)?;
-    let found = [format!("{nobody}: connection refused"), format!("{http}: this is an HTTP port")];
-    stage.says("worker", &["no scheduler takes this worker", &found[0], &found[1]])
+    let found =
+        [format!("{nobody}: connection refused"), format!("{http}: this is the node's HTTP port")];
+    stage.says("worker", &["cannot connect to a leader", &found[0], &found[1]])
 }
 
 #[test]
@@ -192,11 +194,12 @@ fn peer_lists_that_differ_are_named_on_both_sides() -> Result<()> {
     let mut stage = Stage::new()?;
     stage.node("one", 1, one, &[(1, one), (2, two), (3, three)])?;
     stage.node("two", 2, two, &[(1, one), (2, two)])?;
-    let line =
-        format!("node 2 at {} was started with a --peer for 1, 2, this node for 1, 2, 3", at(two));
+    let line = format!(
+        "node 2 at {} has nodes 1, 2 in its --peer list, but this node has 1, 2, 3",
+        at(two)
+    );
     stage.says("one", &[&line])?;
-    stage
-        .says("two", &[&format!("node 1 at {} was started with a --peer for 1, 2, 3", at(one))])?;
+    stage.says("two", &[&format!("node 1 at {} has nodes 1, 2, 3 in its --peer list", at(one))])?;
     let absent = format!("node 3 at {}: connection refused", at(three));
     stage.says("one", &[&absent])?;
     let shown = status(one)?;
@@ -215,7 +218,7 @@ fn an_id_that_is_in_use_is_named_with_its_addresses() -> Result<()> {
     stage.node("three", 2, three, &peers)?;
     // Told of the id, with both addresses, whoever says it: the second node has done nothing wrong.
     let line = format!(
-        "node 3 at {}: node 2 answers there, and its place is {}: each node needs an --id of its own",
+        "node 3 at {}: found node 2, which should be at {}; give each node a unique --id",
         at(three),
         at(two)
     );
@@ -233,9 +236,10 @@ fn an_id_that_a_formed_cluster_has_already_is_refused() -> Result<()> {
     stage.node("one", 1, one, &[(1, one), (2, two)])?;
     stage.node("two", 2, two, &[(1, one), (2, two)])?;
     // Node 1 is the one that is asked: it must have heard that the cluster is there.
-    stage.says("one", &["term=", "this node"])?;
+    stage.says("one", &["term=", "became "])?;
     stage.node("other", 2, other, &[(1, one), (2, other)])?;
-    stage.says("other", &["knows node 2 by another data directory", "start this one with the --id"])
+    let known = "node 2 is registered with a different data directory";
+    stage.says("other", &[known, "start this node with its own --id"])
 }
 
 #[test]
@@ -261,10 +265,10 @@ fn the_address_of_another_cluster_is_told_apart() -> Result<()> {
     let (one, other) = (free_port()?, free_port()?);
     let mut stage = Stage::new()?;
     stage.node("other", 1, other, &[(1, other)])?;
-    stage.says("other", &["this node leads"])?;
+    stage.says("other", &["became leader"])?;
     // A new node whose list leads into a cluster that has a node 1.
     stage.node("one", 1, one, &[(1, one), (2, other)])?;
-    stage.says("one", &["the cluster knows node 1 by another data directory"])
+    stage.says("one", &["node 1 is registered with a different data directory"])
 }
 
 #[test]
@@ -285,7 +289,7 @@ fn a_call_is_not_passed_on_to_another_cluster() -> Result<()> {
             let ask = ask.config().http_status_as_error(false).build();
             let answer = ask.content_type("application/json").send(r#"{"id":"stray","type":"a"}"#);
             let text = answer.and_then(|it| it.into_body().read_to_string()).unwrap_or_default();
-            refuses = refuses.or(text.contains("another cluster answers").then_some(()));
+            refuses = refuses.or(text.contains("another cluster is listening there").then_some(()));
         }
         Ok(refuses)
     })?;

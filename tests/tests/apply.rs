@@ -81,7 +81,7 @@ fn files_are_the_truth() -> Result<()> {
     // One that somebody has ended is told, and keeps no other from being applied.
     run(&cluster, "task cancel mail", 0)?;
     let (out, error) = run(&cluster, "apply -f schedules", 1)?;
-    ensure!(out.contains("! mail: its schedule has ended") && out.contains("~ nightly"), "{out}");
+    ensure!(out.contains("! mail: the schedule has ended") && out.contains("~ nightly"), "{out}");
     ensure!(error.contains("1 of 3 tasks failed: mail"), "{error}");
     run(&cluster, "task delete mail", 0)?;
     let (out, _) = run(&cluster, "apply -f schedules", 0)?;
@@ -136,7 +136,7 @@ fn what_is_exported_is_found_unchanged() -> Result<()> {
     ensure!(run(&cluster, "apply -f once.yaml", 0)?.0 == "= 1 unchanged\n");
     fs::write(&once, format!("{migrate}priority: 7\n"))?;
     let (out, _) = run(&cluster, "apply -f once.yaml", 0)?;
-    ensure!(out.starts_with("! migrate: it has ended (succeeded)"), "{out}");
+    ensure!(out.starts_with("! migrate: the task has finished (succeeded)"), "{out}");
     let runs = task(&cluster, "migrate")?["runs_count"].as_u64().context("a number")?;
     ensure!(runs == 1, "it ran {runs} times");
     Ok(())

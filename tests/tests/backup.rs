@@ -44,7 +44,7 @@ fn a_cluster_comes_back_from_a_file() -> Result<()> {
     let file = cluster.folder().join("all.dtask");
     let file = file.to_str().context("a path of letters")?.to_owned();
     let said = ok(&cluster, &["cluster", "backup", &file])?;
-    ensure!(said.contains("live tasks") && said.contains("next: tick"), "{said}");
+    ensure!(said.contains(" tasks and ") && said.contains("next fire time: tick"), "{said}");
     let mut spoilt = std::fs::read(&file)?;
     let middle = spoilt.len() / 2;
     spoilt[middle] ^= 1;
@@ -103,14 +103,14 @@ fn history_brings_back_what_the_backup_lacks() -> Result<()> {
     new.keep_history_in(url.clone());
     let data = new.data(1).display().to_string();
     let restore = ["cluster", "restore", &file, "--data", &data, "--history", &url];
-    refused(&new, &restore, "still answers")?;
+    refused(&new, &restore, "uses this database is still running")?;
     old.kill_all();
     // Whoever can write to the database has no more say than a caller.
     postgres.psql("survivor", "UPDATE tasks SET priority = 77 WHERE id = 'accepted'")?;
     refused(&new, &restore, "task accepted")?;
     postgres.psql("survivor", "UPDATE tasks SET priority = 5 WHERE id = 'accepted'")?;
     let said = ok(&new, &restore)?;
-    ensure!(said.contains(&format!("4 tasks ended, {} accepted", MANY + 2)), "{said}");
+    ensure!(said.contains(&format!("4 tasks finished, {} new", MANY + 2)), "{said}");
 
     new.start_all()?;
     new.start_worker("w2", 8)?;
@@ -137,7 +137,7 @@ fn history_brings_back_what_the_backup_lacks() -> Result<()> {
     old.start_all()?;
     old.until("the old cluster gives place", Duration::from_secs(30), |old| {
         let (_, said) = say(&old.servers(), &["cluster", "doctor"])?;
-        Ok(said.contains("was restored in its place").then_some(()))
+        Ok(said.contains("was restored from its backup and has replaced it").then_some(()))
     })?;
     ensure!(new.http(1, "/v1/cluster")?["paused"].is_null(), "the new one has paused");
     Ok(())
@@ -197,14 +197,14 @@ fn the_last_node_begins_again() -> Result<()> {
     let data = cluster.data(1).display().to_string();
     let url = format!("sqlite:{}", cluster.history().display());
     let recover = ["cluster", "recover", "--data", &data, "--history", &url, "--lost", "2,3"];
-    refused(&cluster, &recover, "answers at")?;
+    refused(&cluster, &recover, "is still running at")?;
     cluster.kill_all();
     let silent = std::net::TcpListener::bind(cluster.address(2))?;
-    refused(&cluster, &recover, "does not say who it is")?;
+    refused(&cluster, &recover, "cannot identify the process")?;
     drop(silent);
     refused(&cluster, &recover[..6], "--lost 2,3")?;
     ok(&cluster, &recover)?;
-    refused(&cluster, &recover, "of an earlier recovery")?;
+    refused(&cluster, &recover, "left by an earlier recovery")?;
     cluster.start(1)?;
     cluster.start_worker("w1", 8)?;
     line(&cluster, "cluster resume")?;

@@ -80,7 +80,7 @@ fn a_nightly_job_gets_another_time_and_a_rest() -> Result<()> {
     ok(&cluster, &["task", "trigger", "nightly"])?;
     ok(&cluster, &["task", "wait", "nightly"])?;
     let on = ok(&cluster, &["task", "resume", "nightly", "--missed", "run"])?;
-    ensure!(on.contains("nightly goes on: next run in "), "{on}");
+    ensure!(on.contains("nightly is resumed; next run in "), "{on}");
     Ok(())
 }
 
@@ -218,7 +218,7 @@ fn a_queue_with_a_limit_runs_no_more_at_once() -> Result<()> {
         ensure!(ended.is_some() && ended <= next, "two at once: {pair:?}");
     }
     let lifted = ok(&cluster, &["queue", "limit", "reports", "--concurrency", "none"])?;
-    ensure!(lifted.contains("no limit"), "{lifted}");
+    ensure!(lifted.contains("no concurrency or rate limit"), "{lifted}");
     Ok(())
 }
 

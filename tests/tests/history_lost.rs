@@ -140,7 +140,8 @@ fn an_earlier_database_is_refused_with_the_remedy_and_told_by_status_and_readine
         Ok((status.status.code() == Some(4)).then_some(status))
     })?;
     let said = String::from_utf8_lossy(&status.stderr).into_owned();
-    let remedy = said.split("run there: ").nth(1).with_context(|| format!("no remedy: {said}"))?;
+    let remedy =
+        said.split("run this in it: ").nth(1).with_context(|| format!("no remedy: {said}"))?;
     let statement = remedy.split(['\n', ';']).next().unwrap_or_default().trim().to_owned();
     // It serves: nobody takes it out of service for that.
     let ready = http::text(&cluster, 1, "/readyz")?;

@@ -391,7 +391,7 @@ fn the_database_of_another_cluster_is_refused_and_left_alone() -> Result<()> {
     // And does not take the other's tasks for its own.
     let Answer { status, body, .. } = http::get(&stranger, 1, "/v1/tasks/ours")?;
     let said = body["detail"].as_str().unwrap_or_default();
-    let refused = status == 503 && said.contains("the history database belongs to cluster");
+    let refused = status == 503 && said.contains("belongs to a different cluster");
     ensure!(refused, "a task of the other cluster is {status}, {body}");
     let body = http::get(&stranger, 1, "/v1/tasks")?.body;
     let hidden = body["partial"] == true && !body.to_string().contains("ours");

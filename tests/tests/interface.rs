@@ -10,8 +10,9 @@ use dtask_tests::{files, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 31] = [
+const LIMITS: [(&str, u64); 32] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
+    ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
     ("Stored log of an attempt", limits::OUTPUT_TAIL_BYTES_MAX as u64),
     ("Error text of an attempt", limits::ERROR_BYTES_MAX as u64),

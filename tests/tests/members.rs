@@ -56,7 +56,7 @@ fn every_machine_is_replaced_while_a_team_works() -> Result<()> {
         let log = cluster.log_of_life(machine);
         ensure!(refused.code() == Some(4) && log.contains("dtask cluster remove"), "{log}");
         let (code, said) = say(&cluster.servers(), &["cluster", "remove", &lost.to_string()])?;
-        ensure!(code == 0 && said.contains("may be switched off"), "{said}\n{}", cluster.logs());
+        ensure!(code == 0 && said.contains("can be shut down"), "{said}\n{}", cluster.logs());
         cluster.start(machine)?;
         ids.remove(0);
         ids.push(new);

@@ -1,5 +1,6 @@
-//! Runs the commands of docs/operations/deploy.md and then troubleshooting.md. Each command runs on
-//! the machine that its prompt names, and each machine has its own network and directories.
+//! Runs the commands of docs/operations/deploy.md and then docs/operations/troubleshooting.md. Each
+//! command runs on the machine that its prompt names, and each machine has its own network and
+//! directories.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -132,8 +133,8 @@ impl Drop for Team {
 
 #[test]
 fn every_line_of_operating_runs_where_its_prompt_says() -> Result<()> {
-    let read = |name: &str| std::fs::read_to_string(root().join("docs/operations").join(name));
-    let page = read("deploy.md")? + &read("troubleshooting.md")?;
+    let read = |name: &str| std::fs::read_to_string(root().join(name));
+    let page = read("docs/operations/deploy.md")? + &read("docs/operations/troubleshooting.md")?;
     let mut team = Team::new()?;
     let file = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
     let file = team.here(file.context("a configuration")?);

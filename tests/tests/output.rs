@@ -149,7 +149,7 @@ fn a_kept_log_says_what_it_cut() -> Result<()> {
     let missing = 300_004 - text.stdout.len();
     ensure!(text.stdout.ends_with(b"xxxend\n") && missing > 200_000, "{missing} are missing");
     let said = String::from_utf8_lossy(&text.stderr).into_owned();
-    ensure!(said == format!("note: {missing} bytes of output were not kept\n"), "{said}");
+    ensure!(said == format!("note: {missing} bytes of output were not retained\n"), "{said}");
     let piece: serde_json::Value = serde_json::from_slice(&read("json")?.stdout)?;
     ensure!(piece["missing"] == missing && piece["offset"] == missing, "{piece}");
     // Whoever asks the node itself is told in the text.

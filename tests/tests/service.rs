@@ -38,7 +38,7 @@ fn metrics_count_what_ran_without_history_too() -> Result<()> {
         Ok(counted.iter().all(|line| page.contains(line)).then_some(()))
     })?;
     let log = cluster.log_of(1);
-    let told = |line: &str| line.contains("INFO") && line.contains("a task failed");
+    let told = |line: &str| line.contains("INFO") && line.contains("task failed");
     ensure!(log.lines().any(told), "nobody is told of the failure: {log}");
     let refusal = |words: &str| {
         let output =
@@ -46,13 +46,13 @@ fn metrics_count_what_ran_without_history_too() -> Result<()> {
         anyhow::Ok(String::from_utf8_lossy(&output.stderr).into_owned())
     };
     let said = refusal("stats")?;
-    ensure!(said.contains("keeps no history") && !said.contains("away"), "{said}");
+    ensure!(said.contains("runs with --history none") && !said.contains("unavailable"), "{said}");
     refusal("submit --id long -- sleep 30")?;
     cluster.until("it runs", Duration::from_secs(30), |cluster| {
         Ok((cluster.http(1, "/v1/tasks/long")?["status"] == "running").then_some(()))
     })?;
     let said = refusal("task trigger long")?;
-    ensure!(said.contains("wait for it, or cancel it"), "{said}");
+    ensure!(said.contains("wait for the current run to finish or cancel it"), "{said}");
     Ok(())
 }
 

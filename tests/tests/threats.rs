@@ -83,8 +83,8 @@ fn a_web_page_runs_nothing() -> Result<()> {
         // A form, or `fetch` without asking first.
         (&*own, "Content-Type: text/plain\r\n".to_owned(), 415, "application/json"),
         (&*own, String::new(), 415, "application/json"),
-        (&*own, format!("Origin: https://evil.example\r\n{json}"), 403, "outside a browser"),
-        (&*own, format!("Sec-Fetch-Site: cross-site\r\n{json}"), 403, "outside a browser"),
+        (&*own, format!("Origin: https://evil.example\r\n{json}"), 403, "not a browser"),
+        (&*own, format!("Sec-Fetch-Site: cross-site\r\n{json}"), 403, "not a browser"),
         // Its own name, which leads here since the page was loaded.
         ("evil.example", format!("Origin: http://evil.example\r\n{json}"), 403, "--http-name"),
     ] {

@@ -75,7 +75,10 @@ fn documents_that_are_named_exist() {
         for (index, line) in source.lines().enumerate() {
             let words = line.split(|c: char| !c.is_ascii_alphanumeric() && !"/-_.".contains(c));
             for word in words.map(|word| word.trim_matches(['.', '/'])) {
-                if word.ends_with(".md") && !root().join(word).is_file() {
+                // A Markdown link belongs to the generated CLI reference, and is relative to it.
+                let folder =
+                    if line.contains(&format!("]({word})")) { "docs/reference" } else { "" };
+                if word.ends_with(".md") && !root().join(folder).join(word).is_file() {
                     wrong.push(format!("{name}:{} names {word}", index + 1));
                 }
             }

@@ -210,7 +210,7 @@ fn handlers_of_a_frozen_worker_die_within_the_fence_and_the_next_attempt_has_a_h
     assert!(!is_alive(&first.grandchild), "two at once");
     assert!(second.token > first.token, "{first:?} {second:?}");
     let log = fs::read_to_string(stage.folder.path().join("node.log")).expect("it was made");
-    let line = log.lines().find(|line| line.contains("a lease ended")).unwrap_or_default();
+    let line = log.lines().find(|line| line.contains("lease expired because")).unwrap_or_default();
     assert!(line.contains("long") && line.contains("w1"), "it names task and worker: {log}");
     // What the first one reports when it wakes changes nothing.
     kill_process(frozen, Signal::CONT).expect("it is stopped");

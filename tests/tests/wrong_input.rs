@@ -62,7 +62,7 @@ fn offline_mistakes_name_the_field() -> Result<()> {
     refused(words(&["submit", "--cron", "0 9 * * 8", "x"]), 2, &["day of week"])?;
     refused(words(&["submit", "--priority", "12", "x"]), 2, &["priority", "9"])?;
     refused(words(&["submit", "--id", "no spaces", "x"]), 2, &["id"])?;
-    refused(words(&["submit", "--at", "2030-01-01T00:00:00", "x"]), 2, &["timezone"])?;
+    refused(words(&["submit", "--at", "2030-01-01T00:00:00", "x"]), 2, &["time zone"])?;
     refused(words(&["run", "--cron", "* * * * *", "--", "true"]), 2, &["submit"])?;
     refused(words(&["submit", "--server", "127.0.0.1:1", "x"]), 5, &["127.0.0.1:1"])
 }
@@ -81,7 +81,7 @@ fn a_running_cluster_refuses_clearly() -> Result<()> {
     ensure!(call(&["submit", "--id", "a", "--payload", "1", "x"]).output()?.status.success());
     ensure!(call(&["submit", "--id", "a", "--payload", "1", "x"]).output()?.status.success());
     refused(call(&["submit", "--id", "a", "--payload", "2", "x"]), 4, &["a"])?;
-    refused(call(&["submit", "--cron", "0 0 0 1 1 * 2020", "x"]), 4, &["never fires"])?;
+    refused(call(&["submit", "--cron", "0 0 0 1 1 * 2020", "x"]), 4, &["will never fire"])?;
     refused(call(&["task", "get", "nobody"]), 3, &["nobody"])?;
     refused(call(&["task", "cancel", "nobody"]), 3, &["nobody"])?;
     refused(call(&["task", "wait", "a", "--timeout", "1s"]), 7, &["a"])?;

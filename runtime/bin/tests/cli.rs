@@ -65,7 +65,7 @@ fn wrong_input_is_told_before_anything_is_asked() {
     refused(&["submit", "--priority", "12", "x"], 2, &["priority", "12", "9"]);
     refused(&["submit", "--priority", "high", "x"], 2, &["priority", "high"]);
     refused(&["submit", "--id", "no spaces", "x"], 2, &["id: "]);
-    refused(&["submit", "--at", "2030-01-01T00:00:00", "x"], 2, &["at", "timezone"]);
+    refused(&["submit", "--at", "2030-01-01T00:00:00", "x"], 2, &["at", "time zone"]);
     refused(&["submit", "--every", "5", "x"], 2, &["every", "unit"]);
     refused(
         &["submit", "--overlap", "never", "--every", "5s", "x"],
@@ -102,7 +102,7 @@ fn a_command_without_its_dashes_is_shown_with_them() {
     refused(&["submit", "ls", "-l"], 2, &["dtask submit -- ls -l"]);
     let words = ["submit", "--id", "a", "echo", "it's late"];
     refused(&words, 2, &[r"dtask submit --id a -- echo 'it'\''s late'"]);
-    refused(&["submit", "--wait", "echo", "hi"], 2, &["a command stands behind --"]);
+    refused(&["submit", "--wait", "echo", "hi"], 2, &["put the command after --"]);
     refused(&["run", "date"], 2, &["dtask run -- date"]);
     refused(&["submit", "--type", "resize"], 2, &["dtask submit TYPE"]);
 }
@@ -116,9 +116,9 @@ fn values_below_or_beyond_what_can_be_are_told_as_such() {
     refused(&["submit", "--in=-5s", "x"], 2, &["in: ", "is negative", "zero or more"]);
     refused(&["task", "list", "--page-size", "-1"], 2, &["--page-size: -1 is negative"]);
     refused(&["submit", "--max-retries", "-1", "x"], 2, &["max_retries", "0 to 10000"]);
-    refused(&["submit", "--no-retry-exit", "-9,300", "x"], 2, &["no process ends with 300"]);
+    refused(&["submit", "--no-retry-exit", "-9,300", "x"], 2, &["300 is not a valid exit code"]);
     let late = ["submit", "--at", "9999-12-31T23:59:59Z", "x"];
-    refused(&late, 2, &["at: ", "outside the calendar", "a year from 1 to 9998"]);
+    refused(&late, 2, &["at: ", "outside the supported date range", "a year from 1 to 9998"]);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn a_new_node_refuses_history_in_a_file_that_is_no_database() {
         .expect("the binary runs");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(2), "{said}");
-    assert!(said.contains("error: --history: notes.txt: it is no SQLite database"), "{said}");
+    assert!(said.contains("error: --history: notes.txt: not an SQLite database"), "{said}");
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn run_refuses_schedules_and_points_to_submit() {
 #[test]
 fn an_unreachable_cluster_has_its_own_exit_code() {
     let here = "127.0.0.1:1";
-    refused(&["submit", "--server", here, "x"], 5, &[here, "nothing was done", "hint: "]);
+    refused(&["submit", "--server", here, "x"], 5, &[here, "nothing was changed", "hint: "]);
     refused(&["task", "get", "a", "--server", here], 5, &[here]);
     refused(&["cluster", "status", "--server", here], 5, &[here]);
     refused(&["queue", "pause", "mail", "--server", here], 5, &[here]);
@@ -349,9 +349,9 @@ fn files_are_checked_before_anything_is_asked() {
     file("bad.yaml", "id: b\ntype: x\ntimeout: 30\n");
     apply(&["good.yaml", "bad.yaml"], 2, &["error: bad.yaml:3: timeout: ", "its unit"]);
     file("bad.yaml", "id: a\ntype: x\n");
-    apply(&["."], 2, &["good.yaml:1: ", "bad.yaml:1 too"]);
+    apply(&["."], 2, &["good.yaml:1: ", "already used by the task at ./bad.yaml:1"]);
     apply(&["none.yaml"], 2, &["cannot read none.yaml"]);
-    apply(&["good.yaml"], 5, &["127.0.0.1:1", "nothing was done"]);
+    apply(&["good.yaml"], 5, &["127.0.0.1:1", "nothing was changed"]);
     refused(&["apply"], 2, &["--file"]);
     refused(&["apply", "-f", "x", "--exit-code"], 2, &["--dry-run"]);
 }

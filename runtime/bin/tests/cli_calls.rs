@@ -97,7 +97,7 @@ fn run_keeps_stdout_and_stderr_apart_and_fails_when_output_is_lost() {
     assert_eq!(String::from_utf8_lossy(&output.stdout), "out\n");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(said.starts_with("err\n"), "{said}");
-    assert!(said.contains("92 bytes of the output are lost"), "{said}");
+    assert!(said.contains("92 bytes of output were lost"), "{said}");
     assert_eq!(output.status.code(), Some(123));
     let failed = v1::Execution { exit_code: Some(3), ..ended(ExecutionStatus::Failed) };
     let output = run(failed);
@@ -146,7 +146,7 @@ fn a_refusal_is_told_and_not_repeated() {
     let output = dtask(&server, &["submit", "--id", "a", "x"]);
     assert_eq!(output.status.code(), Some(4));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let hint = "hint: `dtask task update ID` changes a task that is there";
+    let hint = "hint: to change an existing task, use `dtask task update ID`";
     assert_eq!(said, format!("error: the id \"a\" is taken\n{hint}\n"));
     assert_eq!(node.script().submitted.len(), 1);
     assert_eq!(dtask(&server, &["task", "get", "nobody"]).status.code(), Some(3));
@@ -208,8 +208,14 @@ fn many_tasks_are_shown_before_anything_is_done_to_them() {
 
     let done = dtask(&server, &[&words[..], &["--yes"]].concat());
     let said = String::from_utf8_lossy(&done.stdout).into_owned();
-    assert!(done.status.success() && said.starts_with("1203 retried, 1 left alone"), "{done:?}");
-    assert!(String::from_utf8_lossy(&done.stderr).contains("1000 of 1204\n"), "{done:?}");
+    assert!(
+        done.status.success() && said.starts_with("1203 retried, 1 left unchanged"),
+        "{done:?}"
+    );
+    assert!(
+        String::from_utf8_lossy(&done.stderr).contains("1000 of 1204 tasks processed\n"),
+        "{done:?}"
+    );
     let acted = node.script().acted.clone();
     let told: Vec<_> = acted.iter().map(|it| (it.dry_run, it.as_of, &*it.page_token)).collect();
     assert_eq!(
@@ -318,7 +324,7 @@ fn a_wait_ends_with_the_task_or_with_its_time() {
 fn a_type_that_nobody_runs_may_be_a_command_and_is_shown_as_one() {
     let wait = v1::Wait {
         code: v1::WaitCode::NoWorkerForType.into(),
-        message: "no connected worker runs type date in queue default".into(),
+        message: "no connected worker handles type date in queue default".into(),
         ..v1::Wait::default()
     };
     let accepted = v1::SubmitTaskResponse {
@@ -330,7 +336,7 @@ fn a_type_that_nobody_runs_may_be_a_command_and_is_shown_as_one() {
     let output = dtask(&server, &["submit", "--id", "a", "date"]);
     assert_eq!((output.status.code(), &*output.stdout), (Some(0), &b"a\n"[..]));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("no connected worker runs type date"), "{said}");
+    assert!(said.contains("no connected worker handles type date"), "{said}");
     assert!(said.contains("dtask submit -- date"), "{said}");
 }
 
@@ -342,7 +348,7 @@ fn history_that_begins_later_than_the_task_says_so() {
     for list in ["runs", "executions"] {
         let output = dtask(&server, &["task", list, "a"]);
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains("history begins with run 7"), "{list}: {said}");
+        assert!(said.contains("runs before run 7 are no longer in the history"), "{list}: {said}");
         let json = dtask(&server, &["task", list, "a", "-o", "json"]);
         assert!(json.status.success() && json.stderr.is_empty(), "{json:?}");
     }
@@ -350,7 +356,8 @@ fn history_that_begins_later_than_the_task_says_so() {
 
 #[test]
 fn run_says_why_it_waits() {
-    let wait = v1::Wait { message: "no connected worker runs exec".into(), ..v1::Wait::default() };
+    let wait =
+        v1::Wait { message: "no connected worker handles exec".into(), ..v1::Wait::default() };
     let (_, server) = Node::start(Script { wait: Some(wait), ..Script::default() });
     let mut command = Command::new(env!("CARGO_BIN_EXE_dtask"));
     command.env_clear().args(["--server", &server, "run", "--", "true"]);
@@ -358,7 +365,7 @@ fn run_says_why_it_waits() {
     let mut child = command.spawn().expect("the binary runs");
     let stderr = std::io::BufReader::new(child.stderr.take().expect("piped"));
     let first = std::io::BufRead::lines(stderr).next().expect("a line").expect("text");
-    assert_eq!(first, "waiting: no connected worker runs exec");
+    assert_eq!(first, "waiting: no connected worker handles exec");
     child.kill().expect("it runs");
     child.wait().expect("it ends");
 }
@@ -418,12 +425,12 @@ fn an_update_sends_what_is_given_and_shows_it_before_and_after() {
     assert_eq!((payload, sent.revision), (whole, Some(4)));
 
     let output = dtask(&server, &["task", "update", "report", "--reset", "no-retry-exit"]);
-    assert!(String::from_utf8_lossy(&output.stdout).contains("nothing changes"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("no changes: "), "{output:?}");
     for (wrong, says) in [
         (&["--cron", "0 25 * * *"][..], "hour"),
         (&["--jitter", "soon"], "jitter"),
         (&["--reset", "priorty"], "did you mean `priority`?"),
-        (&[], "nothing is to be changed"),
+        (&[], "no changes specified"),
     ] {
         let output = dtask(&server, &[&["task", "update", "report"][..], wrong].concat());
         let said = String::from_utf8_lossy(&output.stderr).into_owned();

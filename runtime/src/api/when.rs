@@ -70,7 +70,7 @@ mod tests {
     fn hints_offer_only_forms_that_a_query_accepts() {
         for (wrong, right) in [("2026-12-22", "2026-12-22T00:00:00Z"), ("12h", "-12h")] {
             let hint = moment("from", wrong, now()).expect_err(wrong).hint;
-            assert!(hint.contains(right) && !hint.contains("timezone"), "{hint}");
+            assert!(hint.contains(right) && !hint.contains("time zone"), "{hint}");
             assert!(moment("from", right, now()).is_ok());
         }
     }

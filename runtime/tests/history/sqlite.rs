@@ -67,7 +67,7 @@ async fn a_file_that_is_not_there_is_away_and_not_empty() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let reader = SqliteReader::new(&dir.path().join("none.db")).expect("a thread");
     let away = reader.task("x").await.expect_err("no file");
-    assert!(away.to_string().starts_with("the history database cannot be read"), "{away}");
+    assert!(away.to_string().starts_with("cannot read the history database"), "{away}");
 }
 
 #[tokio::test]

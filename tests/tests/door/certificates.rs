@@ -96,12 +96,12 @@ fn only_a_certificate_with_the_name_makes_a_node() -> Result<()> {
         let words = ["-sf", "--noproxy", "*", "--cacert", "ca.pem", &url];
         Ok(Command::new("curl").args(words).current_dir(folder).output()?.status.success())
     };
-    doctor_says("node 3 says: the certificate of --node-cert expires")?;
-    doctor_says("node 2 says: the certificate of --tls-cert has expired")?;
+    doctor_says("node 3 reports: the --node-cert certificate expires")?;
+    doctor_says("node 2 reports: the --tls-cert certificate expired")?;
     ensure!(page_opens(1)? && !page_opens(2)?, "browsers are shown other certificates");
     issue(folder, "n3", NODE, 90 * DAY)?;
     issue(folder, "page", "dtask.acme.example", 90 * DAY)?;
-    doctor_says("nothing is wrong")?;
+    doctor_says("no problems found")?;
     ensure!(page_opens(2)?, "the renewed certificate is not shown");
     Ok(())
 }

@@ -157,13 +157,13 @@ fn roles(closed: &Closed) -> Result<()> {
                 closed.done(&shows, words)?;
             } else {
                 let said = closed.refused(&shows, words)?;
-                ensure!(said.contains(&format!("has the role {role}")), "{said}");
+                ensure!(said.contains(&format!("has the {role} role")), "{said}");
             }
         }
     }
     let again =
         closed.refused(&closed.with_key(), &["token", "create", "read", "--role", "admin"])?;
-    ensure!(again.contains("is there"), "a name is one token's: {again}");
+    ensure!(again.contains("already exists"), "a name is one token's: {again}");
     // What is taken back opens nothing, whichever node is asked.
     let shows = shown("--access", &closed.cluster.folder().join("read"));
     closed.done(&closed.with_key(), &["token", "revoke", "read"])?;
@@ -184,6 +184,10 @@ fn roles(closed: &Closed) -> Result<()> {
 fn scopes(closed: &Closed) -> Result<()> {
     let key = closed.with_key();
     let submit = |id| ["submit", "effect", "--in", "1h", "--id", id];
+    // The node that is called checks the request. The leader checks the task that it affects.
+    let is_out_of_scope = |said: &str| {
+        said.contains("token mailer is limited to") || said.contains("not allow the queue or type")
+    };
     let mail = closed.token(
         "mailer",
         &["--role", "submit", "--queue", "mail", "--type", "effect", "--type", "resize"],
@@ -203,13 +207,13 @@ fn scopes(closed: &Closed) -> Result<()> {
         &["troubles"],
     ] {
         let said = closed.refused(&mail, words)?;
-        ensure!(said.contains("reach"), "{words:?}: {said}");
+        ensure!(is_out_of_scope(&said), "{words:?}: {said}");
     }
     let list = closed.done(&mail, &["task", "list", "--type", "effect"])?;
     ensure!(list.contains("letter") && !list.contains("foreign"), "{list}");
     closed.done(&key, &["task", "update", "letter", "--queue", "default"])?;
     let said = closed.refused(&mail, &["task", "delete", "letter"])?;
-    ensure!(said.contains("reach"), "it has left the queue: {said}");
+    ensure!(is_out_of_scope(&said), "it has left the queue: {said}");
     let told = closed.done(&key, &["audit", "letter"])?;
     let acts: Vec<Vec<&str>> =
         told.lines().skip(1).map(|line| line.split_whitespace().rev().collect()).collect();
@@ -251,14 +255,16 @@ fn worker(mut closed: Closed) -> Result<()> {
     closed.cluster.start_worker_at("wide", 1, place(&wide))?;
     closed.workers(|list| list.contains("wide") && list.contains("default"))?;
     closed.cluster.until("the narrow one is refused", Duration::from_secs(20), |cluster| {
-        Ok(cluster.logs().contains("its token does not name the type").then_some(()))
+        Ok(cluster.logs().contains("access token does not allow task type").then_some(()))
     })?;
     let shows = closed.token("ci", &["--role", "submit", "--type", "exec"])?;
     // Root refreshes files in folders of workers, who could lead him to any other.
     let link = format!("{}.link", shows[1]);
     std::os::unix::fs::symlink(&shows[1], &link)?;
     ensure!(
-        closed.refused(&closed.with_key(), &["token", "refresh", &link])?.contains("not a link")
+        closed
+            .refused(&closed.with_key(), &["token", "refresh", &link])?
+            .contains("not a symbolic link")
     );
     std::fs::set_permissions(&shows[1], std::fs::Permissions::from_mode(0o640))?;
     closed.done(&closed.with_key(), &["token", "refresh", &shows[1]])?;

@@ -183,7 +183,7 @@ fn submitter_of_another_namespace(closed: &Closed, bearer: &str) -> Result<()> {
         ensure!(body.contains(r#"s":[],"next_page_token":"""#), "{list}: {body}");
     }
     let said = closed.refused(&closed.team("shop"), &["--namespace", "shop2", "task", "list"])?;
-    ensure!(said.contains("not the namespace shop2"), "{said}");
+    ensure!(said.contains("cannot access namespace shop2"), "{said}");
     // A token for queues outside all namespaces says whole names, and `apply` refuses them.
     let mailer = closed.bearer("mailer", &["--role", "submit", "--queue", "mail"])?;
     let claim = r#"POST /v1/tasks/batch {"request_id":"shop2/r"}"#.to_owned();

@@ -61,7 +61,7 @@ fn reader_who_never_reads(closed: &Closed, bearer: &str) -> Result<()> {
     // It may be cut off before it has said all.
     let _ = line.stdin.as_mut().context("a pipe")?.write_all(&said);
     let cut = closed.cluster.until("he is cut off", Duration::from_secs(20), |cluster| {
-        Ok(cluster.log_of(1).contains("holds more than its share").then_some(()))
+        Ok(cluster.log_of(1).contains("exceeded its memory quota").then_some(()))
     });
     line.kill()?;
     line.wait()?;
@@ -75,10 +75,12 @@ fn team_that_fills_its_namespace(closed: &Closed, bearer: &str) -> Result<()> {
     std::fs::write(&file, json!({ "tasks": tasks }).to_string())?;
     let (_, said) =
         closed.http(2, &[bearer], &format!("POST /v1/tasks/batch @{}", file.display()))?;
-    let refused = said.matches("its namespace holds 512 MiB").count();
+    let refused = said.matches("the namespace has used its memory quota of 512 MiB").count();
     ensure!((100..400).contains(&refused), "{refused} are refused");
     closed.cluster.until("the doctor names it", Duration::from_secs(30), |_| {
         let said = closed.say(&closed.proof, &["cluster", "doctor"])?.stdout;
-        Ok(String::from_utf8_lossy(&said).contains("the namespace shop is full").then_some(()))
+        Ok(String::from_utf8_lossy(&said)
+            .contains("namespace shop has reached its quota")
+            .then_some(()))
     })
 }

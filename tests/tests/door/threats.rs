@@ -111,7 +111,7 @@ fn stranger(closed: &Closed) -> Result<()> {
     let cookie = reader.replace("authorization: Bearer ", "cookie: __Host-dtask=");
     let [page, call] = &closed.curl(&[&cookie], &asks)?[..] else { bail!("two answers") };
     ensure!((page.status, call.status) == (403, 401), "{page:?}, {call:?}");
-    ensure!(closed.cluster.log_of(1).contains("a call is turned away"), "nobody hears of it");
+    ensure!(closed.cluster.log_of(1).contains("request denied"), "nobody hears of it");
     let data = closed.cluster.folder().join("open").display().to_string();
     let open = ["serve", "--join", "127.0.0.1:1", "--grpc", "0.0.0.0:0", "--data", &data];
     ensure!(closed.refused(&[], &open)?.contains("--cluster-key"), "it listens without a key");
@@ -196,7 +196,7 @@ fn handler(closed: &Closed) -> Result<()> {
     let said = closed.done(&closed.proof, &["run", "--", "env"])?;
     ensure!(said.contains("DTASK_TASK_ID") && !said.contains("DTASK_ACCESS"), "{said}");
     let said = closed.refused(&closed.proof, &["work", "--allow-exec"])?;
-    ensure!(said.contains("could read the key"), "{said}");
+    ensure!(said.contains("can open this key"), "{said}");
     Ok(())
 }
 

@@ -66,7 +66,7 @@ fn a_worker_is_replaced(cluster: &mut Cluster) -> Result<()> {
     until(cluster, "the long one runs", |book| of(book).is_some())?;
     cluster.start_worker("w2", 8)?;
     let drained = tell(cluster, "worker drain w1 --wait", &[])?;
-    ensure!(drained == "w1 has ended\n", "{drained}");
+    ensure!(drained == "worker w1 has exited\n", "{drained}");
     let long = of(&notes::read(&cluster.effects())?).context("it was there")?;
     ensure!(long.end.is_some() && long.attempt == 1, "{long:?}");
     Ok(())
