@@ -327,7 +327,7 @@ criterion_group! {
     targets = lives, timers, encoding
 }
 
-/// With `--lives` nothing but 100,000 plain lives, for a counter of instructions (docs/reference/performance.md).
+/// With `--lives` nothing but 100,000 plain lives, for a counter of instructions (docs/internals/profiling.md).
 fn main() {
     if std::env::args().any(|word| word == "--lives") {
         let mut bench = Bench::new();

@@ -116,7 +116,7 @@ fn people_find_and_change_things() -> Result<()> {
 }
 
 /// From the address to the first answers on the screen. The times are told and not judged:
-/// docs/reference/performance.md has what they were on a quiet machine.
+/// docs/internals/profiling.md has the goal for a quiet machine.
 fn how_soon(office: &Office) -> Result<()> {
     const MOMENTS: [&str; 3] = ["data", "first-contentful-paint", "whole"];
     let moment = |name: &str| {

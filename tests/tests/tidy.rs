@@ -65,7 +65,7 @@ fn core_uses_the_glossary() {
             }
         }
     }
-    assert!(wrong.is_empty(), "not our words (docs/reference/glossary.md):\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "names that CONTRIBUTING.md rules out:\n{}", wrong.join("\n"));
 }
 
 #[test]

@@ -164,7 +164,9 @@ mod tests {
 
     #[test]
     fn only_source_outside_the_sdk_packages_is_type_checked_here() {
-        for file in ["docs/guides/examples/new/app.ts", "sdk/python/tool.py", "docs/latest/contest.py"] {
+        for file in
+            ["docs/guides/examples/new/app.ts", "sdk/python/tool.py", "docs/latest/contest.py"]
+        {
             assert!(needs_type_check(file), "{file}");
         }
         for file in [

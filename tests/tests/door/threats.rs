@@ -1,4 +1,4 @@
-//! The threats of docs/operations/security.md against a closed cluster, one function each.
+//! The threats of SECURITY.md against a secured cluster, one function each.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
