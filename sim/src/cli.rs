@@ -12,72 +12,72 @@ use crate::world::Sabotage;
 use crate::world::config::{Config, Profile};
 use crate::{check, mutants};
 
-/// Finds bugs of DTask in simulated clusters and hands them over as seeds.
+/// Runs DTask in deterministic simulations and prints the seed of each failure.
 #[derive(Debug, Parser)]
 #[command(name = "dtask-sim", version)]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
-    /// Let these checks pass, by id (L14) or file (idle.rs): does any other one see the bug?
+    /// Disable these checks, by id (L14) or file (idle.rs), to see if another one finds a bug.
     #[arg(long, global = true, value_delimiter = ',')]
     without: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run seeds; exit codes: 127 crash, 128 liveness, 129 safety, 130 two traces of one seed, 131 a
-    /// probe that was demanded and not met.
+    /// Run simulations. Exit status: 127 crash, 128 liveness violation, 129 safety violation, 130
+    /// nondeterminism, 131 a required coverage probe was not reached.
     Run {
-        /// Run this one seed and print its end.
+        /// Run only this seed and print its result.
         #[arg(long, conflicts_with = "seeds")]
         seed: Option<u64>,
-        /// Run this many.
+        /// Number of seeds to run.
         #[arg(long, default_value_t = 300)]
         seeds: u64,
-        /// The first of them.
+        /// First seed.
         #[arg(long, default_value_t = 0)]
         first: u64,
-        /// swarm, elections, disk, snapshot, leases, history, cron, clock or calm; each hunting
-        /// profile in turn by default.
+        /// Fault profile: swarm, elections, disk, snapshot, leases, history, cron, clock or calm
+        /// (default: rotate through the profiles that inject faults).
         #[arg(long)]
         profile: Option<Profile>,
         /// Stop after this much real time.
         #[arg(long)]
         seconds: Option<u64>,
-        /// Go on after a failure.
+        /// Continue after a failure.
         #[arg(long)]
         keep_going: bool,
         /// Print every event of the seed.
         #[arg(long)]
         verbose: bool,
-        /// Demand that each probe is met: go on after the last seed until it is, for at most this
-        /// many seeds in all.
+        /// Require every coverage probe to be reached. Run further seeds if necessary, up to this
+        /// many in total.
         #[arg(long, default_value_t = 0)]
         probed_within: u64,
-        /// Print how often each probe was met.
+        /// Print how often each coverage probe was reached.
         #[arg(long)]
         probes: bool,
     },
-    /// Print the trace hashes of seeds, one a line: `profile seed hash`.
+    /// Print the trace hash of each seed, one per line: `profile seed hash`.
     Hashes {
-        /// The first.
+        /// First seed.
         #[arg(long, default_value_t = 0)]
         first: u64,
-        /// How many.
+        /// Number of seeds.
         #[arg(long, default_value_t = 20)]
         seeds: u64,
     },
-    /// A host that lies about its disk must be caught; exit code 1 when it is not.
+    /// Check that the simulator detects a host that skips fsync. Exit with status 1 if it does not.
     Canary,
     /// Apply each patch of `sim/mutants` to a copy of the workspace and count the seeds until an
     /// invariant fails.
     Mutants {
-        /// Only patches whose names begin so; all of them by default.
+        /// Only patches whose names start with this text (default: all).
         only: Vec<String>,
         /// Give up after this many seeds.
         #[arg(long, default_value_t = 200)]
         seeds: u64,
-        /// The workspace.
+        /// Root directory of the workspace.
         #[arg(long, default_value = ".")]
         workspace: PathBuf,
     },
