@@ -443,7 +443,7 @@ fn an_update_sends_what_is_given_and_shows_it_before_and_after() {
 fn a_submit_says_which_pause_holds_it_and_what_ends_it() {
     for (code, ends) in [
         (v1::WaitCode::PausedQueue, "`dtask queue resume mail`"),
-        (v1::WaitCode::PausedCluster, "`dtask cluster resume`"),
+        (v1::WaitCode::PausedCluster, "`dtask cluster doctor`"),
     ] {
         let message = "it is paused: the relay is down".to_owned();
         let wait = Some(v1::Wait { code: code.into(), message, ..v1::Wait::default() });
