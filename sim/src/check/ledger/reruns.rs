@@ -72,8 +72,12 @@ impl Ledger {
             Wish::Retry(run) => run.0,
         };
         let Some(task) = self.records.get(&serial) else { return (None, None) };
+        // A retry of a workflow runs its steps, even if the repeated run had a payload of its own.
+        let keeps_payload = *task.profile.kind != *dtask_core::spec::steps::KIND;
         match task.runs.get((run as usize).wrapping_sub(1)).copied().flatten() {
-            Some(run) => (self.records[&run].fire_time, self.records[&run].own),
+            Some(run) => {
+                (self.records[&run].fire_time, self.records[&run].own.filter(|_| keeps_payload))
+            }
             // The first run of a one-shot is the task itself. An edit may have moved it.
             None => (task.fire_time.filter(|_| run == 1 && task.revision == 1), None),
         }
