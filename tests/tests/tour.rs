@@ -143,7 +143,7 @@ fn documented_commands_run_as_printed() -> Result<()> {
         let folder = tempfile::tempdir()?;
         write_files(&blocks, folder.path())?;
         let dev = Dev::start(folder.path())?;
-        dev.until("7180", Duration::from_secs(20))?;
+        dev.until("Press Ctrl-C", Duration::from_secs(20))?;
         for line in &commands {
             let output = shell(folder.path(), line)?;
             let stderr = String::from_utf8_lossy(&output.stderr);
