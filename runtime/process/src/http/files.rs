@@ -44,10 +44,11 @@ fn joined(modules: &[&str]) -> String {
 
 #[cfg(debug_assertions)]
 fn read(name: &str) -> Cow<'static, str> {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../web");
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("web");
     std::fs::read_to_string(folder.join(name)).unwrap_or_default().into()
 }
 
+// `web` in this crate is a symbolic link to `runtime/web`, so that `cargo package` includes it.
 /// Names below `runtime/web`: the modules of the first page and of a task's, the other modules, and
 /// what is no module.
 macro_rules! files {
@@ -60,7 +61,7 @@ macro_rules! files {
         #[cfg(not(debug_assertions))]
         fn read(name: &str) -> Cow<'static, str> {
             Cow::Borrowed(match name {
-                $($name => include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../web/", $name)),)*
+                $($name => include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/web/", $name)),)*
                 _ => "",
             })
         }
