@@ -7,6 +7,7 @@ mod command;
 mod compat;
 mod fuzz;
 mod lint;
+mod package;
 mod packages;
 mod schedule;
 mod stages;
@@ -24,6 +25,12 @@ Commands:
   test [STAGE…]             Run all test stages, or only the named ones
       --serial                Run one stage at a time
   stages                    List the stages of `test`
+  package [KIND…]           Build all or the named packages, and SHA256SUMS. The kinds are tarball,
+                            deb, image, binary-wheel, python, npm and crates
+      --binary PATH           Package this `dtask` binary instead of building one
+      --out DIR               Directory for the packages [default: target/dist]
+      --check-full            Also test every package and installation from git (requires root)
+  rehearse                  Run the Compose and Kubernetes files' commands from the unpacked image
   mutants [NN…]             Check that the simulator catches each seeded bug in sim/mutants
   matrix [CASE…]            Inject real faults into the release binaries and print a summary
       --list                  List the cases
@@ -66,6 +73,9 @@ fn run() -> Result<()> {
             stages::list();
             Ok(())
         }
+        ["package", words @ ..] => package::run(words),
+        ["rehearse"] => package::rehearse(),
+        ["rehearse", extra, ..] => anyhow::bail!("unexpected argument `{extra}` for `rehearse`"),
         ["matrix", words @ ..] => stages::matrix(words),
         ["mutants", which @ ..] => stages::mutants(which),
         ["screens", words @ ..] => stages::screens(words),

@@ -10,7 +10,7 @@ use crate::command::{Lane, cargo, command, succeeds};
 use crate::schedule::Step::{Background, First, Foreground};
 use crate::schedule::{self, Stage};
 use crate::suites::{self, Group, WORKSPACE};
-use crate::{lint, packages};
+use crate::{lint, package, packages};
 
 /// The flags that turn the workspace into its madsim build. A `RUSTFLAGS` variable would override
 /// them, so it is removed.
@@ -96,6 +96,11 @@ const STAGES: &[Stage] = &[
         steps: &[First(prepare_real), Foreground(real)],
     },
     Stage {
+        name: "package",
+        summary: "builds the packages, installs each outside the checkout and runs a task",
+        steps: &[First(build), Foreground(package::stage)],
+    },
+    Stage {
         name: "sdk",
         summary: "tests and examples of the Rust, Python and TypeScript SDKs",
         steps: &[First(prepare_sdk), Foreground(sdk)],
@@ -121,6 +126,10 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     }
     let mut stages = STAGES.to_vec();
     stages.retain(|stage| wanted.is_empty() || wanted.contains(&stage.name));
+    // Ask about system packages now, not after minutes of compiling.
+    if stages.iter().any(|stage| ["unit", "web", "real", "sdk", "package"].contains(&stage.name)) {
+        packages::all()?;
+    }
     schedule::run(&stages, !serial.is_empty())
 }
 
@@ -162,13 +171,9 @@ fn clippy(lane: Lane) -> Result<()> {
 
 fn deny() -> Result<()> {
     if !succeeds("cargo", &["deny", "--version"]) {
-        println!(
-            "cargo-deny is not installed (`cargo install cargo-deny`): tests/dependencies.rs \
-             checks licenses and bans from cargo metadata; advisories are not checked"
-        );
-        return Ok(());
+        bail!(schedule::Skipped("cargo-deny is not installed; run `cargo install cargo-deny`"));
     }
-    check(cargo(&["deny", "--offline", "check", "licenses", "bans", "sources"]))
+    check(cargo(&["deny", "--locked", "check", "licenses", "bans", "sources"]))
 }
 
 fn doc(lane: Lane) -> Result<()> {

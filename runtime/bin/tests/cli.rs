@@ -319,17 +319,29 @@ fn what_could_only_fail_later_is_told_at_submit() {
     refused(&["submit", "exec"], 2, &["payload", "argv"]);
 }
 
-/// A flag that is renamed would else be found out by a service that does not start.
+/// Otherwise, a renamed option would be noticed only when a service fails to start.
 #[test]
-fn units_of_the_docs_start_what_there_is() {
-    let docs = include_str!("../../../docs/operations/systemd.md").replace("\\\n", " ");
-    let starts: Vec<_> = docs.lines().filter_map(|line| line.strip_prefix("ExecStart=")).collect();
-    assert_eq!(starts.len(), 2, "a scheduler and a worker");
-    assert!(docs.contains("\nKillMode=mixed"), "SIGTERM would reach handlers that are to finish");
-    for start in starts {
+fn packaged_units_and_their_configuration_files_are_valid() {
+    let packaging = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging");
+    let unit = |name: &str| {
+        std::fs::read_to_string(format!("{packaging}/systemd/dtask-{name}.service"))
+            .expect("a unit")
+    };
+    for unit in [unit("scheduler"), unit("worker")] {
+        let start =
+            unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
         let parsed = dtask_cli::command().try_get_matches_from(start.split_whitespace());
         assert!(parsed.is_ok(), "{start}: {}", parsed.expect_err("it is wrong"));
+        let (_, file) = start.split_once("--config /etc/dtask/").expect("a configuration file");
+        let file = format!("{packaging}/config/{file}");
+        let output = dtask(folder().path(), &["config", "print", "--config", &file])
+            .output()
+            .expect("the binary runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
+    let worker = unit("worker");
+    assert!(worker.contains("\nKillMode=mixed\n"), "SIGTERM would interrupt draining handlers");
+    assert!(worker.contains("\nOOMPolicy=continue\n"), "one handler could stop the whole worker");
 }
 
 #[test]
