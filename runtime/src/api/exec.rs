@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use dtask_core::spec::secret::{NAME_RULE, is_valid_name};
 use serde::Deserialize;
 
 /// The type of tasks that are command lines.
 pub const EXEC: &str = "exec";
 /// How a payload is written.
 pub const EXAMPLE: &str = r#"{"argv":["sh","-c","…"],"env":{…},"cwd":"…","stdin":"…"}"#;
+
+/// The most secrets that one task can use. The worker searches the output for each of them.
+const SECRETS_MAX: usize = 64;
 
 /// A command line, ready to be started.
 #[derive(Debug, Deserialize)]
@@ -18,6 +22,9 @@ pub struct Payload {
     /// Variables beside those that every handler gets.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
+    /// Variables whose values are secrets, each with the name of its secret.
+    #[serde(default)]
+    pub secret_env: BTreeMap<String, String>,
     /// Where it runs.
     #[serde(default)]
     pub cwd: Option<String>,
@@ -45,11 +52,24 @@ pub fn parse(payload: &[u8]) -> Result<Payload, String> {
     }
     let words = payload.argv.iter().chain(&payload.cwd);
     let words = words.chain(payload.env.iter().flat_map(|(name, value)| [name, value]));
-    if let Some(word) = words.into_iter().find(|word| word.contains('\0')) {
+    if let Some(word) = words.chain(payload.secret_env.keys()).find(|word| word.contains('\0')) {
         return Err(format!("{word:?} contains a NUL byte"));
     }
-    if let Some(name) = payload.env.keys().find(|name| name.is_empty() || name.contains('=')) {
+    let mut names = payload.env.keys().chain(payload.secret_env.keys());
+    if let Some(name) = names.find(|name| name.is_empty() || name.contains('=')) {
         return Err(format!("{name:?} is not a valid environment variable name"));
+    }
+    if payload.secret_env.len() > SECRETS_MAX {
+        let count = payload.secret_env.len();
+        return Err(format!("secret_env has {count} variables, but the limit is {SECRETS_MAX}"));
+    }
+    for (variable, secret) in &payload.secret_env {
+        if !is_valid_name(secret) {
+            return Err(format!("secret_env.{variable:.64} must name a secret; {NAME_RULE}"));
+        }
+        if payload.env.contains_key(variable) {
+            return Err(format!("{variable:.64} is set in both env and secret_env"));
+        }
     }
     Ok(payload)
 }
@@ -76,6 +96,8 @@ mod tests {
             (r#"{"argv":[""]}"#, "must start with the program"),
             (r#"{"argv":["a"],"evn":{}}"#, "unknown field `evn`"),
             (r#"{"argv":"ls -l"}"#, "expected a sequence"),
+            (r#"{"argv":["a"],"secret_env":{"A":"../a"}}"#, "secret_env.A must name a secret"),
+            (r#"{"argv":["a"],"secret_env":{"A":"a"},"env":{"A":""}}"#, "A is set in both"),
             ("{\"argv\":[\"a\\u0000b\"]}", "NUL"),
             (r#"{"argv":["a"],"env":{"A=B":""}}"#, "\"A=B\" is not a valid environment variable"),
         ] {

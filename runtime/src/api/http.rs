@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dtask_core::spec::secret::{NAME_RULE, URL_PREFIX, is_valid_name};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method};
 use serde::Deserialize;
@@ -32,11 +33,33 @@ const OWN: [&str; 2] = ["dtask-", "webhook-"];
 /// As many as servers take.
 const HEADERS_MAX: usize = 64;
 
-/// A request, ready to be sent.
+/// The address of a request.
+#[derive(Clone, Debug)]
+pub enum Target {
+    /// A URL that is part of the payload.
+    Url(Url),
+    /// The name of the secret that contains the URL.
+    Secret(String),
+}
+
+/// A header whose value is a secret.
+#[derive(Debug)]
+pub struct SecretHeader {
+    /// The header's name.
+    pub name: HeaderName,
+    /// Text that precedes the secret's value, such as `Bearer `. Can be empty.
+    pub prefix: String,
+    /// The secret's name.
+    pub secret: String,
+}
+
+/// A request, ready to be sent once its secrets are resolved.
 #[derive(Debug)]
 pub struct Payload {
-    /// Where to.
-    pub url: Url,
+    /// The first address. Redirects can lead to others.
+    pub target: Target,
+    /// Headers that the worker adds to `headers`.
+    pub secret_headers: Vec<SecretHeader>,
     /// How.
     pub method: Method,
     /// The caller's, and the body's type.
@@ -56,6 +79,8 @@ struct Written<'a> {
     method: Option<String>,
     #[serde(default)]
     headers: BTreeMap<String, String>,
+    #[serde(default)]
+    secret_headers: BTreeMap<String, String>,
     #[serde(borrow)]
     body: Option<&'a RawValue>,
     #[serde(default)]
@@ -72,10 +97,14 @@ pub fn parse(payload: &[u8]) -> Result<Payload, String> {
     if payload.is_empty() {
         return Err("the payload is empty".to_owned());
     }
-    let Written { url, method, headers, body, expect_status, upstreams } =
+    let Written { url, method, headers, secret_headers, body, expect_status, upstreams } =
         serde_json::from_slice(payload)
             .map_err(|error| format!("malformed JSON payload: {error}"))?;
-    let url = address(None, &url).map_err(|wrong| format!("url {wrong}"))?;
+    let target = match url.strip_prefix(URL_PREFIX) {
+        Some(name) if is_valid_name(name) => Target::Secret(name.to_owned()),
+        Some(_) => return Err(format!("url must name a secret after {URL_PREFIX}; {NAME_RULE}")),
+        None => Target::Url(address(None, &url).map_err(|wrong| format!("url {wrong}"))?),
+    };
     let body = body.map(RawValue::get).or(upstreams.then_some("{}"));
     if upstreams && body.is_some_and(|body| !body.starts_with('{')) {
         return Err("body must be a JSON object when upstreams is true".to_owned());
@@ -88,12 +117,21 @@ pub fn parse(payload: &[u8]) -> Result<Payload, String> {
         return Err(format!("expect_status contains {status}, but each status must be 200 to 599"));
     }
     let mut headers = header_map(&headers)?;
+    let secret_headers = read_secret_headers(&secret_headers, &headers)?;
     let body = body.map_or_else(String::new, |json| {
         let text = serde_json::from_str(json).ok().filter(|_| headers.contains_key(CONTENT_TYPE));
         headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
         text.unwrap_or_else(|| json.to_owned())
     });
-    Ok(Payload { url, method, headers, body: body.into(), expect_status, upstreams })
+    Ok(Payload {
+        target,
+        secret_headers,
+        method,
+        headers,
+        body: body.into(),
+        expect_status,
+        upstreams,
+    })
 }
 
 /// Reads a URL that a worker could call, perhaps relative to another.
@@ -114,6 +152,31 @@ pub fn address(base: Option<&Url>, text: &str) -> Result<Url, String> {
         );
     }
     Ok(url)
+}
+
+/// Each value is a secret's name, optionally after a word such as `Bearer`.
+fn read_secret_headers(
+    written: &BTreeMap<String, String>,
+    plain: &HeaderMap,
+) -> Result<Vec<SecretHeader>, String> {
+    let read = |(name, value): (&HeaderName, &HeaderValue)| {
+        if plain.contains_key(name) {
+            return Err(format!("header {name:?} is set in both headers and secret_headers"));
+        }
+        if name == CONTENT_TYPE {
+            return Err("Content-Type cannot be a secret; set it in headers".to_owned());
+        }
+        let value = value.to_str().unwrap_or_default();
+        let (prefix, secret) = value.split_at(value.find(' ').map_or(0, |space| space + 1));
+        if !is_valid_name(secret) {
+            return Err(format!(
+                "secret_headers.{name} must be a secret's name, optionally after one word such as \
+                 Bearer; {NAME_RULE}"
+            ));
+        }
+        Ok(SecretHeader { name: name.clone(), prefix: prefix.into(), secret: secret.into() })
+    };
+    header_map(written)?.iter().map(read).collect()
 }
 
 fn header_map(written: &BTreeMap<String, String>) -> Result<HeaderMap, String> {
@@ -156,6 +219,10 @@ mod tests {
             (r#""url":"http://a","expect_status":[20]"#, "contains 20"),
             (r#""url":"http://a","body":[],"upstreams":true"#, "a JSON object"),
             (r#""url":"http://a","bdoy":1"#, "unknown field"),
+            (r#""url":"secret:../a""#, "must name a secret"),
+            (r#""url":"http://a","secret_headers":{"Host":"a"}"#, "set by the worker"),
+            (r#""url":"http://a","secret_headers":{"A":"a b c"}"#, "must be a secret's name"),
+            (r#""url":"http://a","secret_headers":{"A":"a"},"headers":{"a":""}"#, "set in both"),
         ] {
             let wrong = wrong_payload("http", format!("{{{fields}}}").as_bytes()).expect(fields);
             assert!(wrong.detail.contains(part), "{fields}: {}", wrong.detail);

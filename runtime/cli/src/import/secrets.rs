@@ -6,8 +6,8 @@ use serde_json::Value;
 
 /// Follows the place of a secret in a warning.
 pub(super) const WARNING: &str = "seems to contain a secret, which is copied to the output in plain \
-    text. Remove it before you commit or apply the file; a command can get it from the worker's \
-    environment (`dtask work --pass-env NAME`)";
+    text. Remove it before you commit or apply the file; a task can refer to a secret by name \
+    instead (docs/guides/secrets.md)";
 
 /// A name that contains one of these names a secret.
 const NAME_PARTS: &str =

@@ -10,7 +10,8 @@ use dtask_runtime::api::when;
 
 use super::log;
 use super::log::LogFormat;
-use super::serve::{check_listen, until_signalled};
+use super::secrets::SecretOptions;
+use super::serve::{check_listen, not_started, until_signalled};
 use super::work::GraceOptions;
 use crate::fail::Failure;
 
@@ -63,6 +64,9 @@ pub(crate) struct DevArgs {
     /// Run tasks of type `http` whose URL starts with one of these comma-separated prefixes
     #[arg(long, value_name = "URL-PREFIX", value_delimiter = ',')]
     allow_http: Vec<dtask_process::work::UrlPrefix>,
+    /// Secrets that tasks may use
+    #[command(flatten)]
+    secrets: SecretOptions,
     /// Grace periods of commands
     #[command(flatten)]
     grace: GraceOptions,
@@ -105,9 +109,10 @@ impl DevArgs {
             fresh: self.fresh,
             clock: clock.transpose()?,
             allow_http: self.allow_http,
+            secrets: self.secrets.parse()?,
             grace: self.grace.parse()?,
             insecure: self.insecure,
-            watchdog: Some(dtask_process::work::OWN_PROGRAM.into()),
+            watchdog: Some(dtask_runtime::platform::own_program().map_err(not_started)?),
             program: std::env::args().next().unwrap_or_else(|| "dtask".to_owned()),
         };
         until_signalled(|shutdown| dev::run(config, shutdown))

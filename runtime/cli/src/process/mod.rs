@@ -3,5 +3,6 @@
 pub(super) mod bench;
 pub(super) mod dev;
 mod log;
+mod secrets;
 pub(super) mod serve;
 pub(super) mod work;

@@ -9,6 +9,7 @@ use dtask_process::work::watchdog::Heir;
 use dtask_process::work::{self, Grace, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
 
 use super::log::{self, LogOptions};
+use super::secrets::SecretOptions;
 use super::serve::not_started;
 use crate::fail::{Failure, code};
 use crate::show::out;
@@ -100,6 +101,9 @@ pub(crate) struct WorkArgs {
         help_heading = "Timeouts"
     )]
     lease: String,
+    /// Secrets that tasks may use
+    #[command(flatten)]
+    secrets: SecretOptions,
     /// Grace periods of commands
     #[command(flatten)]
     grace: GraceOptions,
@@ -176,7 +180,7 @@ impl WorkArgs {
             };
             let span = &self.drain_timeout;
             out::note(&format!(
-                "draining for up to {span}; send the signal again to kill running attempts"
+                "draining for up to {span}; Ctrl-C or SIGTERM now kills running attempts"
             ));
             let _gone = stop.send(());
             tokio::select! {
@@ -239,10 +243,13 @@ impl WorkArgs {
             // Its watchdog may stand in another folder.
             access: access.map(|path| std::path::absolute(&path).unwrap_or(path)),
         };
-        let mut handlers =
-            Handlers::new().grace(self.grace.parse()?).pass_env(self.pass_env.iter().cloned());
+        let mut handlers = Handlers::new()
+            .grace(self.grace.parse()?)
+            .pass_env(self.pass_env.iter().cloned())
+            .secrets(self.secrets.parse()?);
         if self.starts_commands() {
-            let watched = handlers.watchdog(work::OWN_PROGRAM, Some(heir.clone()));
+            let watched = dtask_runtime::platform::own_program()
+                .and_then(|program| handlers.watchdog(program, Some(heir.clone())));
             handlers = watched.map_err(|error| {
                 let why = format!("the worker's watchdog process failed: {error}");
                 not_started(std::io::Error::new(error.kind(), why))
@@ -295,8 +302,7 @@ fn ended_of(ended: Result<work::Drained, WorkError>) -> Result<(), Failure> {
 
 /// The machine's name.
 fn host_name() -> String {
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    if name.is_empty() { "worker".to_owned() } else { name }
+    dtask_runtime::platform::host_name().unwrap_or_else(|| "worker".to_owned())
 }
 
 /// What a worker's own connections and logs take.

@@ -66,7 +66,8 @@ pub(crate) struct SpecOptions {
     /// Tag for filtering (repeatable)
     #[arg(long, value_name = "NAME=VALUE", help_heading = "Metadata and retention")]
     pub tag: Vec<String>,
-    /// Set an environment variable for the command (repeatable)
+    /// Set an environment variable for the command (repeatable). Anyone who can read the task sees
+    /// the value
     #[arg(
         long,
         value_name = "NAME=VALUE",
@@ -74,6 +75,15 @@ pub(crate) struct SpecOptions {
         help_heading = "Command environment"
     )]
     pub env: Vec<String>,
+    /// Set an environment variable to a secret that the worker looks up by name (repeatable).
+    /// Without =SECRET, the secret has the variable's name
+    #[arg(
+        long,
+        value_name = "NAME[=SECRET]",
+        requires = "command",
+        help_heading = "Command environment"
+    )]
+    pub secret_env: Vec<String>,
     /// Working directory of the command on the worker
     #[arg(long, value_name = "DIR", requires = "command", help_heading = "Command environment")]
     pub cwd: Option<String>,
@@ -325,7 +335,11 @@ impl SpecOptions {
 
     /// The first option that only a command gives a meaning, as it is written.
     pub(crate) fn of_command(&self) -> Option<&'static str> {
-        let given = [("--env", !self.env.is_empty()), ("--cwd", self.cwd.is_some())];
+        let given = [
+            ("--env", !self.env.is_empty()),
+            ("--secret-env", !self.secret_env.is_empty()),
+            ("--cwd", self.cwd.is_some()),
+        ];
         given.into_iter().find(|(_, given)| *given).map(|(name, _)| name)
     }
 
@@ -346,6 +360,10 @@ impl SpecOptions {
                 env.insert(name.to_owned(), value.into());
             }
             payload.insert("env".to_owned(), env.into());
+        }
+        if !self.secret_env.is_empty() {
+            let pairs = self.secret_env.iter().map(|it| it.split_once('=').unwrap_or((it, it)));
+            payload.insert("secret_env".to_owned(), pairs.collect());
         }
         if let Some(cwd) = &self.cwd {
             payload.insert("cwd".to_owned(), cwd.as_str().into());

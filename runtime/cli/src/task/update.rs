@@ -47,7 +47,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long)]
     dry_run: bool,
     /// New command and arguments. The environment and working directory are kept unless you pass
-    /// --env or --cwd
+    /// --env, --secret-env or --cwd
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -101,6 +101,7 @@ impl UpdateArgs {
             .await?;
         say_what_ends(&held, keeps_clock);
         announce(Timing::changed(&task));
+        super::delivery::Delivery::of_tasks([&wanted]).warn(calls).await;
         out.show(&task, |_| tables::changed(&changes))?;
         if !changes.is_empty() && out.is_table() {
             out::note(&format!("{} is now at revision {}", task.id, task.revision));
@@ -120,7 +121,16 @@ impl UpdateArgs {
                 .filter(|held| held.r#type == EXEC)
                 .and_then(|held| serde_json::from_slice(&held.payload).ok());
             let mut command = old.unwrap_or_default();
-            command.extend(self.options.exec_payload(&self.command)?);
+            let given = self.options.exec_payload(&self.command)?;
+            // A variable moves between `env` and `secret_env` when it is set the other way.
+            for (set, other) in [("env", "secret_env"), ("secret_env", "env")] {
+                if let (Some(set), Some(Value::Object(kept))) =
+                    (given.get(set), command.get_mut(other))
+                {
+                    kept.retain(|variable, _| set.get(variable).is_none());
+                }
+            }
+            command.extend(given);
             // It was written on what was seen.
             revision.get_or_insert(held.revision);
             task.r#type = EXEC.to_owned();

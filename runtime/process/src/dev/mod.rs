@@ -46,13 +46,15 @@ pub struct DevConfig {
     pub clock: Option<Timestamp>,
     /// Where tasks of type `http` may go; without any, the workers do not run them.
     pub allow_http: Vec<work::UrlPrefix>,
+    /// The secrets that tasks may use.
+    pub secrets: work::Secrets,
     /// How long commands and their child processes have to exit.
     pub grace: work::Grace,
     /// Listening beyond this machine is allowed.
     pub insecure: bool,
     /// How the program is called in the commands that are printed.
     pub program: String,
-    /// The binary that watches the workers' processes ([`work::OWN_PROGRAM`] in one that
+    /// The binary that watches the workers' processes (this process's own, if it
     /// intercepts it); `None`: they end with this process's word only.
     pub watchdog: Option<PathBuf>,
 }
@@ -205,7 +207,7 @@ fn start_workers(
 }
 
 fn guarded_handlers(config: &DevConfig) -> std::io::Result<Handlers> {
-    let handlers = Handlers::new().grace(config.grace);
+    let handlers = Handlers::new().grace(config.grace).secrets(config.secrets.clone());
     let mut handlers = match &config.watchdog {
         Some(program) => handlers.watchdog(program, None)?,
         None => handlers,

@@ -8,16 +8,18 @@ use dtask_runtime::api::exec::{EXAMPLE, parse};
 use super::environment::task_env;
 use super::process::{Launch, Processes, Stdout};
 use super::runner::{Begun, Events, Runner};
+use super::secrets::{Mask, Secrets};
 
 /// Runs what the payload names.
 #[derive(Debug)]
 pub(super) struct ExecRunner {
     processes: Processes,
+    secrets: Secrets,
 }
 
 impl ExecRunner {
-    pub(super) const fn new(processes: Processes) -> Self {
-        Self { processes }
+    pub(super) const fn new(processes: Processes, secrets: Secrets) -> Self {
+        Self { processes, secrets }
     }
 }
 
@@ -32,12 +34,23 @@ impl Runner for ExecRunner {
                 return Begun::Ended(Ending::failure(text, false));
             }
         };
+        let values = payload.secret_env.values().map(|name| self.secrets.resolve(name));
+        let values = match values.collect::<Result<Vec<_>, _>>() {
+            Ok(values) => values,
+            Err(unavailable) => {
+                events.unused();
+                return Begun::Ended(unavailable.into());
+            }
+        };
+        let mask = Mask::new(&values, &[]);
         let mut env = self.processes.env.clone();
         env.extend(payload.env.into_iter().map(|(name, value)| (name, value.into())));
+        env.extend(payload.secret_env.into_keys().zip(values.into_iter().map(Into::into)));
         env.extend(task_env(&assignment));
         let launch = Launch {
             argv: payload.argv,
             env,
+            mask,
             cwd: payload.cwd,
             stdin: payload.stdin.unwrap_or_default().into(),
             stdout: Stdout::Logged,

@@ -18,6 +18,7 @@ use serde_json::value::RawValue;
 use tokio::sync::watch;
 
 use super::runner::Log;
+use super::secrets::Mask;
 
 /// The file of what there is not.
 const NOTHING: &str = "/dev/null";
@@ -79,6 +80,7 @@ impl Folder {
     pub(super) async fn listen(
         &self,
         log: &Log,
+        mask: &Mask,
         mut over: watch::Receiver<bool>,
     ) -> Option<Duration> {
         let mut lines = Lines::default();
@@ -87,10 +89,10 @@ impl Folder {
             // Most commands never make the file. One that makes a pipe of it must block nobody.
             let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
             if let Ok(file) = rustix::fs::open(self.file("report"), flags, Mode::empty()) {
-                lines.read(&file.into(), log).await;
+                lines.read(&file.into(), log, mask).await;
             }
             if is_over {
-                lines.end_line(log).await;
+                lines.end_line(log, mask).await;
                 return lines.again_after;
             }
         }
@@ -147,7 +149,7 @@ struct Line<'a> {
 }
 
 impl Lines {
-    async fn read(&mut self, file: &File, log: &Log) {
+    async fn read(&mut self, file: &File, log: &Log, mask: &Mask) {
         let end = file.metadata().map_or(0, |about| about.len());
         // A file can be made as large as one likes in no time, and would be read for hours.
         self.offset = self.offset.max(end.saturating_sub(UNREAD_BYTES_MAX));
@@ -160,29 +162,29 @@ impl Lines {
                     self.line.extend_from_slice(piece);
                 }
                 if piece.ends_with(b"\n") {
-                    self.end_line(log).await;
+                    self.end_line(log, mask).await;
                 }
             }
             tokio::task::yield_now().await;
         }
     }
 
-    async fn end_line(&mut self, log: &Log) {
+    async fn end_line(&mut self, log: &Log, mask: &Mask) {
         let line = std::mem::take(&mut self.line);
         if line.len() >= LINE_BYTES_MAX {
             // Only a save is so long. It is too large, which fails the attempt.
-            log.save(line.into()).await;
+            log.save(mask.all(line.into())).await;
         } else if !line.trim_ascii().is_empty()
-            && let Err(wrong) = self.obey(&line, log).await
+            && let Err(wrong) = self.obey(&line, log, mask).await
         {
             let said = format!(
                 "[DTASK_TASK_REPORT: ignored an invalid line: {wrong}; expected {EXAMPLE}]\n"
             );
-            log.write(said.into()).await;
+            log.write(mask.all(said.into())).await;
         }
     }
 
-    async fn obey(&mut self, line: &[u8], log: &Log) -> Result<(), String> {
+    async fn obey(&mut self, line: &[u8], log: &Log, mask: &Mask) -> Result<(), String> {
         let line: Line<'_> = serde_json::from_slice(line).map_err(|error| error.to_string())?;
         if let Some(text) = &line.again_after {
             let ms = parse_duration_ms("again_after", text);
@@ -191,10 +193,11 @@ impl Lines {
         }
         if line.progress.is_some() || line.note.is_some() {
             self.percent = line.progress.map_or(self.percent, |percent| percent as u32);
-            log.progress(Progress::new(self.percent, &line.note.unwrap_or_default())).await;
+            let note = mask.text(&line.note.unwrap_or_default());
+            log.progress(Progress::new(self.percent, &note)).await;
         }
         if let Some(data) = line.save {
-            log.save(Bytes::copy_from_slice(data.get().as_bytes())).await;
+            log.save(mask.all(Bytes::copy_from_slice(data.get().as_bytes()))).await;
         }
         Ok(())
     }

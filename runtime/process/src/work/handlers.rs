@@ -14,10 +14,6 @@ use super::alarm::Alarm;
 use super::function::{FunctionRunner, TaskError, TaskHandle};
 use crate::work::runner::{Begun, Events, Runner};
 
-/// This process's binary, also after the file was replaced by a newer one.
-#[cfg(not(madsim))]
-pub const OWN_PROGRAM: &str = "/proc/self/exe";
-
 /// Why a handler cannot be registered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandlerError {
@@ -40,6 +36,9 @@ pub struct Handlers {
     /// Variables of the worker's own environment that processes get besides the usual ones.
     #[cfg(not(madsim))]
     pass_env: Vec<String>,
+    /// The secrets that `exec` and `http` tasks may use.
+    #[cfg(not(madsim))]
+    secrets: super::Secrets,
     /// Kills processes when the worker cannot.
     #[cfg(not(madsim))]
     watchdog: Option<Arc<super::watchdog::Watchdog>>,
@@ -115,9 +114,15 @@ impl Handlers {
         self
     }
 
+    /// Sets the secrets that tasks may use. Call it before you register `exec` and `http`.
+    #[cfg(not(madsim))]
+    pub fn secrets(self, secrets: super::Secrets) -> Self {
+        Self { secrets, ..self }
+    }
+
     /// Starts a watchdog for processes of handlers registered after it: they do not outlive their
     /// lease, whatever happens to this process (frozen, killed). `program` is a binary that calls
-    /// [`super::watchdog::intercept`] first, usually [`OWN_PROGRAM`] itself.
+    /// [`super::watchdog::intercept`] first, usually this process's own.
     ///
     /// With an `heir` it also tells the schedulers when this process has died, so that nobody waits
     /// for its leases.
@@ -158,7 +163,7 @@ impl Handlers {
     /// When `exec` is registered.
     #[cfg(not(madsim))]
     pub fn exec(self) -> Result<Self, HandlerError> {
-        let runner = super::exec::ExecRunner::new(self.processes());
+        let runner = super::exec::ExecRunner::new(self.processes(), self.secrets.clone());
         self.runner(dtask_runtime::api::exec::EXEC, runner)
     }
 
@@ -168,7 +173,8 @@ impl Handlers {
     /// When `http` is registered.
     #[cfg(not(madsim))]
     pub fn http(self, requests: super::Requests) -> Result<Self, HandlerError> {
-        self.runner(dtask_runtime::api::http::HTTP, super::http::HttpRunner::new(requests))
+        let runner = super::http::HttpRunner::new(requests, self.secrets.clone());
+        self.runner(dtask_runtime::api::http::HTTP, runner)
     }
 
     #[cfg(not(madsim))]

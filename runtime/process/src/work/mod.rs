@@ -26,9 +26,9 @@ mod http;
 #[cfg(not(madsim))]
 mod leftovers;
 #[cfg(not(madsim))]
-mod members;
-#[cfg(not(madsim))]
 mod process;
+#[cfg(not(madsim))]
+mod secrets;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 #[cfg(not(madsim))]
@@ -41,12 +41,12 @@ use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
 pub use function::{TaskError, TaskHandle};
-#[cfg(not(madsim))]
-pub use handlers::OWN_PROGRAM;
 pub use handlers::{HandlerError, Handlers};
 #[cfg(not(madsim))]
 pub use http::{Requests, UrlPrefix};
 pub use runner::{Begun, Control, Events, Log, Runner};
+#[cfg(not(madsim))]
+pub use secrets::{SecretPattern, Secrets, SecretsError};
 
 /// What a worker process is told.
 #[derive(Debug)]

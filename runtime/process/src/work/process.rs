@@ -24,6 +24,7 @@ use super::environment::task_env;
 use super::folder::{Folder, fresh_stem};
 use super::group::Group;
 use super::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
+use super::secrets::Mask;
 use super::watchdog::Watchdog;
 use super::{Grace, leftovers};
 
@@ -69,6 +70,7 @@ impl Runner for CommandRunner {
         let launch = Launch {
             argv: vec!["sh".into(), "-c".into(), self.command.clone()],
             env,
+            mask: Mask::default(),
             cwd: None,
             stdin: assignment.payload,
             upstreams: assignment.upstreams,
@@ -82,13 +84,14 @@ impl Runner for CommandRunner {
     }
 }
 
-/// A process to start.
-#[derive(Debug)]
+/// A process to start. Not `Debug`, because its environment can contain secrets.
 pub(super) struct Launch {
     /// Not empty.
     pub(super) argv: Vec<String>,
     /// All of its environment.
     pub(super) env: BTreeMap<String, OsString>,
+    /// Hides the secrets in `env` from everything that the process reports.
+    pub(super) mask: Mask,
     pub(super) cwd: Option<String>,
     pub(super) stdin: Bytes,
     pub(super) upstreams: Bytes,
@@ -121,6 +124,7 @@ struct Flow<'a> {
     /// Set when a pipe is abandoned before its end, because a process outside the group holds it open.
     is_cut_off: &'a AtomicBool,
     log: &'a Log,
+    mask: &'a Mask,
     /// How much may be written altogether.
     allowed: watch::Receiver<u64>,
     /// How much was.
@@ -195,6 +199,7 @@ impl Launch {
             let written = AtomicU64::new(0);
             let flow = Flow {
                 log: events.log(),
+                mask: &self.mask,
                 allowed,
                 written,
                 over,
@@ -204,7 +209,8 @@ impl Launch {
             let shown = (self.stdout == Stdout::Logged).then_some(Pipe::Stdout);
             let out = flow.read(stdout, shown, |data| kept.push(data));
             let err = flow.read(stderr, Some(Pipe::Stderr), |_| {});
-            let report = async { again_after = folder.listen(flow.log, flow.over.clone()).await };
+            let report =
+                async { again_after = folder.listen(flow.log, flow.mask, flow.over.clone()).await };
             // What the command has left behind may hold stdin for ever.
             let mut over = flow.over.clone();
             let stdin = async {
@@ -242,6 +248,7 @@ impl Launch {
             Ok(status) => ending(status, result_of(kept.data.into()), again_after),
             Err(error) => Ending::failure(format!("cannot wait for the process: {error}"), true),
         };
+        events.log().write(self.mask.note()).await;
         let escaped = is_cut_off.into_inner().then(|| leftovers::ESCAPED.to_owned());
         for note in killed.into_iter().chain(escaped) {
             events.log().write(format!("[dtask: {note}]\n").into()).await;
@@ -316,7 +323,7 @@ impl Flow<'_> {
         let Some(mut pipe) = pipe else { return };
         let mut over = self.over.clone();
         let (mut left, mut grace) = (PIPE_BYTES_MAX, PIPE_GRACE);
-        let mut buffer = BytesMut::new();
+        let (mut buffer, mut held) = (BytesMut::new(), Bytes::new());
         loop {
             // What is left of a block is used up first: small writes do not cost a block each.
             if buffer.capacity() < self.read_bytes / 4 {
@@ -336,12 +343,10 @@ impl Flow<'_> {
                 }
             };
             self.is_cut_off.fetch_or(read.is_err(), Ordering::Relaxed);
-            let Ok(Ok(n @ 1..)) = read else { return };
-            let data = buffer.split().freeze();
+            let Ok(Ok(n @ 1..)) = read else { break };
+            let data = self.mask.chunk(&mut held, buffer.split().freeze());
             keep(&data);
-            if let Some(shown) = shown {
-                self.write(shown, data).await;
-            }
+            self.write(shown, data).await;
             if is_over {
                 left = left.saturating_sub(n);
                 if left == 0 {
@@ -349,10 +354,14 @@ impl Flow<'_> {
                 }
             }
         }
+        let rest = self.mask.all(held);
+        keep(&rest);
+        self.write(shown, rest).await;
     }
 
     /// Logs what was read once there is room for it.
-    async fn write(&self, pipe: Pipe, data: Bytes) {
+    async fn write(&self, pipe: Option<Pipe>, data: Bytes) {
+        let Some(pipe) = pipe.filter(|_| !data.is_empty()) else { return };
         let written = self.written.load(Ordering::Relaxed);
         if *self.allowed.borrow() <= written {
             // An error means that the attempt is over.

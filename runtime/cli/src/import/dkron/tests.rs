@@ -127,7 +127,8 @@ fn http_executor_becomes_an_http_task() {
     assert_eq!((&task["type"], &task["timeout"]), (&json!("http"), &json!("30s")));
     let request = dtask_runtime::api::http::parse(task["payload"].to_string().as_bytes());
     let request = request.expect("a valid request");
-    assert_eq!((request.url.as_str(), &request.body[..]), ("https://shop.example/a", &b"a=1"[..]));
+    assert_eq!(task["payload"]["url"], "https://shop.example/a");
+    assert_eq!(request.body, "a=1");
     assert_eq!(request.headers["authorization"], "Basic YW5uOnMzQGNyZXQ=");
     assert_eq!(request.headers["x-shop"], "7");
     assert_eq!(request.expect_status, [200, 302]);

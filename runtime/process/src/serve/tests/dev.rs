@@ -31,6 +31,7 @@ fn config(dir: &Path, nodes: u32) -> DevConfig {
         fresh: false,
         clock: None,
         allow_http: Vec::new(),
+        secrets: crate::work::Secrets::default(),
         grace: crate::work::Grace::default(),
         insecure: false,
         program: "dtask".to_owned(),

@@ -5,6 +5,7 @@
 
 mod allow;
 mod headers;
+mod resolve;
 mod retry_after;
 mod runner;
 mod send;
@@ -14,8 +15,9 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::limits;
+use dtask_core::spec::secret::URL_PREFIX;
 use dtask_core::worker::Ending;
-use dtask_runtime::api::http::{EXAMPLE, Payload, address, parse};
+use dtask_runtime::api::http::{EXAMPLE, Payload, Target, address, parse};
 use dtask_runtime::cause::cause;
 use dtask_runtime::door;
 use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION};
@@ -24,12 +26,15 @@ use ring::hmac;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::RootCertStore;
 use tokio_util::sync::CancellationToken;
+use url::Url;
 
 pub use allow::UrlPrefix;
 pub(super) use runner::HttpRunner;
 
 use super::process::result_of;
 use super::runner::Log;
+use super::secrets::{Mask, Secrets};
+use resolve::Call;
 use send::Response;
 
 /// Redirects that one attempt follows.
@@ -67,35 +72,63 @@ impl Requests {
     }
 
     /// Makes the attempt's request. Returns promptly when `stop` is cancelled.
-    async fn run(&self, assignment: &Assignment, log: &Log, stop: &CancellationToken) -> Ending {
-        let mut call = match parse(&assignment.payload) {
-            Ok(call) => call,
+    async fn run(
+        &self,
+        assignment: &Assignment,
+        secrets: &Secrets,
+        log: &Log,
+        stop: &CancellationToken,
+    ) -> Ending {
+        let payload = match parse(&assignment.payload) {
+            Ok(payload) => payload,
             Err(wrong) => {
                 let error =
                     format!("invalid payload for an http task: {wrong}; expected {EXAMPLE}");
                 return Ending::failure(error, false);
             }
         };
+        let (call, mask) = match resolve::secrets(payload, secrets) {
+            Ok(resolved) => resolved,
+            Err(unavailable) => return unavailable.into(),
+        };
+        let ending = self.exchange(assignment, call, &mask, log, stop).await;
+        let error = mask.text(&ending.error).into();
+        log.write(mask.note()).await;
+        Ending { error, ..ending }
+    }
+
+    /// Sends the request, and follows redirects.
+    async fn exchange(
+        &self,
+        assignment: &Assignment,
+        Call { payload: mut call, mut url }: Call,
+        mask: &Mask,
+        log: &Log,
+        stop: &CancellationToken,
+    ) -> Ending {
         if call.upstreams {
             call.body = with_upstreams(&call.body, &assignment.upstreams);
         }
-        let (first_origin, mut keys) = (call.url.origin(), &self.keys[..]);
+        let (first_origin, mut keys) = (url.origin(), &self.keys[..]);
         for _ in 0..=REDIRECTS_MAX {
             // Errors reach logs and notifications, and the path of a webhook is often its secret.
-            let host = call.url.origin().ascii_serialization();
-            if !self.allowed.iter().any(|prefix| prefix.covers(&call.url)) {
+            let host = match &call.target {
+                Target::Url(_) => url.origin().ascii_serialization(),
+                Target::Secret(name) => format!("{URL_PREFIX}{name}"),
+            };
+            if !self.allowed.iter().any(|prefix| prefix.covers(&url)) {
                 let error = format!(
                     "URL_NOT_ALLOWED: the URL at {host} does not match any --allow-http prefix of \
                      this worker"
                 );
                 return Ending::failure(error, false);
             }
-            if call.url.origin() != first_origin {
+            if url.origin() != first_origin {
                 // This also holds after a redirect back, because the other origin chose that URL.
                 keys = &[];
             }
             let headers = headers::own(assignment, &call.body, keys);
-            let sent = stop.run_until_cancelled(send::send(&self.tls, &call, headers)).await;
+            let sent = stop.run_until_cancelled(send::send(&self.tls, &url, &call, headers)).await;
             let response = match sent {
                 Some(Ok(response)) => response,
                 Some(Err(error)) => {
@@ -114,7 +147,7 @@ impl Requests {
             log.write(format!("{}: {summary}\n", call.method).into()).await;
             let expected = &call.expect_status;
             if expected.contains(&status.as_u16()) || expected.is_empty() && status.is_success() {
-                return success(response, &summary, log, stop).await;
+                return success(response, &summary, mask, log, stop).await;
             }
             let followed = match status.as_u16() {
                 301..=303 => call.method.is_safe(),
@@ -122,10 +155,10 @@ impl Requests {
             };
             let Some(location) = response.head.headers.get(LOCATION).filter(|_| followed) else {
                 let ending = failure(&response, &call.method, assignment.attempt > 1, summary);
-                log_error_body(response, log, stop).await;
+                log_error_body(response, mask, log, stop).await;
                 return ending;
             };
-            if let Err(wrong) = follow(&mut call, status, location) {
+            if let Err(wrong) = follow(&mut call, &mut url, status, location) {
                 return Ending::failure(
                     format!("cannot follow a redirect: its Location {wrong}"),
                     false,
@@ -144,13 +177,15 @@ impl Requests {
 async fn success(
     mut response: Response,
     summary: &str,
+    mask: &Mask,
     log: &Log,
     stop: &CancellationToken,
 ) -> Ending {
     let (mut body, limit) = (Vec::new(), limits::RESULT_BYTES_MAX);
     let result = match stop.run_until_cancelled(response.read(&mut body, limit)).await {
         // Encoding text as a JSON string can make it longer.
-        Some(Ok(())) => Some(result_of(body))
+        Some(Ok(())) => (body.len() <= limit)
+            .then(|| result_of(mask.all(body.into()).into()))
             .filter(|result| result.len() <= limit)
             .ok_or_else(|| format!("exceeds the result limit of {limit} bytes")),
         Some(Err(error)) => Err(format!("is incomplete ({})", cause(&*error))),
@@ -198,20 +233,31 @@ fn failure(response: &Response, method: &Method, repeat: bool, summary: String) 
 }
 
 /// Logs the start of the body of a failure response.
-async fn log_error_body(mut response: Response, log: &Log, stop: &CancellationToken) {
+async fn log_error_body(mut response: Response, mask: &Mask, log: &Log, stop: &CancellationToken) {
     let mut body = Vec::new();
     let read = response.read(&mut body, limits::ERROR_BYTES_MAX);
     // The status has decided the outcome, so a broken or slow body only shortens the log.
-    let _ = stop.run_until_cancelled(tokio::time::timeout(ERROR_BODY_WAIT, read)).await;
+    let read = stop.run_until_cancelled(tokio::time::timeout(ERROR_BODY_WAIT, read)).await;
+    let is_whole = matches!(read, Some(Ok(Ok(())))) && body.len() <= limits::ERROR_BYTES_MAX;
+    // A body that was cut short can end inside a secret, so an undecided end is dropped.
+    let mut body = match is_whole {
+        true => mask.all(body.into()),
+        false => mask.chunk(&mut Bytes::new(), body.into()),
+    };
     body.truncate(limits::ERROR_BYTES_MAX);
-    log.write(body.into()).await;
+    log.write(body).await;
 }
 
 /// Turns a request into the one that a redirect asks for.
-fn follow(call: &mut Payload, status: StatusCode, location: &HeaderValue) -> Result<(), String> {
-    let url = address(Some(&call.url), &location_text(location.as_bytes()))?;
+fn follow(
+    call: &mut Payload,
+    current: &mut Url,
+    status: StatusCode,
+    location: &HeaderValue,
+) -> Result<(), String> {
+    let url = address(Some(current), &location_text(location.as_bytes()))?;
     let kind = call.headers.remove(CONTENT_TYPE);
-    if url.origin() != call.url.origin() {
+    if url.origin() != current.origin() {
         // Any of them may be a password.
         call.headers.clear();
     }
@@ -220,7 +266,7 @@ fn follow(call: &mut Payload, status: StatusCode, location: &HeaderValue) -> Res
     } else if let Some(kind) = kind {
         call.headers.insert(CONTENT_TYPE, kind);
     }
-    call.url = url;
+    *current = url;
     Ok(())
 }
 

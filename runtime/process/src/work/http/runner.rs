@@ -11,23 +11,25 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Requests;
 use crate::work::runner::{Begun, Control, Events, Runner};
+use crate::work::secrets::Secrets;
 
 /// The runner of the type `http`.
-pub(in crate::work) struct HttpRunner(Arc<Requests>);
+pub(in crate::work) struct HttpRunner(Arc<(Requests, Secrets)>);
 
 impl HttpRunner {
-    pub(in crate::work) fn new(requests: Requests) -> Self {
-        Self(Arc::new(requests))
+    pub(in crate::work) fn new(requests: Requests, secrets: Secrets) -> Self {
+        Self(Arc::new((requests, secrets)))
     }
 }
 
 impl Runner for HttpRunner {
     fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun {
-        let (requests, stop) = (self.0.clone(), CancellationToken::new());
+        let (shared, stop) = (self.0.clone(), CancellationToken::new());
         let control = HttpControl(Some(stop.clone().drop_guard()));
         tokio::spawn(async move {
             events.started().await;
-            let ending = requests.run(&assignment, events.log(), &stop).await;
+            let (requests, secrets) = &*shared;
+            let ending = requests.run(&assignment, secrets, events.log(), &stop).await;
             events.ended(ending).await;
         });
         Begun::Running(Box::new(control))

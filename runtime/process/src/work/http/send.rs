@@ -92,20 +92,21 @@ impl Connection {
 /// override `headers`.
 pub(super) async fn send(
     tls: &TlsConnector,
+    url: &Url,
     call: &Payload,
     mut headers: HeaderMap,
 ) -> Result<Response, Broken> {
     headers.extend(call.headers.clone());
-    headers.insert(HOST, call.url.authority().parse()?);
+    headers.insert(HOST, url.authority().parse()?);
     if !call.method.is_safe() {
         // Also when it is zero: some servers insist.
         headers.insert(hyper::header::CONTENT_LENGTH, call.body.len().into());
     }
     let mut request = Request::new(Full::<Bytes>::new(call.body.clone()));
     *request.method_mut() = call.method.clone();
-    *request.uri_mut() = call.url[Position::BeforePath..Position::AfterQuery].parse()?;
+    *request.uri_mut() = url[Position::BeforePath..Position::AfterQuery].parse()?;
     *request.headers_mut() = headers;
-    let stream = tokio::time::timeout(CONNECT_MAX, connect(tls, &call.url)).await;
+    let stream = tokio::time::timeout(CONNECT_MAX, connect(tls, url)).await;
     let stream = stream.map_err(|_| format!("cannot connect within {CONNECT_MAX:?}"))??;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;

@@ -4,6 +4,7 @@ mod leftovers;
 mod processes;
 mod requests;
 mod responses;
+mod secrets;
 mod sessions;
 
 use bytes::Bytes;
