@@ -11,8 +11,8 @@ use crate::{limits, namespace};
 /// Passes by their names.
 pub type Passes = BTreeMap<Box<str>, Pass>;
 
-/// What a caller may do. Each role but a worker's includes those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// What a caller may do. The position of a variant is stored, so add new ones at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Runs tasks, and asks nothing.
     Worker,
@@ -24,11 +24,14 @@ pub enum Role {
     Operate,
     /// Makes passes.
     Admin,
+    /// Reads `/metrics` and nothing else. Requires feature level 2.
+    Metrics,
 }
 
 impl Role {
     /// All of them.
-    pub const ALL: [Self; 5] = [Self::Worker, Self::Read, Self::Submit, Self::Operate, Self::Admin];
+    pub const ALL: [Self; 6] =
+        [Self::Worker, Self::Read, Self::Submit, Self::Operate, Self::Admin, Self::Metrics];
 
     /// As people write it.
     pub const fn name(self) -> &'static str {
@@ -38,12 +41,21 @@ impl Role {
             Self::Submit => "submit",
             Self::Operate => "operate",
             Self::Admin => "admin",
+            Self::Metrics => "metrics",
         }
     }
 
     /// Whether it may do what takes `least`.
     pub fn includes(self, least: Self) -> bool {
-        if least == Self::Worker { self == Self::Worker } else { self >= least }
+        let rank = |role| match role {
+            Self::Worker => None,
+            Self::Metrics => Some(0),
+            Self::Read => Some(1),
+            Self::Submit => Some(2),
+            Self::Operate => Some(3),
+            Self::Admin => Some(4),
+        };
+        self == least || least != Self::Worker && rank(self) > rank(least)
     }
 }
 
@@ -170,6 +182,8 @@ mod tests {
             assert!(role.includes(role));
             assert_eq!(role.includes(Role::Worker), role == Role::Worker);
             assert_eq!(Role::Worker.includes(role), role == Role::Worker);
+            assert_eq!(Role::Metrics.includes(role), role == Role::Metrics);
+            assert_eq!(role.includes(Role::Metrics), role != Role::Worker);
         }
         assert!(Role::Admin.includes(Role::Read) && Role::Operate.includes(Role::Submit));
         assert!(!Role::Read.includes(Role::Submit) && !Role::Operate.includes(Role::Admin));

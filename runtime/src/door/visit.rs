@@ -32,7 +32,7 @@ impl Visit {
         if let Some(said) = &namespace {
             check_namespace("namespace", said).map_err(|wrong| wrong_fields(&[wrong]))?;
             // Whoever pauses the cluster from inside a namespace may think that he pauses less.
-            if matches!(needs, Needs::Everything(Role::Read | Role::Operate)) {
+            if matches!(needs, Needs::Everything(Role::Metrics | Role::Read | Role::Operate)) {
                 let hint = "omit the namespace, or pass --namespace ''";
                 return Err(Fault::invalid(
                     "namespace",

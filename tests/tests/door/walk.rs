@@ -8,7 +8,7 @@ use dtask_tests::{files, root, text};
 
 use super::Closed;
 
-const ROLES: [&str; 4] = ["read", "submit", "operate", "admin"];
+const ROLES: [&str; 5] = ["metrics", "read", "submit", "operate", "admin"];
 const SCOPES: [&[&str]; 4] =
     [&[], &["--queue", "mail"], &["--type", "resize"], &["--namespace", "shop"]];
 /// How calls are named that change nothing.
@@ -92,9 +92,11 @@ pub(super) fn every_call_takes_its_role(closed: &Closed) -> Result<()> {
     let (ways, needs) = (ways(), needs());
     ensure!(ways.len() > 100, "only {} calls and routes were found", ways.len());
     let (anybody, reader) = (("anybody".to_owned(), false), ("read".to_owned(), true));
+    let scraper = ("metrics".to_owned(), true);
     let of = |way: &Way| match &*way.path {
         "/healthz" | "/readyz" | "/openapi.json" | "/v1/logout" => Ok(&anybody),
-        "/metrics" | "/v1/login" => Ok(&reader),
+        "/metrics" => Ok(&scraper),
+        "/v1/login" => Ok(&reader),
         path => needs.get(&way.call).with_context(|| format!("who may ask for {path}?")),
     };
     for way in ways.iter().filter(|way| !way.call.is_empty()) {
@@ -106,8 +108,8 @@ pub(super) fn every_call_takes_its_role(closed: &Closed) -> Result<()> {
     }
     let mut holders = vec![("", false, String::new())];
     for role in ROLES.into_iter().chain(["worker"]) {
-        // An administrator cannot be confined.
-        for scope in SCOPES.iter().filter(|scope| role != "admin" || scope.is_empty()) {
+        let has_scopes = !["admin", "metrics"].contains(&role);
+        for scope in SCOPES.iter().filter(|scope| has_scopes || scope.is_empty()) {
             let words = [&["--role", role], *scope].concat();
             let bearer = closed.bearer(&format!("walker-{}", holders.len()), &words)?;
             holders.push((role, !scope.is_empty(), bearer));

@@ -92,6 +92,8 @@ pub(crate) enum Role {
     Admin,
     /// Only connect as a worker and run tasks
     Worker,
+    /// Only read /metrics, for Prometheus
+    Metrics,
 }
 
 impl TokenCommand {
@@ -234,6 +236,7 @@ impl From<Role> for v1::AccessRole {
             Role::Operate => Self::Operate,
             Role::Admin => Self::Admin,
             Role::Worker => Self::Worker,
+            Role::Metrics => Self::Metrics,
         }
     }
 }
@@ -265,7 +268,10 @@ fn table(tokens: &[v1::AccessToken]) -> String {
     let rows = tokens.iter().map(|token| {
         let all =
             |words: &[String]| if words.is_empty() { "all".to_owned() } else { words.join(",") };
-        let is_limited = !matches!(token.role(), v1::AccessRole::Admin | v1::AccessRole::Read);
+        let is_limited = !matches!(
+            token.role(),
+            v1::AccessRole::Admin | v1::AccessRole::Read | v1::AccessRole::Metrics
+        );
         let types = match token.types.is_empty() && is_limited {
             true => "all except exec and http".to_owned(),
             false => all(&token.types),

@@ -117,11 +117,14 @@ fn asked_for(request: &v1::CreateTokenRequest) -> Result<Pass, Fault> {
     check_queues(&request.queues)?;
     let role = role(request.role())?;
     let words = request.types.len() + request.queues.len();
-    if words > 0 && role == Role::Admin {
+    if words > 0 && matches!(role, Role::Admin | Role::Metrics) {
         let hint = "omit types, queues and namespace, or choose another role";
         return Err(Fault::invalid(
             "types",
-            "an admin token cannot be limited to types, queues or a namespace",
+            format!(
+                "a token with the {} role cannot be limited to types, queues or a namespace",
+                role.name()
+            ),
             hint,
         ));
     }
@@ -190,8 +193,9 @@ fn role(asked: v1::AccessRole) -> Result<Role, Fault> {
         v1::AccessRole::Operate => Role::Operate,
         v1::AccessRole::Admin => Role::Admin,
         v1::AccessRole::Worker => Role::Worker,
+        v1::AccessRole::Metrics => Role::Metrics,
         v1::AccessRole::Unspecified => {
-            let hint = "use read, submit, operate, admin or worker";
+            let hint = "use read, submit, operate, admin, worker or metrics";
             return Err(Fault::invalid("role", "is required", hint));
         }
     })
@@ -204,6 +208,7 @@ fn view(name: &str, pass: &Pass) -> v1::AccessToken {
         Role::Operate => v1::AccessRole::Operate,
         Role::Admin => v1::AccessRole::Admin,
         Role::Worker => v1::AccessRole::Worker,
+        Role::Metrics => v1::AccessRole::Metrics,
     };
     let words = |words: &[Box<str>]| words.iter().map(ToString::to_string).collect();
     v1::AccessToken {
