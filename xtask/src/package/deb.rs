@@ -21,6 +21,7 @@ pub(super) fn build(job: &Job) -> Result<()> {
     tree.copy("etc/dtask", "packaging/config")?;
     tree.copy("etc/needrestart/conf.d/dtask.conf", "packaging/debian/needrestart.conf")?;
     tree.copy("usr/share/doc/dtask/copyright", "packaging/debian/copyright")?;
+    tree.copy("usr/share/lintian/overrides/dtask", "packaging/debian/lintian-overrides")?;
     tree.file("usr/share/doc/dtask/NEWS.gz", gzip(Path::new("CHANGELOG.md"), 9)?);
     let date = text(&mut command("date", &["-uR", &format!("--date=@{}", job.epoch)]))?;
     let changelog = job.work.join("changelog");
