@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use jiff::tz::TimeZone;
@@ -140,13 +140,21 @@ impl Keys {
 pub(super) fn secret(path: &Path) -> Result<(), String> {
     let shown = path.display();
     let file = fs::metadata(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
-    if file.permissions().mode() & 0o077 != 0 {
+    if !is_private(file.uid(), file.mode()) {
         return Err(format!(
             "{shown} is accessible to other users, and this key gives full control of the cluster; \
-             run `chmod 600 {shown}`"
+             run `chmod 600 {shown}`. A file that root owns may also be readable by its group, as \
+             with `defaultMode: 0440` in a Kubernetes Secret volume"
         ));
     }
     Ok(())
+}
+
+/// Whether only a file's owner has access to it. Root may also let the file's group read it, which is
+/// how Kubernetes gives a Secret to a container that does not run as root.
+pub(super) const fn is_private(owner: u32, mode: u32) -> bool {
+    let forbidden = if owner == 0 { 0o037 } else { 0o077 };
+    mode & forbidden == 0
 }
 
 /// Whether these authorities are derived from a cluster's keys: they are named so, and nothing else.

@@ -58,9 +58,18 @@ fn file_that_others_can_read_is_no_secret() {
     super::keys::make(&path).expect("it is made");
     Keys::read(&path).expect("it is a key");
     assert!(super::keys::make(&path).is_err(), "one that is there is left alone");
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o640)).expect("it is ours");
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).expect("it is ours");
     let why = Keys::read(&path).expect_err("others can read it");
     assert!(why.contains("chmod 600"), "{why}");
+}
+
+#[test]
+fn only_a_key_file_that_root_owns_may_be_readable_by_its_group() {
+    use super::keys::is_private;
+
+    assert!(is_private(0, 0o440) && is_private(0, 0o640) && is_private(1000, 0o600));
+    assert!(!is_private(1000, 0o440));
+    assert!(!is_private(0, 0o444) && !is_private(0, 0o660));
 }
 
 #[test]
