@@ -3,6 +3,8 @@
 #[cfg(not(madsim))]
 mod access;
 mod cluster;
+#[cfg(not(madsim))]
+mod health;
 mod overview;
 mod peer;
 pub mod port;

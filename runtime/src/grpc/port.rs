@@ -33,7 +33,7 @@ use dtask_proto::v1::access_service_server::AccessServiceServer;
 use futures_util::StreamExt as _;
 
 #[cfg(not(madsim))]
-use super::AccessEdge;
+use super::{AccessEdge, health};
 #[cfg(not(madsim))]
 use crate::room;
 
@@ -46,7 +46,7 @@ const STREAMS_MAX: u32 = 10_000;
 pub fn serve(socket: Socket, node: NodeHandle, calls: Arc<Calls>) -> BoxFuture<'static, ()> {
     // Boxed: so it is compiled here, beside the crate that awaits it and not in it.
     Box::pin(async move {
-        if let Err(error) = accept(services(node, calls), socket).await {
+        if let Err(error) = accept(services(node, calls.clone()), socket, &calls).await {
             tracing::error!(error = ?error, "the gRPC server failed");
         }
     })
@@ -138,13 +138,16 @@ fn begin(server: Port, tasks: TaskServiceServer<TaskEdge>, calls: Arc<Calls>) ->
 async fn accept(
     services: Services,
     socket: Socket,
+    calls: &Calls,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    let (health, health_service) = tonic_health::server::health_reporter();
-    health.set_serving::<TaskServiceServer<TaskEdge>>().await;
+    let (reporter, health_service) = tonic_health::server::health_reporter();
+    health::report(&reporter, false).await;
     // Many clients, grpcio's among them, still ask by the older name.
     let describe = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(dtask_proto::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
     };
     let (reflection, reflection_alpha) = (describe().build_v1()?, describe().build_v1alpha()?);
     let listener = tokio::net::TcpListener::from_std(socket.listener)?;
@@ -166,15 +169,20 @@ async fn accept(
         .add_service(health_service)
         .add_service(reflection)
         .add_service(reflection_alpha)
-        .serve_with_incoming(greeted);
+        .serve_with_incoming(greeted.map(|line| line.map(crate::net::Receipts::new)));
     tokio::select! {
         served = served => Ok(served?),
         () = room.send_away() => Ok(()),
+        never = health::follow(&reporter, calls) => match never {},
     }
 }
 
 /// The simulated transport binds by itself, and has neither health nor reflection.
 #[cfg(madsim)]
-async fn accept(services: Services, socket: Socket) -> Result<(), tonic::transport::Error> {
+async fn accept(
+    services: Services,
+    socket: Socket,
+    _: &Calls,
+) -> Result<(), tonic::transport::Error> {
     services.serve(socket).await
 }
