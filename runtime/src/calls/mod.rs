@@ -32,6 +32,7 @@ use forward::{Kind, Leaders, Tasks, tasks};
 use crate::api::{Fault, Reason};
 use crate::door::{self, Share};
 use crate::host::inbox::{Gone, NodeHandle};
+use crate::host::memory;
 use crate::host::status::NodeStatus;
 use crate::net::Channel;
 use crate::ports::HistoryRead;
@@ -203,6 +204,7 @@ impl Calls {
 
     /// Puts a question to this node.
     async fn put(&self, call: Call, request: Request) -> Result<Reply, No> {
+        has_memory_for(&request)?;
         let (by, reads) = (self.who(&request)?, !request.is_change());
         // The replies to these are small.
         let is_light = matches!(request, Request::Claim { .. } | Request::Cluster);
@@ -223,6 +225,11 @@ impl Calls {
             }
         }
     }
+}
+
+/// Refuses a request that adds work while the process is short of memory.
+fn has_memory_for(request: &Request) -> Result<(), Fault> {
+    memory::refusal(request).map_or(Ok(()), |full| Err(full.into()))
 }
 
 /// A forwarded call that meets no leader here goes no further: the sender tries again.

@@ -2,6 +2,7 @@
 
 mod copies;
 pub mod inbox;
+pub mod memory;
 pub mod metrics;
 pub mod peers;
 pub mod session;

@@ -8,7 +8,7 @@ use clap::Args;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
 use dtask_process::serve::config::{GRPC, HTTP};
-use dtask_process::serve::{self, HistoryChoice, Listen, ServeConfig, ServeError};
+use dtask_process::serve::{self, HistoryChoice, Listen, LostDirectory, ServeConfig, ServeError};
 use dtask_runtime::address;
 use dtask_runtime::door::proof::Proof;
 use dtask_runtime::history::PostgresUrl;
@@ -39,6 +39,17 @@ pub(crate) struct ServeArgs {
         help_heading = "Cluster"
     )]
     id: Option<u64>,
+    /// Derive the node id from a Kubernetes StatefulSet pod name: the id is the ordinal at the end
+    /// of the name plus 1, so `dtask-0` is node 1
+    #[arg(
+        long,
+        env = "DTASK_ID_FROM_POD",
+        value_name = "NAME",
+        value_parser = id_of_pod,
+        conflicts_with = "id",
+        help_heading = "Cluster"
+    )]
+    id_from_pod: Option<u64>,
     /// Data directory for the Raft log and snapshots
     #[arg(long, env = "DTASK_DATA", value_name = "DIR", help_heading = "Cluster")]
     data: PathBuf,
@@ -80,6 +91,15 @@ pub(crate) struct ServeArgs {
         help_heading = "Cluster"
     )]
     join: Vec<String>,
+    /// If the data directory is empty and the cluster still lists a member at this node's address,
+    /// join under a new id and remove that member. Requires a quorum of the other nodes
+    #[arg(
+        long,
+        env = "DTASK_AUTO_REPLACE",
+        value_parser = clap::builder::BoolishValueParser::new(),
+        help_heading = "Cluster"
+    )]
+    auto_replace: bool,
     /// gRPC address at which others reach this node (default: this node's --peer address, or else
     /// --grpc)
     #[arg(long, env = "DTASK_ADVERTISE_GRPC", value_name = "HOST:PORT", help_heading = "Network")]
@@ -182,10 +202,11 @@ impl ServeArgs {
         write_privately();
         let config = || self.clone().config(proof.clone());
         let first = config()?;
+        let lost = if self.auto_replace { LostDirectory::Replace } else { LostDirectory::Refuse };
         until_signalled(async |mut shutdown| {
             let mut next = first;
             loop {
-                match serve::run(next, &mut shutdown).await {
+                match serve::run(next, lost, &mut shutdown).await {
                     Err(ServeError::LeftOut) => next = config().map_err(|_| ServeError::LeftOut)?,
                     ended => return ended,
                 }
@@ -194,10 +215,11 @@ impl ServeArgs {
     }
 
     fn config(self, proof: Option<Proof>) -> Result<ServeConfig, Failure> {
+        let id = self.id.or(self.id_from_pod);
         // A directory that was used says who the node is.
         let is_known = !self.join.is_empty() || serve::is_known(&self.data);
-        if !is_known && (self.id.is_none() || self.peer.is_empty()) {
-            let lacks = if self.id.is_none() { "--id N" } else { "--peer ID=HOST:PORT" };
+        if !is_known && (id.is_none() || self.peer.is_empty()) {
+            let lacks = if id.is_none() { "--id N" } else { "--peer ID=HOST:PORT" };
             return Err(Failure::usage(format!("{lacks} is required to form a new cluster")).hint(
                 "pass --id and a --peer for every node, including this one; to join an existing \
                  cluster, pass --join HOST:PORT instead",
@@ -208,7 +230,7 @@ impl ServeArgs {
         check_listen("--http", &self.http, far)?;
         let history = history_of(self.history_file.as_deref(), self.history.as_deref())?;
         Ok(ServeConfig {
-            id: NodeId(self.id.unwrap_or_default()),
+            id: NodeId(id.unwrap_or_default()),
             data: self.data,
             join: self.join,
             peers: self.peer.iter().map(|text| peer(text)).collect::<Result<_, _>>()?,
@@ -273,6 +295,13 @@ pub(crate) fn not_started(error: std::io::Error) -> Failure {
 
 fn failure(error: ServeError) -> Failure {
     Failure::new(error.exit_code(), error.to_string())
+}
+
+/// The node id of the StatefulSet pod `NAME-ORDINAL`.
+fn id_of_pod(name: &str) -> Result<u64, &'static str> {
+    let ordinal = name.rsplit_once('-').and_then(|(_, ordinal)| ordinal.parse::<u32>().ok());
+    let id = ordinal.map(|ordinal| u64::from(ordinal) + 1);
+    id.ok_or("expected the name of a StatefulSet pod, which ends with its ordinal, such as dtask-0")
 }
 
 /// `ID=HOST:PORT`.
@@ -360,4 +389,18 @@ pub(crate) fn check_listen(option: &str, address: &str, far: bool) -> Result<(),
         "listen on 127.0.0.1, or pass --insecure; to enable authentication, create a key with \
          `dtask cluster key FILE` and run `dtask serve` with --cluster-key FILE",
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pod_id_is_its_ordinal_plus_one() {
+        assert_eq!(id_of_pod("dtask-0"), Ok(1));
+        assert_eq!(id_of_pod("team-2-dtask-10"), Ok(11));
+        for name in ["", "3", "dtask", "dtask-", "dtask-5d9c7-x2k4q", "$(POD_NAME)"] {
+            assert!(id_of_pod(name).is_err(), "{name}");
+        }
+    }
 }

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use dtask_core::id::NodeId;
@@ -10,21 +9,13 @@ use dtask_runtime::door::proof::Proof;
 use dtask_runtime::log_store::{self, Options};
 use dtask_runtime::{address, files, room};
 
+pub use super::listen::Listen;
 use crate::http::origin::Names;
 
 /// Where gRPC is when nobody says otherwise.
 pub const GRPC: u16 = 7100;
 /// Where HTTP is then.
 pub const HTTP: u16 = 7180;
-
-/// Where a node listens.
-#[derive(Debug)]
-pub enum Listen {
-    /// At this `host:port`; port 0 takes any free one.
-    Address(String),
-    /// At a socket that is bound already.
-    Bound(TcpListener),
-}
 
 /// Which history database a node uses when it leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +96,19 @@ pub enum ServeError {
         /// Why.
         source: std::io::Error,
     },
+    /// The host name of a listen address does not resolve.
+    #[error(
+        "{option}: cannot resolve {address}: {source}; check the name, or start the node again \
+         when name resolution works"
+    )]
+    Unresolved {
+        /// The option that has the address.
+        option: &'static str,
+        /// The address.
+        address: String,
+        /// The resolver's error.
+        source: std::io::Error,
+    },
     /// The history database's options are wrong.
     #[error("--history: {0}")]
     History(String),
@@ -158,6 +162,7 @@ impl ServeError {
             Self::Port { source, .. } if source.kind() == ErrorKind::AddrNotAvailable => 1,
             Self::Data(_) | Self::Port { .. } | Self::Halted(_) | Self::Files { .. } => 4,
             Self::LeftOut
+            | Self::Unresolved { .. }
             | Self::Disk { .. }
             | Self::DiskAtStart(_)
             | Self::Broken(_)
@@ -314,67 +319,7 @@ impl ServeConfig {
     }
 }
 
-impl Listen {
-    /// Secure by default: beyond loopback only when the operator says so.
-    fn check(&self, option_name: &'static str, far: bool) -> Result<(), ServeError> {
-        let addresses: Vec<SocketAddr> = match self {
-            Self::Bound(listener) => listener.local_addr().into_iter().collect(),
-            Self::Address(address) => match address.to_socket_addrs() {
-                Ok(found) => found.collect(),
-                Err(source) => {
-                    let detail = format!("invalid address {address}: {source}; use HOST:PORT");
-                    return Err(option(option_name, detail));
-                }
-            },
-        };
-        match addresses.iter().find(|address| !address.ip().is_loopback()) {
-            Some(address) if !far => Err(option(
-                option_name,
-                format!(
-                    "{address} is reachable from other machines, but authentication is not \
-                     enabled; pass --cluster-key FILE (create one with `dtask cluster key FILE`), \
-                     listen on 127.0.0.1, or pass --insecure on a trusted network"
-                ),
-            )),
-            Some(_) | None => Ok(()),
-        }
-    }
-
-    fn address(&self) -> String {
-        match self {
-            Self::Address(address) => address.clone(),
-            Self::Bound(listener) => {
-                listener.local_addr().map_or_else(|_| String::new(), |address| address.to_string())
-            }
-        }
-    }
-
-    /// Refuses a port that others have.
-    pub(super) fn is_free(&self, option: &'static str) -> Result<(), ServeError> {
-        match self {
-            Self::Address(address) => Self::Address(address.clone()).bind(option).map(drop),
-            Self::Bound(_) => Ok(()),
-        }
-    }
-
-    /// Binds, if it is not bound.
-    pub(super) fn bind(
-        self,
-        option: &'static str,
-    ) -> Result<(TcpListener, SocketAddr), ServeError> {
-        let (listener, address) = match self {
-            Self::Bound(listener) => (Ok(listener), String::new()),
-            Self::Address(address) => (TcpListener::bind(&address), address),
-        };
-        let port = |source| ServeError::Port { option, address: address.clone(), source };
-        let listener = listener.map_err(port)?;
-        let bound = listener.local_addr().map_err(port)?;
-        listener.set_nonblocking(true).map_err(port)?;
-        Ok((listener, bound))
-    }
-}
-
-fn option(option: &'static str, detail: impl Into<String>) -> ServeError {
+pub(super) fn option(option: &'static str, detail: impl Into<String>) -> ServeError {
     ServeError::Option { option, detail: detail.into() }
 }
 
@@ -485,14 +430,5 @@ mod tests {
         std::fs::create_dir(&data).expect("it is made");
         std::fs::write(data.join("log"), "").expect("it writes");
         assert!(config.check().is_ok(), "a node that has run goes on");
-    }
-
-    #[test]
-    fn taken_port_is_named_with_its_option() {
-        let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = taken.local_addr().expect("it is bound").to_string();
-        let error = Listen::Address(address.clone()).bind("--grpc").expect_err("it is taken");
-        let said = error.to_string();
-        assert!(said.contains(&format!("--grpc {address}")) && said.contains("another"), "{said}");
     }
 }

@@ -38,12 +38,36 @@ pub(super) enum Entered {
     Founder,
 }
 
+/// What a node does if its data directory is empty and the cluster still lists the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LostDirectory {
+    /// It exits until an operator has removed the old member.
+    Refuse,
+    /// It joins under a new id and removes the old member itself (`--auto-replace`).
+    Replace,
+}
+
+impl LostDirectory {
+    /// The options for opening the node's log.
+    pub(super) fn log(self, config: &ServeConfig) -> log_store::Options {
+        let mut options = config.log();
+        if self == Self::Replace {
+            // A replacement's id may be one that `--peer` later gives to an added node.
+            options.others.clear();
+        }
+        options
+    }
+}
+
 /// Joins, if this node is to, and adds to its configuration whom it has met.
 ///
 /// # Errors
 /// The directory cannot be used, or the cluster refuses this node.
-pub(super) async fn enter(config: &mut ServeConfig) -> Result<Entered, ServeError> {
-    let options = config.log();
+pub(super) async fn enter(
+    config: &mut ServeConfig,
+    lost: LostDirectory,
+) -> Result<Entered, ServeError> {
+    let options = lost.log(config);
     let begun = opened(log_store::begin(&config.data, &options))?;
     if let Some(proof) = &config.proof {
         let wrong = |detail| ServeError::Option { option: proof.option(), detail };
@@ -59,7 +83,7 @@ pub(super) async fn enter(config: &mut ServeConfig) -> Result<Entered, ServeErro
         return Ok(Entered::Member);
     };
     if config.join.is_empty() {
-        config.join = formed(config).await;
+        config.join = formed(&others(config)).await;
     }
     if config.join.is_empty() {
         // A directory without a cluster does not say who it is.
@@ -74,7 +98,10 @@ pub(super) async fn enter(config: &mut ServeConfig) -> Result<Entered, ServeErro
         http: config.http_at(),
         level_from: Levels::OWN.from,
         level_to: Levels::OWN.to,
-        was: config.id.0,
+        was: match lost {
+            LostDirectory::Refuse => config.id.0,
+            LostDirectory::Replace => 0,
+        },
     };
     let joined = ask(&config.join, &request).await?;
     let founder = |it: v1::PeerFounder| (NodeId(it.id), Incarnation(it.incarnation));
@@ -89,8 +116,8 @@ pub(super) async fn enter(config: &mut ServeConfig) -> Result<Entered, ServeErro
 }
 
 /// Where the cluster answers that this node was to form.
-async fn formed(config: &ServeConfig) -> Vec<String> {
-    let found = look(&others(config)).await.into_iter();
+pub(super) async fn formed(others: &[String]) -> Vec<String> {
+    let found = look(others).await.into_iter();
     found.filter(|(_, it)| !it.cluster_id.is_empty()).map(|(address, _)| address).collect()
 }
 
@@ -114,18 +141,23 @@ pub(super) async fn look(addresses: &[String]) -> Vec<(String, v1::Cluster)> {
 
 /// Resolves when the cluster is there without this node that was to form it: the others did not answer when it
 /// started. Once it is a member, never.
-pub(super) async fn left_out(id: NodeId, own: String, others: Vec<String>) {
+pub(super) async fn left_out(id: NodeId, own: String, others: &[String], lost: LostDirectory) {
     let own = [own];
     loop {
         sleep(LOOK_AGAIN).await;
+        let lacks_it = |(_, found): &(String, v1::Cluster)| {
+            // Peers that were replaced themselves ignore this node's introduction, so a node that
+            // is to replace a listed member cannot wait for their rejection.
+            let is_listed = found.nodes.iter().any(|node| node.id == id.0);
+            !found.cluster_id.is_empty() && (!is_listed || lost == LostDirectory::Replace)
+        };
+        let is_left_out = look(others).await.iter().any(lacks_it);
+        // Checked last, because this node may have formed the cluster with the others meanwhile.
         let is_formed = |(_, found): &(String, v1::Cluster)| !found.cluster_id.is_empty();
         if look(&own).await.iter().any(is_formed) {
             return future::pending().await;
         }
-        let lacks_it = |(_, found): &(String, v1::Cluster)| {
-            !found.cluster_id.is_empty() && found.nodes.iter().all(|node| node.id != id.0)
-        };
-        if look(&others).await.iter().any(lacks_it) {
+        if is_left_out {
             return;
         }
     }

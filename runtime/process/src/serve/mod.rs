@@ -5,6 +5,8 @@
 #[cfg(not(madsim))]
 pub mod backup;
 #[cfg(not(madsim))]
+mod cgroup;
+#[cfg(not(madsim))]
 pub mod config;
 #[cfg(not(madsim))]
 mod door;
@@ -14,7 +16,13 @@ mod history;
 mod join;
 pub mod life;
 #[cfg(not(madsim))]
+mod listen;
+#[cfg(not(madsim))]
+mod memory;
+#[cfg(not(madsim))]
 pub mod node;
+#[cfg(not(madsim))]
+mod replace;
 #[cfg(not(madsim))]
 pub mod restore;
 #[cfg(not(madsim))]
@@ -30,5 +38,7 @@ mod watch;
 pub use config::{HistoryChoice, Listen, ServeConfig, ServeError};
 #[cfg(not(madsim))]
 pub use dtask_runtime::log_store::is_taken as is_known;
+#[cfg(not(madsim))]
+pub use join::LostDirectory;
 #[cfg(not(madsim))]
 pub use node::run;

@@ -13,15 +13,16 @@ use dtask_runtime::clock::SystemClock;
 use dtask_runtime::host::inbox::{Inbox, NodeHandle, inbox};
 use dtask_runtime::host::turns::Ended;
 use dtask_runtime::log_store;
-use dtask_runtime::log_store::{OpenError, OpenedLog};
+use dtask_runtime::log_store::{OpenError, OpenedLog, Options};
 use dtask_runtime::net::Socket;
 use dtask_runtime::room::Room;
 use tokio::sync::watch;
 
 use super::config::{HistoryChoice, ServeConfig, ServeError};
+use super::join::{Entered, LostDirectory};
 use super::life::{LAST_WORDS, Life};
 use super::skipping::{Calendar, Hands, Skipping};
-use super::{history, join, life, upgrade};
+use super::{history, join, life, memory, replace, upgrade};
 use crate::http::origin::Names;
 
 /// A node that runs.
@@ -46,6 +47,7 @@ pub struct Running {
 /// Why it did not start, or ended by itself.
 pub async fn run(
     mut config: ServeConfig,
+    lost: LostDirectory,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
     config.check()?;
@@ -54,33 +56,53 @@ pub async fn run(
     let entered = tokio::select! {
         biased;
         () = &mut shutdown => return Ok(()),
-        entered = join::enter(&mut config) => entered?,
+        entered = join::enter(&mut config, lost) => entered?,
     };
-    let others = join::others(&config);
-    let mut node = start(config)?;
+    config.outbox_bytes_max = memory::history_bytes_max(config.outbox_bytes_max);
+    let (others, configured, log) = (join::others(&config), config.id, lost.log(&config));
+    let (handle, inbox) = inbox();
+    let mut node = start_with(config, &log, (handle.clone(), inbox), None)?;
     let (id, own) = (node.id, node.grpc.to_string());
-    let left_out = async move {
+    let left_out = async {
         match entered {
-            join::Entered::Founder => join::left_out(id, own, others).await,
-            join::Entered::Member => std::future::pending().await,
+            Entered::Founder => join::left_out(id, own, &others, lost).await,
+            Entered::Member => std::future::pending().await,
+        }
+    };
+    let replace = async {
+        match lost {
+            LostDirectory::Replace => {
+                replace::remove_predecessors(handle.clone(), configured).await
+            }
+            LostDirectory::Refuse => std::future::pending().await,
         }
     };
     tracing::info!(node = node.id.0, grpc = %node.grpc, http = %node.http, "node started");
-    tokio::select! {
+    let stopped = tokio::select! {
         biased;
-        () = node.ended() => {}
-        () = left_out => {
-            node.stop();
-            node.ended().await;
-            tracing::info!("the cluster was formed without this node; joining it as a new member");
-            return node.join().and(Err(ServeError::LeftOut));
+        () = node.ended() => None,
+        () = left_out => Some(Err(ServeError::LeftOut)),
+        () = shutdown => Some(Ok(())),
+        never = memory::watch(handle.clone()) => match never {},
+        never = replace => match never {},
+    };
+    node.stop();
+    node.ended().await;
+    let may_replace = (entered, lost) == (Entered::Founder, LostDirectory::Replace);
+    let is_signalled = matches!(stopped, Some(Ok(())));
+    let ended = match node.join() {
+        // The peers were unreachable at the start, and have now rejected the empty directory.
+        Err(ServeError::Halted(_))
+            if may_replace && !is_signalled && !join::formed(&others).await.is_empty() =>
+        {
+            Err(ServeError::LeftOut)
         }
-        () = shutdown => {
-            node.stop();
-            node.ended().await;
-        }
+        ended => ended.and(stopped.unwrap_or(Ok(()))),
+    };
+    if matches!(ended, Err(ServeError::LeftOut)) {
+        tracing::info!("the cluster was formed without this node; joining it as a new member");
     }
-    node.join()
+    ended
 }
 
 /// Starts a node: checks its options, opens its disk, binds its ports, in this order, so that a
@@ -89,7 +111,8 @@ pub async fn run(
 /// # Errors
 /// Which of these failed.
 pub fn start(config: ServeConfig) -> Result<Running, ServeError> {
-    start_with(config, inbox(), None)
+    let log = config.log();
+    start_with(config, &log, inbox(), None)
 }
 
 /// Starts a sole node in a new directory, with a calendar that stands at `moment` until it is moved.
@@ -102,16 +125,18 @@ pub fn start_skipping(
 ) -> Result<(Running, Calendar), ServeError> {
     let (handle, inbox) = inbox();
     let (calendar, hands) = Calendar::new(moment, handle.clone());
-    Ok((start_with(config, (handle, inbox), Some(hands))?, calendar))
+    let log = config.log();
+    Ok((start_with(config, &log, (handle, inbox), Some(hands))?, calendar))
 }
 
 fn start_with(
     config: ServeConfig,
+    log: &Options,
     (handle, inbox): (NodeHandle, Inbox),
     hands: Option<Hands>,
 ) -> Result<Running, ServeError> {
     config.check()?;
-    let opened = open(&config, handle.clone())?;
+    let opened = open(&config, log, handle.clone())?;
     let id = opened.recovered.node;
     let door = super::door::of(&config)?;
     let (names, reached_at) = (config.names(), config.reached_at());
@@ -173,11 +198,11 @@ impl Running {
     }
 }
 
-fn open(config: &ServeConfig, node: NodeHandle) -> Result<OpenedLog, ServeError> {
+fn open(config: &ServeConfig, log: &Options, node: NodeHandle) -> Result<OpenedLog, ServeError> {
     let tell = move |input| {
         let _stopping = node.tell_blocking(input);
     };
-    opened(log_store::open(&config.data, &config.log(), tell))
+    opened(log_store::open(&config.data, log, tell))
 }
 
 /// What came of opening a data directory.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dtask_core::ask::{ClusterView, Reply, Request};
 use dtask_runtime::host::inbox::NodeHandle;
+use dtask_runtime::host::memory;
 use dtask_runtime::host::status::NodeStatus;
 
 /// A member that lacks what was agreed so many looks ago does not keep up.
@@ -18,7 +19,8 @@ pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_uns
         let certificates = status.door().locks().into_iter().flat_map(|locks| locks.troubles());
         let history = lost_history(&cluster).filter(|_| history_unsaid);
         let others = laggards(&cluster, &mut agreed).into_iter().chain(full_namespaces(&cluster));
-        for trouble in certificates.chain(history).chain(others) {
+        let memory = memory::shortage().map(|it| format!("node {}: {it}", cluster.node));
+        for trouble in certificates.chain(history).chain(others).chain(memory) {
             status.troubles().meet(&trouble);
         }
         tokio::time::sleep(Duration::from_secs(1)).await;

@@ -13,7 +13,7 @@ use crate::api::{Fault, Reason, spec, views};
 use crate::calls::forward::{Kind, marked};
 use crate::calls::key::{ID_MAX, Idempotency, REQUEST_ID_OF_BATCH_MAX};
 use crate::calls::turns::takes_a_turn;
-use crate::calls::{Call, Calls, No, names, odd, refusal};
+use crate::calls::{Call, Calls, No, has_memory_for, names, odd, refusal};
 use crate::door::{self, Weight};
 
 /// Wrong tasks of a batch whose faults are all told; of further ones the first is.
@@ -264,6 +264,7 @@ impl Calls {
         }
         let began = Instant::now();
         let request = if retry { Request::Resubmit(tasks) } else { Request::Submit(tasks) };
+        has_memory_for(&request)?;
         let queued = || turn.into_iter().for_each(BatchTurn::end);
         let reply = self.node.ask_and_then(self.who(&request)?, request, queued).await;
         match reply.map_err(Fault::from)? {
