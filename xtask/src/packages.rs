@@ -1,12 +1,28 @@
 //! Installs the packages that stages need. System packages are installed only on Debian and as
-//! root; elsewhere the stage fails and names the missing ones.
+//! root, after a notice that names them and says how to decline. Elsewhere the stage fails and
+//! names the missing ones.
 
 use std::fs;
+use std::io::{BufRead, IsTerminal as _, Write};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::command::{check, command, succeeds};
+
+/// The environment variable that allows (`yes`) or declines (`no`) installing system packages.
+const CONSENT: &str = "DTASK_INSTALL_PACKAGES";
+
+/// The tests need only `promtool` from this package. Installing it would start a Prometheus server,
+/// so it is unpacked instead.
+const PROMETHEUS: &str = "prometheus";
+const PROMETHEUS_DIRECTORY: &str = "target/tools/prometheus";
+const PROMTOOL: &str = "target/tools/prometheus/usr/bin/promtool";
+
+/// Python alone, which builds wheels.
+pub(crate) fn python() -> Result<()> {
+    install(&[python_package()])
+}
 
 /// Python and Node.js, which the linters need.
 pub(crate) fn interpreters() -> Result<()> {
@@ -15,10 +31,16 @@ pub(crate) fn interpreters() -> Result<()> {
 
 /// Everything that the SDK, database and browser tests need.
 pub(crate) fn all() -> Result<()> {
+    let has_version = |program: &&str| succeeds(program, &["--version"]);
     let services = [
         ("postgresql", has_postgresql()),
+        ("pgbouncer", ["pgbouncer", "/usr/sbin/pgbouncer"].iter().any(has_version)),
+        (PROMETHEUS, ["promtool", PROMTOOL].iter().any(has_version)),
         ("iproute2", succeeds("ip", &["-Version"])),
         ("curl", succeeds("curl", &["--version"])),
+        ("procps", succeeds("ps", &["-A"])),
+        ("binutils", succeeds("readelf", &["--version"])),
+        ("git", succeeds("git", &["--version"])),
         ("openssl", succeeds("openssl", &["version"])),
         ("chromium", succeeds("chromium", &["--version"])),
         ("chromium-driver", succeeds("chromedriver", &["--version"])),
@@ -40,9 +62,13 @@ pub(crate) fn install_if_changed(
     fs::write(stamp, wanted).with_context(|| format!("cannot write {stamp}"))
 }
 
+fn python_package() -> (&'static str, bool) {
+    ("python3-venv", succeeds("python3", &["-c", "import ensurepip, venv"]))
+}
+
 fn interpreter_packages() -> [(&'static str, bool); 3] {
     [
-        ("python3-venv", succeeds("python3", &["-c", "import ensurepip, venv"])),
+        python_package(),
         ("nodejs", succeeds("node", &["--version"])),
         ("npm", succeeds("npm", &["--version"])),
     ]
@@ -62,10 +88,64 @@ fn install(packages: &[(&str, bool)]) -> Result<()> {
     if !root || !succeeds("apt-get", &["--version"]) {
         bail!("this stage needs packages that are missing; install {}", missing.join(", "));
     }
+    let setting = std::env::var_os(CONSENT).unwrap_or_default();
+    let stdin = std::io::stdin();
+    let terminal = stdin.is_terminal().then(|| stdin.lock());
+    confirm(&missing, &setting.to_string_lossy(), terminal, std::io::stderr())?;
     check(command("apt-get", &["update", "--quiet"]))?;
+    let (unpacked, installed): (Vec<&str>, Vec<&str>) =
+        missing.iter().partition(|package| **package == PROMETHEUS);
+    if !unpacked.is_empty() {
+        unpack_prometheus()?;
+    }
+    if installed.is_empty() {
+        return Ok(());
+    }
     let mut install = command("apt-get", &["install", "--yes", "--quiet"]);
-    install.arg("--no-install-recommends").args(missing).env("DEBIAN_FRONTEND", "noninteractive");
+    install.arg("--no-install-recommends").args(installed).env("DEBIAN_FRONTEND", "noninteractive");
     check(install)
+}
+
+fn unpack_prometheus() -> Result<()> {
+    fs::create_dir_all(PROMETHEUS_DIRECTORY)?;
+    let script = "apt-get download --quiet prometheus && dpkg-deb --extract prometheus_*.deb . \
+                  && rm prometheus_*.deb";
+    let mut unpack = command("sh", &["-c", script]);
+    unpack.current_dir(PROMETHEUS_DIRECTORY);
+    check(unpack)
+}
+
+/// Names the packages and fails if the user declines them, with `setting` or on the terminal.
+/// Without either, as in CI, the packages are accepted.
+fn confirm(
+    missing: &[&str],
+    setting: &str,
+    terminal: Option<impl BufRead>,
+    mut out: impl Write,
+) -> Result<()> {
+    let list = missing.join(" ");
+    let declined = format!(
+        "nothing was installed, and the tests need missing packages; install them with \
+         `apt-get install {list}`"
+    );
+    match setting {
+        "" | "yes" => {}
+        "no" => bail!("{CONSENT}=no: {declined}"),
+        other => bail!("invalid {CONSENT} value `{other}`; use `yes` or `no`"),
+    }
+    writeln!(out, "note: xtask is about to install these system packages with apt-get: {list}")?;
+    if missing.contains(&PROMETHEUS) {
+        writeln!(out, "      ({PROMETHEUS} is only unpacked into {PROMETHEUS_DIRECTORY}.)")?;
+    }
+    writeln!(out, "      To decline, set {CONSENT}=no.")?;
+    if let ("", Some(mut terminal)) = (setting, terminal) {
+        write!(out, "Install them and their dependencies? [y/N] ")?;
+        out.flush()?;
+        let mut answer = String::new();
+        terminal.read_line(&mut answer).context("cannot read the answer")?;
+        ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), declined);
+    }
+    Ok(())
 }
 
 /// Debian does not put the server's programs on `PATH`.
@@ -73,4 +153,41 @@ fn has_postgresql() -> bool {
     let packaged = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     packaged.into_iter().any(|version| version.path().join("bin/initdb").exists())
         || succeeds("initdb", &["--version"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the result and the printed text.
+    fn ask(setting: &str, typed: Option<&str>) -> (Result<()>, String) {
+        let mut printed = Vec::new();
+        let result = confirm(&["curl", "npm"], setting, typed.map(str::as_bytes), &mut printed);
+        (result, String::from_utf8_lossy(&printed).into_owned())
+    }
+
+    #[test]
+    fn unattended_run_names_the_packages_and_how_to_decline() {
+        for (setting, typed) in [("", None), ("yes", Some("n\n"))] {
+            let (result, printed) = ask(setting, typed);
+            result.expect("the packages are accepted");
+            assert!(printed.contains("curl npm") && printed.contains("DTASK_INSTALL_PACKAGES=no"));
+            assert!(!printed.contains("[y/N]"), "{printed}");
+        }
+    }
+
+    #[test]
+    fn terminal_user_must_answer_yes() {
+        for (typed, accepted) in [("y\n", true), ("Yes\n", true), ("\n", false), ("", false)] {
+            assert_eq!(ask("", Some(typed)).0.is_ok(), accepted, "{typed:?}");
+        }
+    }
+
+    #[test]
+    fn any_setting_but_yes_installs_nothing() {
+        for (setting, expected) in [("no", "apt-get install curl npm"), ("0", "invalid")] {
+            let error = ask(setting, Some("y\n")).0.expect_err("the packages are declined");
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
 }

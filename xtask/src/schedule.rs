@@ -4,6 +4,7 @@
 //! when they need it. They therefore run one at a time in the foreground. Work that does not depend
 //! on the wall clock (lints, simulations) runs at the same time in the background.
 
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -31,6 +32,19 @@ pub(crate) enum Step {
     Background(fn(Lane) -> Result<()>),
 }
 
+/// The error of a step that cannot run because an optional tool is missing. The run continues, and
+/// its summary reports the stage as skipped with this reason.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Skipped(pub &'static str);
+
+impl fmt::Display for Skipped {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "skipped: {}", self.0)
+    }
+}
+
+impl std::error::Error for Skipped {}
+
 /// A step and the stage that it belongs to.
 type Job<'a> = (&'a Stage, Step);
 
@@ -39,6 +53,7 @@ struct Timing {
     stage: &'static str,
     lane: Lane,
     elapsed: Duration,
+    skipped: Option<Skipped>,
 }
 
 /// Runs the stages. After a failure, no further step starts. With `serial`, nothing overlaps.
@@ -68,16 +83,32 @@ pub(crate) fn run(stages: &[Stage], serial: bool) -> Result<()> {
     timings.extend(foreground?);
     timings.extend(background?);
 
-    println!("\nall stages passed in {} s", start.elapsed().as_secs());
-    println!("  {:8} {:>10} {:>10}", "stage", "foreground", "background");
-    for stage in stages {
-        let [foreground, background] = [Lane::Foreground, Lane::Background].map(|lane| {
-            let own = timings.iter().filter(|it| it.stage == stage.name && it.lane == lane);
-            own.map(|timing| timing.elapsed).sum::<Duration>().as_secs()
-        });
-        println!("  {:8} {foreground:8} s {background:8} s", stage.name);
-    }
+    print!("\n{}", summary(stages, &timings, start.elapsed()));
     Ok(())
+}
+
+fn summary(stages: &[Stage], timings: &[Timing], elapsed: Duration) -> String {
+    let mut rows = format!("  {:8} {:>10} {:>10}\n", "stage", "foreground", "background");
+    let mut skipped = Vec::new();
+    for Stage { name, .. } in stages {
+        let own = || timings.iter().filter(|timing| timing.stage == *name);
+        if let Some(reason) = own().find_map(|timing| timing.skipped) {
+            rows += &format!("  {name:8} {reason}\n");
+            skipped.push(*name);
+            continue;
+        }
+        let [foreground, background] = [Lane::Foreground, Lane::Background].map(|lane| {
+            let in_lane = own().filter(|timing| timing.lane == lane);
+            in_lane.map(|timing| timing.elapsed).sum::<Duration>().as_secs()
+        });
+        rows += &format!("  {name:8} {foreground:8} s {background:8} s\n");
+    }
+    let seconds = elapsed.as_secs();
+    if skipped.is_empty() {
+        return format!("all stages passed in {seconds} s\n{rows}");
+    }
+    let (passed, all, skipped) = (stages.len() - skipped.len(), stages.len(), skipped.join(", "));
+    format!("{passed} of {all} stages passed in {seconds} s; skipped: {skipped}\n{rows}")
 }
 
 fn run_lane(jobs: &[Job<'_>], lane: Lane, failed: &AtomicBool) -> Result<Vec<Timing>> {
@@ -93,11 +124,17 @@ fn run_lane(jobs: &[Job<'_>], lane: Lane, failed: &AtomicBool) -> Result<Vec<Tim
             Step::First(run) | Step::Foreground(run) => run(),
             Step::Background(run) => run(lane),
         };
-        failed.fetch_or(result.is_err(), Ordering::Relaxed);
-        result.with_context(|| {
-            format!("stage {name} failed; repeat it with `cargo xtask test {name}`")
-        })?;
-        timings.push(Timing { stage: name, lane, elapsed: start.elapsed() });
+        let skipped: Option<Skipped> =
+            result.as_ref().err().and_then(|error| error.downcast_ref()).copied();
+        if let Some(reason) = skipped {
+            println!("{reason}");
+        } else {
+            failed.fetch_or(result.is_err(), Ordering::Relaxed);
+            result.with_context(|| {
+                format!("stage {name} failed; repeat it with `cargo xtask test {name}`")
+            })?;
+        }
+        timings.push(Timing { stage: name, lane, elapsed: start.elapsed(), skipped });
     }
     Ok(timings)
 }
@@ -128,6 +165,20 @@ mod tests {
                 assert!(error.to_string().contains("cargo xtask test bad"), "{error}");
             }
         }
+    }
+
+    #[test]
+    fn skipped_stage_does_not_stop_the_run_and_is_not_reported_as_passed() {
+        const STAGES: [Stage; 2] = [
+            stage("deny", &[Step::First(|| Err(Skipped("no tool").into()))]),
+            stage("good", &[Step::First(|| Ok(()))]),
+        ];
+        let jobs: Vec<Job<'_>> = STAGES.iter().map(|stage| (stage, stage.steps[0])).collect();
+        let timings = run_lane(&jobs, Lane::Foreground, &AtomicBool::new(false)).expect("no error");
+        assert_eq!(timings.len(), 2);
+        let text = summary(&STAGES, &timings, Duration::ZERO);
+        assert!(text.starts_with("1 of 2 stages passed in 0 s; skipped: deny\n"), "{text}");
+        assert!(text.contains("deny     skipped: no tool"), "{text}");
     }
 
     #[test]
