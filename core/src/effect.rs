@@ -13,6 +13,7 @@ use crate::frame::LeaderFrame;
 use crate::id::{ClusterId, NodeId, SessionId, Ticket};
 use crate::log::Persist;
 use crate::pass::Passes;
+use crate::state::AttemptSample;
 use crate::state::outbox::HistoryBatch;
 
 /// What a node asks of its host. Effects of a kind are performed in the order of emission.
@@ -133,6 +134,8 @@ pub enum Note {
         /// The newest applied index.
         index: u64,
     },
+    /// Attempts started or finished (for metrics; at most one a turn).
+    Attempts(Vec<AttemptSample>),
     /// A lease ended without a word from its worker.
     LeaseExpired {
         /// The attempt.

@@ -30,6 +30,10 @@ pub trait Disk: Send + 'static {
     fn snapshot_abort(&mut self, index: u64);
     /// Reads a snapshot file that is in place; `None` when it is not (any more).
     fn snapshot_read(&self, index: u64) -> Option<Box<dyn SnapshotRead>>;
+    /// The data directory, if this disk is a real file system.
+    fn directory(&self) -> Option<&std::path::Path> {
+        None
+    }
 }
 
 /// An open snapshot file.

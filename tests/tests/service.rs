@@ -30,12 +30,16 @@ fn metrics_count_what_ran_without_history_too() -> Result<()> {
     }
     let counted = [
         "dtask_attempts_total{outcome=\"failed\"} 4",
-        "dtask_schedule_fires_total{result=\"succeeded\"}",
-        "dtask_schedule_lateness_seconds_sum",
+        "dtask_queue_attempts_total{queue=\"default\",type=\"exec\",outcome=\"failed\"} 4",
+    ];
+    let zeros = [
+        "dtask_schedule_fires_total{result=\"succeeded\"} 0",
+        "dtask_schedule_lateness_seconds_count 0",
     ];
     cluster.until("what ran is counted", Duration::from_secs(30), |cluster| {
         let page = text(cluster, 1, "/metrics")?;
-        Ok(counted.iter().all(|line| page.contains(line)).then_some(()))
+        let has_zero = zeros.iter().any(|line| page.contains(line));
+        Ok((counted.iter().all(|line| page.contains(line)) && !has_zero).then_some(()))
     })?;
     let log = cluster.log_of(1);
     let told = |line: &str| line.contains("INFO") && line.contains("task failed");

@@ -16,6 +16,7 @@ mod marks;
 mod members;
 mod reads;
 mod requests;
+mod samples;
 mod snapshots;
 mod start;
 #[cfg(test)]
@@ -64,6 +65,7 @@ pub struct Node {
     reads: Reads,
     waits: Waits,
     failures: RecentFailures,
+    sampler: samples::Sampler,
     snapshots: Snapshots,
     /// How old is what waits for history.
     lag: Lag,

@@ -48,6 +48,7 @@ impl Node {
             reads: Reads::default(),
             waits: Waits::default(),
             failures: crate::ask::RecentFailures::default(),
+            sampler: super::samples::Sampler::default(),
             snapshots,
             lag: super::Lag::default(),
             announce_at: Instant::default(),

@@ -48,6 +48,7 @@ impl Node {
         let fails = self.leader.as_ref().is_some_and(|leader| leader.history_trouble().is_some());
         self.lag.look(now.mono, &self.state, fails);
         self.lag.look_at_log(now.mono, &self.state, self.is_leading());
+        self.sampler.end_turn(out);
         if self.state.applied_index() > applied {
             out.push(Effect::Note(Note::Applied { index: self.state.applied_index() }));
         }
@@ -201,6 +202,7 @@ impl Node {
         }
         self.snapshots.applied(entry);
         self.failures.record(&self.state, &self.changes);
+        self.sampler.applied(entry.term, &self.state, &self.changes);
         if self.marks.is_marked(entry.index, data) {
             let (level, digest) = (self.state.level(), self.state.digest());
             self.marks.note(Mark { index: entry.index, level, digest });
@@ -264,6 +266,7 @@ impl Node {
             outbox_bytes_max: self.config.outbox_bytes_max,
             ended_kept: self.config.ended_kept,
         };
+        self.sampler.lead(term);
         self.leader = Some(Box::new(Leader::new(terms, term, now)));
         if self.stopping {
             self.consensus.transfer_leader(self.successor(now, Unfit::Clock));

@@ -37,6 +37,7 @@ pub(crate) fn note(
         Note::Following { .. }
         | Note::Formed { .. }
         | Note::Applied { .. }
+        | Note::Attempts(_)
         | Note::Failed { .. } => return None,
     })
 }
@@ -89,6 +90,7 @@ pub(crate) fn reply(what: &str, reply: &Reply, began: Timestamp) -> Option<Strin
         | Reply::Workers(_)
         | Reply::Troubles { .. }
         | Reply::Joined(_)
+        | Reply::Settings(_)
         | Reply::Copy { .. }
         | Reply::Applied { .. } => return None,
     })

@@ -2,23 +2,40 @@
 //!
 //! Outcomes, waiting and running times are taken from the rows that the leader hands to history:
 //! each attempt passes there exactly once as closed, whatever way it went. Where there is no database
-//! such rows come all the same, to be counted.
+//! such rows come all the same, to be counted. The metrics by queue and type do not depend on the
+//! history database: they are counted as log entries are applied (`pairs`).
+
+mod format;
+mod health;
+mod names;
+mod pairs;
 
 use std::collections::{BTreeMap, HashSet};
+use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dtask_core::id::RunNumber;
+use dtask_core::state::AttemptSample;
 use dtask_core::state::outbox::{HistoryBatch, RunRow};
 use dtask_core::state::view::{RunCause, TaskStatus};
-use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::encoding::{EncodeLabelSet, prometheus_text, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::metrics::info::Info;
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::registry::Registry;
+
+pub use self::format::Format;
+use self::health::Health;
+pub use self::health::MemberHealth;
+use self::pairs::{OUTCOMES, Pairs};
+use crate::api::Reason;
+
+/// The statuses with which a scheduled run can finish.
+const FINAL_STATUSES: [TaskStatus; 4] =
+    [TaskStatus::Succeeded, TaskStatus::Failed, TaskStatus::Cancelled, TaskStatus::Skipped];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OutcomeLabel {
@@ -80,6 +97,20 @@ pub struct Reading {
     pub waiting: BTreeMap<&'static str, u64>,
     /// When schedules last succeeded, in seconds since 1970.
     pub successes: Vec<(String, i64)>,
+    /// When the next success of those schedules is due, in seconds since 1970.
+    pub due: Vec<(String, i64)>,
+    /// Whether this node knows a leader.
+    pub has_leader: bool,
+    /// Whether the history backlog blocks new tasks.
+    pub history_full: bool,
+    /// Whether the cluster is paused.
+    pub cluster_paused: bool,
+    /// The members of the cluster. Empty on a follower.
+    pub members: Vec<MemberHealth>,
+    /// Namespaces that have reached their quota. Empty on a follower.
+    pub full_namespaces: Vec<String>,
+    /// The queues in `oldest` that are paused.
+    pub paused_queues: Vec<String>,
 }
 
 /// The counters of one node.
@@ -112,6 +143,8 @@ pub struct Metrics {
     queue_oldest: Family<QueueLabel, Gauge>,
     waiting: Family<ReasonLabel, Gauge>,
     successes: Family<TaskLabel, Gauge>,
+    pairs: Pairs,
+    health: Health,
     /// Rows up to this change number were counted: a batch that is offered again counts once.
     counted: AtomicU64,
 }
@@ -149,10 +182,33 @@ impl Metrics {
             queue_oldest: Family::default(),
             waiting: Family::default(),
             successes: Family::default(),
+            pairs: Pairs::default(),
+            health: Health::default(),
             counted: AtomicU64::new(0),
         };
         metrics.register();
+        // Prometheus sees a counter's first event as an increase only if it has scraped the zero.
+        for outcome in OUTCOMES {
+            metrics.attempts.get_or_create(&OutcomeLabel { outcome: outcome.name() }).inc_by(0);
+        }
+        for result in FINAL_STATUSES.into_iter().filter_map(fire_result) {
+            metrics.fires.get_or_create(&ResultLabel { result }).inc_by(0);
+        }
+        for reason in Reason::ALL {
+            let reason = reason.word().to_owned();
+            metrics.refused.get_or_create(&ReasonLabel { reason }).inc_by(0);
+        }
         metrics
+    }
+
+    /// Reports the disk space of this directory from now on.
+    pub fn watch_disk(&self, data_directory: &Path) {
+        self.health.data_directory.get_or_init(|| data_directory.to_owned());
+    }
+
+    /// Counts the attempts that started or finished in one turn.
+    pub fn sampled(&self, samples: &[AttemptSample]) {
+        self.pairs.record(Instant::now(), samples);
     }
 
     /// Tasks were accepted here.
@@ -226,10 +282,11 @@ impl Metrics {
         }
     }
 
-    /// The page, in the OpenMetrics text format.
-    pub fn page(&self, reading: Reading) -> String {
+    /// The body of `/metrics`.
+    pub fn render(&self, reading: Reading, format: Format) -> String {
         // Held all along: another reader's page would lack what is set anew here.
         let registry = self.registry.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        self.health.set(&reading);
         self.term.set(signed(reading.term));
         self.is_leader.set(i64::from(reading.is_leader));
         self.applied_index.set(signed(reading.applied_index));
@@ -263,110 +320,11 @@ impl Metrics {
             self.successes.get_or_create(&TaskLabel { task }).set(at);
         }
         let mut page = String::new();
-        let _cannot_fail = prometheus_client::encoding::text::encode(&mut page, &registry);
-        page
-    }
-
-    fn register(&self) {
-        let mut guard = self.registry.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let r = &mut *guard;
-        r.register(
-            "build",
-            "Version of the DTask binary",
-            Info::new([("version", env!("CARGO_PKG_VERSION"))]),
-        );
-        r.register("tasks_submitted", "Tasks accepted by this node", self.submitted.clone());
-        r.register("attempts", "Finished attempts, by outcome", self.attempts.clone());
-        r.register(
-            "schedule_fires",
-            "Finished runs of schedules, including skipped ones, by result",
-            self.fires.clone(),
-        );
-        r.register("refused", "Rejected write requests, by error reason", self.refused.clone());
-        let seconds = Unit::Seconds;
-        let mut time = |name: &str, help: &str, histogram: &Histogram| {
-            r.register_with_unit(name, help, seconds.clone(), histogram.clone());
+        let _cannot_fail = match format {
+            Format::OpenMetrics => text::encode(&mut page, &registry),
+            Format::Classic => prometheus_text::encode(&mut page, &registry),
         };
-        time(
-            "task_wait",
-            "Time from when a run is due until its first attempt is assigned to a worker",
-            &self.wait_seconds,
-        );
-        time("task_run", "Time from the start of an attempt to its end", &self.run_seconds);
-        time(
-            "schedule_lateness",
-            "Time from a fire time until the run's first attempt is assigned to a worker",
-            &self.lateness_seconds,
-        );
-        time(
-            "raft_commit",
-            "Time from receiving a submit request until it is committed to the Raft log",
-            &self.commit_seconds,
-        );
-        time("log_fsync", "Time to write and fsync a Raft log record", &self.fsync_seconds);
-        r.register(
-            "leases_expired",
-            "Leases that expired because the worker did not renew them",
-            self.leases_expired.clone(),
-        );
-        r.register(
-            "results_fenced",
-            "Results rejected because their fencing token was stale",
-            self.fenced.clone(),
-        );
-        r.register(
-            "invariant_violations",
-            "Internal consistency violations; any value above 0 needs investigation",
-            self.violations.clone(),
-        );
-        let help = "Offset of this node's clock from the voters' median; positive means ahead";
-        r.register_with_unit("clock_offset", help, seconds.clone(), self.clock_offset.clone());
-        let help = "Age of the history backlog (changes not yet written to the database)";
-        r.register_with_unit("history_lag", help, seconds.clone(), self.history_age.clone());
-        let help = "Time that the oldest queued run has waited for a worker, by queue";
-        r.register_with_unit("queue_oldest_age", help, seconds.clone(), self.queue_oldest.clone());
-        let (help, successes) = (
-            "Unix time of a schedule's last success, or of its creation if none",
-            self.successes.clone(),
-        );
-        r.register_with_unit("schedule_last_success_timestamp", help, seconds, successes);
-        let help = "1 if this node stopped serving because its state differs from the majority's";
-        r.register("state_diverged", help, self.diverged.clone());
-        let bytes = Unit::Bytes;
-        r.register_with_unit(
-            "snapshot",
-            "Size of the latest snapshot",
-            bytes,
-            self.snapshot_bytes.clone(),
-        );
-        r.register("raft_term", "Current Raft term", self.term.clone());
-        r.register(
-            "raft_is_leader",
-            "1 if this node is the Raft leader, otherwise 0",
-            self.is_leader.clone(),
-        );
-        r.register(
-            "raft_applied_index",
-            "Index of the last Raft log entry that this node applied",
-            self.applied_index.clone(),
-        );
-        r.register(
-            "history_lag_changes",
-            "Changes not yet written to the history database",
-            self.history_lag.clone(),
-        );
-        r.register("live_tasks", "Tasks held in memory", self.live_tasks.clone());
-        r.register(
-            "worker_slots",
-            "Slots of connected workers, by state (taken or free)",
-            self.worker_slots.clone(),
-        );
-        r.register("queue_depth", "Runs waiting for a worker, by queue", self.queue_depth.clone());
-        r.register(
-            "runs_waiting",
-            "Runs waiting for a worker or a concurrency key, by wait reason",
-            self.waiting.clone(),
-        );
+        page
     }
 }
 
@@ -410,7 +368,7 @@ mod tests {
             successes: vec![("backup".to_owned(), 1_767_603_600)],
             ..Reading::default()
         };
-        let page = metrics.page(reading);
+        let page = metrics.render(reading, Format::OpenMetrics);
         for line in [
             "dtask_build_info{version=",
             "dtask_tasks_submitted_total 3",
@@ -427,5 +385,24 @@ mod tests {
             assert!(page.contains(line), "{line} is missing in\n{page}");
         }
         assert!(page.ends_with("# EOF\n"));
+    }
+
+    #[test]
+    fn counters_with_fixed_labels_start_at_zero_in_both_formats() {
+        let metrics = Metrics::new();
+        let samples = |format| -> Vec<String> {
+            let page = metrics.render(Reading::default(), format);
+            page.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
+        };
+        let classic = samples(Format::Classic);
+        assert_eq!(classic, samples(Format::OpenMetrics));
+        for line in [
+            r#"dtask_attempts_total{outcome="timed_out"} 0"#,
+            r#"dtask_schedule_fires_total{result="skipped"} 0"#,
+            r#"dtask_refused_total{reason="QUEUE_FULL"} 0"#,
+            r#"dtask_queue_wait_seconds_count{queue="__overflow__",type="__overflow__"} 0"#,
+        ] {
+            assert!(classic.iter().any(|it| it == line), "{line} is missing in {classic:#?}");
+        }
     }
 }

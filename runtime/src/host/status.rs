@@ -101,6 +101,7 @@ impl NodeStatus {
                 );
             }
             Note::Applied { index } => self.applied.store(*index, Ordering::Relaxed),
+            Note::Attempts(samples) => self.metrics.sampled(samples),
             Note::LeaseExpired { token, task, worker } => {
                 self.metrics.lease_expired();
                 let token = token.0;

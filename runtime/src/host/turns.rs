@@ -73,6 +73,9 @@ where
     H: History,
 {
     let HostParts { node, clock, disk, durable, history, peers, inbox, status, shutdown } = parts;
+    if let Some(directory) = disk.directory() {
+        status.metrics().watch_disk(directory);
+    }
     let outside = Outside {
         disk,
         history,

@@ -248,6 +248,10 @@ impl LogStore {
 }
 
 impl Disk for LogStore {
+    fn directory(&self) -> Option<&Path> {
+        Some(&self.path)
+    }
+
     fn persist(&mut self, persist: Persist) {
         if let Some(log) = &self.log {
             // A thread that is gone has said why; the host stops.

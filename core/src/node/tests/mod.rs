@@ -1,5 +1,6 @@
 //! One node by itself, told by hand what a cluster of three would tell it.
 
+mod samples;
 mod snapshots;
 mod turn;
 

@@ -4,6 +4,7 @@ pub(super) mod due;
 pub(super) mod lines;
 pub(super) mod queues;
 pub(super) mod retries;
+pub(super) mod samples;
 mod steps;
 pub(super) mod tasks;
 pub(super) mod troubles;

@@ -2,6 +2,7 @@
 
 mod acts;
 pub(super) mod counts;
+mod due;
 mod errors;
 mod fires;
 mod lately;

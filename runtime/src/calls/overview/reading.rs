@@ -7,14 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use dtask_core::ask::{QueueView, Reply, Request, TaskFilter, WorkerView};
+use dtask_core::ask::{NodeView, QueueView, Reply, Request, TaskFilter, WorkerView};
 use dtask_core::namespace;
 use dtask_core::state::view::{TaskView, WaitCode};
+use dtask_core::time::Timestamp;
 use tokio::time::Instant;
 
+use super::due::success_due;
 use crate::api::{Fault, views, when};
 use crate::calls::{Call, Calls, No, odd};
-use crate::host::metrics::Reading;
+use crate::host::metrics::{MemberHealth, Reading};
 
 /// Queues that have a metric of their own: names are the callers', and each is a series.
 const QUEUES_MAX: usize = 100;
@@ -27,15 +29,22 @@ const STEPS_MAX: usize = 20;
 /// For how long a choice holds.
 const HOLDS: Duration = Duration::from_secs(60);
 
-/// Ids of schedules with the second of their latest success.
-type Latest = Vec<(String, i64)>;
+/// A schedule's times, in seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Times {
+    last_success: i64,
+    success_due: Option<i64>,
+}
+
+/// Ids of schedules with their times.
+type Latest = Vec<(String, Times)>;
 
 /// When schedules last succeeded, and when that was looked up.
 #[derive(Debug, Default)]
 pub(in crate::calls) struct Successes(Mutex<Option<(Instant, Latest)>>);
 
-/// Schedules by how much they matter, then by their ids, with the second of their latest success.
-type Ranked = BTreeMap<(u8, String), i64>;
+/// Schedules by how much they matter, then by their ids, with their times.
+type Ranked = BTreeMap<(u8, String), Times>;
 
 impl Calls {
     /// What the metrics page shows of the moment.
@@ -57,9 +66,20 @@ impl Calls {
             live_tasks: view.live_tasks,
             clock_offset_ms: own.and_then(|node| node.clock_offset_ms).unwrap_or_default(),
             diverged: own.is_some_and(|node| node.diverged),
+            has_leader: view.leader.is_some(),
+            history_full: view.history_full,
+            cluster_paused: view.paused.is_some(),
             ..Reading::default()
         };
         if reading.is_leader {
+            let health = |node: &NodeView| MemberHealth {
+                id: node.id.0,
+                up: node.id == view.node || node.alive == Some(true),
+                behind: node.behind,
+            };
+            reading.members = view.nodes.iter().map(health).collect();
+            let full = view.full_namespaces.iter().take(QUEUES_MAX);
+            reading.full_namespaces = full.map(ToString::to_string).collect();
             self.read_as_leader(&mut reading).await?;
         }
         Ok(reading)
@@ -91,12 +111,20 @@ impl Calls {
             let since = queue.types.iter().map(|of_type| of_type.since).min()?;
             Some((&*queue.name, now.since(since).as_secs()))
         }));
-        reading.successes = self.successes().await?;
+        let paused = queues.iter().filter(|queue| queue.paused.is_some());
+        let paused: BTreeSet<&str> = paused.map(|queue| &*queue.name).collect();
+        let waiting = reading.oldest.iter().map(|(queue, _)| queue);
+        reading.paused_queues =
+            waiting.filter(|it| paused.contains(it.as_str())).cloned().collect();
+        for (task, times) in self.successes().await? {
+            reading.due.extend(times.success_due.map(|due| (task.clone(), due)));
+            reading.successes.push((task, times.last_success));
+        }
         Ok(())
     }
 
     /// When schedules last succeeded.
-    async fn successes(&self) -> Result<Vec<(String, i64)>, Fault> {
+    async fn successes(&self) -> Result<Latest, Fault> {
         let known = |kept: &Successes| {
             let kept = kept.0.lock().unwrap_or_else(PoisonError::into_inner);
             let kept = kept.as_ref().filter(|(at, _)| at.elapsed() < HOLDS);
@@ -147,8 +175,8 @@ impl Calls {
     }
 }
 
-/// A schedule's place and its latest success. One that is paused is not expected to succeed.
-fn rank(task: &TaskView) -> Option<((u8, String), i64)> {
+/// A schedule's place and its times. One that is paused is not expected to succeed.
+fn rank(task: &TaskView) -> Option<((u8, String), Times)> {
     let rank = match (task.consecutive_failures, &*task.profile.about.owner) {
         (0, "") => 2,
         (0, _) => 1,
@@ -157,7 +185,9 @@ fn rank(task: &TaskView) -> Option<((u8, String), i64)> {
     // One that never has was expected to since it was made: an alert needs no second rule for it.
     let at = task.last_success_at.unwrap_or(task.created_at);
     let key = (rank, task.id.to_string());
-    task.paused.is_none().then_some((key, at.as_micros().div_euclid(1_000_000)))
+    let seconds = |at: Timestamp| at.as_micros().div_euclid(1_000_000);
+    let times = || Times { last_success: seconds(at), success_due: success_due(task).map(seconds) };
+    task.paused.is_none().then(|| (key, times()))
 }
 
 /// The queues with the largest numbers.
@@ -199,7 +229,6 @@ mod tests {
     use dtask_core::spec::About;
     use dtask_core::state::TypeView;
     use dtask_core::state::view::TaskStatus;
-    use dtask_core::time::Timestamp;
 
     use super::*;
     use crate::calls::tests::task;
@@ -261,7 +290,7 @@ mod tests {
         let failing = TaskView { consecutive_failures: 2, last_success_at, ..owned.clone() };
         let told = [&failing, &owned, &plain].map(|task| rank(task).expect("it goes on"));
         // The two that never succeeded count from their creation.
-        assert_eq!(told.map(|((rank, _), at)| (rank, at)), [(0, 7), (1, 1), (2, 1)]);
+        assert_eq!(told.map(|((rank, _), at)| (rank, at.last_success)), [(0, 7), (1, 1), (2, 1)]);
         let pause = dtask_core::state::view::PauseView { since: Timestamp::MAX, note: "".into() };
         assert_eq!(rank(&TaskView { paused: Some(pause), ..plain }), None);
     }
