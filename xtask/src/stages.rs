@@ -22,7 +22,7 @@ const MADSIM: &[&str] =
 const SEEDS: &str = "200";
 
 /// Tests of `tests/` that tell one story each of real faults, too much its own for the matrix.
-const STORIES: &[&str] = &["kill", "history_postgres"];
+const STORIES: &[&str] = &["kill", "history_postgres", "network"];
 
 const FMT: Stage = Stage { name: "fmt", summary: "Rust formatting check", steps: &[First(fmt)] };
 const LINT: Stage = Stage {
