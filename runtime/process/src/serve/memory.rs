@@ -12,6 +12,7 @@ use dtask_runtime::host::inbox::NodeHandle;
 use dtask_runtime::host::memory::{self, Shortage};
 
 use super::cgroup::{self, Cgroup};
+use super::config::ServeConfig;
 
 /// New work is refused when the process uses this percentage of the limit. A node holds its state
 /// twice while it loads or receives a snapshot, so the state must stay below half of the limit.
@@ -24,6 +25,8 @@ const STEP_PERCENT: u64 = 2;
 const CGROUP_PERCENT: u64 = 90;
 /// The default size of the history backlog is at most this percentage of the limit.
 const HISTORY_PERCENT: u64 = 25;
+/// A Raft log of this percentage of the limit is large enough for a snapshot.
+const LOG_PERCENT: u64 = 5;
 
 /// The time between measurements. A node accepts a few megabytes in it.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -32,23 +35,23 @@ const INTERVAL_RELAXED: Duration = Duration::from_millis(500);
 /// The process is far from its limit if it can grow by this much before it refuses work.
 const RELAXED_BYTES: u64 = 1 << 30;
 
-/// Returns the limit of the history backlog. The default is lowered to fit the memory limit,
-/// because results and fire times keep adding to the backlog while new work is refused.
-pub(super) fn history_bytes_max(configured: u64) -> u64 {
-    let Some(Cgroup { limit, .. }) = Cgroup::find(Path::new("/")) else { return configured };
-    let history = match configured {
-        limits::OUTBOX_BYTES_MAX => {
-            percent(limit, HISTORY_PERCENT).clamp(limits::OUTBOX_BYTES_MIN, configured)
-        }
-        _ => configured,
-    };
+/// Lowers the default sizes of a node's buffers to fit its memory limit, if it has one.
+pub(super) fn fit_defaults(config: &mut ServeConfig) {
+    let Some(Cgroup { limit, .. }) = Cgroup::find(Path::new("/")) else { return };
+    // Results and fire times keep adding to the history backlog while new work is refused.
+    if config.outbox_bytes_max == limits::OUTBOX_BYTES_MAX {
+        config.outbox_bytes_max = percent(limit, HISTORY_PERCENT)
+            .clamp(limits::OUTBOX_BYTES_MIN, limits::OUTBOX_BYTES_MAX);
+    }
+    // The Raft log since the last snapshot is in memory, and must not reach the threshold by itself.
+    let log = percent(limit, LOG_PERCENT).min(limits::SNAPSHOT_LOG_BYTES_MIN);
+    config.snapshot_log_bytes_min.get_or_insert(log);
     tracing::info!(
         limit_mib = limit >> 20,
         refuses_work_at_mib = percent(limit, PROCESS_PERCENT) >> 20,
-        history_memory_mib = history >> 20,
+        history_memory_mib = config.outbox_bytes_max >> 20,
         "found a cgroup memory limit"
     );
-    history
 }
 
 /// Measures memory use until it is dropped. The limit is read each time, because it can change.

@@ -58,7 +58,7 @@ pub async fn run(
         () = &mut shutdown => return Ok(()),
         entered = join::enter(&mut config, lost) => entered?,
     };
-    config.outbox_bytes_max = memory::history_bytes_max(config.outbox_bytes_max);
+    memory::fit_defaults(&mut config);
     let (others, configured, log) = (join::others(&config), config.id, lost.log(&config));
     let (handle, inbox) = inbox();
     let mut node = start_with(config, &log, (handle.clone(), inbox), None)?;

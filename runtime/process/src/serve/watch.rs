@@ -19,7 +19,7 @@ pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_uns
         let certificates = status.door().locks().into_iter().flat_map(|locks| locks.troubles());
         let history = lost_history(&cluster).filter(|_| history_unsaid);
         let others = laggards(&cluster, &mut agreed).into_iter().chain(full_namespaces(&cluster));
-        let memory = memory::shortage().map(|it| format!("node {}: {it}", cluster.node));
+        let memory = memory::shortage().map(|it| it.to_string());
         for trouble in certificates.chain(history).chain(others).chain(memory) {
             status.troubles().meet(&trouble);
         }
