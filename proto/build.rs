@@ -29,7 +29,7 @@ const MOMENTS: [&str; 9] = [
 ];
 
 /// Integers that are durations.
-const DURATIONS: [&str; 17] = [
+const DURATIONS: [&str; 18] = [
     "every",
     "catch_up",
     "backoff_base",
@@ -46,6 +46,7 @@ const DURATIONS: [&str; 17] = [
     "queue_timeout",
     "deadline",
     "late_after",
+    "node_fault_after",
     "retain",
 ];
 
@@ -176,6 +177,7 @@ fn mapping(message: &DescriptorProto, field: &FieldDescriptorProto) -> Option<St
         Type::Bytes if message.name() == "LogChunk" => "text",
         Type::Bytes => "value",
         Type::Int64 if MOMENTS.contains(&name) || name.ends_with("_at") => "moment",
+        Type::Int64 if name == "retain" => "retention",
         Type::Int64 if DURATIONS.contains(&name) => "duration",
         Type::Int64 => {
             panic!("{}.{name}: add this field to MOMENTS or DURATIONS in build.rs", message.name())

@@ -245,3 +245,14 @@ pub const HANDED_OF_NAMESPACE_BYTES_MAX: usize = HANDED_ALL_BYTES_MAX / 4;
 pub const TASK_LABELS_MAX: usize = 16;
 /// Where a notification goes, in bytes.
 pub const URL_BYTES_MAX: usize = 2_000;
+/// The period for which default notifications are limited.
+pub const NOTIFY_WINDOW: Duration = Duration::from_secs(600);
+/// Default notifications about one-off tasks in one window. One cause can fail thousands of them.
+pub const NOTIFY_ONE_OFFS_MAX: u32 = 10;
+/// Default notifications about schedules in one window. They have their own limit so that failing
+/// one-off tasks cannot hide them.
+pub const NOTIFY_SCHEDULES_MAX: u32 = 30;
+/// Lines of a run's log in a notification.
+pub const NOTIFY_LOG_LINES_MAX: usize = 10;
+/// Bytes of those lines. A chat message holds a few thousand characters.
+pub const NOTIFY_LOG_BYTES_MAX: usize = 1_000;

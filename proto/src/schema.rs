@@ -124,7 +124,12 @@ fn shape(message: &DescriptorProto, field: &FieldDescriptorProto) -> Value {
             && field.type_name().ends_with(&format!(".{}.{}", message.name(), nested.name()))
     });
     if is_map {
-        return json!({"type": "object", "additionalProperties": {"type": "string"}});
+        // Only this map has messages as values, and each of them is a plain array in JSON.
+        let values = match message.name() {
+            "LatestRunsResponse" => json!({"type": "array", "items": refers("Run")}),
+            _ => json!({"type": "string"}),
+        };
+        return json!({"type": "object", "additionalProperties": values});
     }
     let one = match field.r#type() {
         Type::Enum | Type::Message | Type::Group => refers(field.type_name()),

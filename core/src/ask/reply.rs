@@ -9,7 +9,7 @@ use crate::ask::QueueView;
 use crate::ask::{ClusterView, Rejection, Trouble, WorkerView};
 use crate::id::{ClusterId, Incarnation, NodeId, Token};
 use crate::state::view::{AttemptView, RunView, TaskStatus, TaskView};
-use crate::state::{Moment, State};
+use crate::state::{Moment, SettingsRow, State};
 use crate::time::Timestamp;
 
 /// The answer to a `Request`.
@@ -94,6 +94,8 @@ pub enum Reply {
     },
     /// The cluster.
     Cluster(Box<ClusterView>),
+    /// The cluster's settings.
+    Settings(Box<SettingsRow>),
     /// A piece of a backup; more follow until `end`.
     Copy {
         /// What follows in the file.
@@ -121,6 +123,11 @@ impl Reply {
             return Self::Rejected(Rejection::NotFound { id: id.into() });
         }
         Self::not_live(state)
+    }
+
+    /// The cluster's settings, which have their defaults if they were never changed.
+    pub fn settings(state: &State) -> Self {
+        Self::Settings(Box::new(state.settings().cloned().unwrap_or_default()))
     }
 
     /// The answer about what is not in memory.

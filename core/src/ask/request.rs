@@ -10,7 +10,7 @@ use crate::member::Member;
 use crate::namespace;
 use crate::pass::Pass;
 use crate::spec::NewTask;
-use crate::spec::Recalled;
+use crate::spec::{Recalled, SettingsUpdate};
 use crate::state::view::{TaskGlance, TaskStatus, TaskView};
 use crate::state::{Missed, Moment, NewLimits, RunInput, Wish};
 use crate::time::Timestamp;
@@ -189,6 +189,13 @@ pub enum Request {
         /// What the token's holder may do; `None` turns him away.
         pass: Option<Box<Pass>>,
     },
+    /// Reads the cluster's settings. Any node answers with `Reply::Settings`.
+    Settings {
+        /// Answer from this node without a ReadIndex round.
+        stale: bool,
+    },
+    /// Updates the cluster's settings. The leader answers with `Reply::Settings`.
+    UpdateSettings(Box<SettingsUpdate>),
     /// A backup: everything that was agreed before now, answered by any node in pieces of `Reply::Copy`.
     Backup,
     /// Change who belongs to the cluster.
@@ -253,6 +260,7 @@ impl Request {
                 | Self::SkipAhead
                 | Self::Limit { .. }
                 | Self::Pass { .. }
+                | Self::UpdateSettings(_)
         )
     }
 }

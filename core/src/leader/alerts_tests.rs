@@ -1,5 +1,7 @@
 //! Failures and skipped fire times reach people: as troubles, and as notifications.
 
+mod settings;
+
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
@@ -317,12 +319,16 @@ fn new_events_are_refused_at_level_1() {
 
 #[test]
 fn notification_text_is_escaped_from_level_2_and_the_reason_is_not() {
-    for (level, text) in [(FIRST, "<!channel> a & b"), (SECOND, "&lt;!channel&gt; a &amp; b")] {
+    let levels = [
+        (FIRST, "", "<!channel> a & b"),
+        (SECOND, r#""log":"","link":null,"#, "&lt;!channel&gt; a &amp; b"),
+    ];
+    for (level, added, text) in levels {
         let mut rig = Rig::at_level(level);
         rig.subscribe(&[Event::Failure]);
         rig.one_offs(1, Failed);
         let expected = format!(
-            r#""reason":"<!channel> a & b\nsecond line","text":"t1: run 1 failed: {text}\nsecond line"}}}}"#
+            r#""reason":"<!channel> a & b\nsecond line",{added}"text":"t1: run 1 failed: {text}\nsecond line"}}}}"#
         );
         assert!(rig.notifications()[0].ends_with(&expected), "{:?}", rig.notifications());
     }

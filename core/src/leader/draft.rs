@@ -86,6 +86,13 @@ pub enum Origin {
         /// The pass's name.
         name: Box<str>,
     },
+    /// An update of the cluster's settings.
+    Settings {
+        /// Who waits.
+        ticket: Ticket,
+    },
+    /// The start or end of a fault.
+    Fault,
     /// A worker's report.
     Report {
         /// Over which session it came.
@@ -158,6 +165,8 @@ impl Origin {
             | Self::Claim { .. }
             | Self::Valve { .. }
             | Self::Pass { .. }
+            | Self::Settings { .. }
+            | Self::Fault
             | Self::Report { .. }
             | Self::Register { .. }
             | Self::Retire { .. }
@@ -183,6 +192,8 @@ impl Origin {
             | Self::Claim { .. }
             | Self::Valve { .. }
             | Self::Pass { .. }
+            | Self::Settings { .. }
+            | Self::Fault
             | Self::Report { .. }
             | Self::Lost { .. }
             | Self::TimeOut
@@ -211,6 +222,8 @@ impl Origin {
             Self::Delete { .. }
             | Self::Claim { .. }
             | Self::Pass { .. }
+            | Self::Settings { .. }
+            | Self::Fault
             | Self::Report { .. }
             | Self::Open { .. }
             | Self::Lost { .. }
@@ -422,6 +435,8 @@ fn weight(command: &Command<'_>) -> usize {
         Command::Update(update) => REST + update.name.len() + update.payload.len(),
         Command::Pause { note, .. } => NUMBERS + note.len(),
         Command::SkipAhead => NUMBERS,
+        Command::Settings(update) => NUMBERS + update.bytes(),
+        Command::Fault { text, .. } => NUMBERS + text.len(),
         Command::Valve { queue, pause } => NUMBERS + queue.len() + pause.map_or(0, str::len),
         Command::Pass { name, pass } => {
             let words = pass.iter().flat_map(|pass| pass.kinds.iter().chain(&pass.queues));

@@ -10,6 +10,7 @@ pub mod callers;
 pub mod dispatch;
 pub mod draft;
 mod failures;
+mod faults;
 pub mod firing;
 pub mod history;
 mod plan;
@@ -35,6 +36,7 @@ use callers::follow::Follow;
 use dispatch::Floor;
 use draft::{Draft, Drafts, Origin};
 use failures::Failures;
+use faults::Faults;
 use firing::Firing;
 use history::projection::{Heard, Projection};
 use stamp::Stamp;
@@ -138,6 +140,7 @@ pub struct Leader {
     raising: bool,
     follow: Follow,
     failures: Failures,
+    faults: Faults,
     last_turn: Instant,
 }
 
@@ -190,6 +193,7 @@ impl Leader {
             raising: false,
             follow: Follow::default(),
             failures: Failures::default(),
+            faults: Faults::default(),
             last_turn: now.mono,
         }
     }

@@ -75,6 +75,7 @@ impl Leader {
         self.floor = floor;
         self.plan_stored(at, state);
         self.plan_heir(at, state, out);
+        self.plan_faults(at);
         self.wake_due(at, state);
         self.ready.extend(self.drafts.finish());
         self.ready_bytes = self.ready.iter().map(|draft| draft.data.len()).sum();

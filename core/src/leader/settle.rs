@@ -190,6 +190,14 @@ impl Leader {
                     .unwrap_or(Reply::Applied { index, changes });
                 out.push(Effect::Answer { ticket, reply });
             }
+            Origin::Settings { ticket } => {
+                let reply = if let Applied::Refused(refusal) = answer {
+                    refused("", refusal, None, state)
+                } else {
+                    Reply::settings(state)
+                };
+                out.push(Effect::Answer { ticket, reply });
+            }
             // P7.2: the result is agreed, or was stale; the worker may forget it either way.
             Origin::Report { session, token } => {
                 if matches!(answer, Applied::Refused(_)) {
@@ -225,6 +233,7 @@ impl Leader {
             | Origin::Heir
             | Origin::Save
             | Origin::Dropped
+            | Origin::Fault
             | Origin::Addresses
             | Origin::By => {}
         }
@@ -319,6 +328,7 @@ impl Leader {
             | Origin::Delete { ticket, .. }
             | Origin::Claim { ticket }
             | Origin::Valve { ticket, .. }
+            | Origin::Settings { ticket }
             | Origin::Pass { ticket, .. } => {
                 out.push(Effect::Answer { ticket, reply: Reply::Rejected(why.clone()) });
             }
@@ -342,6 +352,7 @@ impl Leader {
             | Origin::Retire { .. }
             | Origin::Stored
             | Origin::Dropped
+            | Origin::Fault
             | Origin::Addresses
             | Origin::By => {}
         }
@@ -357,6 +368,7 @@ impl Origin {
             | Self::Delete { ticket, .. }
             | Self::Claim { ticket }
             | Self::Valve { ticket, .. }
+            | Self::Settings { ticket }
             | Self::Pass { ticket, .. } => Some(*ticket),
             Self::Submit { .. }
             | Self::Report { .. }
@@ -371,6 +383,7 @@ impl Origin {
             | Self::Heir
             | Self::Stored
             | Self::Dropped
+            | Self::Fault
             | Self::Addresses
             | Self::Raise
             | Self::By => None,

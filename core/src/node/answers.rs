@@ -65,6 +65,7 @@ impl Node {
                 None => Reply::Rejected(self.not_leader()),
             },
             Request::Queues { .. } => Reply::Queues(self.state.queues()),
+            Request::Settings { .. } => Reply::settings(&self.state),
             // Writes never come here: they are the leader's.
             Request::Submit(_)
             | Request::Resubmit(_)
@@ -82,6 +83,7 @@ impl Node {
             | Request::Members(_)
             | Request::Transfer { .. }
             | Request::Limit { .. }
+            | Request::UpdateSettings(_)
             | Request::Pass { .. } => Reply::Rejected(self.not_leader()),
         };
         out.push(Effect::Answer { ticket, reply });

@@ -25,6 +25,7 @@ impl Node {
     pub(super) fn weigh(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if self.vitals.begin_turn(now, self.config.id, self.consensus.members()) {
             self.tell_links(now, out);
+            self.watch_faults(now);
         }
         self.weigh_state(now, out);
         let (mut ahead, voters) = self.vitals.clocks(now);
@@ -39,6 +40,23 @@ impl Node {
             self.hand_on(now, Unfit::Clock, out);
         } else if self.syncs.waits(now.mono) > self.sync_max() {
             self.hand_on(now, Unfit::Disk, out);
+        }
+    }
+
+    /// Shows the leader the health of the nodes, if a URL is set for their faults.
+    fn watch_faults(&mut self, now: Now) {
+        let is_wanted = self.state.settings().is_some_and(|row| row.values.notify.node.is_some());
+        if !is_wanted || !self.is_leading() {
+            return;
+        }
+        let (view, own_sync) = (self.cluster_view(), self.syncs.slowest(now.mono));
+        let (own, vitals, sync_max) = (self.config.id, &self.vitals, self.sync_max());
+        let has_slow_disk = |node| {
+            let sync = if node == own { Some(own_sync) } else { vitals.sync(now, node) };
+            sync.map(|sync| sync > sync_max)
+        };
+        if let Some(leader) = &mut self.leader {
+            leader.watch_faults(now.mono, &view, has_slow_disk, &self.state);
         }
     }
 

@@ -34,12 +34,14 @@ impl Node {
             | Request::Tasks { stale: true, .. }
             | Request::Upcoming { stale: true, .. }
             | Request::Attempts { stale: true, .. }
+            | Request::Settings { stale: true }
             | Request::Queues { stale: true } => self.answer(now, ticket, request, out),
             Request::Task { .. }
             | Request::Tasks { .. }
             | Request::Upcoming { .. }
             | Request::Attempts { .. }
             | Request::Wait { .. }
+            | Request::Settings { .. }
             | Request::Queues { .. }
             | Request::Backup
             | Request::Barrier => self.reads.ask(now.mono, Question::Ask(ticket, request)),
@@ -57,6 +59,7 @@ impl Node {
             | Request::SkipAhead
             | Request::Limit { .. }
             | Request::Pass { .. }
+            | Request::UpdateSettings(_)
             | Request::Follow { .. }
             | Request::Dismiss { .. }
             | Request::Members(_)
@@ -176,6 +179,9 @@ impl Node {
             Request::Pass { name, pass } => {
                 leader.change(asked(name, Errand::Pass { pass }, None), &self.state, out);
             }
+            Request::UpdateSettings(update) => {
+                leader.change(asked("".into(), Errand::Settings(update), None), &self.state, out);
+            }
             Request::Dismiss { worker } => {
                 let reply = leader.dismiss(now, &worker);
                 out.push(Effect::Answer { ticket, reply });
@@ -196,6 +202,7 @@ impl Node {
             | Request::Upcoming { .. }
             | Request::Attempts { .. }
             | Request::Wait { .. }
+            | Request::Settings { .. }
             | Request::Queues { .. }
             | Request::Cluster
             | Request::Backup

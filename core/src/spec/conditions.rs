@@ -10,6 +10,7 @@ use super::error::FieldError;
 use super::error::shown;
 use super::home::check_whole_id;
 use super::names::{check_name, is_key};
+use super::secret;
 use super::task::defaults;
 use super::text::duration;
 use super::upstream::OnFailure;
@@ -23,6 +24,13 @@ pub const NOTIFY_KIND: &str = "http";
 pub const NOTIFY_QUEUE: &str = "notify";
 /// What stands before its name in the label that each worker has.
 pub const WORKER_LABEL: &str = "worker=";
+
+/// The value of [`Conditions::retain_ms`] that keeps history forever. Level 2.
+pub const KEEP_FOREVER: u64 = 0;
+/// [`KEEP_FOREVER`] in the API, where a zero is refused as too short.
+pub const RETAIN_FOREVER: i64 = -1;
+/// The entry of the API's `notify` map that sets [`Conditions::no_default_notify`].
+pub const NO_DEFAULT_NOTIFY: (&str, &str) = ("default", "none");
 
 /// The part of a profile that a plain task lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -43,8 +51,10 @@ pub struct Conditions {
     pub notify: Vec<(Event, Box<str>)>,
     /// When a run that has not started is late.
     pub late_after_ms: Option<u64>,
-    /// How long history keeps what has ended.
+    /// How long history keeps what has ended, or [`KEEP_FOREVER`]. `None` uses the cluster's default.
     pub retain_ms: Option<u64>,
+    /// The task opts out of the cluster's default notifications. Level 2.
+    pub no_default_notify: bool,
 }
 
 /// What a run needs of workers beside its type and queue. Runs with other needs stand in other lines.
@@ -112,6 +122,7 @@ pub static NONE: Conditions = Conditions {
     notify: Vec::new(),
     late_after_ms: None,
     retain_ms: None,
+    no_default_notify: false,
 };
 
 impl Needs {
@@ -130,6 +141,23 @@ impl Conditions {
     /// Who is told of an event.
     pub fn url(&self, event: Event) -> Option<&str> {
         self.notify.iter().find(|(own, _)| *own == event).map(|(_, url)| &**url)
+    }
+
+    /// Whether the cluster's default notifications apply.
+    pub fn uses_default_notify(&self) -> bool {
+        self.notify.is_empty() && !self.no_default_notify
+    }
+
+    /// The first feature that level 1 lacks, with the feature level that it needs.
+    pub(super) fn newest_feature(&self) -> Option<(&'static str, u32)> {
+        let has_secret = self.notify.iter().any(|(_, url)| url.starts_with(secret::URL_PREFIX));
+        let features = [
+            (has_secret, "a secret as a notification URL"),
+            (self.no_default_notify, "opting out of default notifications"),
+            (self.retain_ms == Some(KEEP_FOREVER), "`retain: forever`"),
+        ];
+        let other = features.into_iter().find_map(|(used, name)| used.then_some((name, SECOND)));
+        self.notify.iter().find_map(|(event, _)| event.required_level()).or(other)
     }
 
     /// How long after its fire time a run that has not started is late.
@@ -154,6 +182,9 @@ impl Conditions {
             out.put_u8(*event as u8);
             out.put_text(url);
         });
+        if self.no_default_notify {
+            out.put_flag(true);
+        }
     }
 
     pub(super) fn read(from: &mut Cursor<'_>) -> Result<Box<Self>, DecodeError> {
@@ -176,6 +207,10 @@ impl Conditions {
             notify: from.list(Event::ALL.len(), |from| {
                 Ok((from.one_of("an event", &Event::ALL)?, text(from)?))
             })?,
+            no_default_notify: match from.last(Cursor::flag)? {
+                Some(false) => return Err(DecodeError::Range("an opt-out")),
+                flag => flag.is_some(),
+            },
         };
         // Equal values have equal bytes.
         read.boxed().ok_or(DecodeError::Range("conditions"))
@@ -224,7 +259,10 @@ impl ConditionsDraft<'_> {
             queue_timeout_ms: span("queue_timeout", self.queue_timeout_ms, 1_000),
             deadline_ms: span("deadline", self.deadline_ms, 1),
             late_after_ms: span("late_after", self.late_after_ms, 1_000),
-            retain_ms: span("retain", self.retain_ms, limits::DEDUP_WINDOW.as_secs() * 1_000),
+            retain_ms: self
+                .retain_ms
+                .and_then(|ms| check_retain(ms).map_err(|it| faults.push(it)).ok()),
+            no_default_notify: self.notify.contains(&NO_DEFAULT_NOTIFY),
             at_most_once: self.at_most_once,
             needs: self.needs(faults),
             after: self.after(faults),
@@ -283,9 +321,10 @@ impl ConditionsDraft<'_> {
 
     fn notify(&self, faults: &mut Vec<FieldError>) -> Vec<(Event, Box<str>)> {
         let mut notify = Vec::new();
-        for &(name, url) in &self.notify {
+        for &(name, url) in self.notify.iter().filter(|entry| **entry != NO_DEFAULT_NOTIFY) {
             let Some(event) = Event::ALL.into_iter().find(|event| event.name() == name) else {
-                let hint = "use failure, recovered, late, missed or overlap";
+                let hint = "use failure, recovered, late, missed or overlap; `default: none` opts \
+                            out of the cluster's default notifications";
                 faults.push(FieldError::invalid(
                     "notify",
                     format!("unknown event {:?}", shown(name)),
@@ -293,25 +332,38 @@ impl ConditionsDraft<'_> {
                 ));
                 break;
             };
-            let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
-            let plain =
-                url.len() <= limits::URL_BYTES_MAX && url.bytes().all(|it| it.is_ascii_graphic());
-            if host.is_none_or(str::is_empty) || !plain {
-                let hint = format!(
-                    "use an http:// or https:// URL of at most {} bytes",
-                    limits::URL_BYTES_MAX
-                );
-                faults.push(FieldError::invalid(
-                    "notify",
-                    format!("the URL for {name} is invalid"),
-                    hint,
-                ));
-            }
+            faults.extend(check_notify_url(name, url).err());
             notify.push((event, url.into()));
         }
         notify.sort_unstable();
         notify
     }
+}
+
+/// Validates a retention. It must outlast the reservation of an ended task's id.
+pub(super) fn check_retain(ms: i64) -> Result<u64, FieldError> {
+    if ms == RETAIN_FOREVER {
+        return Ok(KEEP_FOREVER);
+    }
+    duration("retain", Some(ms), 0, limits::DEDUP_WINDOW.as_secs() * 1_000)
+}
+
+/// Validates the URL for an event. The error omits the URL, which may be secret.
+pub(super) fn check_notify_url(event: &str, url: &str) -> Result<(), FieldError> {
+    let (is_valid, hint) = if let Some(name) = url.strip_prefix(secret::URL_PREFIX) {
+        (secret::is_valid_name(name), secret::NAME_RULE.into())
+    } else {
+        let most = limits::URL_BYTES_MAX;
+        let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
+        let plain = url.len() <= most && url.bytes().all(|it| it.is_ascii_graphic());
+        let hint =
+            format!("use an http:// or https:// URL of at most {most} bytes, or secret:NAME");
+        (plain && host.is_some_and(|host| !host.is_empty()), hint)
+    };
+    if is_valid {
+        return Ok(());
+    }
+    Err(FieldError::invalid("notify", format!("the URL for {event} is invalid"), hint))
 }
 
 fn labels(field: &str, given: &[(&str, &str)], faults: &mut Vec<FieldError>) -> Vec<Box<str>> {

@@ -15,6 +15,8 @@ mod names;
 pub mod outcome;
 pub mod rate;
 pub mod schedule;
+pub mod secret;
+pub mod settings;
 pub mod steps;
 pub mod task;
 pub mod text;
@@ -31,6 +33,7 @@ pub use draft::Draft;
 pub use error::{FieldError, InvalidReason};
 pub use outcome::{AttemptOutcome, StopWhy};
 pub use rate::Rate;
+pub use settings::{Settings, SettingsDraft, SettingsUpdate, Targets};
 pub use task::{
     About, Backoff, DstFold, DstGap, Misfire, NewTask, Overlap, Profile, Recurrence, Retry, Rule,
     Schedule,

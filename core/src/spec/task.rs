@@ -64,7 +64,7 @@ impl Profile {
     /// The feature of this profile that needs the highest feature level, with that level. `None` if every
     /// release can decode the profile.
     pub fn newest_feature(&self) -> Option<(&'static str, u32)> {
-        self.conditions().notify.iter().find_map(|(event, _)| event.required_level())
+        self.conditions.as_ref()?.newest_feature()
     }
 
     /// Whether its runs consist of steps: those of its table, or one for each worker.

@@ -353,6 +353,10 @@ impl State {
             let row = digest.row(kind::PASS, |out| put_named(out, name, pass));
             digest.add(row);
         }
+        if let Some(settings) = &self.settings {
+            let row = digest.row(kind::SETTINGS, |out| settings.put(out));
+            digest.add(row);
+        }
         for (&number, act) in &self.acts {
             let row = digest.row(kind::ACT, |out| put_act(out, number, act));
             digest.add(row);

@@ -46,12 +46,14 @@ pub use read::due::{DueHand, DueSchedule, OpenAttempt};
 pub use read::lines::{Line, Rest};
 pub use read::queues::{QueueView, TypeView};
 pub use read::retries::{OwnPayload, RunInput};
+pub use read::samples::{AttemptEvent, AttemptSample};
 pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};
 pub use read::upcoming::{Moment, StoredFire};
 pub use reborn::RebornError;
 pub use rows::acts::{Act, Verb};
 pub use rows::ended::EndedTask;
 pub use rows::meta::Dropped;
+pub use rows::settings::{Fault, FaultKind, Retention, SettingsRow, Window};
 
 /// The replicated state of one raft group.
 #[derive(Debug)]
@@ -83,6 +85,8 @@ pub struct State {
     pauses: BTreeMap<Box<str>, view::PauseView>,
     /// Whom the doors of all nodes let in.
     passes: Passes,
+    /// The cluster's settings; `None` until they are first changed.
+    settings: Option<Box<SettingsRow>>,
     /// What callers did, by change number, until history has it.
     acts: BTreeMap<u64, rows::acts::Act>,
     attempts: rows::attempts::Attempts,
@@ -127,6 +131,7 @@ impl State {
             limits: BTreeMap::new(),
             pauses: BTreeMap::new(),
             passes: Passes::new(),
+            settings: None,
             acts: BTreeMap::new(),
             attempts: rows::attempts::Attempts::default(),
             instances: rows::instances::Instances::default(),
@@ -160,6 +165,11 @@ impl State {
     /// Whom the doors of all nodes let in.
     pub const fn passes(&self) -> &Passes {
         &self.passes
+    }
+
+    /// The cluster's settings, if they were ever changed.
+    pub fn settings(&self) -> Option<&SettingsRow> {
+        self.settings.as_deref()
     }
 
     /// What callers did after this change number, as far as history does not have it.

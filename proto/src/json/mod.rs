@@ -10,6 +10,7 @@ pub mod duration;
 pub mod moment;
 pub mod names;
 pub mod parts;
+pub mod retention;
 pub mod text;
 pub mod value;
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dtask_core::spec::conditions::{KEEP_FOREVER, NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
 use dtask_core::spec::{Conditions, ConditionsDraft, FieldError, OnFailure};
 use dtask_proto::v1::{self, Delivery, OnUpstreamFailure};
 
@@ -43,8 +44,12 @@ pub(super) fn show(conditions: &Conditions, task: &mut v1::Task) {
     task.on_upstream_failure = word(conditions.on_failure).into();
     task.notify =
         notify.iter().map(|(event, url)| (event.name().into(), url.to_string())).collect();
+    if conditions.no_default_notify {
+        task.notify.insert(NO_DEFAULT_NOTIFY.0.into(), NO_DEFAULT_NOTIFY.1.into());
+    }
     task.late_after = conditions.late_after_ms.map(millis);
-    task.retain = conditions.retain_ms.map(millis);
+    task.retain =
+        conditions.retain_ms.map(|ms| if ms == KEEP_FOREVER { RETAIN_FOREVER } else { millis(ms) });
 }
 
 pub(super) fn pairs(map: &BTreeMap<String, String>) -> Vec<(&str, &str)> {

@@ -36,6 +36,8 @@ macro_rules! boxed {
 boxed! {
     remove_node(call: Call, request: RemoveNodeRequest) -> Cluster;
     set_seats(call: Call, request: SetSeatsRequest) -> Cluster;
+    settings() -> Settings;
+    update_settings(call: Call, request: UpdateSettingsRequest) -> Settings;
     transfer_leader(call: Call, request: TransferLeaderRequest) -> Cluster;
     queues(request: ListQueuesRequest) -> ListQueuesResponse;
     pause_queue(call: Call, request: PauseQueueRequest) -> Queue;

@@ -38,6 +38,7 @@ pub const fn needs(rpc: Rpc) -> Needs {
         | Rpc::LatestRuns
         | Rpc::ListBadRuns
         | Rpc::ListErrors
+        | Rpc::GetSettings
         | Rpc::ListAudit
         | Rpc::GetStats => Needs::Everything(Role::Read),
         Rpc::SubmitTask
@@ -64,6 +65,7 @@ pub const fn needs(rpc: Rpc) -> Needs {
         Rpc::Backup
         | Rpc::RemoveNode
         | Rpc::SetSeats
+        | Rpc::UpdateSettings
         | Rpc::CreateToken
         | Rpc::ListTokens
         | Rpc::RevokeToken => Needs::Everything(Role::Admin),

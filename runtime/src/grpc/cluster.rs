@@ -65,6 +65,18 @@ impl ClusterService for ClusterEdge {
         answer(self.0.transfer_leader(call, request.into_inner()).await)
     }
 
+    async fn get_settings(&self, _: Request<v1::GetSettingsRequest>) -> Answer<v1::Settings> {
+        answer(self.0.settings().await)
+    }
+
+    async fn update_settings(
+        &self,
+        request: Request<v1::UpdateSettingsRequest>,
+    ) -> Answer<v1::Settings> {
+        let call = Call::from(request.metadata());
+        answer(self.0.update_settings(call, request.into_inner()).await)
+    }
+
     async fn set_seats(&self, request: Request<v1::SetSeatsRequest>) -> Answer<v1::Cluster> {
         let call = Call::from(request.metadata());
         answer(self.0.set_seats(call, request.into_inner()).await)

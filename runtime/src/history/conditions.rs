@@ -36,6 +36,8 @@ pub(super) struct Stored {
     late_after: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
     retain: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    no_default_notify: bool,
 }
 
 impl From<&Conditions> for Stored {
@@ -63,6 +65,7 @@ impl From<&Conditions> for Stored {
                 .collect(),
             late_after: it.late_after_ms,
             retain: it.retain_ms,
+            no_default_notify: it.no_default_notify,
         }
     }
 }
@@ -86,6 +89,7 @@ impl From<&Stored> for Conditions {
             notify: Event::ALL.into_iter().filter_map(url).collect(),
             late_after_ms: it.late_after,
             retain_ms: it.retain,
+            no_default_notify: it.no_default_notify,
         }
     }
 }

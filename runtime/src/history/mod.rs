@@ -14,6 +14,8 @@ mod claim;
 #[cfg(not(madsim))]
 mod conditions;
 #[cfg(not(madsim))]
+mod default_sweep;
+#[cfg(not(madsim))]
 mod hours;
 #[cfg(not(madsim))]
 mod losses;
@@ -32,6 +34,7 @@ mod queries;
 mod reader;
 #[cfg(not(madsim))]
 mod rejected;
+mod retention;
 #[cfg(not(madsim))]
 mod rows;
 #[cfg(not(madsim))]
@@ -56,4 +59,4 @@ pub use postgres::{PostgresReader, PostgresUrl, PostgresWriter};
 #[cfg(not(madsim))]
 pub use sqlite::{SqliteReader, SqliteWriter};
 pub use thread::HistoryHandle;
-pub use writer::{Cursor, WriteError, Writer};
+pub use writer::{Cursor, DefaultSweep, WriteError, Writer};

@@ -4,7 +4,7 @@
 use dtask_core::time::Timestamp;
 
 /// Rows of one statement: as many as a batch may bring, so that sweeping keeps up.
-const SLICE: i64 = 2_000;
+pub(super) const SLICE: i64 = 2_000;
 
 /// What a statement counts for that finds nothing: anybody can name thousands of different `retain`s.
 const STATEMENT: i64 = 10;
@@ -33,12 +33,13 @@ pub(super) async fn slice<D: Swept>(
 ) -> Result<bool, String> {
     let retain = D::RETAIN;
     let with = format!("FROM tasks WHERE more IS NOT NULL AND {retain} IS NOT NULL AND {retain}");
+    // A `retain` of 0 means forever, and `through` is never below 0.
     let (mut through, mut deleted) = (std::mem::take(done), 0);
     while let Some(span) =
         database.number(format!("SELECT min({retain}) {with} > {through}")).await?
     {
         let before = D::moment(now.plus_micros(span.saturating_mul(-1_000)));
-        for sql in statements(&format!("{with} = {span}"), &before) {
+        for sql in statements(&format!("{with} = {span}"), &before, None) {
             deleted += database.delete(sql).await?.max(STATEMENT);
             if deleted >= SLICE {
                 *done = through;
@@ -51,8 +52,20 @@ pub(super) async fn slice<D: Swept>(
 }
 
 /// Of these tasks: all of those that ended before a moment; of the others the runs that did, but for the
-/// latest. There the first row that is young enough ends the search.
-fn statements(tasks: &str, before: &str) -> [String; 5] {
+/// latest. There the first row that is young enough ends the search. Runs and attempts that finished
+/// before `since` are kept, and so is their task.
+pub(super) fn statements(tasks: &str, before: &str, since: Option<&str>) -> [String; 5] {
+    let recent = |row: &str| {
+        since.map_or(String::new(), |since| {
+            format!(" AND ({row}.finished_at IS NULL OR {row}.finished_at >= {since})")
+        })
+    };
+    let childless = since.map_or("", |_| {
+        " AND NOT EXISTS (SELECT 1 FROM runs r WHERE r.task_id = tasks.id \
+         AND r.incarnation = tasks.incarnation) \
+         AND NOT EXISTS (SELECT 1 FROM execution_logs e WHERE e.task_id = tasks.id \
+         AND e.incarnation = tasks.incarnation)"
+    });
     let ended = format!(
         "(SELECT id, incarnation {tasks} AND finished_at < {before} \
          ORDER BY finished_at, id LIMIT {SLICE}) t"
@@ -61,12 +74,16 @@ fn statements(tasks: &str, before: &str) -> [String; 5] {
         "(SELECT id, incarnation, runs_count {tasks} AND finished_at IS NULL AND runs_count > 1) t"
     );
     let executions = |from: String| {
-        format!("DELETE FROM execution_logs WHERE id IN (SELECT e.id FROM {from} LIMIT {SLICE})")
+        format!(
+            "DELETE FROM execution_logs WHERE id IN (SELECT e.id FROM {from}{} LIMIT {SLICE})",
+            recent("e")
+        )
     };
     let runs = |from: String| {
         format!(
             "DELETE FROM runs WHERE (task_id, incarnation, run) IN \
-             (SELECT r.task_id, r.incarnation, r.run FROM {from} LIMIT {SLICE})"
+             (SELECT r.task_id, r.incarnation, r.run FROM {from}{} LIMIT {SLICE})",
+            recent("r")
         )
     };
     // An earlier task of the same id may have been somebody else's, who wanted nothing forgotten.
@@ -78,7 +95,8 @@ fn statements(tasks: &str, before: &str) -> [String; 5] {
         executions(format!("{ended} {its_executions}")),
         runs(format!("{ended} {its_runs}")),
         format!(
-            "DELETE FROM tasks WHERE id IN (SELECT id FROM {ended}) AND finished_at < {before}"
+            "DELETE FROM tasks WHERE id IN (SELECT id FROM {ended}) \
+             AND finished_at < {before}{childless}"
         ),
         executions(format!(
             "{living} {its_executions} AND e.finished_at < {before} AND e.run < t.runs_count \

@@ -11,6 +11,7 @@ use dtask_core::state::outbox::HistoryBatch;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::retention::Passes;
 use super::writer::{Cursor, WriteError, Writer};
 use crate::host::inbox::NodeHandle;
 use crate::ports::{History, Report};
@@ -22,7 +23,7 @@ const ORDERS_MAX: usize = 16;
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 /// How far the thread stands back where cores are short: it gets a tenth of what another thread
 /// gets, so that it never stands still.
-#[cfg(all(target_os = "linux", not(madsim)))]
+#[cfg(not(madsim))]
 const NICE: i32 = 10;
 /// The longest pause.
 const RETRY_MAX: Duration = Duration::from_secs(5);
@@ -30,6 +31,8 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Between two searches for what history is to forget. By then a leader with a wrong clock has handed on.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
+/// The pause between two slices of a sweep while there is nothing to store.
+const SLICE_PAUSE: Duration = Duration::from_millis(100);
 /// How long the node reports a rejected row, so that one rejected at night is seen the next day.
 const REPORT_REJECTED_FOR: Duration = Duration::from_secs(24 * 3_600);
 /// What `dtask troubles` and `dtask cluster doctor` show during that time.
@@ -69,6 +72,7 @@ impl HistoryHandle {
             orders: receiver,
             last_error: None,
             opened: None,
+            passes: Passes::default(),
         };
         spawn(tender.run())?;
         Ok(Self { orders, report })
@@ -115,18 +119,12 @@ fn spawn(work: impl Future<Output = ()> + Send + 'static) -> std::io::Result<()>
 
 /// P9.5: history delays no run. Where cores are short, this thread is the one that waits; the
 /// outbox holds what it is behind, and refuses new tasks before it is full.
-#[cfg(all(target_os = "linux", not(madsim)))]
+#[cfg(not(madsim))]
 fn give_way() {
-    // Linux keeps a priority for each thread, and no process means the calling thread. One that
-    // may not be lowered keeps its own: history is then as fast as the rest allows.
-    if let Err(error) = rustix::process::setpriority_process(None, NICE) {
+    if let Err(error) = crate::platform::set_thread_nice(NICE) {
         tracing::debug!(%error, "cannot lower the priority of the history thread");
     }
 }
-
-/// Elsewhere a priority is the whole process's.
-#[cfg(all(not(target_os = "linux"), not(madsim)))]
-fn give_way() {}
 
 /// The simulator has one thread.
 #[cfg(madsim)]
@@ -145,6 +143,7 @@ struct Tender<W> {
     last_error: Option<String>,
     /// The epoch that was told to be open: the node may have the same database opened again and again.
     opened: Option<u64>,
+    passes: Passes,
 }
 
 impl<W: Writer> Tender<W> {
@@ -194,10 +193,11 @@ impl<W: Writer> Tender<W> {
                 if sweep_at <= Instant::now() && !self.sweep().await {
                     sweep_at = Instant::now() + SWEEP_EVERY;
                 }
+                let idle = if sweep_at <= Instant::now() { SLICE_PAUSE } else { LOOK_EVERY };
                 let order = tokio::select! {
                     biased;
                     order = self.orders.recv() => order,
-                    () = tokio::time::sleep(LOOK_EVERY) => match self.writer.look().await {
+                    () = tokio::time::sleep(idle) => match self.writer.look().await {
                         Ok(()) => continue,
                         Err(error) => {
                             self.complain(&error).await;
@@ -239,15 +239,17 @@ impl<W: Writer> Tender<W> {
 
     /// Tells whether more is to be forgotten.
     async fn sweep(&mut self) -> bool {
-        let swept = self.writer.sweep(crate::api::when::now()).await;
-        swept
-            .inspect_err(|error| {
+        let has_more = |swept: Result<bool, WriteError>| {
+            swept.unwrap_or_else(|error| {
                 tracing::warn!(
                     %error,
                     "cannot delete expired rows from the history database; will retry"
-                )
+                );
+                false
             })
-            .unwrap_or(false)
+        };
+        has_more(self.writer.sweep(crate::api::when::now()).await)
+            || has_more(self.passes.step(&mut self.writer, &self.node).await)
     }
 
     /// Waits; an order that is not a batch ends the wait and the leadership.

@@ -3,6 +3,7 @@
 use std::future::Future;
 
 use dtask_core::id::ClusterId;
+use dtask_core::state::Retention;
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::Timestamp;
 
@@ -27,6 +28,15 @@ impl Cursor {
              repair that row"
         )))
     }
+}
+
+/// One pass of the default retention over all tasks.
+#[derive(Clone, Debug)]
+pub struct DefaultSweep {
+    /// What to delete.
+    pub retention: Retention,
+    /// The pass is done with the task ids up to this one.
+    pub after: String,
 }
 
 /// Why a database was not opened, or a batch not stored.
@@ -108,6 +118,18 @@ pub trait Writer: Send + 'static {
     /// # Errors
     /// It was not; batches may be stored all the same.
     fn sweep(&mut self, _now: Timestamp) -> impl Future<Output = Result<bool, WriteError>> + Send {
+        async { Ok(false) }
+    }
+
+    /// Advances a pass of the default retention by one slice, and returns whether it has more to do.
+    ///
+    /// # Errors
+    /// The slice failed. Batches can still be stored.
+    fn sweep_default(
+        &mut self,
+        _now: Timestamp,
+        _pass: &mut DefaultSweep,
+    ) -> impl Future<Output = Result<bool, WriteError>> + Send {
         async { Ok(false) }
     }
 

@@ -97,6 +97,8 @@ pub(super) fn trims(entry: &[u8]) -> Vec<Trim> {
         | Command::SkipAhead
         | Command::Limit { .. }
         | Command::Pass { .. }
+        | Command::Settings(_)
+        | Command::Fault { .. }
         | Command::Reschedule(_)
         | Command::TimeOut { .. }
         | Command::RegisterInstance { .. }

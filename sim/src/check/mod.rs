@@ -6,6 +6,7 @@ pub mod age;
 pub mod answers;
 pub mod calendar;
 pub mod chain;
+pub mod counted;
 pub mod durable;
 pub mod effects;
 pub mod fence;

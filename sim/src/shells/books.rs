@@ -262,6 +262,7 @@ impl Books {
             Note::Fenced { .. } => self.seen.hit(seen::STALE_REPORT),
             Note::Formed { .. }
             | Note::SnapshotTaken { .. }
+            | Note::Attempts(_)
             | Note::Failed { .. }
             | Note::HandsOn { .. }
             | Note::Warning { .. } => {}
@@ -304,6 +305,7 @@ impl Books {
                 | Meaning::CancelTooLate
                 | Meaning::Forbidden
                 | Meaning::Notified
+                | Meaning::NotifiedByDefault
                 | Meaning::TimeRanOut
                 | Meaning::UpstreamEnded
                 | Meaning::Broadcast

@@ -46,6 +46,8 @@ pub enum Change {
     Limit,
     /// Somebody makes a pass, or takes one back.
     Pass,
+    /// A client reads or changes the cluster's settings.
+    Settings,
     /// Something is asked for, after so many tries.
     Ask(Box<Request>, u32),
 }
@@ -61,6 +63,8 @@ pub struct Editors {
     backfill_every: u64,
     limit_every: u64,
     pass_every: u64,
+    settings_every: u64,
+    settings: Rng,
     /// Says whether a cluster that goes on skips what it has missed.
     skips: Rng,
     /// What passes are drawn from.
@@ -84,6 +88,9 @@ impl Editors {
             if bias == Bias::Calm { 0 } else { maybe(&mut limits, 1_000_000, 20_000_000) };
         let mut passes = rng.fork("passes");
         let pass_every = maybe(&mut passes, 300_000, 10_000_000);
+        let mut settings = rng.fork("settings");
+        let settings_every =
+            if bias == Bias::Calm { 0 } else { maybe(&mut settings, 1_000_000, 15_000_000) };
         let mut every = |low, high| if bias == Bias::Calm { 0 } else { maybe(&mut rng, low, high) };
         Self {
             edit_every: every(50_000, 3_000_000),
@@ -92,6 +99,8 @@ impl Editors {
             backfill_every: every(500_000, 20_000_000),
             limit_every,
             pass_every,
+            settings_every,
+            settings,
             passes,
             holders: Vec::new(),
             pause_max: log_uniform(&mut rng, 100_000, 15_000_000),
@@ -184,30 +193,25 @@ impl World {
     /// Schedules the first change of each kind.
     pub(super) fn editors_begin(&mut self) {
         let changes = [Change::Edit, Change::Pause, Change::Valve, Change::Backfill, Change::Limit];
-        for change in changes.into_iter().chain([Change::Pass]) {
+        for change in changes.into_iter().chain([Change::Pass, Change::Settings]) {
             self.change_later(change);
         }
     }
 
     fn change_later(&mut self, change: Change) {
         let editors = &mut self.editors;
-        if matches!(change, Change::Pass) {
-            if editors.pass_every > 0 {
-                let at = self.at + 1 + around(&mut editors.passes, editors.pass_every);
-                self.agenda.push(at, Event::Change(change));
-            }
-            return;
-        }
-        let every = match change {
-            Change::Edit => editors.edit_every,
-            Change::Pause => editors.pause_every,
-            Change::Valve => editors.valve_every,
-            Change::Backfill => editors.backfill_every,
-            Change::Limit => editors.limit_every,
-            Change::Ask(..) | Change::Pass => 0,
+        let (every, rng) = match change {
+            Change::Edit => (editors.edit_every, &mut editors.rng),
+            Change::Pause => (editors.pause_every, &mut editors.rng),
+            Change::Valve => (editors.valve_every, &mut editors.rng),
+            Change::Backfill => (editors.backfill_every, &mut editors.rng),
+            Change::Limit => (editors.limit_every, &mut editors.rng),
+            Change::Pass => (editors.pass_every, &mut editors.passes),
+            Change::Settings => (editors.settings_every, &mut editors.settings),
+            Change::Ask(..) => return,
         };
         if every > 0 {
-            let at = self.at + 1 + around(&mut editors.rng, every);
+            let at = self.at + 1 + around(rng, every);
             self.agenda.push(at, Event::Change(change));
         }
     }
@@ -250,6 +254,10 @@ impl World {
             }
             Change::Pass => {
                 let request = self.draw_pass();
+                self.ask_for_change(request, 0);
+            }
+            Change::Settings => {
+                let request = super::settings::draw_request(&mut self.editors.settings);
                 self.ask_for_change(request, 0);
             }
             Change::Ask(request, tries) => self.ask_for_change(*request, tries),

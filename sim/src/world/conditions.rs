@@ -27,6 +27,8 @@ impl World {
         let once = !matches!(task.schedule, Schedule::Recurring(_));
         let mut conditions = of_work(rng);
         conditions.deadline_ms = span(rng);
+        conditions.no_default_notify =
+            conditions.deadline_ms.is_some_and(|ms| ms.is_multiple_of(3));
         if rng.chance(1, 4) {
             let late_after_ms = log_uniform(rng, 1_000, 10_000);
             // Half of them name the level 2 events, which a cluster at level 1 refuses.

@@ -37,7 +37,7 @@ impl World {
     pub(super) fn draw_pass(&mut self) -> Request {
         let rng = &mut self.editors.passes;
         let name: Box<str> = NAMES[rng.below(3) as usize].into();
-        let role = Role::ALL[rng.below(5) as usize];
+        let role = Role::ALL[rng.below(Role::ALL.len() as u64) as usize];
         let mut hash = [0; 32];
         hash[..8].copy_from_slice(&rng.next_u64().to_le_bytes());
         let made_at = Timestamp::default();

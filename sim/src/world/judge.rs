@@ -243,6 +243,7 @@ impl World {
             Meaning::Dropped => Probe::ChangesDropped,
             Meaning::Forbidden => Probe::Forbidden,
             Meaning::Notified => Probe::Notified,
+            Meaning::NotifiedByDefault => Probe::NotifiedByDefault,
             Meaning::TimeRanOut => Probe::TimeRanOut,
             Meaning::UpstreamEnded => Probe::UpstreamEnded,
             Meaning::Broadcast => Probe::Broadcast,

@@ -42,6 +42,7 @@ mod recovery;
 mod requests;
 pub mod rot;
 pub mod script;
+mod settings;
 pub mod store;
 pub mod trace;
 pub mod transfer;
@@ -122,6 +123,7 @@ pub struct World {
     recovery: Recovery,
     chart: Chart,
     editors: Editors,
+    counted: crate::check::counted::Counted,
     workers: Vec<WorkerHost>,
     /// The first of the two workers that start with the liveness phase.
     spare: usize,
@@ -241,6 +243,7 @@ impl World {
             healed_at: 0,
             heal_time: Timestamp::default(),
             core: (0..config.nodes).collect(),
+            counted: crate::check::counted::Counted::default(),
             odd: None,
             nodes,
             flood: Flood::default(),

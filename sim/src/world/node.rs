@@ -452,6 +452,15 @@ impl World {
                 self.fail("S18", format!("node {}: {text}", who + 1));
                 return;
             }
+            Note::Attempts(samples) => {
+                // A node with a corrupted state may number attempts differently.
+                if self.odd.is_none()
+                    && let Err(violation) = self.counted.s62_counted_once(samples)
+                {
+                    self.violate(violation);
+                }
+                return;
+            }
             Note::Warning { .. } => ("warns", 0),
         };
         self.note(who as u32 + 1, kind, [number, 0, 0]);

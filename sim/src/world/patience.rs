@@ -69,6 +69,7 @@ impl Patience {
             | Request::Queues { .. }
             | Request::Workers
             | Request::Troubles
+            | Request::Settings { .. }
             | Request::Cluster
             | Request::Barrier => What::Read,
             Request::Submit(_)
@@ -83,6 +84,7 @@ impl Patience {
             | Request::Backfill { .. }
             | Request::Valve { .. }
             | Request::SkipAhead
+            | Request::UpdateSettings(_)
             | Request::Dismiss { .. }
             | Request::Limit { .. }
             | Request::Transfer { .. }

@@ -305,6 +305,8 @@ probes! {
     Filled = "workers filled to their capacity",
     /// Somebody is told of an event.
     Notified = "notification made",
+    /// A default notification was created.
+    NotifiedByDefault = "default notification made",
     /// A run failed by its `queue_timeout` or its `deadline`.
     TimeRanOut = "run met its queue timeout or deadline",
     /// A task ended without running, by those that it comes after.

@@ -257,6 +257,13 @@ impl World {
                 if current == Some(connection) {
                     self.note(101 + who as u32, leader_frame(&frame), [connection.0, 0, 0]);
                     self.workers[who].fence.hears(&frame);
+                    // Attempts stand for bulk data, which may keep a session but no lease (S11).
+                    let host = &mut self.workers[who];
+                    if let (dtask_core::frame::LeaderFrame::Open(_), Some(driver)) =
+                        (&*frame, &mut host.driver)
+                    {
+                        driver.feed(host.clock.now(at), Input::Transferring { connection });
+                    }
                     self.worker_feed(who, Input::Frame { connection, frame: *frame });
                 }
             }

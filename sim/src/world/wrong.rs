@@ -167,6 +167,7 @@ impl World {
             | Reply::Joined(_)
             | Reply::Copy { .. }
             | Reply::Troubles { .. }
+            | Reply::Settings(_)
             | Reply::Applied { .. } => false,
         };
         hold!(

@@ -14,7 +14,9 @@ use crate::id::{RunNumber, Ticket};
 use crate::limits;
 use crate::pass::{Asker, Pass};
 use crate::spec::upstream::recalled_bytes;
-use crate::spec::{NewTask, Profile, Recalled, Recurrence, Schedule, schedule, steps};
+use crate::spec::{
+    NewTask, Profile, Recalled, Recurrence, Schedule, SettingsUpdate, schedule, steps,
+};
 use crate::state::{Missed, NewLimits, RunInput, Wish};
 
 /// When a refused caller should try again: a commit takes less, a full share some of them.
@@ -112,6 +114,8 @@ pub enum Errand {
         /// What he may do.
         pass: Option<Box<Pass>>,
     },
+    /// Update the cluster's settings.
+    Settings(Box<SettingsUpdate>),
     /// Remove it.
     Delete {
         /// Also when it runs.
@@ -216,6 +220,7 @@ impl Admission {
             | Errand::Valve { .. }
             | Errand::SkipAhead
             | Errand::Limit { .. }
+            | Errand::Settings(_)
             | Errand::Pass { .. } => {}
             Errand::Rerun { .. }
             | Errand::Delete { .. }
@@ -376,6 +381,7 @@ fn weight_of(asked: &Asked) -> usize {
                 + payload.as_ref().map_or(0, Bytes::len)
                 + stored_run.as_ref().map_or(0, |run| run.bytes())
         }
+        Errand::Settings(update) => update.bytes(),
         Errand::Valve { pause: None }
         | Errand::SkipAhead
         | Errand::Limit { .. }

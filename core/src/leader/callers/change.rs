@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::admission::{Asked, Errand, recurrence_of, tables_to_judge};
-use super::replies::refused;
+use super::replies::{refused, require_level};
 use super::retry::{inputs_to_keep, original};
 use crate::ask::{Rejection, Reply, StoredTask};
 use crate::cursor::Put;
@@ -17,7 +17,8 @@ use crate::leader::Leader;
 use crate::leader::dispatch::Floor;
 use crate::leader::draft::Origin;
 use crate::machine::Outbox;
-use crate::pass::Pass;
+use crate::member::SECOND;
+use crate::pass::{Pass, Role};
 use crate::spec::upstream::put_recalled;
 use crate::spec::{schedule, steps};
 use crate::state::command::codec::put_wish;
@@ -60,7 +61,18 @@ impl Leader {
                 self.push(at, &command, origin);
                 continue;
             }
+            if let Errand::Settings(update) = asked.change {
+                self.plan_settings(at, asked.ticket, update, state, out);
+                continue;
+            }
             if let Errand::Pass { pass } = asked.change {
+                if pass.as_ref().is_some_and(|pass| pass.role == Role::Metrics)
+                    && let Err(rejection) = require_level("the metrics role", SECOND, state)
+                {
+                    let reply = Reply::Rejected(rejection);
+                    out.push(Effect::Answer { ticket: asked.ticket, reply });
+                    continue;
+                }
                 let pass = pass.map(|pass| Box::new(Pass { made_at: at, ..*pass }));
                 let command = Command::Pass { name: &asked.id, pass };
                 let origin = Origin::Pass { ticket: asked.ticket, name: asked.id.clone() };
@@ -80,6 +92,7 @@ impl Leader {
                 | Errand::Valve { .. }
                 | Errand::SkipAhead
                 | Errand::Limit { .. }
+                | Errand::Settings(_)
                 | Errand::Pass { .. } => None,
             });
             if !self.admission.has_time_for(effort(&asked, target, state)) {
@@ -227,6 +240,7 @@ impl Leader {
             | Errand::Valve { .. }
             | Errand::SkipAhead
             | Errand::Limit { .. }
+            | Errand::Settings(_)
             | Errand::Pass { .. }
             | Errand::Update { .. } => {}
         }
@@ -300,6 +314,7 @@ impl Leader {
             | Errand::Valve { .. }
             | Errand::SkipAhead
             | Errand::Limit { .. }
+            | Errand::Settings(_)
             | Errand::Pass { .. } => {
                 let reply = Reply::missing(&id, state);
                 return out.push(Effect::Answer { ticket, reply });
@@ -318,6 +333,7 @@ impl Leader {
             | Errand::Valve { .. }
             | Errand::SkipAhead
             | Errand::Limit { .. }
+            | Errand::Settings(_)
             | Errand::Pass { .. } => {
                 let (id, loose) = (id.clone(), open.is_none());
                 Origin::Change { ticket, id, was: Some(was), open, loose }
@@ -442,6 +458,7 @@ fn key<'a>(id: &str, change: &'a Errand) -> Option<RequestId<'a>> {
         | Errand::Valve { .. }
         | Errand::SkipAhead
         | Errand::Limit { .. }
+        | Errand::Settings(_)
         | Errand::Pass { .. } => return None,
     };
     let request = request.as_deref()?;

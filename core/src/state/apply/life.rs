@@ -122,6 +122,8 @@ impl State {
         if !self.profiles.are_plain() || !self.courses.is_empty() {
             self.hand_on(slot, status, changes);
             self.notify_of_end(slot, status, changes);
+        } else if self.settings.is_some() {
+            self.notify_of_end(slot, status, changes);
         }
         if !child {
             // What has ended is not paused.

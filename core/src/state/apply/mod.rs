@@ -17,6 +17,7 @@ mod recall;
 mod requests;
 mod revive;
 mod schedules;
+mod settings;
 mod stop;
 mod stored;
 
@@ -62,6 +63,7 @@ impl State {
         }
         self.meta.applied = index;
         let newest = self.outbox.newest();
+        self.close_notify_window(changes);
         self.wake(changes);
         self.settle_keys();
         self.forget_ended();
@@ -143,6 +145,10 @@ impl State {
             Command::SkipAhead => self.skip_ahead(),
             Command::Limit { queue, new } => self.set_limits(queue, new),
             Command::Pass { name, pass } => self.set_pass(name, pass.as_deref(), changes),
+            Command::Settings(update) => Ok(self.update_settings(update)),
+            Command::Fault { fault, active, text } => {
+                self.set_fault(*fault, *active, text, changes)
+            }
             Command::Begin { target, workers } => self.begin(*target, workers, changes),
             Command::Save { token, data } => self.save(*token, data),
             Command::By(_) => Ok(Applied::Done),

@@ -126,6 +126,16 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             out.put_text(name);
             out.put_option(pass.as_deref(), put_pass);
         }
+        Command::Settings(update) => {
+            out.put_u8(SETTINGS);
+            update.put(out);
+        }
+        Command::Fault { fault, active, text } => {
+            out.put_u8(FAULT);
+            fault.put(out);
+            out.put_flag(*active);
+            out.put_text(text);
+        }
         Command::Begin { target, workers } => {
             out.put_u8(33);
             put_record(out, *target);
@@ -157,6 +167,10 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
 
 /// The tag of [`Command::Reschedule`].
 pub(super) const RESCHEDULE: u8 = 40;
+/// The tag of [`Command::Settings`].
+pub(super) const SETTINGS: u8 = 41;
+/// The tag of [`Command::Fault`].
+pub(super) const FAULT: u8 = 42;
 
 /// Beside a priority of at most nine: the mark of a re-send (P8.2).
 pub(super) const RETRY: u8 = 0x80;

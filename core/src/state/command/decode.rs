@@ -2,16 +2,18 @@
 
 use alloc::boxed::Box;
 
-use super::codec::{ORIGINAL, OWN, RECALLED, RESCHEDULE, RETRY};
+use super::codec::{FAULT, ORIGINAL, OWN, RECALLED, RESCHEDULE, RETRY, SETTINGS};
 use super::limits::read_limits;
 use crate::cursor::{Cursor, DecodeError};
 use crate::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
 use crate::limits;
 use crate::member::Levels;
+use crate::spec::SettingsUpdate;
 use crate::spec::codec::{read_outcome, read_recurrence};
 use crate::spec::upstream::read_recalled;
 use crate::state::rows::codec::{read_hand, read_lease, read_run, read_status};
 use crate::state::rows::passes::read_pass;
+use crate::state::rows::settings::Fault;
 use crate::state::{
     Backfill, By, Close, Command, Create, Fire, Onward, Open, Original, Passed, Past, RaiseLevel,
     RequestId, Rerun, Start, Update, Wish,
@@ -71,6 +73,12 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
         },
         34 => Command::Save { token: Token(from.u64()?), data: from.bytes()? },
         35 => Command::SkipAhead,
+        SETTINGS => Command::Settings(Box::new(SettingsUpdate::read(&mut from)?)),
+        FAULT => Command::Fault {
+            fault: Fault::read(&mut from)?,
+            active: from.flag()?,
+            text: from.text()?,
+        },
         RESCHEDULE => Command::Reschedule(super::Reschedule {
             target: read_record(&mut from)?,
             revision: from.u32()?,

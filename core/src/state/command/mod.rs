@@ -6,6 +6,7 @@
 pub mod codec;
 mod decode;
 pub mod entry;
+mod level;
 pub mod limits;
 mod rerun;
 mod reschedule;
@@ -16,10 +17,11 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::id::{InstanceId, NodeId, RecordRef, Serial, Slot, Token};
-use crate::member::{FIRST, Levels, SECOND};
+use crate::member::Levels;
 use crate::pass::Pass;
 use crate::spec::Recalled;
-use crate::spec::{AttemptOutcome, Recurrence};
+use crate::spec::{AttemptOutcome, Recurrence, SettingsUpdate};
+use crate::state::rows::settings::Fault;
 use crate::state::view::{BackfillView, RunView, TaskStatus, TaskView};
 use crate::time::Timestamp;
 
@@ -191,6 +193,17 @@ pub enum Command<'a> {
         /// What the token's holder may do; `None` turns him away.
         pass: Option<Box<Pass>>,
     },
+    /// Update the cluster's settings. Level 2.
+    Settings(Box<SettingsUpdate>),
+    /// Record that a fault has begun or ended, and notify of it unless that is known. Level 2.
+    Fault {
+        /// The fault.
+        fault: Fault,
+        /// False if it has ended.
+        active: bool,
+        /// The text of the notification.
+        text: &'a str,
+    },
     /// For whom the commands behind it are written, up to the next one of its kind. Before the first the
     /// leader acts by itself.
     By(Option<By<'a>>),
@@ -210,19 +223,6 @@ pub enum Command<'a> {
         /// What.
         data: &'a [u8],
     },
-}
-
-impl Command<'_> {
-    /// The lowest feature level at which every node can decode this command.
-    pub const fn level(&self) -> u32 {
-        let is_new = matches!(
-            self,
-            Self::Revive { .. }
-                | Self::Trigger { rerun: Rerun { original: Some(_), .. }, .. }
-                | Self::Again { rerun: Rerun { original: Some(_), .. }, .. }
-        );
-        if is_new { SECOND } else { FIRST }
-    }
 }
 
 /// A caller whom the commands of an entry name (P12.4).

@@ -236,7 +236,8 @@ impl State {
 
     /// The earliest due time of a waiting run, or of an alarm.
     pub fn next_wake(&self) -> Option<Timestamp> {
-        self.timers.first().into_iter().chain(self.courses.first_alarm()).map(|(due, _)| due).min()
+        let runs = self.timers.first().into_iter().chain(self.courses.first_alarm());
+        runs.map(|(due, _)| due).chain(self.settings().and_then(|row| row.summary_due())).min()
     }
 
     /// The waiting runs whose moment has come by `at`, in no order: queue and type of each that may

@@ -63,11 +63,13 @@ pub enum Verb {
     CreateToken,
     /// A token was taken back.
     RevokeToken,
+    /// The cluster's settings were updated. Level 2.
+    UpdateSettings,
 }
 
 impl Verb {
     /// All of them, with their names.
-    pub const ALL: [(&str, Self); 16] = [
+    pub const ALL: [(&str, Self); 17] = [
         ("submit", Self::Submit),
         ("update", Self::Update),
         ("pause", Self::Pause),
@@ -84,6 +86,7 @@ impl Verb {
         ("resume_cluster", Self::ResumeCluster),
         ("create_token", Self::CreateToken),
         ("revoke_token", Self::RevokeToken),
+        ("update_settings", Self::UpdateSettings),
     ];
 
     /// As people read it.

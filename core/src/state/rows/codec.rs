@@ -35,6 +35,7 @@ pub(crate) mod kind {
     pub(crate) const PART: u8 = 14;
     pub(crate) const RESUMED: u8 = 15;
     pub(crate) const SKIPS: u8 = 16;
+    pub(crate) const SETTINGS: u8 = 17;
     /// In a snapshot only: a profile, before the first record that names it.
     pub(crate) const PROFILE: u8 = 8;
 }

@@ -13,3 +13,4 @@ pub(super) mod meta;
 pub(crate) mod passes;
 pub(super) mod record;
 pub(super) mod schedules;
+pub(super) mod settings;

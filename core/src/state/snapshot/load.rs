@@ -22,6 +22,7 @@ use crate::state::rows::limits::{put_limits, read_limits};
 use crate::state::rows::meta::Meta;
 use crate::state::rows::passes::{put_named, read_pass};
 use crate::state::rows::record::{Body, Phase, flag};
+use crate::state::rows::settings::SettingsRow;
 use crate::{limits, member};
 
 /// An item's kind and length.
@@ -166,6 +167,10 @@ impl Loader {
             kind::SKIPS => self.state()?.set_skips(from.time()?),
             kind::LIMIT => limit(self.state()?, &mut from)?,
             kind::PASS => pass(self.state()?, &mut from)?,
+            kind::SETTINGS => {
+                let loaded = SettingsRow::read(&mut from)?;
+                self.state()?.edit_settings(|row| *row = loaded);
+            }
             kind::ACT => {
                 let number = act(self.state()?, &mut from)?;
                 self.change(number, Change::Act)?;

@@ -118,6 +118,9 @@ impl State {
         for (name, pass) in &self.passes {
             walk.hashed_item(kind::PASS, |out| put_named(out, name, pass));
         }
+        if let Some(settings) = &self.settings {
+            walk.hashed_item(kind::SETTINGS, |out| settings.put(out));
+        }
         self.walk = Some(Box::new(walk));
     }
 

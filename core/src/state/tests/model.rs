@@ -173,7 +173,9 @@ impl Model {
             }
             Command::Limit { queue, new } => self.set_limits(queue, new),
             Command::RaiseLevel(_) => Err(Refusal::Stale),
-            Command::Reschedule(_) => unreachable!("the property test does not generate it"),
+            Command::Reschedule(_) | Command::Settings(_) | Command::Fault { .. } => {
+                unreachable!("the property test does not generate it")
+            }
             // Doors are no concern of tasks.
             Command::Begin { .. } | Command::Save { .. } | Command::SkipAhead => {
                 unreachable!("the World has the model of these")

@@ -3,6 +3,7 @@
 pub(super) mod admin;
 mod backup;
 mod doctor;
+mod settings;
 pub(super) mod token;
 
 use std::path::{Path, PathBuf};
@@ -150,6 +151,14 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         anew: backup::Anew,
     },
+    /// Show or change the default notifications, the web UI's URL and the default retention
+    ///
+    /// Without options, prints the settings. Options change only the settings that they name, and
+    /// require the admin role.
+    #[command(after_help = "Examples:\n  dtask cluster settings\n  \
+        dtask cluster settings --notify secret:slack-ops --ui-url https://dtask.example.com\n  \
+        dtask cluster settings --retain 30d\n  dtask cluster settings --reset notify")]
+    Settings(Box<settings::SettingsArgs>),
     /// Set the target number of voting nodes (seats)
     ///
     /// A node joins as a non-voting learner and is promoted automatically when a seat is free.
@@ -217,6 +226,7 @@ impl ClusterCommand {
                     None => "leadership was transferred to another node".to_owned(),
                 })
             }
+            Self::Settings(args) => args.run(calls, out).await,
             Self::Seats { seats } => {
                 let request = v1::SetSeatsRequest { seats: *seats };
                 let set =

@@ -20,6 +20,7 @@ use crate::files::differ::Difference;
 use crate::show::out::{self, Out};
 use crate::show::schedule::{self, Timing};
 use crate::show::{pitfalls, tables};
+use crate::task::delivery::Delivery;
 use crate::task::submit;
 
 /// How many tasks are on their way at a time: what arrives together shares a sync of the log.
@@ -121,6 +122,7 @@ impl ApplyArgs {
             wanted.iter_mut().try_for_each(|task| prune::claim(&mut task.spec, owner))?;
         }
         let named: BTreeSet<String> = wanted.iter().map(|task| task.spec.id.clone()).collect();
+        let delivery = Delivery::of_tasks(wanted.iter().map(|task| &task.spec));
         let all = wanted.len();
         let mut wanted = wanted.into_iter();
         let apply = move |task: Declared| async move {
@@ -157,6 +159,9 @@ impl ApplyArgs {
             for row in tasks.iter().skip(before).filter(|_| out.is_table()) {
                 said = said.and_then(|()| out::text(&row.lines()));
             }
+        }
+        if away.is_none() {
+            delivery.warn(calls).await;
         }
         let applied = Applied { dry_run: self.dry_run, tasks };
         let said = said.and_then(|()| out.show(&applied, Applied::summary));

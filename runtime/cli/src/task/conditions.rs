@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use dtask_core::limits;
+use dtask_core::spec::conditions::{NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
+use dtask_core::spec::secret;
 use dtask_proto::v1;
 
 use super::options::{number, span, word};
@@ -44,14 +46,15 @@ pub(crate) struct ConditionOptions {
     on_upstream_failure: Option<String>,
     /// POST to a URL on these comma-separated events: failure, recovered, late, missed, overlap
     /// (repeatable). A URL without events receives all of them. A worker must allow the URL with
-    /// --allow-http
+    /// --allow-http. The URL can be secret:NAME. `--notify none` opts out of the cluster's default
+    /// notifications
     #[arg(long, value_name = "EVENTS=URL", help_heading = "Notifications")]
     notify: Vec<String>,
     /// Send the `late` event if a run has not started this long after it was due [default: 10m]
     #[arg(long, value_name = "DURATION", help_heading = "Notifications")]
     late_after: Option<String>,
-    /// Delete runs from the history database this long after they finish, at least 1h (default:
-    /// keep forever)
+    /// Delete runs from the history database this long after they finish, at least 1h, or
+    /// `forever` (default: the cluster's default retention, or else forever)
     #[arg(long, value_name = "DURATION", help_heading = "Metadata and retention")]
     retain: Option<String>,
 }
@@ -70,22 +73,37 @@ impl ConditionOptions {
             broadcast: self.broadcast,
             after_task: self.after_task.clone(),
             on_upstream_failure: word::<v1::OnUpstreamFailure>("on_upstream_failure", rule)?,
-            notify: notify(&self.notify)?,
+            notify: notify(&self.notify, TASK_EVENTS)?,
             late_after: span("late_after", self.late_after.as_ref())?,
-            retain: span("retain", self.retain.as_ref())?,
+            retain: retain(self.retain.as_ref())?,
             ..v1::TaskSpec::default()
         })
     }
 }
 
-/// The URL of each event, from the values of `--notify`.
-fn notify(given: &[String]) -> Result<BTreeMap<String, String>, Failure> {
-    let with_events =
-        |text: &String| match text.starts_with("http://") || text.starts_with("https://") {
-            // Every feature level accepts these events, and `late` also covers the others.
-            true => format!("failure,recovered,late={text}"),
-            false => text.clone(),
-        };
+/// The events of a task's URL that lists none. Every feature level accepts them, and `late` also
+/// covers the others.
+const TASK_EVENTS: &str = "failure,recovered,late";
+
+/// The value of `--retain`.
+pub(crate) fn retain(text: Option<&String>) -> Result<Option<i64>, Failure> {
+    match text {
+        Some(text) if text == "forever" => Ok(Some(RETAIN_FOREVER)),
+        text => Ok(span("retain", text)?),
+    }
+}
+
+/// The URL of each event, from the values of `--notify`. A URL without events receives `events`.
+pub(crate) fn notify(given: &[String], events: &str) -> Result<BTreeMap<String, String>, Failure> {
+    let with_events = |text: &String| {
+        if ["http://", "https://", secret::URL_PREFIX].iter().any(|it| text.starts_with(it)) {
+            format!("{events}={text}")
+        } else if text == NO_DEFAULT_NOTIFY.1 {
+            format!("{}={text}", NO_DEFAULT_NOTIFY.0)
+        } else {
+            text.clone()
+        }
+    };
     let given: Vec<String> = given.iter().map(with_events).collect();
     let mut notify = BTreeMap::new();
     for (events, url) in pairs("--notify", "failure,recovered=URL", &given)? {
@@ -116,7 +134,7 @@ mod tests {
     fn notify_url_without_events_subscribes_to_the_level_1_events() {
         let url = "https://hooks.example/ops?token=a,b";
         let given = [url.to_owned(), "missed,overlap=http://pager".to_owned()];
-        let parsed = notify(&given).expect("both values are valid");
+        let parsed = notify(&given, TASK_EVENTS).expect("both values are valid");
         let urls = ["failure", "recovered", "late", "missed", "overlap"].map(|it| &*parsed[it]);
         assert_eq!(urls, [url, url, url, "http://pager", "http://pager"]);
     }

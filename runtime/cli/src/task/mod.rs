@@ -3,7 +3,8 @@
 mod attach;
 mod cancelling;
 mod command;
-mod conditions;
+pub(super) mod conditions;
+pub(super) mod delivery;
 pub(super) mod filter;
 mod logs;
 mod many;

@@ -98,6 +98,9 @@ impl SubmitArgs {
             false => "the outcome of its --after-task tasks does not satisfy --on-upstream-failure",
         };
         let accepted = submit(calls, spec.clone()).await?;
+        if accepted.created {
+            super::delivery::Delivery::of_tasks([&spec]).warn(calls).await;
+        }
         // `--in` is relative to now, so it has no date or zone to get wrong. A schedule that never
         // fires is reported as an error below.
         let at = spec.at.filter(|_| self.options.what.schedule.r#in.is_none());

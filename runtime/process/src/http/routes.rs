@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
 
-use super::{Surface, cluster, events, executions, openapi, overview, tasks};
+use super::{Surface, cluster, events, executions, openapi, overview, settings, tasks};
 
 #[cfg(not(madsim))]
 use axum::extract::{MatchedPath, Request};
@@ -88,7 +88,8 @@ pub(super) fn needs(request: &Request) -> Option<(Needs, Option<Rpc>)> {
     let call = route.and_then(|route| Rpc::named(route.call));
     let needs = match &*matched {
         // The page looks at everything.
-        "POST /v1/login" | "GET /metrics" => Some(Needs::Everything(Role::Read)),
+        "POST /v1/login" => Some(Needs::Everything(Role::Read)),
+        "GET /metrics" => Some(Needs::Everything(Role::Metrics)),
         "POST /v1/logout" => None,
         // Upholds P12.7: whatever was forgotten here, or is written in an odd way, is not for everybody.
         line if call.is_none() && line.contains(" /v1/") => Some(Needs::Everything(Role::Admin)),
@@ -163,6 +164,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("POST /v1/cluster/remove", "RemoveNode", || post(cluster::remove)).body(),
     Route::new("POST /v1/cluster/transfer", "TransferLeader", || post(cluster::transfer)).body(),
     Route::new("POST /v1/cluster/seats", "SetSeats", || post(cluster::seats)).body(),
+    Route::new("GET /v1/cluster/settings", "GetSettings", || get(settings::read)),
+    Route::new("PATCH /v1/cluster/settings", "UpdateSettings", || patch(settings::update)).body(),
     Route::new("GET /healthz", "", || get(cluster::healthz)),
     Route::new("GET /readyz", "", || get(cluster::readyz)),
     Route::new("GET /metrics", "", || get(cluster::metrics)),

@@ -3,6 +3,7 @@
 pub(super) mod backup;
 mod members;
 mod queues;
+mod settings;
 #[cfg(not(madsim))]
 mod tokens;
 mod workers;

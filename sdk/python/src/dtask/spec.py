@@ -55,12 +55,12 @@ class Options(StepOptions, total=False):
     """It runs on every worker that could run it."""
     after_task: str | Sequence[str]
     """Ids of tasks whose ends it waits for, and whose results it is given."""
-    notify: Mapping[Literal["failure", "recovered", "late", "missed", "overlap"], str]
-    """URLs that are sent a POST."""
+    notify: Mapping[Literal["failure", "recovered", "late", "missed", "overlap", "default"], str]
+    """URLs that are sent a POST (the cluster's defaults). {"default": "none"} opts out of the defaults."""
     late_after: Duration
     """A run is late when it has not started this long after its time (10 min)."""
     retain: Duration
-    """History forgets a run this long after its end (never)."""
+    """History forgets a run this long after its end, or never with "forever" (the cluster's default)."""
     name: str
     """For people (the id)."""
     owner: str
@@ -136,7 +136,7 @@ _FIELDS: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "after_task": ("after_task", lambda ids: [ids] if isinstance(ids, str) else list(ids)),
     "notify": ("notify", _map("notify", '{"failure": "https://hooks.example/ops"}')),
     "late_after": ("late_after", milliseconds),
-    "retain": ("retain", milliseconds),
+    "retain": ("retain", lambda retain: -1 if retain == "forever" else milliseconds(retain)),
     "name": ("name", str),
     "owner": ("owner", str),
     "tags": ("tags", _map("tags", '{"team": "shop"}')),

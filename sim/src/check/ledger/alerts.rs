@@ -32,6 +32,8 @@ pub(super) struct Alerts {
 struct Taken {
     task: u64,
     conditions: Conditions,
+    /// `conditions` are the cluster's defaults.
+    is_default: bool,
     fire_time: Timestamp,
     missed: bool,
     /// The unfinished run that costs the schedule a fire time.
@@ -62,10 +64,13 @@ impl Ledger {
             oldest.filter(|(_, run)| !missed && (skips || replaces && run.began.is_some()));
         let blocker =
             blocker.map(|(serial, run)| RecordRef { slot: run.slot, serial: Serial(serial) });
-        let conditions = record.profile.conditions().clone();
+        let defaults = self.default_conditions(record);
+        let is_default = defaults.is_some();
+        let conditions = defaults.unwrap_or_else(|| record.profile.conditions().clone());
         self.alerts.taken.push(Taken {
             task,
             conditions,
+            is_default,
             fire_time: fire.fire_time,
             missed,
             blocker,
@@ -98,11 +103,12 @@ impl Ledger {
                     continue;
                 }
             };
-            let has_url = |event| it.conditions.url(event).is_some();
-            if (has_url(event) || is_late && has_url(Event::Late))
-                && notified.insert((it.task, event))
-            {
-                owed.push(format!("{}~{}", self.records[&it.task].id, event.name()));
+            let fallback = it.conditions.url(Event::Late).filter(|_| is_late);
+            let url = it.conditions.url(event).or(fallback);
+            match url.filter(|_| notified.insert((it.task, event))) {
+                Some(url) if it.is_default => self.owe_default(it.task, event, url),
+                Some(_) => owed.push(format!("{}~{}", self.records[&it.task].id, event.name())),
+                None => {}
             }
         }
         owed
@@ -113,7 +119,9 @@ impl Ledger {
         let tasks = self.touched.tasks.iter().filter(|_| state.level() < SECOND);
         for task in tasks.filter_map(|serial| self.records.get(serial)) {
             let names = |event| task.profile.conditions().url(event).is_some();
-            let is_new = names(Event::Missed) || names(Event::Overlap);
+            let is_new = names(Event::Missed)
+                || names(Event::Overlap)
+                || task.profile.conditions().no_default_notify;
             hold!("S24", !is_new, "{} names a level 2 event at level 1", task.id);
         }
         Ok(())

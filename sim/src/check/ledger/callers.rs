@@ -241,6 +241,7 @@ impl Ledger {
                 target: Some((*name).into()),
                 perhaps: None,
             },
+            Command::Settings(_) => Wish { least: Role::Admin, queue: None, ..Wish::of_queue("") },
             // Nobody asks for these.
             _ => return None,
         })

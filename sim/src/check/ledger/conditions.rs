@@ -78,7 +78,8 @@ impl Ledger {
         if run.flow.born == Timestamp::default() {
             run.flow.born = self.at;
         }
-        if !run.profile.is_plain() && self.unfinished.contains(&serial) {
+        let is_special = !run.profile.is_plain() || self.default_late_after(serial).is_some();
+        if is_special && self.unfinished.contains(&serial) {
             self.flows.watched.insert(serial);
         }
     }
@@ -86,7 +87,12 @@ impl Ledger {
     /// An event of a run has happened.
     pub(super) fn owe(&mut self, serial: u64, event: Event) {
         let run = &self.records[&serial];
-        if run.profile.conditions().url(event).is_some() && !run.backfilled {
+        if run.backfilled {
+            return;
+        }
+        if let Some(url) = self.default_conditions(run).as_ref().and_then(|it| it.url(event)) {
+            self.owe_default(serial, event, url);
+        } else if run.profile.conditions().url(event).is_some() {
             self.flows.owed.insert(format!("{}~{}.{serial}", run.id, event.name()));
         }
     }
@@ -116,7 +122,14 @@ impl Ledger {
                 self.stop(serial, self.at);
             }
         }
-        for made in changes.made.iter().map(|made| made.serial.0) {
+        for &task in &changes.made {
+            let made = task.serial.0;
+            let is_default = self.records[&made].id.starts_with("cluster~");
+            if let Some(view) = is_default.then(|| state.task_view(task)).flatten() {
+                self.s48_a_default_notification_has_its_cause(&view)?;
+                meanings.push(Meaning::NotifiedByDefault);
+                continue;
+            }
             meanings.push(match self.records[&made].flow.of {
                 Some(run) => self.s36_a_step_begins_in_its_turn(run, made)?,
                 None => self.s40_a_notification_has_its_event(made)?,
@@ -126,6 +139,7 @@ impl Ledger {
         // One entry looks at a bounded number of runs.
         if !state.is_behind_alarms() {
             hold!("S40", self.flows.owed.is_empty(), "nobody is told of {:?}", self.flows.owed);
+            self.s48_nothing_is_dropped_silently(state)?;
             for &serial in &self.flows.watched {
                 self.s41_no_moment_passes(&self.records[&serial], state)?;
                 self.s36_nothing_is_left_waiting(serial)?;
@@ -139,6 +153,7 @@ impl Ledger {
         for serial in self.flows.watched.clone() {
             let (at, held) = (self.at, self.is_held(&self.records[&serial]));
             let started = self.has_started(serial);
+            let default_late_after = self.default_late_after(serial);
             let Some(run) = self.records.get_mut(&serial) else { continue };
             let conditions = run.profile.conditions();
             let queues = conditions.queue_timeout_ms.is_some() && run.open.is_none() && !held;
@@ -154,6 +169,7 @@ impl Ledger {
             }
             let late = conditions
                 .late_after_ms
+                .or(default_late_after)
                 .is_some_and(|it| run.flow.due + Duration::from_millis(it) <= at);
             if late && !started && !std::mem::replace(&mut run.flow.told_late, true) {
                 self.owe(serial, Event::Late);

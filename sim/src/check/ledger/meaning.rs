@@ -111,6 +111,8 @@ pub enum Meaning {
     Forbidden,
     /// Somebody is told of an event.
     Notified,
+    /// A default notification was created.
+    NotifiedByDefault,
     /// A run failed by its `queue_timeout` or its `deadline`.
     TimeRanOut,
     /// A task ended without running, by those that it comes after.

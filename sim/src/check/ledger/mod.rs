@@ -25,6 +25,7 @@ mod requests;
 mod reruns;
 mod revivals;
 mod runs;
+mod settings;
 mod steps;
 mod stops;
 
@@ -95,6 +96,7 @@ pub struct Ledger {
     callers: Callers,
     flows: conditions::Flows,
     alerts: alerts::Alerts,
+    defaults: settings::Defaults,
 }
 
 /// What a command sees of its entry.
@@ -118,6 +120,7 @@ impl Ledger {
     pub fn s16_replicated_time_never_falls(&mut self, index: u64, at: Timestamp) -> Verdict {
         hold!("S16", at >= self.at, "entry {index} says {at} after {}", self.at);
         self.at = at;
+        self.close_window();
         Ok(())
     }
 
@@ -212,6 +215,13 @@ impl Ledger {
             }
             Command::Limit { queue, new } => {
                 self.set_limits(queue, new, answer);
+                Ok(Meaning::Nothing)
+            }
+            Command::Settings(update) => {
+                self.update_settings(update, answer).map(|()| Meaning::Nothing)
+            }
+            Command::Fault { fault, active, .. } => {
+                self.note_fault(*fault, *active);
                 Ok(Meaning::Nothing)
             }
             // Whom doors let in is judged there (S22).

@@ -25,7 +25,7 @@ struct Moments {
 impl State {
     /// Sets the alarms of the runs that the entry has touched, and looks at those that are due.
     pub(in crate::state::apply) fn ring(&mut self, changes: &mut Changes) {
-        if self.profiles.are_plain() && self.courses.is_empty() {
+        if self.profiles.are_plain() && self.courses.is_empty() && !self.has_default_late() {
             return;
         }
         let (mut watched, mut work) = (0, 0);
@@ -136,8 +136,10 @@ impl State {
             deadline: deadline(run, profile).filter(|_| !stops()),
             late: conditions
                 .url(Event::Late)
+                .map(|_| conditions.late_after())
+                .or_else(|| self.default_late_after(slot))
                 .filter(|_| untold && unstarted())
-                .map(|_| run.due_since() + conditions.late_after()),
+                .map(|late_after| run.due_since() + late_after),
         })
     }
 

@@ -2,6 +2,8 @@
 
 mod after;
 pub(super) mod alarms;
+mod defaults;
+mod message;
 mod notify;
 mod skips;
 mod steps;

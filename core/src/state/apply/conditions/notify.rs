@@ -6,14 +6,14 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::message;
 use crate::id::{RecordRef, Serial};
 use crate::member::SECOND;
 use crate::namespace;
 use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
 use crate::spec::steps::Work;
 use crate::spec::task::defaults;
-use crate::spec::text::Json;
-use crate::spec::{Backoff, Conditions, Event, Profile, Retry};
+use crate::spec::{About, Backoff, Conditions, Event, Profile, Retry};
 use crate::state::State;
 use crate::state::apply::Changes;
 use crate::state::view::{RunCause, RunView, TaskStatus};
@@ -62,9 +62,7 @@ impl State {
         changes: &mut Changes,
     ) {
         let named = self.reference(slot);
-        let Some(url) = self.profile_of(named).and_then(|own| own.conditions().url(event)) else {
-            return;
-        };
+        let Some(url) = self.notify_url(named, event) else { return };
         let Some(run) = self.run_view(slot).filter(|run| run.cause != RunCause::Backfill) else {
             return;
         };
@@ -72,71 +70,63 @@ impl State {
         self.post(named, &notice, changes);
     }
 
-    /// Creates the task that posts a notice. `source` is the run or task whose spec asked for it.
-    /// Returns false if the namespace or the cluster is full.
+    /// The URL for an event of a task or run: its own, or else the cluster's default.
+    pub(super) fn notify_url(&self, source: RecordRef, event: Event) -> Option<&str> {
+        match self.defaults_for(source) {
+            Some(row) => row.values.notify.url(event),
+            None => self.profile_of(source)?.conditions().url(event),
+        }
+    }
+
+    /// Creates the task that posts a notice about `source`, a run or task, or counts the notice as
+    /// suppressed. Returns false if the namespace or the cluster is full.
     pub(super) fn post(
         &mut self,
         source: RecordRef,
         notice: &Notice,
         changes: &mut Changes,
     ) -> bool {
+        let is_default = self.defaults_for(source).is_some();
+        if is_default && !self.admit_default(source, notice.event) {
+            return true;
+        }
         // P12.10: it may weigh a hundred times what its task does.
-        if self.overflows(source.slot.0) {
+        if !is_default && self.overflows(source.slot.0) {
             return false;
         }
         let (Some(own), Some(task)) = (self.profile_of(source), self.id_of(source)) else {
             return false;
         };
-        let profile = Profile {
-            kind: NOTIFY_KIND.into(),
-            queue: namespace::whole(namespace::of(task), NOTIFY_QUEUE).into(),
-            retry: RETRY,
-            run_timeout_ms: RUN_TIMEOUT_MS,
-            key: Box::default(),
-            debounce: None,
-            about: own.about.clone(),
-            conditions: Conditions {
-                retain_ms: own.conditions().retain_ms,
-                ..Conditions::default()
-            }
-            .boxed(),
+        let context = (self.meta.level >= SECOND).then(|| message::Context {
+            ui_url: self.settings().map_or("", |row| &row.values.ui_url),
+            output: notice.run.token.map_or(&[], |token| self.tail_of(token)),
+        });
+        let payload = message::run(notice, task, context);
+        let (event, serial) = (notice.event.name(), notice.serial);
+        // A default notification is outside the task's namespace, whose tokens and workers must not
+        // see the cluster's URL.
+        let (home, id, name) = match is_default {
+            true => ("", format!("cluster~{event}.{serial}"), format!("{task}~{event}")),
+            false => (namespace::of(task), format!("{task}~{event}.{serial}"), String::new()),
         };
-        let payload = request(notice, task, self.meta.level).into();
-        let work = Work { priority: defaults::PRIORITY, profile, payload, taken_over: None };
-        let id = format!("{task}~{}.{}", notice.event.name(), notice.serial);
+        let about = if is_default { About::default() } else { own.about.clone() };
+        let work = work(home, about, own.conditions().retain_ms, payload);
         // Refused only with twenty million records in memory.
-        self.make_task((&id, ""), &work, changes).is_ok()
+        self.make_task((&id, &name), &work, changes).is_ok()
     }
 }
 
-/// The payload of a notification task. It is replicated state, so its wording is frozen like
-/// everything in [`crate::stored_text`].
-fn request(notice: &Notice, task: &str, level: u32) -> String {
-    let Notice { event, url, run: RunView { run, scheduled_for, reason, .. }, .. } = notice;
-    let text = match event {
-        Event::Failure => format!("{task}: run {run} failed: {reason}"),
-        Event::Recovered => format!("{task}: run {run} succeeded, after a failure"),
-        Event::Late => format!("{task}: run {run} was due at {scheduled_for} and has not started"),
-        Event::Missed => format!(
-            "{task}: the fire time {scheduled_for} was missed ({reason}); \
-             `dtask task backfill {task} --from {scheduled_for} --to {}` runs it, and a later \
-             --to also runs any further missed fire times",
-            scheduled_for.plus_micros(1_000_000)
-        ),
-        Event::Overlap => format!(
-            "{task}: run {run}, due at {scheduled_for}, has not ended, so later fire times are \
-             skipped; `dtask task cancel {task} --run {run}` ends it"
-        ),
+/// A notification task in the namespace `home`.
+pub(super) fn work(home: &str, about: About, retain_ms: Option<u64>, payload: String) -> Work {
+    let profile = Profile {
+        kind: NOTIFY_KIND.into(),
+        queue: namespace::whole(home, NOTIFY_QUEUE).into(),
+        retry: RETRY,
+        run_timeout_ms: RUN_TIMEOUT_MS,
+        key: Box::default(),
+        debounce: None,
+        about,
+        conditions: Conditions { retain_ms, ..Conditions::default() }.boxed(),
     };
-    let text = if level >= SECOND { escape_markup(&text) } else { text };
-    let [url, event, task, reason, text] = [&**url, event.name(), task, reason, &text].map(Json);
-    let which =
-        format!(r#""event":{event},"task":{task},"run":{run},"scheduled_for":"{scheduled_for}""#);
-    format!(r#"{{"url":{url},"method":"POST","body":{{{which},"reason":{reason},"text":{text}}}}}"#)
-}
-
-/// Escapes the three characters that Slack reads as markup, so that an error message cannot mention
-/// a channel or disguise a link.
-fn escape_markup(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    Work { priority: defaults::PRIORITY, profile, payload: payload.into(), taken_over: None }
 }

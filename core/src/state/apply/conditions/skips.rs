@@ -4,6 +4,8 @@
 //! A task with no URL for one of these events uses its URL for `late`, because a run that never
 //! starts is also late.
 
+use core::time::Duration;
+
 use super::notify::Notice;
 use crate::id::{RecordRef, Serial};
 use crate::member::SECOND;
@@ -40,7 +42,8 @@ impl State {
             return None;
         }
         let schedule = self.schedules.at(fire.target.slot.0)?;
-        let is_silent = self.profile_of(fire.target)?.conditions().notify.is_empty();
+        let is_silent = self.profile_of(fire.target)?.conditions().notify.is_empty()
+            && self.defaults_for(fire.target).is_none();
         if is_silent && schedule.notified == Notified::default() {
             return None;
         }
@@ -93,11 +96,14 @@ impl State {
         let Some(conditions) = self.profile_of(skip.task).map(|own| own.conditions()) else {
             return false;
         };
+        let late_after = self
+            .defaults_for(skip.task)
+            .map_or(conditions.late_after(), |row| Duration::from_millis(row.values.late_after_ms));
         // A run that overruns a short period now and then is not what `late` asks to hear about.
-        let is_late = event == Event::Missed
-            || skip.fire_time.since(run.scheduled_for) >= conditions.late_after();
-        let fallback = conditions.url(Event::Late).filter(|_| is_late);
-        let Some(url) = conditions.url(event).or(fallback) else { return false };
+        let is_late =
+            event == Event::Missed || skip.fire_time.since(run.scheduled_for) >= late_after;
+        let fallback = self.notify_url(skip.task, Event::Late).filter(|_| is_late);
+        let Some(url) = self.notify_url(skip.task, event).or(fallback) else { return false };
         let notice = Notice { event, url: url.into(), run, serial: skip.serial };
         self.post(skip.task, &notice, changes)
     }

@@ -159,6 +159,8 @@ impl State {
             Command::SkipAhead => (Role::Operate, Reach::Queue("")),
             // What nobody asks for takes the highest.
             Command::Pass { .. }
+            | Command::Settings(_)
+            | Command::Fault { .. }
             | Command::Open(_)
             | Command::Begin { .. }
             | Command::Save { .. }
@@ -235,7 +237,11 @@ impl State {
                 Some(pass) => (Verb::CreateToken, (*name).into(), pass.role.name().into()),
                 None => (Verb::RevokeToken, (*name).into(), nothing()),
             },
+            Command::Settings(update) => {
+                (Verb::UpdateSettings, Box::default(), update.audit_detail())
+            }
             Command::Claim { .. }
+            | Command::Fault { .. }
             | Command::Open(_)
             | Command::Begin { .. }
             | Command::Save { .. }
@@ -279,6 +285,8 @@ fn ids_of<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
         | Command::SkipAhead
         | Command::Limit { .. }
         | Command::Pass { .. }
+        | Command::Settings(_)
+        | Command::Fault { .. }
         | Command::Open(_)
         | Command::Begin { .. }
         | Command::Save { .. }

@@ -23,6 +23,7 @@ use self::rejoin::Ties;
 pub use self::tail::Tail;
 use crate::id::RunNumber;
 use crate::limits;
+use crate::spec::conditions::KEEP_FOREVER;
 use crate::state::outbox::{AttemptRow, Change, HistoryOutbox, RunRow, TaskRow};
 use crate::state::view::TaskView;
 use crate::state::{Changes, RebornError, State, Verb};
@@ -74,6 +75,8 @@ pub struct Recall {
     ties: Ties,
     /// By serial, so that tasks stand in line as they came.
     plans: BTreeMap<u64, Plan>,
+    /// The settings changed after the backup, so its default retention must delete nothing.
+    drops_retention: bool,
     told: Recalled,
 }
 
@@ -108,6 +111,7 @@ impl Recall {
         let (remains, plans, told) = (Remains::of(&state), BTreeMap::new(), Recalled::default());
         Ok(Self {
             ties: Ties::of(&state),
+            drops_retention: false,
             state,
             taken,
             after,
@@ -221,6 +225,10 @@ impl Recall {
             Verb::RevokeToken => self.state.set_pass(target, None, &mut Changes::default()).is_ok(),
             Verb::PauseQueue => self.state.set_valve(target, Some(detail)).is_ok(),
             Verb::ResumeQueue => self.state.set_valve(target, None).is_ok(),
+            Verb::UpdateSettings => {
+                self.drops_retention = true;
+                false
+            }
             // Neither a token's hash nor a queue's limits are on record.
             Verb::CreateToken | Verb::LimitQueue => false,
             Verb::Submit
@@ -273,6 +281,12 @@ impl Recall {
             state.settle_keys();
         }
         state.rejoin(&self.ties, &mut self.told.doubts);
+        if self.drops_retention && state.settings().is_some_and(|row| row.retention().is_some()) {
+            state.edit_settings(|row| row.values.retain_ms = KEEP_FOREVER);
+            let doubt = "the settings changed after the backup, so its default retention is turned \
+                         off; set it again with `dtask cluster settings --retain DURATION`";
+            self.told.doubts.push(doubt.into());
+        }
         state.settle();
         state.stand_still(note)?;
         state.audit().map_err(|why| RebornError::Row("the restored data".into(), why.into()))?;

@@ -51,7 +51,7 @@ pub(super) const fn has_runs(view: &TaskView) -> bool {
 /// Whether history may by now have forgotten what a task did at this moment.
 pub(super) fn outlives(state: &State, task: &TaskView, then: Timestamp) -> bool {
     let age = state.at().since(then).as_millis();
-    task.profile.conditions().retain_ms.is_some_and(|retain| u128::from(retain) <= age)
+    state.retain_ms_of(task.profile.conditions()).is_some_and(|retain| u128::from(retain) <= age)
 }
 
 impl Plan {

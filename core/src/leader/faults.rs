@@ -1,0 +1,138 @@
+//! Decides when a fault of a node or of the history database has begun or ended (P17.11).
+//!
+//! The replicated state lists the faults that were reported. The leader only times how long it has
+//! observed something else, so a new leader may report a change later, but never a second time.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::Leader;
+use super::draft::Origin;
+use super::history::projection::Projection;
+use crate::ask::{ClusterView, NodeView, is_history_late};
+use crate::id::NodeId;
+use crate::state::{Command, Fault, FaultKind, State};
+use crate::time::{Instant, Timestamp};
+
+/// A node whose clock is further off does not lead (P6.2).
+const CLOCK_OFF_MS: u64 = 1_000;
+/// Bytes of a database's error message in a notification.
+const ERROR_BYTES_MAX: usize = 500;
+/// A longer time between two observations restarts the timers.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+const HISTORY: Fault = Fault { kind: FaultKind::History, node: NodeId(0) };
+
+/// The observations of one leadership.
+#[derive(Debug, Default)]
+pub(super) struct Faults {
+    /// Since when each observation has differed from the replicated state without interruption.
+    differing: BTreeMap<Fault, Instant>,
+    /// When the latest observation was made.
+    observed_at: Instant,
+    /// The changes to propose in the next plan, each with its text.
+    due: Vec<(Fault, bool, String)>,
+}
+
+impl Leader {
+    /// Compares the cluster's health with the reported faults. Called twice a second.
+    pub fn watch_faults(
+        &mut self,
+        now: Instant,
+        view: &ClusterView,
+        has_slow_disk: impl Fn(NodeId) -> Option<bool>,
+        state: &State,
+    ) {
+        let Some(row) = state.settings() else { return };
+        let delay = Duration::from_millis(row.values.node_fault_after_ms);
+        let mut observed = Vec::from([(HISTORY, self.has_history_fault(view, delay))]);
+        for node in &view.nodes {
+            let is_alive = node.alive == Some(true);
+            let kinds = [
+                (FaultKind::Unreachable, node.alive.map(|alive| !alive)),
+                (FaultKind::Diverged, is_alive.then_some(node.diverged)),
+                (FaultKind::Clock, node.clock_offset_ms.map(|ms| ms.unsigned_abs() > CLOCK_OFF_MS)),
+                (FaultKind::SlowDisk, has_slow_disk(node.id)),
+            ];
+            observed.extend(kinds.map(|(kind, active)| (Fault { kind, node: node.id }, active)));
+        }
+        let member = |fault: &Fault| view.nodes.iter().find(|node| node.id == fault.node);
+        let removed = row.faults.iter().filter(|it| **it != HISTORY && member(it).is_none());
+        observed.extend(removed.map(|fault| (*fault, Some(false))));
+
+        let mut before = core::mem::take(&mut self.faults.differing);
+        if now.since(core::mem::replace(&mut self.faults.observed_at, now)) > SILENCE_MAX {
+            before.clear();
+        }
+        self.faults.due.clear();
+        for (fault, active) in observed {
+            let Some(active) = active.filter(|it| *it != row.faults.contains(&fault)) else {
+                continue;
+            };
+            let since = before.get(&fault).copied().unwrap_or(now);
+            self.faults.differing.insert(fault, since);
+            if now.since(since) >= delay {
+                let text = text(fault, active, member(&fault), self.history_trouble());
+                self.faults.due.push((fault, active, text));
+            }
+        }
+    }
+
+    /// `None` while changes wait but are not yet late, as they do under a new leader that is still
+    /// trying to connect.
+    fn has_history_fault(&self, view: &ClusterView, delay: Duration) -> Option<bool> {
+        if self.projection.as_ref().is_some_and(Projection::is_nowhere) {
+            return Some(false);
+        }
+        if self.history_trouble().is_some()
+            || is_history_late(view.history_age_ms, view.history_full)
+        {
+            return Some(true);
+        }
+        (Duration::from_millis(view.history_age_ms) < delay / 2).then_some(false)
+    }
+
+    pub(super) fn plan_faults(&mut self, at: Timestamp) {
+        for (fault, active, text) in core::mem::take(&mut self.faults.due) {
+            // If the command is lost or refused, it is proposed again after the same delay.
+            self.faults.differing.remove(&fault);
+            self.push(at, &Command::Fault { fault, active, text: &text }, Origin::Fault);
+        }
+    }
+}
+
+fn history_text(active: bool, error: Option<&str>) -> String {
+    match (active, error) {
+        (false, _) => "the history database is being written again".into(),
+        (true, None) => "the history database is falling behind; run `dtask cluster doctor`".into(),
+        (true, Some(error)) => format!(
+            "the history database is unavailable ({}); run `dtask cluster doctor`",
+            &error[..error.floor_char_boundary(ERROR_BYTES_MAX)]
+        ),
+    }
+}
+
+fn text(fault: Fault, active: bool, node: Option<&NodeView>, error: Option<&str>) -> String {
+    let (began, ended) = match fault.kind {
+        FaultKind::Unreachable => ("is unreachable", "is reachable again"),
+        FaultKind::Diverged => {
+            ("has a state that differs from the leader's", "has the leader's state again")
+        }
+        FaultKind::Clock => {
+            ("has a clock that is more than 1 second off", "has the right time again")
+        }
+        FaultKind::History => return history_text(active, error),
+        FaultKind::SlowDisk => ("has a disk with slow fsync", "no longer reports slow fsync"),
+    };
+    let Some(node) = node else {
+        return format!("node {} is no longer a member of the cluster", fault.node.0);
+    };
+    let name = format!("node {} ({})", node.id.0, node.grpc);
+    if active {
+        format!("{name} {began}; run `dtask cluster doctor`")
+    } else {
+        format!("{name} {ended}")
+    }
+}

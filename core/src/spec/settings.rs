@@ -1,0 +1,289 @@
+//! Cluster-wide settings: default notifications, the web UI's URL and the default retention.
+//! They exist from feature level 2.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::conditions::{Event, KEEP_FOREVER, check_notify_url, check_retain};
+use super::error::{FieldError, shown};
+use super::task::defaults;
+use super::text::{duration, format_duration_ms};
+use crate::cursor::{Cursor, DecodeError, Put};
+use crate::limits;
+
+/// The key of [`Targets::node`] in the API's `notify` map.
+pub const NODE_EVENT: &str = "node";
+
+/// The URLs of the default notifications.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Targets {
+    /// URLs for the events of tasks, ascending by event.
+    pub tasks: Vec<(Event, Box<str>)>,
+    /// The URL for node faults and their ends.
+    pub node: Option<Box<str>>,
+}
+
+/// The settings of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// Where default notifications go.
+    pub notify: Targets,
+    /// How long after its fire time a run is late, for the default `late` notification.
+    pub late_after_ms: u64,
+    /// How long a node fault, or its end, must last before it is reported.
+    pub node_fault_after_ms: u64,
+    /// The web UI's public URL without a trailing slash, or empty.
+    pub ui_url: Box<str>,
+    /// The retention of tasks that set none, or [`KEEP_FOREVER`].
+    pub retain_ms: u64,
+}
+
+/// An update of [`Settings`]. A field that is `None` keeps its value.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SettingsUpdate {
+    /// Replaces all URLs.
+    pub notify: Option<Targets>,
+    /// See [`Settings::late_after_ms`].
+    pub late_after_ms: Option<u64>,
+    /// See [`Settings::node_fault_after_ms`].
+    pub node_fault_after_ms: Option<u64>,
+    /// See [`Settings::ui_url`].
+    pub ui_url: Option<Box<str>>,
+    /// See [`Settings::retain_ms`].
+    pub retain_ms: Option<u64>,
+    /// Also applies `retain_ms` to history from before there was a default retention.
+    pub retain_existing: bool,
+}
+
+/// An update as a client sent it.
+#[derive(Clone, Debug, Default)]
+pub struct SettingsDraft<'a> {
+    /// Event names with their URLs. An empty list changes nothing.
+    pub notify: Vec<(&'a str, &'a str)>,
+    /// At least 1 second.
+    pub late_after_ms: Option<i64>,
+    /// At least 1 second.
+    pub node_fault_after_ms: Option<i64>,
+    /// An empty URL changes nothing.
+    pub ui_url: &'a str,
+    /// As a task's `retain`.
+    pub retain_ms: Option<i64>,
+    /// Requires `retain_ms`.
+    pub retain_existing: bool,
+    /// Names of the settings to return to their defaults.
+    pub reset: &'a [String],
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            notify: Targets::default(),
+            late_after_ms: defaults::LATE_AFTER_MS,
+            // Longer than a restart, so that a rolling upgrade pages nobody.
+            node_fault_after_ms: 60_000,
+            ui_url: Box::default(),
+            retain_ms: KEEP_FOREVER,
+        }
+    }
+}
+
+impl Targets {
+    /// The URL for an event of a task.
+    pub fn url(&self, event: Event) -> Option<&str> {
+        self.tasks.iter().find(|(own, _)| *own == event).map(|(_, url)| &**url)
+    }
+
+    /// Every event name with its URL.
+    pub fn named(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let tasks = self.tasks.iter().map(|(event, url)| (event.name(), &**url));
+        tasks.chain(self.node.as_deref().map(|url| (NODE_EVENT, url)))
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_list(&self.tasks, |out, (event, url)| {
+            out.put_u8(*event as u8);
+            out.put_text(url);
+        });
+        out.put_option(self.node.as_deref(), Vec::put_text);
+    }
+
+    fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let tasks = from.list(Event::ALL.len(), |from| {
+            Ok((from.one_of("an event", &Event::ALL)?, read_url(from)?))
+        })?;
+        Ok(Self { tasks, node: from.option(read_url)? })
+    }
+}
+
+fn read_url(from: &mut Cursor<'_>) -> Result<Box<str>, DecodeError> {
+    let url = Some(from.text()?).filter(|url| url.len() <= limits::URL_BYTES_MAX);
+    url.map(Box::from).ok_or(DecodeError::Range("a URL"))
+}
+
+impl Settings {
+    /// Overwrites the fields that `update` sets.
+    pub fn update(&mut self, update: &SettingsUpdate) {
+        if let Some(notify) = &update.notify {
+            self.notify.clone_from(notify);
+        }
+        if let Some(url) = &update.ui_url {
+            self.ui_url.clone_from(url);
+        }
+        self.late_after_ms = update.late_after_ms.unwrap_or(self.late_after_ms);
+        self.node_fault_after_ms = update.node_fault_after_ms.unwrap_or(self.node_fault_after_ms);
+        self.retain_ms = update.retain_ms.unwrap_or(self.retain_ms);
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        self.notify.put(out);
+        out.put_u64(self.late_after_ms);
+        out.put_u64(self.node_fault_after_ms);
+        out.put_text(&self.ui_url);
+        out.put_u64(self.retain_ms);
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            notify: Targets::read(from)?,
+            late_after_ms: from.u64()?,
+            node_fault_after_ms: from.u64()?,
+            ui_url: read_url(from)?,
+            retain_ms: from.u64()?,
+        })
+    }
+}
+
+impl SettingsUpdate {
+    /// The bytes of its URLs.
+    pub fn bytes(&self) -> usize {
+        let urls = self.notify.iter().flat_map(Targets::named).map(|(_, url)| url.len());
+        urls.sum::<usize>() + self.ui_url.as_deref().map_or(0, str::len)
+    }
+
+    /// The detail of its audit entry. It omits notification URLs, which are often secret. The text
+    /// is replicated state, so its wording is frozen.
+    pub(crate) fn audit_detail(&self) -> String {
+        let notify = self.notify.as_ref().map(|targets| {
+            let events: Vec<_> = targets.named().map(|(event, _)| event).collect();
+            format!("notify={}", events.join(","))
+        });
+        let span = |name, ms: Option<u64>| Some(format!("{name}={}", format_duration_ms(ms?)));
+        let parts = [
+            notify,
+            span("late_after", self.late_after_ms),
+            span("node_fault_after", self.node_fault_after_ms),
+            self.ui_url.as_ref().map(|url| format!("ui_url={url}")),
+            match self.retain_ms {
+                Some(KEEP_FOREVER) => Some("retain=forever".into()),
+                other => span("retain", other),
+            },
+            self.retain_existing.then(|| "retain_existing".into()),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_option(self.notify.as_ref(), |out, targets| targets.put(out));
+        out.put_option(self.late_after_ms, Vec::put_u64);
+        out.put_option(self.node_fault_after_ms, Vec::put_u64);
+        out.put_option(self.ui_url.as_deref(), Vec::put_text);
+        out.put_option(self.retain_ms, Vec::put_u64);
+        out.put_flag(self.retain_existing);
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            notify: from.option(Targets::read)?,
+            late_after_ms: from.option(Cursor::u64)?,
+            node_fault_after_ms: from.option(Cursor::u64)?,
+            ui_url: from.option(read_url)?,
+            retain_ms: from.option(Cursor::u64)?,
+            retain_existing: from.flag()?,
+        })
+    }
+}
+
+impl SettingsDraft<'_> {
+    /// Validates the update.
+    ///
+    /// # Errors
+    /// The first invalid field.
+    pub fn check(&self) -> Result<SettingsUpdate, FieldError> {
+        let span = |field, ms: Option<i64>| ms.map(|_| duration(field, ms, 0, 1_000)).transpose();
+        let mut update = SettingsUpdate {
+            notify: (!self.notify.is_empty()).then(|| self.targets()).transpose()?,
+            late_after_ms: span("late_after", self.late_after_ms)?,
+            node_fault_after_ms: span("node_fault_after", self.node_fault_after_ms)?,
+            ui_url: (!self.ui_url.is_empty()).then(|| check_ui_url(self.ui_url)).transpose()?,
+            retain_ms: self.retain_ms.map(check_retain).transpose()?,
+            retain_existing: self.retain_existing,
+        };
+        if update.retain_existing && update.retain_ms.is_none_or(|ms| ms == KEEP_FOREVER) {
+            let hint = "set retain to a duration in the same request";
+            return Err(FieldError::invalid("retain_existing", "requires retain", hint));
+        }
+        for name in self.reset {
+            reset(&mut update, name)?;
+        }
+        if update == SettingsUpdate::default() {
+            let hint = "set or reset at least one setting";
+            return Err(FieldError::invalid("settings", "the update is empty", hint));
+        }
+        Ok(update)
+    }
+
+    fn targets(&self) -> Result<Targets, FieldError> {
+        let mut targets = Targets::default();
+        for &(name, url) in &self.notify {
+            match Event::ALL.into_iter().find(|event| event.name() == name) {
+                Some(event) => targets.tasks.push((event, url.into())),
+                None if name == NODE_EVENT => targets.node = Some(url.into()),
+                None => {
+                    let detail = format!("unknown event {:?}", shown(name));
+                    let hint = "use failure, recovered, late, missed, overlap or node";
+                    return Err(FieldError::invalid("notify", detail, hint));
+                }
+            }
+            check_notify_url(name, url)?;
+        }
+        targets.tasks.sort_unstable();
+        Ok(targets)
+    }
+}
+
+fn reset(update: &mut SettingsUpdate, name: &str) -> Result<(), FieldError> {
+    let default = Settings::default();
+    let was_set = match name {
+        "notify" => update.notify.replace(default.notify).is_some(),
+        "late_after" => update.late_after_ms.replace(default.late_after_ms).is_some(),
+        "node_fault_after" => {
+            update.node_fault_after_ms.replace(default.node_fault_after_ms).is_some()
+        }
+        "ui_url" => update.ui_url.replace(default.ui_url).is_some(),
+        "retain" => update.retain_ms.replace(default.retain_ms).is_some(),
+        _ => {
+            let hint = "use notify, late_after, node_fault_after, ui_url or retain";
+            let detail = format!("unknown setting {:?}", shown(name));
+            return Err(FieldError::invalid("reset", detail, hint));
+        }
+    };
+    if was_set {
+        let hint = "either set it or reset it, once";
+        return Err(FieldError::invalid(name, "is given more than once", hint));
+    }
+    Ok(())
+}
+
+fn check_ui_url(url: &str) -> Result<Box<str>, FieldError> {
+    let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:/[]%".contains(&byte);
+    let has_host = rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with(['/', ':']));
+    if has_host && url.len() <= limits::URL_BYTES_MAX && url.bytes().all(is_plain) {
+        return Ok(url.trim_end_matches('/').into());
+    }
+    let hint = "use an http:// or https:// URL without credentials, query or fragment, such as \
+                https://dtask.example.com";
+    Err(FieldError::invalid("ui_url", "is not a valid base URL", hint))
+}

@@ -1,0 +1,122 @@
+//! The cluster's default notifications: which tasks get them, their limit, and node faults (P17.10).
+//! Upholds S48.
+
+use alloc::format;
+use core::time::Duration;
+
+use super::message;
+use super::notify::work;
+use crate::id::RecordRef;
+use crate::limits;
+use crate::spec::{About, Event};
+use crate::state::apply::Changes;
+use crate::state::rows::settings::{FAULTS_MAX, Fault, SettingsRow, Window};
+use crate::state::{Applied, Refusal, State};
+
+impl State {
+    /// The settings, if the default notifications apply to this task or run. They never apply to
+    /// steps and notifications, which alone have a `~` in their ids.
+    pub(super) fn defaults_for(&self, source: RecordRef) -> Option<&SettingsRow> {
+        let row = self.settings().filter(|row| !row.values.notify.tasks.is_empty())?;
+        let applies = self.profile_of(source)?.conditions().uses_default_notify()
+            && !self.id_of(source)?.contains('~');
+        applies.then_some(row)
+    }
+
+    /// Whether runs without conditions can need an alarm.
+    pub(super) fn has_default_late(&self) -> bool {
+        self.settings().is_some_and(|row| row.values.notify.url(Event::Late).is_some())
+    }
+
+    /// After how long the default `late` notification is due for a run. One-off tasks get none,
+    /// because a backlog would need an alarm for each of its tasks.
+    pub(super) fn default_late_after(&self, slot: u32) -> Option<Duration> {
+        if !self.has_default_late() {
+            return None;
+        }
+        let run = self.parent_of(slot).map(|_| self.reference(slot))?;
+        let row = self.defaults_for(run).filter(|row| run.serial.0 >= row.late_from_serial)?;
+        self.is_of_schedule(run).then(|| Duration::from_millis(row.values.late_after_ms))
+    }
+
+    fn is_of_schedule(&self, source: RecordRef) -> bool {
+        let task = self.task_of(source).and_then(|task| self.schedules.at(task.slot.0));
+        task.is_some_and(|task| task.recurrence.is_some())
+    }
+
+    /// Counts a default notification against the limit. Returns false if it is suppressed.
+    pub(super) fn admit_default(&mut self, source: RecordRef, event: Event) -> bool {
+        let (start, is_of_schedule) = (self.meta.at, self.is_of_schedule(source));
+        self.edit_settings(|row| {
+            let window = row.window.get_or_insert(Window { start, ..Window::default() });
+            let (sent, most) = match is_of_schedule {
+                true => (&mut window.schedules, limits::NOTIFY_SCHEDULES_MAX),
+                false => (&mut window.one_offs, limits::NOTIFY_ONE_OFFS_MAX),
+            };
+            if *sent < most {
+                *sent += 1;
+                return true;
+            }
+            for count in [&mut window.suppressed[event as usize], &mut row.suppressed] {
+                *count = count.saturating_add(1);
+            }
+            false
+        })
+    }
+
+    /// Closes the window of the limit if it is over, and reports how many notifications of each
+    /// event it suppressed.
+    pub(in crate::state::apply) fn close_notify_window(&mut self, changes: &mut Changes) {
+        let window = self.settings().and_then(|row| row.window);
+        let Some(window) = window.filter(|window| window.end() <= self.meta.at) else { return };
+        let settings = self.edit_settings(|row| {
+            row.window = None;
+            row.values.clone()
+        });
+        for (event, count) in Event::ALL.into_iter().zip(window.suppressed) {
+            let is_skip = matches!(event, Event::Missed | Event::Overlap);
+            let fallback = settings.notify.url(Event::Late).filter(|_| is_skip);
+            if let Some(url) = settings.notify.url(event).or(fallback).filter(|_| count > 0) {
+                let payload = message::summary(url, &settings.ui_url, event, count, window.start);
+                self.post_for_cluster("suppressed", payload, changes);
+            }
+        }
+    }
+
+    /// Records the start or end of a fault. Only a change notifies, so a new leader that observes
+    /// the same fault sends nothing.
+    pub(in crate::state::apply) fn set_fault(
+        &mut self,
+        fault: Fault,
+        active: bool,
+        text: &str,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let row = self.settings().ok_or(Refusal::Stale)?;
+        let url = row.values.notify.node.as_deref().ok_or(Refusal::Stale)?;
+        if row.faults.contains(&fault) == active {
+            return Ok(Applied::Done);
+        }
+        let event = if active { "node_fault" } else { "node_recovered" };
+        let payload = message::fault(url, &row.values.ui_url, event, fault, text);
+        let is_full = active && row.faults.len() >= FAULTS_MAX;
+        if is_full || !self.post_for_cluster(event, payload, changes) {
+            return Err(Refusal::Full);
+        }
+        self.edit_settings(|row| {
+            row.faults.retain(|known| *known != fault);
+            row.faults.extend(active.then_some(fault));
+        });
+        Ok(Applied::Done)
+    }
+
+    fn post_for_cluster(
+        &mut self,
+        event: &str,
+        payload: alloc::string::String,
+        changes: &mut Changes,
+    ) -> bool {
+        let id = format!("cluster~{event}.{}", self.meta.next_serial);
+        self.make_task((&id, ""), &work("", About::default(), None, payload), changes).is_ok()
+    }
+}

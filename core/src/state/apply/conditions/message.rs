@@ -1,0 +1,152 @@
+//! The payloads of notification tasks. They are replicated state, so their wording is frozen like
+//! everything in [`crate::stored_text`].
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::notify::Notice;
+use crate::limits;
+use crate::spec::Event;
+use crate::spec::text::Json;
+use crate::state::rows::settings::Fault;
+use crate::state::view::RunView;
+use crate::time::Timestamp;
+
+/// What feature level 2 adds to a notification about a run.
+pub(super) struct Context<'a> {
+    /// The web UI's URL, or empty.
+    pub(super) ui_url: &'a str,
+    /// The output of the run's latest attempt.
+    pub(super) output: &'a [u8],
+}
+
+/// A notification about a run. `context` is `None` at feature level 1.
+pub(super) fn run(notice: &Notice, task: &str, context: Option<Context<'_>>) -> String {
+    let Notice { event, url, run: RunView { run, scheduled_for, reason, .. }, .. } = notice;
+    let text = match event {
+        Event::Failure => format!("{task}: run {run} failed: {reason}"),
+        Event::Recovered => format!("{task}: run {run} succeeded, after a failure"),
+        Event::Late => format!("{task}: run {run} was due at {scheduled_for} and has not started"),
+        Event::Missed => format!(
+            "{task}: the fire time {scheduled_for} was missed ({reason}); \
+             `dtask task backfill {task} --from {scheduled_for} --to {}` runs it, and a later \
+             --to also runs any further missed fire times",
+            scheduled_for.plus_micros(1_000_000)
+        ),
+        Event::Overlap => format!(
+            "{task}: run {run}, due at {scheduled_for}, has not ended, so later fire times are \
+             skipped; `dtask task cancel {task} --run {run}` ends it"
+        ),
+    };
+    let fields = format!(
+        r#""task":{},"run":{run},"scheduled_for":"{scheduled_for}","reason":{}"#,
+        Json(task),
+        Json(reason)
+    );
+    let Some(Context { ui_url, output }) = context else {
+        return request(url, event.name(), &fields, &text);
+    };
+    // The slash of a namespace is the only character of an id that a path segment cannot hold.
+    let link = link(ui_url, &format!("/tasks/{}/runs/{run}", task.replace('/', "%2F")));
+    let log = last_lines(output);
+    let fields = format!(r#"{fields},"log":{}"#, Json(&log));
+    linked_request(url, event.name(), &fields, &text, link, &log)
+}
+
+/// The count of the notifications of one event that the limit suppressed.
+pub(super) fn summary(
+    url: &str,
+    ui_url: &str,
+    event: Event,
+    count: u64,
+    since: Timestamp,
+) -> String {
+    let event = event.name();
+    let text = format!(
+        "{count} more `{event}` notifications since {since} were suppressed by the rate limit; see \
+         `dtask troubles` and `dtask errors`"
+    );
+    let fields = format!(r#""suppressed_event":"{event}","count":{count},"since":"{since}""#);
+    linked_request(url, "suppressed", &fields, &text, link(ui_url, "/"), "")
+}
+
+/// The start or end of a fault.
+pub(super) fn fault(url: &str, ui_url: &str, event: &str, fault: Fault, text: &str) -> String {
+    let node = if fault.node.0 == 0 { "null".into() } else { format!("{}", fault.node.0) };
+    let fields = format!(r#""fault":"{}","node":{node}"#, fault.kind.name());
+    linked_request(url, event, &fields, text, link(ui_url, "/cluster"), "")
+}
+
+fn link(ui_url: &str, path: &str) -> Option<String> {
+    (!ui_url.is_empty()).then(|| format!("{ui_url}{path}"))
+}
+
+/// A request whose `text` is escaped, and ends with the link and the log.
+fn linked_request(
+    url: &str,
+    event: &str,
+    fields: &str,
+    text: &str,
+    link: Option<String>,
+    log: &str,
+) -> String {
+    let mut lines: Vec<String> = [text.into()].into_iter().chain(link.clone()).collect();
+    if !log.is_empty() {
+        // The log must not close its own code block.
+        lines.push(format!("```\n{}\n```", log.replace("```", "` ` ` ")));
+    }
+    let link = link.map_or_else(|| "null".into(), |link| format!("{}", Json(&link)));
+    request(url, event, &format!(r#"{fields},"link":{link}"#), &escape_markup(&lines.join("\n")))
+}
+
+fn request(url: &str, event: &str, fields: &str, text: &str) -> String {
+    let [url, event, text] = [url, event, text].map(Json);
+    format!(r#"{{"url":{url},"method":"POST","body":{{"event":{event},{fields},"text":{text}}}}}"#)
+}
+
+/// Escapes the three characters that Slack reads as markup, so that an error message cannot mention
+/// a channel or disguise a link.
+fn escape_markup(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+/// The end of an attempt's output as text, without color codes and control characters.
+fn last_lines(output: &[u8]) -> String {
+    // The surplus leaves room for what is removed, and for a character that the cut splits.
+    let end = &output[output.len().saturating_sub(8 * limits::NOTIFY_LOG_BYTES_MAX)..];
+    let decoded = String::from_utf8_lossy(end);
+    let mut chars = decoded.chars().peekable();
+    let mut plain = String::new();
+    while let Some(next) = chars.next() {
+        match next {
+            '\x1b' if chars.next_if_eq(&'[').is_some() => {
+                while chars.next_if(|it| matches!(it, ' '..='?')).is_some() {}
+                chars.next_if(|it| matches!(it, '@'..='~'));
+            }
+            '\r' if chars.peek() != Some(&'\n') => plain.push('\n'),
+            '\n' | '\t' => plain.push(next),
+            _ if next.is_control() => {}
+            _ => plain.push(next),
+        }
+    }
+    let plain = plain.trim_ascii_end();
+    let by_lines = plain.rmatch_indices('\n').nth(limits::NOTIFY_LOG_LINES_MAX - 1);
+    let by_bytes =
+        plain.ceil_char_boundary(plain.len().saturating_sub(limits::NOTIFY_LOG_BYTES_MAX));
+    plain[by_lines.map_or(0, |(at, _)| at + 1).max(by_bytes)..].into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_excerpt_is_bounded_plain_text() {
+        let numbered: String = (1..=30).map(|line| format!("{line}\r\n")).collect();
+        assert_eq!(last_lines(numbered.as_bytes()), "21\n22\n23\n24\n25\n26\n27\n28\n29\n30");
+        assert_eq!(last_lines(b"\x1b[1;31mred\x1b[0m\0 \xff\n\n"), "red \u{fffd}");
+        assert_eq!(last_lines("\u{20ac}".repeat(9_000).as_bytes()), "\u{20ac}".repeat(333));
+        assert_eq!(last_lines(b""), "");
+    }
+}

@@ -1,0 +1,56 @@
+//! Applies updates of the cluster's settings (P17.10).
+
+use crate::spec::conditions::KEEP_FOREVER;
+use crate::spec::{Conditions, Event, SettingsUpdate};
+use crate::state::rows::codec::kind;
+use crate::state::rows::settings::SettingsRow;
+use crate::state::{Applied, State};
+use crate::time::Timestamp;
+
+impl State {
+    /// Changes the settings row, which is created if it is missing, and keeps the digest current.
+    pub(in crate::state) fn edit_settings<T>(
+        &mut self,
+        edit: impl FnOnce(&mut SettingsRow) -> T,
+    ) -> T {
+        if let Some(before) = &self.settings {
+            let row = self.digest.row(kind::SETTINGS, |out| before.put(out));
+            self.digest.subtract(row);
+        }
+        let settings = self.settings.get_or_insert_default();
+        let result = edit(settings);
+        let row = self.digest.row(kind::SETTINGS, |out| settings.put(out));
+        self.digest.add(row);
+        result
+    }
+
+    pub(super) fn update_settings(&mut self, update: &SettingsUpdate) -> Applied {
+        let (at, next_serial) = (self.meta.at, self.meta.next_serial);
+        let late = |row: &SettingsRow| {
+            row.values.notify.url(Event::Late).map(|_| row.values.late_after_ms)
+        };
+        self.edit_settings(|row| {
+            let (late_before, had_retention) = (late(row), row.retention().is_some());
+            row.values.update(update);
+            if late(row) != late_before {
+                row.late_from_serial = next_serial;
+            }
+            if update.retain_existing {
+                row.retain_since = Timestamp::default();
+            } else if !had_retention {
+                row.retain_since = at;
+            }
+            // A URL that is set later must hear of the faults that still last.
+            if row.values.notify.node.is_none() {
+                row.faults.clear();
+            }
+        });
+        Applied::Done
+    }
+
+    /// How long history keeps a task with these conditions, or `None` for forever.
+    pub(super) fn retain_ms_of(&self, conditions: &Conditions) -> Option<u64> {
+        let default = || self.settings().map(|row| row.values.retain_ms);
+        conditions.retain_ms.or_else(default).filter(|ms| *ms != KEEP_FOREVER)
+    }
+}

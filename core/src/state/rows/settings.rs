@@ -1,0 +1,164 @@
+//! The row that holds the cluster's settings and the state that depends on them. A cluster whose
+//! settings were never changed has no such row.
+
+use alloc::vec::Vec;
+
+use crate::cursor::{Cursor, DecodeError, Put};
+use crate::id::NodeId;
+use crate::limits;
+use crate::spec::conditions::KEEP_FOREVER;
+use crate::spec::{Event, Settings};
+use crate::time::Timestamp;
+
+/// Every kind of fault on every node, and as many again for nodes that were just removed.
+pub(crate) const FAULTS_MAX: usize = 2 * FaultKind::ALL.len() * limits::NODES_MAX;
+
+/// The settings, and what `apply` tracks for them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SettingsRow {
+    /// The values that an administrator set.
+    pub values: Settings,
+    /// The default retention does not apply to history that finished before this time.
+    pub retain_since: Timestamp,
+    /// The default `late` notification applies to runs from this serial on. Older runs have no alarm.
+    pub late_from_serial: u64,
+    /// The current window of the limit on default notifications.
+    pub window: Option<Window>,
+    /// How many default notifications the limit has ever suppressed.
+    pub suppressed: u64,
+    /// The faults that were reported and have not ended, oldest first.
+    pub faults: Vec<Fault>,
+}
+
+/// One window of the limit on default notifications. The first notification opens it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Window {
+    /// When it opened.
+    pub start: Timestamp,
+    /// Notifications sent about one-off tasks.
+    pub one_offs: u32,
+    /// Notifications sent about schedules.
+    pub schedules: u32,
+    /// Notifications suppressed, in the order of [`Event::ALL`].
+    pub suppressed: [u64; Event::ALL.len()],
+}
+
+/// The default retention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    /// How long history is kept after it has finished.
+    pub retain_ms: u64,
+    /// History that finished before this time is kept.
+    pub since: Timestamp,
+}
+
+/// A fault of a node or of the history database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Fault {
+    /// What is wrong.
+    pub kind: FaultKind,
+    /// The affected node, or 0 for the history database.
+    pub node: NodeId,
+}
+
+/// The faults that the leader can observe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FaultKind {
+    /// The node does not respond to the leader.
+    Unreachable,
+    /// The node's state differs from the leader's.
+    Diverged,
+    /// The node's clock differs from the voters' median.
+    Clock,
+    /// The node's disk is too slow for it to lead.
+    SlowDisk,
+    /// The history database is unavailable or falls behind.
+    History,
+}
+
+impl FaultKind {
+    /// All kinds, by their tags.
+    pub const ALL: [Self; 5] =
+        [Self::Unreachable, Self::Diverged, Self::Clock, Self::SlowDisk, Self::History];
+
+    /// The value of `fault` in a notification.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Unreachable => "unreachable",
+            Self::Diverged => "diverged",
+            Self::Clock => "clock",
+            Self::SlowDisk => "slow_disk",
+            Self::History => "history",
+        }
+    }
+}
+
+impl Fault {
+    pub(crate) fn put(self, out: &mut Vec<u8>) {
+        out.put_u8(self.kind as u8);
+        out.put_u64(self.node.0);
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { kind: from.one_of("a fault", &FaultKind::ALL)?, node: NodeId(from.u64()?) })
+    }
+}
+
+impl Window {
+    /// When it closes.
+    pub fn end(&self) -> Timestamp {
+        self.start + limits::NOTIFY_WINDOW
+    }
+
+    fn put(out: &mut Vec<u8>, window: Self) {
+        out.put_time(window.start);
+        out.put_u32(window.one_offs);
+        out.put_u32(window.schedules);
+        for count in window.suppressed {
+            out.put_u64(count);
+        }
+    }
+
+    fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let (start, one_offs, schedules) = (from.time()?, from.u32()?, from.u32()?);
+        let mut window = Self { start, one_offs, schedules, ..Self::default() };
+        for count in &mut window.suppressed {
+            *count = from.u64()?;
+        }
+        Ok(window)
+    }
+}
+
+impl SettingsRow {
+    /// The default retention, if there is one.
+    pub fn retention(&self) -> Option<Retention> {
+        let retain_ms = self.values.retain_ms;
+        (retain_ms != KEEP_FOREVER).then_some(Retention { retain_ms, since: self.retain_since })
+    }
+
+    /// When suppressed notifications are to be reported, if there are any.
+    pub(crate) fn summary_due(&self) -> Option<Timestamp> {
+        let window = self.window.as_ref()?;
+        window.suppressed.iter().any(|count| *count > 0).then(|| window.end())
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        self.values.put(out);
+        out.put_time(self.retain_since);
+        out.put_u64(self.late_from_serial);
+        out.put_option(self.window, Window::put);
+        out.put_u64(self.suppressed);
+        out.put_list(&self.faults, |out, fault| fault.put(out));
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            values: Settings::read(from)?,
+            retain_since: from.time()?,
+            late_from_serial: from.u64()?,
+            window: from.option(Window::read)?,
+            suppressed: from.u64()?,
+            faults: from.list(FAULTS_MAX, Fault::read)?,
+        })
+    }
+}

@@ -1,0 +1,114 @@
+//! `dtask cluster settings`.
+
+use clap::Args;
+use dtask_core::client::Repeat;
+use dtask_core::spec::text::format_duration_ms;
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+
+use crate::calls::Calls;
+use crate::fail::Failure;
+use crate::show::out::{self, Out};
+use crate::task::conditions::{notify, retain};
+use crate::task::delivery::Delivery;
+use crate::task::options::span;
+
+/// The events of a URL that lists none.
+const ALL_EVENTS: &str = "failure,recovered,late,missed,overlap,node";
+
+/// The options of `dtask cluster settings`.
+#[derive(Args, Debug)]
+pub(crate) struct SettingsArgs {
+    /// Default webhook for these comma-separated events: failure, recovered, late, missed, overlap,
+    /// node (repeatable). A URL without events receives all of them. The URL can be secret:NAME.
+    /// Replaces all previous URLs
+    #[arg(long, value_name = "EVENTS=URL")]
+    notify: Vec<String>,
+    /// Send the default `late` event if a schedule's run has not started this long after it was due
+    /// (initially 10m)
+    #[arg(long, value_name = "DURATION")]
+    late_after: Option<String>,
+    /// Report a node fault, and its end, after it has lasted this long (initially 1m)
+    #[arg(long, value_name = "DURATION")]
+    node_fault_after: Option<String>,
+    /// Public URL of the web UI, for the links in notifications
+    #[arg(long, value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    ui_url: Option<String>,
+    /// Default retention for tasks without their own --retain: at least 1h, or `forever`. History
+    /// from before there was a default is kept
+    #[arg(long, value_name = "DURATION")]
+    retain: Option<String>,
+    /// With --retain: also delete expired history from before there was a default
+    #[arg(long, requires = "retain")]
+    retain_existing: bool,
+    /// Return these settings (comma-separated) to their initial values
+    #[arg(long, value_name = "SETTING", value_delimiter = ',')]
+    reset: Vec<String>,
+}
+
+impl SettingsArgs {
+    /// Applies the options, if there are any, and prints the settings.
+    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+        let request = self.request()?;
+        let settings = if request == v1::UpdateSettingsRequest::default() {
+            let read = calls.call(Repeat::Read, async |mut to| {
+                to.cluster.get_settings(v1::GetSettingsRequest {}).await
+            });
+            read.await?
+        } else {
+            let update = calls.call(Repeat::SameId, async |mut to| {
+                to.cluster.update_settings(request.clone()).await
+            });
+            update.await?
+        };
+        out.show(&settings, table)?;
+        Delivery::of_settings(&settings).warn(calls).await;
+        Ok(())
+    }
+
+    fn request(&self) -> Result<v1::UpdateSettingsRequest, Failure> {
+        if self.notify.iter().any(|text| text == "none") {
+            return Err(Failure::usage("--notify: `none` applies only to tasks")
+                .hint("remove the default notifications with --reset notify"));
+        }
+        Ok(v1::UpdateSettingsRequest {
+            notify: notify(&self.notify, ALL_EVENTS)?,
+            late_after: span("late_after", self.late_after.as_ref())?,
+            node_fault_after: span("node_fault_after", self.node_fault_after.as_ref())?,
+            ui_url: self.ui_url.clone().unwrap_or_default(),
+            retain: retain(self.retain.as_ref())?,
+            retain_existing: self.retain_existing,
+            reset: self.reset.iter().map(|name| name.replace('-', "_")).collect(),
+        })
+    }
+}
+
+fn table(settings: &v1::Settings) -> String {
+    let duration = |ms: i64| format_duration_ms(ms.unsigned_abs());
+    let retain = match (settings.retain, settings.retain_starts_at) {
+        (None, _) => "forever".to_owned(),
+        (Some(ms), None) => format!("{}, for all history", duration(ms)),
+        (Some(ms), Some(since)) => {
+            let since = Timestamp::from_seconds(since / 1_000_000);
+            format!("{}, for history that finished since {since}", duration(ms))
+        }
+    };
+    let mut rows: Vec<_> = settings
+        .notify
+        .iter()
+        .map(|(event, url)| (format!("notify {event}"), url.clone()))
+        .collect();
+    if rows.is_empty() {
+        rows.push(("notify".to_owned(), "none".to_owned()));
+    }
+    let ui_url = if settings.ui_url.is_empty() { "none" } else { &settings.ui_url };
+    let others = [
+        ("late_after", duration(settings.late_after)),
+        ("node_fault_after", duration(settings.node_fault_after)),
+        ("ui_url", ui_url.to_owned()),
+        ("retain", retain),
+        ("notifications_suppressed", settings.notifications_suppressed.to_string()),
+    ];
+    rows.extend(others.map(|(name, value)| (name.to_owned(), value)));
+    out::facts(rows.into_iter().map(|(name, value)| (name, Some(value))))
+}

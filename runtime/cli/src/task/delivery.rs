@@ -1,0 +1,83 @@
+//! Warns when no connected worker can deliver notifications.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dtask_core::client::Repeat;
+use dtask_core::namespace;
+use dtask_core::spec::conditions::{NO_DEFAULT_NOTIFY, NOTIFY_KIND, NOTIFY_QUEUE};
+use dtask_core::spec::settings::NODE_EVENT;
+use dtask_proto::v1;
+
+use crate::calls::Calls;
+use crate::show::out;
+
+/// The check is advice, so it gives up after this long.
+const CHECK_MAX: Duration = Duration::from_secs(2);
+
+/// The notifications that some tasks or settings ask for.
+#[derive(Debug, Default)]
+pub(crate) struct Delivery {
+    /// The queues that need a worker.
+    queues: BTreeSet<String>,
+    /// A task relies on the cluster's default notifications, if there are any.
+    uses_defaults: bool,
+}
+
+impl Delivery {
+    /// For the notifications of these tasks.
+    pub(crate) fn of_tasks<'a>(specs: impl IntoIterator<Item = &'a v1::TaskSpec>) -> Self {
+        let mut delivery = Self::default();
+        for spec in specs {
+            delivery.uses_defaults |= spec.notify.is_empty();
+            if spec.notify.keys().any(|event| event != NO_DEFAULT_NOTIFY.0) {
+                delivery.queues.insert(namespace::whole(namespace::of(&spec.id), NOTIFY_QUEUE));
+            }
+        }
+        delivery
+    }
+
+    /// For the default notifications in these settings.
+    pub(crate) fn of_settings(settings: &v1::Settings) -> Self {
+        let queue = (!settings.notify.is_empty()).then(|| NOTIFY_QUEUE.to_owned());
+        Self { queues: queue.into_iter().collect(), uses_defaults: false }
+    }
+
+    /// Prints a warning for each queue without a worker. Prints nothing if the cluster cannot tell.
+    pub(crate) async fn warn(self, calls: &Calls) {
+        let unserved = tokio::time::timeout(CHECK_MAX, self.unserved(calls)).await;
+        for queue in unserved.ok().flatten().unwrap_or_default() {
+            out::note(&format!(
+                "warning: notifications cannot be delivered yet, because no connected worker \
+                 handles type {NOTIFY_KIND} in queue {queue}\nhint: start a worker with `dtask \
+                 work --allow-http URL-PREFIX`, where the prefix covers the notification URL"
+            ));
+        }
+    }
+
+    async fn unserved(mut self, calls: &Calls) -> Option<BTreeSet<String>> {
+        if self.uses_defaults && has_default_notifications(calls).await {
+            self.queues.insert(NOTIFY_QUEUE.to_owned());
+        }
+        if self.queues.is_empty() {
+            return None;
+        }
+        let list = calls.call(Repeat::Read, async |mut to| {
+            to.workers.list_workers(v1::ListWorkersRequest {}).await
+        });
+        let mut workers = list.await.ok()?.workers;
+        workers.retain(|it| {
+            it.connected && !it.draining && it.types.iter().any(|kind| kind == NOTIFY_KIND)
+        });
+        self.queues.retain(|queue| !workers.iter().any(|it| namespace::covers(&it.queues, queue)));
+        Some(self.queues)
+    }
+}
+
+/// False also if the client may not read the settings, or the node is too old to have any.
+async fn has_default_notifications(calls: &Calls) -> bool {
+    let read = calls.call(Repeat::Read, async |mut to| {
+        to.cluster.get_settings(v1::GetSettingsRequest {}).await
+    });
+    read.await.is_ok_and(|settings| settings.notify.keys().any(|event| event != NODE_EVENT))
+}

@@ -1,0 +1,49 @@
+//! Applies the cluster's default retention to tasks without a `retain` of their own (P17.9).
+//!
+//! An index of these tasks by their end would slow the writes of every cluster. A pass therefore
+//! reads the table in the order of its primary key, one window of tasks at a time.
+
+use dtask_core::time::Timestamp;
+
+use super::sweep::{SLICE, Swept, statements};
+use super::writer::DefaultSweep;
+
+/// A connection that can page through task ids.
+pub(super) trait Paged: Swept {
+    /// `text` as an SQL literal.
+    fn literal(text: &str) -> String;
+
+    /// The one text that a query returns.
+    async fn text(&mut self, sql: String) -> Result<Option<String>, String>;
+}
+
+/// Deletes expired rows of the next window of tasks. Returns whether the pass has more to do.
+pub(super) async fn slice<D: Paged>(
+    database: &mut D,
+    now: Timestamp,
+    pass: &mut DefaultSweep,
+) -> Result<bool, String> {
+    let after = D::literal(&pass.after);
+    let window = format!("SELECT id FROM tasks WHERE id > {after} ORDER BY id LIMIT {SLICE}");
+    let Some(last) = database.text(format!("SELECT max(id) FROM ({window}) w")).await? else {
+        return Ok(false);
+    };
+    let retain_ms = i64::try_from(pass.retention.retain_ms).unwrap_or(i64::MAX);
+    let before = D::moment(now.plus_micros(retain_ms.saturating_mul(-1_000)));
+    let since = D::moment(pass.retention.since);
+    let tasks = format!(
+        "FROM tasks WHERE id > {after} AND id <= {} AND {} IS NULL \
+         AND (finished_at IS NULL OR finished_at >= {since})",
+        D::literal(&last),
+        D::RETAIN
+    );
+    let mut deleted = 0;
+    for sql in statements(&tasks, &before, Some(&since)) {
+        deleted += database.delete(sql).await?;
+        if deleted >= SLICE {
+            return Ok(true);
+        }
+    }
+    pass.after = last;
+    Ok(true)
+}
