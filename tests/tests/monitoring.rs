@@ -25,7 +25,7 @@ fn alert_rules_pass_their_unit_tests() -> Result<()> {
     let manual = fs::read_to_string(root().join("docs/operations/monitoring.md"))?;
     for (name, _) in alerts()? {
         ensure!(tests.contains(&format!("alertname=\"{name}\"")), "no test fires {name}");
-        ensure!(manual.contains(&format!("| `{name}` |")), "monitoring.md does not list {name}");
+        ensure!(manual.contains(&format!("| `{name}` |")), "the manual does not list {name}");
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use prometheus_client::encoding::prometheus_text;
 
-/// A text format for metrics. Both have the same samples.
+/// A text format for metrics. Both have the same metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// OpenMetrics 1.0.0.
