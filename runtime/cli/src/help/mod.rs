@@ -5,6 +5,7 @@
 //! change which command lines are accepted. That copy never sees the configuration file or shows
 //! the values of environment variables, either of which may contain a password.
 
+pub(crate) mod man;
 #[cfg(test)]
 mod reference;
 #[cfg(test)]
@@ -61,10 +62,14 @@ pub(crate) fn page(program: Program, words: &[OsString]) -> Option<String> {
     Some(text.to_string())
 }
 
-/// The command tree with every option in its compact form and under its heading. Each subcommand
-/// has its own copies of the global options, which are hidden unless it features them.
+/// The command tree with every option in its compact form.
 fn commands() -> Command {
-    let root = crate::command().mut_args(compact);
+    with_headings(compact_tree(crate::command()))
+}
+
+/// Puts every option under its heading. Each subcommand gets its own copies of the global options,
+/// which are hidden unless it features them.
+fn with_headings(root: Command) -> Command {
     let globals: Vec<Arg> = root.get_arguments().cloned().collect();
     root.mut_subcommands(|command| {
         let name = command.get_name().to_owned();
@@ -72,7 +77,7 @@ fn commands() -> Command {
         let is_refused = |arg: &Arg| name == "run" && arg.get_help_heading() == Some(SCHEDULE);
         let command = command.mut_args(|arg| if is_refused(&arg) { arg.hide(true) } else { arg });
         // Clap copies a global option into a subcommand only if it has none with that ID.
-        compact_tree(command).args(globals.iter().map(|arg| {
+        command.args(globals.iter().map(|arg| {
             let id = arg.get_id().as_str();
             match FEATURED.iter().find(|(verb, _, ids)| *verb == name && ids.contains(&id)) {
                 Some((_, heading, _)) => arg.clone().help_heading(*heading),
