@@ -254,8 +254,8 @@ def docker_compose(engine: Engine) -> None:
     project.down()
 
 
-QUICK: list[Callable[[Engine], None]] = [schemas, basics]
-ALL = [*QUICK, rolling_restart, empty_volumes, lost_quorum, scale_out, memory_limit, docker_compose]
+QUICK: list[Callable[[Engine], None]] = [basics]
+ALL = [schemas, *QUICK, rolling_restart, empty_volumes, lost_quorum, scale_out, memory_limit, docker_compose]
 
 
 def main() -> int:
