@@ -2,6 +2,7 @@
 //! works the same in the next. `DTASK_BLESS=1` writes the files anew; review the difference.
 
 mod overview;
+mod settings;
 mod spec;
 
 use std::path::PathBuf;
@@ -466,29 +467,6 @@ fn workers_and_cluster_match_their_golden_files() {
     golden("Limits", &limits);
     golden("Digest", &digest);
     golden("Cluster", &cluster);
-}
-
-#[test]
-fn settings_have_their_json() {
-    let notify = [("failure".to_owned(), "secret:ops".to_owned())];
-    let settings = Settings {
-        notify: notify.clone().into(),
-        late_after: 600_000,
-        node_fault_after: 60_000,
-        ui_url: "https://dtask.example.com".into(),
-        retain: Some(86_400_000),
-        retain_starts_at: Some(NINE),
-        notifications_suppressed: 7,
-    };
-    let update = UpdateSettingsRequest {
-        notify: notify.into(),
-        retain: Some(dtask_proto::json::retention::FOREVER),
-        reset: vec!["ui_url".into()],
-        ..UpdateSettingsRequest::default()
-    };
-    golden("GetSettingsRequest", &GetSettingsRequest {});
-    golden("Settings", &settings);
-    golden("UpdateSettingsRequest", &update);
 }
 
 #[test]

@@ -1,0 +1,85 @@
+//! Tests of `dtask apply`.
+
+use super::*;
+use dtask_runtime::api::spec::new_task;
+use dtask_runtime::api::views;
+
+fn spec(text: &str) -> v1::TaskSpec {
+    serde_json::from_str(text).expect("a task")
+}
+
+fn held(text: &str) -> v1::Task {
+    views::defined(new_task(spec(text), String::new).expect("it is legal"))
+}
+
+const NIGHTLY: &str = r#"{"id":"a","type":"x","cron_expr":"0 2 * * *"}"#;
+const LATER: &str = r#"{"id":"a","type":"x","cron_expr":"0 3 * * *"}"#;
+const ONCE: &str = r#"{"id":"a","type":"x"}"#;
+const OTHER: &str = r#"{"id":"a","type":"x","priority":7}"#;
+
+#[track_caller]
+fn planned(held: v1::Task, wanted: &str) -> (Act, String) {
+    let row = plan(Some(held), &spec(wanted), None).expect("it is legal");
+    (row.result, row.lines())
+}
+
+#[test]
+fn a_task_is_made_changed_or_left_alone() {
+    let new = plan(None, &spec(NIGHTLY), None).expect("it is legal");
+    assert_eq!((new.result, &*new.lines()), (Act::Created, "+ a"));
+    assert_eq!(planned(held(NIGHTLY), NIGHTLY), (Act::Unchanged, String::new()));
+    let line = r#"~ a: cron_expr "0 2 * * *" -> "0 3 * * *""#.to_owned();
+    assert_eq!(planned(held(NIGHTLY), LATER), (Act::Updated, line));
+    assert_eq!(planned(held(ONCE), OTHER).0, Act::Updated, "it waits");
+}
+
+#[test]
+fn what_was_removed_before_nobody_answered_is_not_called_nothing() {
+    let (file, owner, prune) = (Vec::new(), None, true);
+    let args = ApplyArgs { file, owner, prune, yes: false, dry_run: false, exit_code: false };
+    let rows = ["a", "b"].map(|id| Row::new(id.to_owned(), Act::Removed));
+    let away = Failure::new(code::UNREACHABLE, "a node did not answer");
+    let told = args.outcome(&rows, 1, Some(away)).expect_err("others may be there");
+    let why = "some schedules may not have been pruned: a node did not answer";
+    assert_eq!((told.code, &*told.message), (code::TASK_FAILED, why));
+}
+
+#[test]
+fn what_runs_once_is_left_alone_from_its_beginning() {
+    let run = v1::Run { attempts: 1, ..v1::Run::default() };
+    let begun = v1::Task { last_run: Some(run), ..held(ONCE) };
+    assert_eq!(planned(begun.clone(), ONCE).0, Act::Unchanged);
+    let (act, lines) = planned(begun.clone(), OTHER);
+    assert_eq!(act, Act::Left);
+    assert_eq!(lines, "! a: not updated: the task has already started\n    priority 5 -> 7");
+    let status = v1::TaskStatus::Succeeded.into();
+    let ended = v1::Task { finished_at: Some(1), status, ..begun };
+    assert_eq!(planned(ended.clone(), ONCE).0, Act::Unchanged);
+    let (act, lines) = planned(ended, OTHER);
+    assert!(act == Act::Left && lines.contains("has finished (succeeded)"), "{lines}");
+}
+
+#[test]
+fn a_schedule_that_somebody_ended_is_a_failure() {
+    let status = v1::TaskStatus::Cancelled.into();
+    let ended = v1::Task { finished_at: Some(1), status, ..held(NIGHTLY) };
+    for wanted in [NIGHTLY, LATER] {
+        let (act, lines) = planned(ended.clone(), wanted);
+        assert!(act == Act::Failed && lines.contains("dtask task delete a"), "{lines}");
+        assert!(lines.contains("dtask task resume a"), "{lines}");
+    }
+    assert_eq!(planned(held(ONCE), NIGHTLY).0, Act::Failed, "of another kind");
+}
+
+#[test]
+fn pause_differs_only_when_the_file_states_another_one() {
+    let paused = v1::Task { paused: Some(v1::Pause::default()), ..held(NIGHTLY) };
+    let lines = |held: &v1::Task, wanted| {
+        plan(Some(held.clone()), &spec(NIGHTLY), wanted).expect("it is valid").lines()
+    };
+    assert_eq!(lines(&paused, None), "");
+    assert_eq!(lines(&paused, Some(true)), "");
+    assert_eq!(lines(&paused, Some(false)), "~ a: paused true -> false");
+    assert_eq!(lines(&held(NIGHTLY), Some(false)), "");
+    assert_eq!(lines(&held(NIGHTLY), Some(true)), "~ a: paused false -> true");
+}
