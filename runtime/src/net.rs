@@ -1,5 +1,21 @@
 //! How a node reaches another, and the sizes that every connection uses.
 
+mod activity;
+#[cfg(not(madsim))]
+mod dial;
+#[cfg(not(madsim))]
+mod frames;
+#[cfg(not(madsim))]
+mod liveness;
+#[cfg(not(madsim))]
+mod meter;
+#[cfg(not(madsim))]
+mod receipts;
+
+pub use activity::Activity;
+#[cfg(not(madsim))]
+pub use receipts::Receipts;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,17 +65,33 @@ pub type Channel = tonic::service::interceptor::InterceptedService<
 #[cfg(madsim)]
 pub type Channel = tonic::transport::Channel;
 
-/// Connects as this process does: encrypted, once it has an identity.
+/// Connects a client, with TLS if this process has an identity.
 #[cfg(not(madsim))]
 pub(crate) async fn reach(endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
-    use crate::door::identity;
-
-    let channel = if identity::is_shown() {
-        endpoint.connect_with_connector(tower::service_fn(identity::connect)).await
-    } else {
-        endpoint.connect().await
+    let connect = |uri| async move {
+        dial::connect(uri, CLIENT_CONNECT_MAX).await.map(hyper_util::rt::TokioIo::new)
     };
-    channel.map(|channel| Channel::new(channel, identity::Bearer))
+    let channel = endpoint.connect_with_connector(tower::service_fn(connect)).await?;
+    Ok(Channel::new(channel, crate::door::identity::Bearer))
+}
+
+/// Connects a node or worker. The connection fails when the other side goes silent.
+#[cfg(not(madsim))]
+async fn reach_monitored(
+    endpoint: Endpoint,
+    activity: Activity,
+) -> Result<Channel, tonic::transport::Error> {
+    let connect = move |uri| {
+        let activity = activity.clone();
+        async move {
+            let stream = dial::connect(uri, CONNECT_MAX).await?;
+            let stream = liveness::Monitored::new(stream, activity);
+            Ok::<_, std::io::Error>(hyper_util::rt::TokioIo::new(stream))
+        }
+    };
+    let endpoint = endpoint.max_frame_size(FRAME_BYTES).keep_alive_timeout(PONG_MAX);
+    let channel = endpoint.connect_with_connector(tower::service_fn(connect)).await?;
+    Ok(Channel::new(channel, crate::door::identity::Bearer))
 }
 
 /// Connects to a node's admin socket.
@@ -75,6 +107,7 @@ pub(crate) async fn reach_socket(
         let path = path.clone();
         async move { socket::connect(&path).await.map(hyper_util::rt::TokioIo::new) }
     };
+    let endpoint = endpoint.clone().connect_timeout(CLIENT_CONNECT_MAX);
     let channel = endpoint.connect_with_connector(tower::service_fn(connect)).await?;
     Ok(Channel::new(channel, identity::Bearer))
 }
@@ -82,6 +115,16 @@ pub(crate) async fn reach_socket(
 /// Connects over the simulated net.
 #[cfg(madsim)]
 pub(crate) async fn reach(endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
+    endpoint.clone().connect_timeout(CLIENT_CONNECT_MAX).connect().await
+}
+
+/// The simulated net has no limit on bandwidth.
+#[cfg(madsim)]
+async fn reach_monitored(
+    endpoint: Endpoint,
+    _: Activity,
+) -> Result<Channel, tonic::transport::Error> {
+    let endpoint = endpoint.connect_timeout(CONNECT_MAX).keep_alive_timeout(KEEP_ALIVE_WAIT);
     endpoint.connect().await
 }
 
@@ -111,34 +154,39 @@ pub const WINDOW_BYTES: u32 = 8 << 20;
 pub(crate) const FRAME_BYTES: u32 = 128 << 10;
 /// A connection that cannot be made within this counts as refused.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// The same limit for the command line and the Rust SDK's client.
+const CLIENT_CONNECT_MAX: Duration = Duration::from_secs(2);
 /// A connection on which nothing arrives is probed after this long, so that a frozen process or a
 /// vanished machine is noticed.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_millis(500);
-/// It is given up when the probe stays unanswered for this long: one and a half times the longest
+/// It is given up when nothing at all arrives for this much longer: one and a half times the longest
 /// election timeout, so that a leader which is given up has been deposed, and one that is only slow
 /// keeps its workers.
 const KEEP_ALIVE_WAIT: Duration = Duration::from_millis(1_500);
+/// How long the reply to a probe may wait behind data while other bytes keep arriving.
+#[cfg(not(madsim))]
+const PONG_MAX: Duration = Duration::from_secs(600);
 
 /// Connects to `host:port`. The name is resolved at each call: a machine may come back under
 /// another address.
 pub fn connect(address: &str) -> BoxFuture<'_, Result<Channel, Status>> {
-    // Boxed: else whoever awaits it carries room for a handshake, and compiles HTTP/2 once more.
-    Box::pin(dial(address))
+    connect_with(address, Activity::default())
 }
 
-async fn dial(address: &str) -> Result<Channel, Status> {
+/// Like [`connect`], and reports to `activity` when the connection moves bulk data.
+pub fn connect_with(address: &str, activity: Activity) -> BoxFuture<'_, Result<Channel, Status>> {
+    // Boxed: else whoever awaits it carries room for a handshake, and compiles HTTP/2 once more.
+    Box::pin(open(address, activity))
+}
+
+async fn open(address: &str, activity: Activity) -> Result<Channel, Status> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| Status::invalid_argument(format!("invalid address {address:?}: {error}")))?
-        .connect_timeout(CONNECT_MAX)
-        .tcp_nodelay(true)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .http2_keep_alive_interval(KEEP_ALIVE_AFTER)
-        .keep_alive_timeout(KEEP_ALIVE_WAIT)
         .keep_alive_while_idle(true);
-    #[cfg(not(madsim))]
-    let endpoint = endpoint.max_frame_size(FRAME_BYTES);
-    reach(&endpoint).await.map_err(|error| Status::unavailable(cause(&error)))
+    reach_monitored(endpoint, activity).await.map_err(|error| Status::unavailable(cause(&error)))
 }
 
 /// What a node said, or what its silence means: a closed door sends those away who do not encrypt, for a

@@ -38,6 +38,9 @@ pub const WELCOME_WAIT: Duration = Duration::from_secs(3);
 /// Since the sending of the oldest unanswered heartbeat: the session is given up, early enough
 /// that another leader can be found before handlers are stopped (P7.4).
 pub const SILENCE_MAX: Duration = Duration::from_secs(4);
+/// How long a session outlasts the last movement of bulk data. It is shorter than the time between
+/// heartbeats, so that large heartbeats do not keep a session open by themselves.
+pub const TRANSFER_SILENCE_MAX: Duration = Duration::from_millis(2_500);
 /// The first wait between two tries to connect.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest wait between two of the first tries: while an election lasts, every wait is added

@@ -33,6 +33,12 @@ pub enum Input {
         /// Which.
         connection: ConnectionId,
     },
+    /// Bulk data is moving on the connection, so heartbeats and their replies may be waiting behind
+    /// it. This keeps the session open, but never extends a lease (P7.4).
+    Transferring {
+        /// The connection that is busy.
+        connection: ConnectionId,
+    },
     /// The leader said something.
     Frame {
         /// Where.

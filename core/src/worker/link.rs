@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use super::config::{
     BACKOFF_MAX, BACKOFF_MIN, BACKOFF_QUICK_MAX, CONNECT_WAIT, QUICK_TRIES, SILENCE_MAX,
-    WELCOME_WAIT,
+    TRANSFER_SILENCE_MAX, WELCOME_WAIT,
 };
 use super::io::{ConnectionId, Effect, Note};
 use crate::id::SessionId;
@@ -63,9 +63,11 @@ struct Session {
     answered: Instant,
     every: Duration,
     next: Instant,
-    /// Heartbeats without an answer and when they were sent, oldest first; a session ends long
-    /// before there are many.
+    /// Heartbeats without an answer and when they were sent, oldest first; a session ends at the
+    /// latest when the oldest is a lease old.
     unanswered: VecDeque<(u64, Instant)>,
+    /// Until when a transfer excuses unanswered heartbeats.
+    excused_until: Instant,
 }
 
 impl Link {
@@ -176,6 +178,7 @@ impl Link {
             every,
             next: sent + every,
             unanswered: VecDeque::new(),
+            excused_until: sent,
         });
         Some(sent)
     }
@@ -201,6 +204,15 @@ impl Link {
         let (_, sent) = session.unanswered.drain(..=place).next_back()?;
         session.answered = sent;
         Some(sent)
+    }
+
+    /// Bulk data is moving. That excuses an unanswered heartbeat until it is `lease` old.
+    pub(super) fn transferring(&mut self, now: Instant, lease: Duration) {
+        if let State::Open(session) = &mut self.state
+            && let Some(&(_, sent)) = session.unanswered.front()
+        {
+            session.excused_until = (now + TRANSFER_SILENCE_MAX).min(sent + lease);
+        }
     }
 
     /// The host says that the connection has ended.
@@ -301,6 +313,6 @@ impl Link {
 
 impl Session {
     fn silent_at(&self) -> Option<Instant> {
-        self.unanswered.front().map(|&(_, sent)| sent + SILENCE_MAX)
+        self.unanswered.front().map(|&(_, sent)| (sent + SILENCE_MAX).max(self.excused_until))
     }
 }

@@ -67,11 +67,20 @@ struct Drain {
     heard: bool,
     /// Nothing runs any more: how long to wait for acknowledgements.
     farewell: Option<Instant>,
+    /// How far a transfer may postpone `farewell`.
+    farewell_limit: Option<Instant>,
 }
 
 impl Drain {
     const fn until(by: Instant) -> Self {
-        Self { by, interrupted: false, marker: None, heard: false, farewell: None }
+        Self {
+            by,
+            interrupted: false,
+            marker: None,
+            heard: false,
+            farewell: None,
+            farewell_limit: None,
+        }
     }
 }
 
@@ -241,6 +250,14 @@ impl Worker {
         self.link.leave(now.mono, why, out);
     }
 
+    fn transferring(&mut self, now: Instant) {
+        self.link.transferring(now, self.config.lease);
+        if let Some(Drain { farewell: Some(until), farewell_limit, .. }) = &mut self.drain {
+            let limit = *farewell_limit.get_or_insert(now + self.config.lease);
+            *until = (now + FAREWELL_WAIT).min(limit);
+        }
+    }
+
     fn begin_drain(&mut self, now: Instant, within: Duration) {
         let by = now + within;
         match &mut self.drain {
@@ -353,6 +370,11 @@ impl Machine for Worker {
                 if self.link.is_current(connection) {
                     self.attempts.parted();
                     self.link.disconnected(now.mono, out);
+                }
+            }
+            Input::Transferring { connection } => {
+                if self.link.is_current(connection) {
+                    self.transferring(now.mono);
                 }
             }
             Input::Frame { connection, frame } => {

@@ -31,8 +31,6 @@ use crate::api::{Fault, Reason, when};
 use crate::cause::cause;
 use crate::net::{self, Channel, socket_of};
 
-/// The wait for a connection.
-const CONNECT: Duration = Duration::from_secs(2);
 /// How long a call may take altogether: several elections (P3.5).
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long one node may take to answer, beyond what it was asked to wait.
@@ -449,11 +447,7 @@ async fn connect(address: &str) -> Result<Channel, String> {
     let host = if path.is_some() { "localhost" } else { address };
     let endpoint = Endpoint::from_shared(format!("http://{host}"))
         .map_err(|_| "invalid address; use HOST:PORT".to_owned())?;
-    let endpoint = endpoint
-        .connect_timeout(CONNECT)
-        .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE)
-        .tcp_nodelay(true);
+    let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
     #[cfg(not(madsim))]
     if let Some(path) = path {
         return net::reach_socket(&endpoint, path).await.map_err(|error| cause(&error));

@@ -3,13 +3,9 @@
 
 use std::io;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use dtask_core::spec::FieldError;
 use dtask_core::spec::home::check_namespace;
-use hyper::Uri;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -19,7 +15,6 @@ use tokio_rustls::rustls::{CertificateError, ClientConfig, Error};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
-use tower::Service as _;
 
 use super::NODE;
 use super::access::Access;
@@ -29,7 +24,6 @@ use super::moment::clock;
 use super::proof::{Papers, Proof};
 use super::shown::Shown;
 use super::visit::NAMESPACE;
-use crate::cause::cause;
 
 static OWN: OnceLock<Identity> = OnceLock::new();
 static HOME: OnceLock<MetadataValue<Ascii>> = OnceLock::new();
@@ -116,30 +110,14 @@ pub(crate) fn is_shown() -> bool {
     OWN.get().is_some()
 }
 
-/// How long a node may take to let somebody in: a frozen one accepts connections and says nothing.
-const GREETED_MAX: Duration = Duration::from_secs(2);
-
-/// Connects to a node, and believes nobody else to be one.
-pub(crate) async fn connect(uri: Uri) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
-    let greeted = tokio::time::timeout(GREETED_MAX, greet(uri)).await;
-    greeted.unwrap_or_else(|_| {
-        Err(io::Error::new(
-            io::ErrorKind::TimedOut,
-            "timed out while connecting or during the TLS handshake",
-        ))
-    })
-}
-
-async fn greet(uri: Uri) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
+/// Performs the TLS handshake, and accepts only a node of the cluster.
+pub(crate) async fn encrypt(stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
     let own = OWN.get().ok_or_else(|| {
         io::Error::other("no access file, cluster key or node certificate is configured")
     })?;
-    let mut tcp = HttpConnector::new();
-    tcp.set_nodelay(true);
-    let stream = tcp.call(uri).await.map_err(|error| io::Error::other(cause(&error)))?.into_inner();
     let name = ServerName::try_from(NODE).map_err(io::Error::other)?;
     let stream = TlsConnector::from(own.encrypts.clone()).connect(name, stream).await;
-    stream.map(TokioIo::new).map_err(|error| in_words(&error))
+    stream.map_err(|error| in_words(&error))
 }
 
 /// What most often lies behind a handshake that fails.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dtask_core::ask::{Rejection, Reply};
 
 use super::inbox::Reader;
-use super::peers::read_piece;
+use super::peers::snapshot::read_piece;
 use crate::ports::SnapshotRead;
 
 /// Sends `head` and the file, then the end; a caller that is gone ends it.

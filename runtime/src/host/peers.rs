@@ -4,6 +4,9 @@
 //! A stream carries messages one way; the answers of the other node's raft come as messages on
 //! that node's own stream. Every queue is bounded, and what does not fit is dropped: raft repeats.
 
+mod backlog;
+pub(super) mod snapshot;
+
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,7 +14,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dtask_core::ask::{ClusterView, Reply, Request};
-use dtask_core::consensus::{Body, Envelope, RaftMessage, SnapshotPiece};
+use dtask_core::consensus::{Body, Envelope, RaftMessage};
 use dtask_core::effect::Links;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
@@ -25,18 +28,18 @@ use futures_util::Stream;
 use tokio::sync::mpsc;
 use tonic::{Response, Status};
 
+use self::backlog::Backlog;
+use self::snapshot::transfer;
 use super::inbox::NodeHandle;
 use super::status::NodeStatus;
 use crate::cause::cause;
-use crate::net::{self, Channel};
+use crate::net::{self, Activity, Channel};
 use crate::ports::SnapshotRead;
 
 /// Envelopes that wait for a log stream: more than raft keeps in flight.
 const APPEND_ENVELOPES_MAX: usize = 1_024;
 /// Envelopes that wait for a vote stream: some elections' worth.
 const VOTE_ENVELOPES_MAX: usize = 64;
-/// Pieces read ahead for a snapshot stream.
-const PIECES_AHEAD: usize = 2;
 /// The wait before the first new try of a broken stream; it doubles up to the longest.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 /// The longest wait between tries: an election's length, so that a node that came back is heard
@@ -44,9 +47,6 @@ const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_LONGEST: Duration = Duration::from_millis(500);
 /// A stream that has held for so long is well, and what was wrong before is over.
 const SETTLED: Duration = Duration::from_secs(1);
-/// How long a snapshot's transfer may take: 4.5 GB at 8 MB/s. A vanished receiver is noticed by
-/// the connection's own probes long before.
-const TRANSFER_MAX: Duration = Duration::from_secs(600);
 
 /// The streams to every other node.
 pub struct Peers {
@@ -62,6 +62,7 @@ struct Link {
     addresses: Arc<Addresses>,
     append: mpsc::Sender<Envelope>,
     vote: mpsc::Sender<Envelope>,
+    backlog: Backlog,
 }
 
 /// Where a node may be reached, the likeliest first. Each try takes the next one.
@@ -115,13 +116,15 @@ impl Peers {
     /// whose queue is full, does not get it.
     pub fn send(&mut self, mut envelope: Envelope) {
         self.stamp = Some(envelope.clone_head());
-        let Some(link) = self.links.get(&envelope.to) else { return };
+        let Some(link) = self.links.get_mut(&envelope.to) else { return };
         if let Body::Raft(messages) = &mut envelope.body {
-            let votes: Vec<RaftMessage> = messages.extract_if(.., |m| is_vote(m)).collect();
-            if !votes.is_empty() {
+            let mut votes: Vec<RaftMessage> = messages.extract_if(.., |m| is_vote(m)).collect();
+            votes.extend(link.backlog.relieve(tokio::time::Instant::now(), messages));
+            let vitals = envelope.vitals.take_if(|_| link.backlog.is_busy());
+            if !votes.is_empty() || vitals.is_some() {
                 let body = Body::Raft(votes);
                 let head = envelope.clone_head();
-                drop(link.vote.try_send(Envelope { body, ..head }));
+                drop(link.vote.try_send(Envelope { body, vitals, ..head }));
             }
         }
         let queue = match &envelope.body {
@@ -133,7 +136,9 @@ impl Peers {
             | Body::Farewell { .. }
             | Body::Announce { .. } => &link.vote,
         };
-        drop(queue.try_send(envelope));
+        if queue.try_send(envelope).is_err() {
+            link.backlog.overflowed();
+        }
     }
 
     /// Sends a snapshot file in pieces on a stream of its own, then says how it went.
@@ -168,12 +173,16 @@ fn open(id: NodeId, node: &NodeHandle, status: &Arc<NodeStatus>) -> Link {
     let addresses = Arc::new(Addresses::default());
     let (append, append_queue) = mpsc::channel(APPEND_ENVELOPES_MAX);
     let (vote, vote_queue) = mpsc::channel(VOTE_ENVELOPES_MAX);
-    for (lane, queue) in [(Lane::Append, append_queue), (Lane::Vote, vote_queue)] {
+    let appending = Activity::default();
+    let backlog = Backlog::new(appending.clone());
+    let lanes =
+        [(Lane::Append, append_queue, appending), (Lane::Vote, vote_queue, Activity::default())];
+    for (lane, queue, activity) in lanes {
         let queue = Outgoing(Arc::new(Mutex::new(queue)));
         let (node, status) = (node.clone(), status.clone());
-        tokio::spawn(run_lane(lane, id, addresses.clone(), queue, node, status));
+        tokio::spawn(run_lane(lane, id, addresses.clone(), queue, activity, node, status));
     }
-    Link { addresses, append, vote }
+    Link { addresses, append, vote, backlog }
 }
 
 /// An envelope's head, without copying its body.
@@ -200,6 +209,7 @@ async fn run_lane(
     to: NodeId,
     addresses: Arc<Addresses>,
     queue: Outgoing,
+    activity: Activity,
     node: NodeHandle,
     status: Arc<NodeStatus>,
 ) {
@@ -212,7 +222,7 @@ async fn run_lane(
         // What lines about its troubles begin with.
         let place = format!("node {to} at {address}: ");
         let began = tokio::time::Instant::now();
-        let result = match net::connect(&address).await {
+        let result = match net::connect_with(&address, activity.clone()).await {
             Ok(channel) => {
                 if std::mem::take(&mut broken) {
                     tracing::info!(peer = to.0, %address, ?lane, "reconnected to peer");
@@ -241,6 +251,7 @@ async fn run_lane(
         }
         // What waited for the broken stream is stale: raft says it again, from what it then knows.
         queue.clear();
+        activity.clear();
         if lane == Lane::Append && node.tell(Input::PeerUnreachable { to }).await.is_err() {
             return;
         }
@@ -375,94 +386,6 @@ impl Stream for Outgoing {
         let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         queue.poll_recv(context).map(|envelope| envelope.map(peer::encode_envelope))
     }
-}
-
-/// The channel, if this node answers there: an address may be another one's, and who is not meant drops what it
-/// is sent without a word.
-async fn is_at(node: NodeId, channel: Channel) -> Result<Channel, Status> {
-    let mut there = ClusterServiceClient::new(channel.clone());
-    match there.get_cluster(v1::GetClusterRequest {}).await?.into_inner().node_id {
-        id if id == node.0 => Ok(channel),
-        other => Err(Status::unavailable(format!("found node {other} at the peer's address"))),
-    }
-}
-
-/// Sends a file's pieces and waits until the receiver has taken the last one.
-async fn transfer(
-    addresses: &Addresses,
-    head: Envelope,
-    index: u64,
-    term: u64,
-    mut file: Box<dyn SnapshotRead>,
-) -> Result<(), Status> {
-    let mut channel = Err(Status::unavailable("the peer's address is unknown"));
-    for address in addresses.list() {
-        channel = match net::connect(&address).await {
-            Ok(channel) => is_at(head.to, channel).await,
-            Err(error) => Err(error),
-        };
-        if channel.is_ok() {
-            break;
-        }
-    }
-    let mut client = PeerServiceClient::new(channel?)
-        .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
-    let (pieces, queue) = mpsc::channel(PIECES_AHEAD);
-    let reader = async move {
-        let mut offset = 0;
-        let (mut file_back, mut data) = read_piece(file).await?;
-        loop {
-            file = file_back;
-            let next;
-            (file_back, next) = read_piece(file).await?;
-            let last = next.is_empty();
-            let size = data.len() as u64;
-            let body = Body::Snapshot(SnapshotPiece { index, term, offset, data, last });
-            let envelope = Envelope { body, ..head.clone_head() };
-            if pieces.send(peer::encode_envelope(envelope)).await.is_err() || last {
-                return Ok::<(), Status>(());
-            }
-            offset += size;
-            data = next;
-        }
-    };
-    let call = client.install_snapshot(tokio_stream::wrappers::ReceiverStream::new(queue));
-    let both = async { tokio::try_join!(reader, async { call.await.map(drop) }) };
-    match tokio::time::timeout(TRANSFER_MAX, both).await {
-        Ok(result) => result.map(drop),
-        Err(_) => Err(Status::deadline_exceeded("the snapshot transfer timed out")),
-    }
-}
-
-/// A file that is being sent, and its next piece.
-pub(super) type Read = (Box<dyn SnapshotRead>, bytes::Bytes);
-
-pub(super) async fn read_piece(file: Box<dyn SnapshotRead>) -> Result<Read, Status> {
-    let (file, piece) = off_the_loop(file).await?;
-    let failed = |error| Status::internal(format!("cannot read the snapshot file: {error}"));
-    Ok((file, piece.map_err(failed)?))
-}
-
-/// What reading one piece gave.
-type Tried = (Box<dyn SnapshotRead>, std::io::Result<bytes::Bytes>);
-
-/// Reads on another thread: a cold file would stall every connection of the node (P10.1).
-#[cfg(not(madsim))]
-async fn off_the_loop(mut file: Box<dyn SnapshotRead>) -> Result<Tried, Status> {
-    let read = move || {
-        let piece = file.next(limits::SNAPSHOT_PIECE_BYTES);
-        (file, piece)
-    };
-    let joined = tokio::task::spawn_blocking(read).await;
-    joined.map_err(|error| Status::internal(error.to_string()))
-}
-
-/// The simulator has no other thread, and its disk never blocks one.
-#[cfg(madsim)]
-async fn off_the_loop(mut file: Box<dyn SnapshotRead>) -> Result<Tried, Status> {
-    let piece = file.next(limits::SNAPSHOT_PIECE_BYTES);
-    Ok((file, piece))
 }
 
 #[cfg(test)]

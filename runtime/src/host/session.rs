@@ -1,10 +1,12 @@
 //! What waits for one worker. The network takes it when the worker reads, which a hostile one never does.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 
-use dtask_core::frame::LeaderFrame;
+use dtask_core::frame::{Assignment, LeaderFrame};
+use dtask_core::id::Token;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
 use crate::door::{Tab, Weight};
@@ -14,6 +16,10 @@ const FRAMES_MAX: usize = 8_192;
 /// With more than this waiting a worker is behind. No more is left when its session is over, either: its
 /// successor gets the attempts anyway.
 const WAITING_BYTES_MAX: usize = 1 << 20;
+/// Sending a smaller attempt twice costs less than remembering every one.
+const LARGE_ATTEMPT_BYTES: usize = 4 << 10;
+/// How many large attempts a session remembers: a full HTTP/2 window of the smallest.
+const LARGE_ATTEMPTS_MAX: usize = 2_048;
 
 type Waiting = Receiver<(LeaderFrame, Weight)>;
 
@@ -22,6 +28,8 @@ type Waiting = Receiver<(LeaderFrame, Weight)>;
 pub struct Saying {
     frames: Sender<(LeaderFrame, Weight)>,
     hearing: Weak<Queue>,
+    /// The newest large attempts that were sent in this session.
+    sent: Mutex<BTreeSet<Token>>,
     tab: Option<Arc<Tab>>,
 }
 
@@ -39,7 +47,10 @@ struct Queue {
 pub(super) fn session(tab: Option<Arc<Tab>>) -> (Saying, Hearing) {
     let (frames, waiting) = mpsc::channel(FRAMES_MAX);
     let queue = Arc::new(Queue { waiting: Mutex::new(waiting), bytes: AtomicUsize::new(0) });
-    (Saying { frames, hearing: Arc::downgrade(&queue), tab }, Hearing(queue))
+    (
+        Saying { frames, hearing: Arc::downgrade(&queue), sent: Mutex::default(), tab },
+        Hearing(queue),
+    )
 }
 
 impl Queue {
@@ -50,11 +61,31 @@ impl Queue {
 
 impl Saying {
     /// False when the worker is gone, or too far behind.
-    pub(super) fn say(&self, frame: LeaderFrame) -> bool {
+    pub(super) fn say(&self, mut frame: LeaderFrame) -> bool {
         let Some(queue) = self.hearing.upgrade() else { return false };
+        if let LeaderFrame::Open(attempts) = &mut frame {
+            attempts.retain(|attempt| !self.is_large_repeat(attempt));
+            if attempts.is_empty() {
+                return true;
+            }
+        }
         let bytes = frame.weight();
         queue.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.frames.try_send((frame, Weight::on(self.tab.as_ref(), bytes))).is_ok()
+    }
+
+    /// The leader resends an attempt until a heartbeat lists it. On a slow link the first copy is
+    /// then still in transit, and the worker would ignore the others (P7.5).
+    fn is_large_repeat(&self, attempt: &Assignment) -> bool {
+        if attempt.weight() < LARGE_ATTEMPT_BYTES {
+            return false;
+        }
+        let mut sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_repeat = !sent.insert(attempt.token);
+        if sent.len() > LARGE_ATTEMPTS_MAX {
+            sent.pop_first();
+        }
+        is_repeat
     }
 
     /// Whether the worker is to be given no further attempts for now.
@@ -93,8 +124,6 @@ impl Hearing {
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
-    use dtask_core::frame::Assignment;
-
     use super::*;
 
     fn open(bytes: usize) -> LeaderFrame {
@@ -113,6 +142,15 @@ mod tests {
                 assert!(hearing.recv().await == kept.then_some(frame));
             }
         }
+    }
+
+    #[tokio::test]
+    async fn large_attempt_is_sent_once_per_session() {
+        let (saying, hearing) = session(None);
+        let frames = [open(LARGE_ATTEMPT_BYTES), open(LARGE_ATTEMPT_BYTES), LeaderFrame::Dismiss];
+        assert!(frames.into_iter().all(|frame| saying.say(frame)));
+        assert!(hearing.recv().await == Some(open(LARGE_ATTEMPT_BYTES)));
+        assert!(hearing.recv().await == Some(LeaderFrame::Dismiss));
     }
 
     #[tokio::test]

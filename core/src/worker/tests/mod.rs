@@ -9,6 +9,7 @@ mod random;
 mod results;
 mod said;
 mod session;
+mod slow_link;
 mod stops;
 
 use alloc::boxed::Box;

@@ -130,6 +130,9 @@ impl Life {
                 self.bench.advance(Duration::from_millis(self.rng.below(15_000)))
             }
             4 if self.rng.chance(1, 3) => self.bench.cut(),
+            4 if self.rng.chance(1, 2) => {
+                self.bench.say(Input::Transferring { connection: self.bench.connection })
+            }
             5 | 6 => match (self.connecting.take(), self.hello.take()) {
                 (Some(connection), _) => {
                     self.bench.connection = connection;

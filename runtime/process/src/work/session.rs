@@ -1,11 +1,12 @@
 //! One connection to a server: frames out, frames in, and word of its end.
 
+mod outgoing;
+
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::id::SessionId;
 use dtask_core::limits;
 use dtask_core::wire::worker::{decode_leader_frame, encode_worker_frame};
 use dtask_core::worker::{ConnectionId, Input};
-use dtask_proto::v1::WorkerToLeader;
 use dtask_proto::v1::worker_service_client::WorkerServiceClient;
 use dtask_runtime::net;
 use tokio::sync::mpsc;
@@ -13,17 +14,14 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 use tracing::debug;
 
+use self::outgoing::Outgoing;
 use super::search::Findings;
-
-/// Frames on their way to the transport. A worker sends one or two a turn; when this many wait,
-/// the connection is stuck and given up.
-const OUTGOING_MAX: usize = 1_024;
 
 /// A connection. Dropped, it is closed.
 #[derive(Debug)]
 pub(super) struct Session {
     connection: ConnectionId,
-    outgoing: mpsc::Sender<WorkerToLeader>,
+    outgoing: Outgoing,
     task: JoinHandle<()>,
 }
 
@@ -35,10 +33,16 @@ impl Session {
         findings: Findings,
         inbox: mpsc::Sender<Input>,
     ) -> Self {
-        let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
+        let outgoing = Outgoing::default();
+        let queue = outgoing.clone();
         let task = tokio::spawn(async move {
             findings.note(&server, "no response");
-            let ended = converse(connection, &server, queue, &findings, &inbox).await;
+            let activity = net::Activity::default();
+            let ended = tokio::select! {
+                biased;
+                ended = converse(connection, &server, queue, &activity, &findings, &inbox) => ended,
+                () = report_transfers(connection, &activity, &inbox) => Ok(()),
+            };
             if let Err(status) = ended {
                 findings.note(&server, net::said(&status));
                 debug!(%server, code = ?status.code(), "connection ended: {}", status.message());
@@ -53,32 +57,51 @@ impl Session {
         self.connection
     }
 
-    /// Queues a frame; false when the connection is stuck or over.
+    /// Queues a frame; false when the connection is stuck.
     pub(super) fn send(&self, session: Option<SessionId>, frame: WorkerFrame) -> bool {
-        self.outgoing.try_send(encode_worker_frame(session, frame)).is_ok()
+        self.outgoing.push(session, frame)
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
+        self.outgoing.close();
         self.task.abort();
+    }
+}
+
+/// Tells the worker whenever bulk data moves, until the worker is gone.
+async fn report_transfers(
+    connection: ConnectionId,
+    activity: &net::Activity,
+    inbox: &mpsc::Sender<Input>,
+) {
+    loop {
+        activity.next().await;
+        if inbox.send(Input::Transferring { connection }).await.is_err() {
+            return;
+        }
     }
 }
 
 async fn converse(
     connection: ConnectionId,
     server: &str,
-    mut queue: mpsc::Receiver<WorkerToLeader>,
+    queue: Outgoing,
+    activity: &net::Activity,
     findings: &Findings,
     inbox: &mpsc::Sender<Input>,
 ) -> Result<(), Status> {
-    let channel = net::connect(server).await?;
+    let channel = net::connect_with(server, activity.clone()).await?;
     let mut client = WorkerServiceClient::new(channel)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
     // Before the call: a server may send its headers only once it has read the Hello.
     let _ = inbox.send(Input::Connected { connection }).await;
-    let outgoing = futures_util::stream::poll_fn(move |context| queue.poll_recv(context));
+    let outgoing = futures_util::stream::poll_fn(move |context| {
+        let next = queue.poll_next(context);
+        next.map(|next| next.map(|(session, frame)| encode_worker_frame(session, frame)))
+    });
     let mut incoming = client.session(outgoing).await?.into_inner();
     while let Some(message) = incoming.message().await? {
         let frame = decode_leader_frame(message)

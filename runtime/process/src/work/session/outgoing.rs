@@ -1,0 +1,174 @@
+//! The frames that wait for a worker's connection.
+//!
+//! On a slow link, many results can take longer to send than a lease lasts. A heartbeat therefore
+//! overtakes a backlog of results and output, and results leave in small frames.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use dtask_core::frame::{Report, WorkerFrame};
+use dtask_core::id::SessionId;
+
+/// A worker sends one or two frames per turn. When this many wait, the connection is stuck.
+const FRAMES_MAX: usize = 1_024;
+/// The bytes of reports in one frame, unless one report is larger: 2 seconds at 1 Mbit/s.
+const REPORT_BYTES_MAX: usize = 256 << 10;
+/// A heartbeat overtakes a backlog of more than this many bytes.
+const BACKLOG_BYTES: usize = 64 << 10;
+
+type Addressed = (Option<SessionId>, WorkerFrame);
+
+/// The queue. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Outgoing(Arc<Mutex<Queue>>);
+
+#[derive(Debug, Default)]
+struct Queue {
+    frames: VecDeque<Addressed>,
+    reader: Option<Waker>,
+    is_closed: bool,
+}
+
+impl Outgoing {
+    /// Queues a frame. Returns false if the queue is full.
+    pub(super) fn push(&self, session: Option<SessionId>, frame: WorkerFrame) -> bool {
+        let mut queue = self.lock();
+        let mut position = queue.frames.len();
+        if position >= FRAMES_MAX {
+            return false;
+        }
+        if matches!(frame, WorkerFrame::Heartbeat { .. }) {
+            let backlog = queue.frames.iter().rev().map_while(|(_, frame)| bulk_bytes(frame));
+            let (count, bytes) = backlog.fold((0, 0), |(count, sum), it| (count + 1, sum + it));
+            if bytes > BACKLOG_BYTES {
+                position -= count;
+            }
+        }
+        queue.frames.insert(position, (session, frame));
+        queue.wake();
+        true
+    }
+
+    /// Ends the stream after the frames that are queued.
+    pub(super) fn close(&self) {
+        let mut queue = self.lock();
+        queue.is_closed = true;
+        queue.wake();
+    }
+
+    /// Takes the next frame.
+    pub(super) fn poll_next(&self, context: &Context<'_>) -> Poll<Option<Addressed>> {
+        let mut queue = self.lock();
+        let Some((session, mut frame)) = queue.frames.pop_front() else {
+            queue.reader = Some(context.waker().clone());
+            return if queue.is_closed { Poll::Ready(None) } else { Poll::Pending };
+        };
+        if let WorkerFrame::Reports(reports) = &mut frame {
+            let mut bytes = 0;
+            let fitting = reports.iter().take_while(|report| {
+                bytes += report_bytes(report);
+                bytes <= REPORT_BYTES_MAX
+            });
+            let count = fitting.count().max(1);
+            if count < reports.len() {
+                queue.frames.push_front((session, WorkerFrame::Reports(reports.split_off(count))));
+            }
+        }
+        Poll::Ready(Some((session, frame)))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Queue {
+    fn wake(&mut self) {
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
+    }
+}
+
+/// The approximate size of a frame that a heartbeat may overtake. It overtakes no other, because
+/// its reply confirms that the leader has read a `Draining` frame before it.
+fn bulk_bytes(frame: &WorkerFrame) -> Option<usize> {
+    match frame {
+        WorkerFrame::Reports(reports) => Some(reports.iter().map(report_bytes).sum()),
+        WorkerFrame::Output { data, .. } | WorkerFrame::Save { data, .. } => Some(data.len()),
+        WorkerFrame::Started(_) | WorkerFrame::Progress(_) => Some(0),
+        WorkerFrame::Hello(_) | WorkerFrame::Heartbeat { .. } | WorkerFrame::Draining => None,
+    }
+}
+
+fn report_bytes(report: &Report) -> usize {
+    let saved = report.saved.as_ref().map_or(0, |saved| saved.len());
+    saved + report.output.len() + report.error.len() + report.tail.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use dtask_core::id::Token;
+    use dtask_core::spec::AttemptOutcome;
+
+    use super::*;
+
+    fn reports(tokens: &[u64], bytes: usize) -> WorkerFrame {
+        let report = |token: &u64| Report {
+            token: Token(*token),
+            outcome: AttemptOutcome::Succeeded,
+            started_at: None,
+            finished_at: None,
+            exit_code: None,
+            retryable: false,
+            output: vec![0; bytes].into(),
+            error: "".into(),
+            tail: Default::default(),
+            again_after_ms: None,
+            saved: None,
+            retry_after_ms: None,
+            not_started: false,
+        };
+        WorkerFrame::Reports(tokens.iter().map(report).collect())
+    }
+
+    fn heartbeat(seq: u64) -> WorkerFrame {
+        WorkerFrame::Heartbeat { seq, tokens: Vec::new() }
+    }
+
+    /// The order in which the transport gets `frames` if they all have to wait.
+    fn sent(frames: &[WorkerFrame]) -> Vec<WorkerFrame> {
+        let outgoing = Outgoing::default();
+        assert!(frames.iter().all(|frame| outgoing.push(None, frame.clone())));
+        let next = || match outgoing.poll_next(&Context::from_waker(Waker::noop())) {
+            Poll::Ready(next) => next.map(|(_, frame)| frame),
+            Poll::Pending => None,
+        };
+        std::iter::from_fn(next).collect()
+    }
+
+    #[test]
+    fn heartbeats_overtake_large_results_which_leave_one_by_one() {
+        let large = |tokens| reports(tokens, 1 << 20);
+        let sent = sent(&[large(&[1, 2]), heartbeat(1), large(&[3]), heartbeat(2)]);
+        assert!(sent == [heartbeat(1), heartbeat(2), large(&[1]), large(&[2]), large(&[3])]);
+    }
+
+    #[test]
+    fn heartbeat_overtakes_neither_small_results_nor_a_drain() {
+        let frames = [reports(&[1, 2], 100), heartbeat(1)];
+        assert!(sent(&frames) == frames);
+        let frames = [reports(&[1], 1 << 20), WorkerFrame::Draining, heartbeat(1)];
+        assert!(sent(&frames) == frames);
+    }
+
+    #[test]
+    fn full_queue_refuses_a_frame() {
+        let outgoing = Outgoing::default();
+        assert_eq!(
+            (0..).take_while(|&seq| outgoing.push(None, heartbeat(seq))).count(),
+            FRAMES_MAX
+        );
+    }
+}
