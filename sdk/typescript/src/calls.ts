@@ -5,8 +5,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientReadableStream, ServiceError } from '@grpc/grpc-js';
 import type { Cluster } from './access.js';
-import { Connection, Unreachable } from './connection.js';
+import { Unreachable } from './connection.js';
 import { DTaskError, refusalOf } from './errors.js';
+import { BYTES_PER_MS, Nodes } from './nodes.js';
 import type { Draft, Method } from './wire/message.js';
 
 /** How long a call may take altogether, in milliseconds: several elections. */
@@ -20,13 +21,6 @@ const PAUSE_MAX = 1_000;
 /** The longest wait that a busy node may ask for. */
 const BUSY_MAX = 5_000;
 
-/** Where others can be asked, a frozen node, which still accepts connections, costs half a second. */
-const SEVERAL = { connect: 300, probe: { 'grpc.keepalive_time_ms': 250, 'grpc.keepalive_timeout_ms': 300 } };
-const SINGLE = {
-  connect: 2_000,
-  probe: { 'grpc.keepalive_time_ms': 5_000, 'grpc.keepalive_timeout_ms': 5_000 },
-};
-
 /** Calls that change nothing. */
 const READS = /\/(Get|List|Wait|Stream)\w+$/;
 
@@ -37,12 +31,10 @@ export interface CallOptions {
 }
 
 export class Calls {
-  /** The node that is asked first comes first. */
-  readonly #servers: string[];
-  readonly #connections = new Map<string, Promise<Connection>>();
+  readonly #nodes: Nodes;
 
   constructor(readonly cluster: Cluster) {
-    this.#servers = [...cluster.servers];
+    this.#nodes = new Nodes(cluster);
   }
 
   /** Asks until a node answers; its answer may take `wait` milliseconds by its own nature. */
@@ -59,22 +51,26 @@ export class Calls {
     let unreached = 0;
     for (;;) {
       signal?.throwIfAborted();
-      const server = this.#servers[0]!;
+      const server = this.#nodes.current;
       let pause = Math.min(PAUSE_MIN * 2 ** pauses, PAUSE_MAX) * (0.5 + Math.random() / 2);
       let refusal: DTaskError;
+      const use = this.#nodes.use(server, message.length);
       try {
-        const connection = await this.#connection(server);
-        const within = Math.min(TRY + wait, until - performance.now());
-        return await connection.ask(method, message, { signal, within });
+        const connection = await use.connection;
+        const within = Math.min(TRY + wait + message.length / BYTES_PER_MS, until - performance.now());
+        const answer = await connection.ask(method, message, { signal, within });
+        use.end(true);
+        return answer;
       } catch (error) {
+        use.end(false);
         signal?.throwIfAborted();
         if (error instanceof Unreachable) {
-          this.#avoid(server);
+          this.#nodes.avoid(server);
           unreached += 1;
           // A whole round is tried before the first wait: one dead node costs nothing.
-          if (unreached % this.#servers.length !== 0) continue;
+          if (unreached % this.cluster.servers.length !== 0) continue;
           refusal = this.#unreachable(error);
-          if (unreached >= ROUNDS_MAX * this.#servers.length) throw again ? unknown() : refusal;
+          if (unreached >= ROUNDS_MAX * this.cluster.servers.length) throw again ? unknown() : refusal;
         } else {
           unreached = 0;
           const told = refusalOf(error as ServiceError);
@@ -84,7 +80,7 @@ export class Calls {
             again = true;
             message = method.ask.encode(Object.assign({}, ask, { retry: true }));
           }
-          if (!told || told.reason === 'NO_LEADER') this.#avoid(server);
+          if (!told || told.reason === 'NO_LEADER') this.#nodes.avoid(server);
           if (told && !isPassing(told)) throw told;
           if (told && (told.reason === 'UNAVAILABLE' || told.reason === 'QUEUE_FULL')) {
             pause = Math.min(told.retryAfter ?? pause, BUSY_MAX);
@@ -109,12 +105,13 @@ export class Calls {
     let heard = performance.now();
     for (;;) {
       signal?.throwIfAborted();
-      const server = this.#servers[0]!;
+      const server = this.#nodes.current;
       let stream: ClientReadableStream<Answer> | undefined;
       const end = () => stream?.cancel();
       signal?.addEventListener('abort', end, { once: true });
+      const use = this.#nodes.use(server, 0);
       try {
-        stream = (await this.#connection(server)).read(method, ask());
+        stream = (await use.connection).read(method, ask());
         // Its last word may come after the reader has left.
         stream.on('error', () => {});
         for await (const answer of stream as AsyncIterable<Answer>) {
@@ -127,8 +124,9 @@ export class Calls {
         const told = error instanceof Unreachable ? undefined : refusalOf(error as ServiceError);
         if (told && !isPassing(told)) throw told;
         if (performance.now() - heard > PATIENCE) throw told ?? this.#unreachable(error as Error);
-        this.#avoid(server);
+        this.#nodes.avoid(server);
       } finally {
+        use.end(false);
         signal?.removeEventListener('abort', end);
         end();
       }
@@ -137,28 +135,7 @@ export class Calls {
   }
 
   close(): void {
-    for (const connection of this.#connections.values()) {
-      connection.then((it) => it.close()).catch(() => {});
-    }
-    this.#connections.clear();
-  }
-
-  #connection(server: string): Promise<Connection> {
-    const known = this.#connections.get(server);
-    if (known) return known;
-    const { connect, probe } = this.#servers.length > 1 ? SEVERAL : SINGLE;
-    const opened = Connection.open(server, this.cluster.access, connect, probe);
-    this.#connections.set(server, opened);
-    return opened;
-  }
-
-  /** Another node is asked next, and this one over a new connection. */
-  #avoid(server: string): void {
-    const connection = this.#connections.get(server);
-    this.#connections.delete(server);
-    // Other calls may still be under way on it.
-    connection?.then((it) => it.close()).catch(() => {});
-    if (this.#servers[0] === server) this.#servers.push(this.#servers.shift()!);
+    this.#nodes.close();
   }
 
   #unreachable(error: Error): DTaskError {

@@ -51,11 +51,18 @@ export interface Policies extends StepPolicies {
   broadcast?: boolean;
   /** Ids of tasks whose ends it waits for, and whose results it is given. */
   afterTask?: string[];
-  /** URLs that are sent a POST. */
-  notify?: { failure?: string; recovered?: string; late?: string; missed?: string; overlap?: string };
+  /** URLs that are sent a POST. Default: the cluster's defaults, which `{ default: 'none' }` opts out of. */
+  notify?: {
+    failure?: string;
+    recovered?: string;
+    late?: string;
+    missed?: string;
+    overlap?: string;
+    default?: 'none';
+  };
   /** A run is late when it has not started this long after its time. Default: 10 min. */
   lateAfter?: Duration;
-  /** History forgets a run this long after its end. Default: never. */
+  /** History forgets a run this long after its end, or never with `'forever'`. Default: the cluster's. */
   retain?: Duration;
   /** For people; the id unless told. */
   name?: string;
@@ -191,7 +198,7 @@ export function specOf(type: string, input: unknown, policies: Policies, when?: 
     queueTimeout: optional(millis, policies.queueTimeout),
     deadline: optional(millis, policies.deadline),
     lateAfter: optional(millis, policies.lateAfter),
-    retain: optional(millis, policies.retain),
+    retain: policies.retain === 'forever' ? -1 : optional(millis, policies.retain),
     delivery: policies.delivery,
     require: policies.require,
     prefer: policies.prefer,

@@ -64,7 +64,7 @@ class Access:
         }
         return tuple((name, value) for name, value in said.items() if value)
 
-    def channel(self, server: str, library: Any = grpc) -> Any:
+    def channel(self, server: str, library: Any = grpc, keepalive: bool = True) -> Any:
         """A channel to one node; of `grpc.aio` if that is given."""
         options: list[tuple[str, Any]] = [
             ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
@@ -72,9 +72,9 @@ class Access:
             ("grpc.enable_http_proxy", 0),
             # A new channel tries at once, whatever an older one to the same node has met.
             ("grpc.use_local_subchannel_pool", 1),
-            ("grpc.keepalive_time_ms", 10_000),
-            ("grpc.keepalive_timeout_ms", 5_000),
         ]
+        if keepalive:
+            options += [("grpc.keepalive_time_ms", 10_000), ("grpc.keepalive_timeout_ms", 5_000)]
         if not self.authority:
             return library.insecure_channel(server, options)
         options.append(("grpc.ssl_target_name_override", NODE_NAME))

@@ -2,6 +2,9 @@
 
 Every node answers every call: one that does not lead forwards it. So the one that answered last is asked first, and only
 a node that is dead or frozen costs time: a connection that is refused costs none, silence costs two short waits.
+
+Silence alone does not show that a node is frozen: it may be far away, and a health check waits behind the data on its
+connection. A node is therefore given up only when another node answers a health check and it still does not.
 """
 
 from __future__ import annotations
@@ -14,11 +17,16 @@ import grpc
 
 from dtask.access import Access
 from dtask.errors import DTaskError, FieldError, refusal
-from dtask.transport import Transport
+from dtask.transport import Call, Transport
 from dtask.v1 import refusal_pb2, types_pb2
 
-# So long a node may think before somebody asks whether it lives, and so long that may take.
+# Seconds of silence before a node gets a health check, and again before the other nodes get one.
 PATIENCE = 0.25
+# The upload rate that a node is given time for: 4 Mbit/s.
+BYTES_PER_SECOND = 500_000
+# After each failover of a call a node gets 4 times as long, because the link may be slower than assumed.
+SCALE_STEP = 4
+POLL = 0.01
 ALIVE = "/grpc.health.v1.Health/Check"
 BACKOFF_MIN, BACKOFF_MAX = 0.05, 1.0
 _LOST = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
@@ -32,6 +40,7 @@ class Nodes:
         self._transport = transport
         self._patience = patience
         self._current = 0
+        self._in_flight: dict[Call, tuple[str, Any]] = {}
 
     async def call(self, method: str, request: Any, answer: Any, takes: float = 0.0) -> Any:
         """Calls a method until a node answers. `takes`: so many seconds the answer itself may take.
@@ -39,18 +48,22 @@ class Nodes:
         Whoever repeats a request whose answer was lost says so in its field `retry`.
         """
         until, wait, tries = time.monotonic() + self._patience + takes, BACKOFF_MIN, 0
+        scale = 1
         while True:
-            server = self._servers[self._current % len(self._servers)]
+            index = self._current % len(self._servers)
+            server, successor = self._servers[index], index + 1
             try:
-                return await self._ask(server, method, request, answer, until)
+                return await self._ask(server, method, request, answer, until, scale)
             except grpc.RpcError as error:
+                if isinstance(error, Silent):
+                    successor, scale = self._servers.index(error.successor), scale * SCALE_STEP
                 refused = explain(error, server)
                 if refused.reason == "OUTCOME_UNKNOWN" and hasattr(request, "retry"):
                     request.retry = True
                 if not _may_repeat(refused):
                     raise refused from None
             tries += 1
-            self._current += 1
+            self._current = successor
             pause = max(refused.retry_after or 0, wait) if tries % len(self._servers) == 0 else 0
             if time.monotonic() + pause >= until:
                 raise refused from None
@@ -58,17 +71,54 @@ class Nodes:
                 await self._transport.sleep(pause)
                 wait = min(wait * 2, BACKOFF_MAX)
 
-    async def _ask(self, server: str, method: str, request: Any, answer: Any, until: float) -> Any:
-        call = self._transport.begin(server, method, request, answer, max(until - time.monotonic(), 0.001))
-        patience = PATIENCE
-        while not await call.done(patience):
-            # It may think for long, or be frozen. Any word of it, a refusal too, shows that it lives.
-            alive = self._transport.begin(server, ALIVE, b"", None, PATIENCE)
-            if not await alive.done(2 * PATIENCE) or not alive.answered:
-                call.cancel()
-                raise Silent(server)
-            patience = min(patience * 2, 2.0)
+    async def _ask(self, server: str, method: str, request: Any, answer: Any, until: float, scale: int) -> Any:
+        call = self._begin(server, method, request, answer, until)
+        self._in_flight[call] = (server, request)
+        try:
+            patience = PATIENCE
+            while not await call.done(patience):
+                if successor := await self._successor(server, call, until, scale):
+                    raise Silent(server, successor)
+                patience = min(patience * 2, 2.0)
+        except BaseException:
+            call.cancel()
+            raise
+        finally:
+            del self._in_flight[call]
         return await call.result()
+
+    async def _successor(self, server: str, call: Call, until: float, scale: int) -> str | None:
+        """Returns a node that answers, if `server` stays silent. Any response counts, including NOT_SERVING."""
+        others = [other for other in dict.fromkeys(self._servers) if other != server]
+        if not others:
+            return None
+        own = self._begin(server, ALIVE, b"", None, until)
+        checks: dict[str, Call] = {}
+
+        async def survives(seconds: float) -> bool:
+            end = time.monotonic() + seconds
+            while not (await call.done(POLL) or await own.done(0)):
+                if time.monotonic() >= end:
+                    return False
+            return True
+
+        try:
+            if await survives(PATIENCE):
+                return None
+            checks = {other: self._begin(other, ALIVE, b"", None, until) for other in others}
+            while checks and not await survives(0):
+                for other, check in list(checks.items()):
+                    if await check.done(0) and checks.pop(other).answered:
+                        size = sum(it.ByteSize() for to, it in self._in_flight.copy().values() if to == server)
+                        grace = (scale - 1) * PATIENCE + scale * size / BYTES_PER_SECOND
+                        return None if await survives(grace) else other
+            return None
+        finally:
+            for check in (own, *checks.values()):
+                check.cancel()
+
+    def _begin(self, server: str, method: str, request: Any, answer: Any, until: float) -> Call:
+        return self._transport.begin(server, method, request, answer, max(until - time.monotonic(), 0.001))
 
     async def stream(self, method: str, request: Any, answer: Any) -> AsyncIterator[Any]:
         """Reads a stream. When its node is lost another one gets `request` as it is then: the reader keeps in it where
@@ -93,8 +143,9 @@ class Nodes:
 class Silent(grpc.RpcError):  # type: ignore[misc]
     """A node that says nothing, not even that it lives."""
 
-    def __init__(self, server: str) -> None:
+    def __init__(self, server: str, successor: str) -> None:
         super().__init__(server)
+        self.successor = successor
 
 
 def _may_repeat(refused: DTaskError) -> bool:

@@ -4,12 +4,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientDuplexStream, ServiceError } from '@grpc/grpc-js';
 import type { Cluster } from '../access.js';
-import { Connection } from '../connection.js';
+import { ConnectTimeout, Connection } from '../connection.js';
 import { refusalOf } from '../errors.js';
 import type { Draft } from '../wire/message.js';
 import { WorkerService, type LeaderToWorker, type WorkerHello, type WorkerToLeader } from '../wire/schema.js';
 import { now } from './clock.js';
 import * as timings from './timings.js';
+import { Uplink, type Mark } from './uplink.js';
 
 /** Hints followed without a wait: the second one may be right when the first was stale. */
 const HOPS_MAX = 2;
@@ -31,6 +32,8 @@ interface Parting {
   why: string;
   /** The node does not lead, and perhaps knows who does. */
   isFollower?: boolean;
+  /** The node did not answer heartbeats. */
+  isSilent?: boolean;
   leader?: string;
   /** The worker is refused for good. */
   refused?: string;
@@ -42,8 +45,14 @@ export class Link {
   /** Why no leader is found, for people. */
   trouble = '';
   #session = 0;
-  #stream: ClientDuplexStream<Draft<WorkerToLeader>, LeaderToWorker> | undefined;
-  #unanswered: { seq: number; sent: number }[] = [];
+  #stream: ClientDuplexStream<Buffer, LeaderToWorker> | undefined;
+  #unanswered: { seq: number; sent: number; mark: Mark }[] = [];
+  #uplink = new Uplink();
+  #connectWait = timings.CONNECT_WAIT;
+  /** How long a heartbeat of this session may stay unanswered, apart from the time for uploads. */
+  #silence = timings.SILENCE_MAX;
+  /** The node whose silence ended the last session. */
+  #wentSilent: string | undefined;
   #part: ((parting: Parting) => void) | undefined;
   #next = 0;
   /** The operator knows that it is connected. */
@@ -62,12 +71,20 @@ export class Link {
     return this.#session !== 0;
   }
 
+  /** The unconfirmed bytes of the current session. */
+  get uplink(): Uplink {
+    return this.#uplink;
+  }
+
   send(frame: Draft<WorkerToLeader>): void {
-    this.#stream?.write({ ...frame, session: this.#session });
+    if (!this.#stream) return;
+    const encoded = WorkerService.session.ask.encode({ ...frame, session: this.#session });
+    this.#uplink.count(encoded.length);
+    this.#stream.write(encoded);
   }
 
   sendHeartbeat(seq: number, tokens: number[]): void {
-    this.#unanswered.push({ seq, sent: now() });
+    this.#unanswered.push({ seq, sent: now(), mark: this.#uplink.mark() });
     this.send({ heartbeat: { seq, tokens } });
   }
 
@@ -85,6 +102,7 @@ export class Link {
       const begun = now();
       const parting = await this.#converse(server);
       if (parting.refused !== undefined) return parting.refused;
+      if (parting.isSilent) this.#wentSilent = server;
       if (this.answered >= begun) [failures, hops] = [0, 0];
       this.trouble = `${server}: ${parting.why}`;
       const silent = parting.isFollower ? undefined : server;
@@ -103,9 +121,12 @@ export class Link {
 
   async #converse(server: string): Promise<Parting> {
     let connection: Connection;
+    const begun = now();
     try {
-      connection = await Connection.open(server, this.cluster.access, timings.CONNECT_WAIT);
+      connection = await Connection.open(server, this.cluster.access, this.#connectWait);
+      this.#connectWait = connectWait(now() - begun);
     } catch (error) {
+      if (error instanceof ConnectTimeout) this.#connectWait = connectWait(this.#connectWait);
       return { why: (error as Error).message };
     }
     const stream = connection.converse(WorkerService.session);
@@ -119,12 +140,16 @@ export class Link {
         );
         stream.on('end', () => resolve({ why: 'the connection was closed' }));
         const sent = now();
-        stream.write({ hello: this.speaker.hello() });
+        stream.write(WorkerService.session.ask.encode({ hello: this.speaker.hello() }));
         timer = setTimeout(() => resolve({ why: 'the node did not respond in time' }), timings.WELCOME_WAIT);
         stream.on('data', (frame: LeaderToWorker) => {
           if (frame.welcome && !this.isJoined) {
             clearTimeout(timer);
             [this.#stream, this.#session, this.answered] = [stream, frame.welcome.session, sent];
+            // A node that went silent and still leads was only slow, for example to send a large payload.
+            const longer = Math.min(2 * this.#silence, frame.welcome.leaseTtlMs / 3);
+            this.#silence = Math.max(timings.SILENCE_MAX, this.#wentSilent === server ? longer : 0);
+            this.#wentSilent = undefined;
             // A leader's slip may not silence the worker nor make it flood.
             const every = Math.min(Math.max(frame.welcome.heartbeatMs, 100), 3_000);
             timer = setInterval(() => this.#beat(), every);
@@ -140,6 +165,7 @@ export class Link {
       clearTimeout(timer);
       this.#part = undefined;
       [this.#stream, this.#session, this.#unanswered] = [undefined, 0, []];
+      this.#uplink = new Uplink();
       stream.cancel();
       connection.close();
       this.speaker.parted();
@@ -157,7 +183,8 @@ export class Link {
     } else if (renewed && !renewed.dismissed) {
       const place = this.#unanswered.findIndex(({ seq }) => seq === renewed.seq);
       if (place < 0) return;
-      const { sent } = this.#unanswered[place]!;
+      const { sent, mark } = this.#unanswered[place]!;
+      this.#uplink.confirm(mark);
       this.#unanswered.splice(0, place + 1);
       this.answered = sent;
       this.speaker.hear(frame, sent);
@@ -172,8 +199,9 @@ export class Link {
     // After a function that blocked the process the answers may have come, and wait to be read.
     setImmediate(() => {
       const [oldest] = this.#unanswered;
-      if (session !== this.#session || !oldest || now() - oldest.sent < timings.SILENCE_MAX) return;
-      this.#part?.({ why: 'the node stopped responding to heartbeats' });
+      if (session !== this.#session || !oldest) return;
+      if (now() - oldest.sent < this.#silence + oldest.mark.transfer) return;
+      this.#part?.({ why: 'the node stopped responding to heartbeats', isSilent: true });
     });
   }
 
@@ -183,6 +211,11 @@ export class Link {
     const server = servers[this.#next++ % servers.length]!;
     return server === silent ? servers[this.#next++ % servers.length]! : server;
   }
+}
+
+/** The next connect timeout: twice what the last attempt took. A node that connects quickly resets it. */
+function connectWait(took: number): number {
+  return Math.min(Math.max(2 * took, timings.CONNECT_WAIT), timings.CONNECT_WAIT_MAX);
 }
 
 /** At once after a session, then ever later, with jitter, so that many workers do not come back as one. */

@@ -25,7 +25,9 @@ export const KILL_GRACE = 500;
 /** How long a connection may take to stand, and a Hello to be answered. */
 export const CONNECT_WAIT = 1_000;
 export const WELCOME_WAIT = 3_000;
-/** The session is given up when a heartbeat is unanswered for so long. */
+/** On a slow link, the connect timeout grows up to this. */
+export const CONNECT_WAIT_MAX = 8_000;
+/** The session is given up when a heartbeat is unanswered for so long, plus the time for the data before it. */
 export const SILENCE_MAX = 4_000;
 /** The first wait between two tries, the longest of the first 25, and the longest of all. */
 export const PAUSE_MIN = 50;
@@ -46,6 +48,6 @@ export const TAIL_MAX = 64 << 10;
 export const ERROR_MAX = 4_000;
 /** The log that is kept for somebody who reads along. */
 export const LIVE_MAX = 1 << 20;
-/** Reports of one frame, and their bytes: a quarter of what a message may have. */
+/** Reports of one frame, and the bytes at which it is cut, so that heartbeats fit in between. */
 export const REPORTS_MAX = 1_000;
-export const REPORT_BYTES_MAX = 4 << 20;
+export const REPORT_BYTES_MAX = 256 << 10;

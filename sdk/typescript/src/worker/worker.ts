@@ -255,9 +255,11 @@ export class Worker {
     if (this.#link.isJoined) {
       const attempts = this.#attempts.takeStarted();
       if (attempts.length > 0) this.#link.send({ started: { attempts } });
-      for (let reports; (reports = this.#attempts.takeReports()).length > 0;) {
+      const { uplink } = this.#link;
+      for (let reports; !uplink.isFull && (reports = this.#attempts.takeReports()).length > 0;) {
         this.#link.send({ reports: { reports } });
       }
+      if (uplink.needsHeartbeat) this.#link.sendHeartbeat(++this.#seq, this.#attempts.tokens());
       if (this.#drain && !this.#drain.isHeard && this.#drain.marker === undefined) {
         this.#link.send({ draining: {} });
         this.#drain.marker = ++this.#seq;
@@ -271,6 +273,7 @@ export class Worker {
   #leave(drain: Drain): void {
     if (this.#attempts.running.size === 0) {
       drain.farewell ??= now() + FAREWELL_WAIT;
+      if (this.#link.uplink.isFull) drain.farewell = now() + FAREWELL_WAIT;
       const isOwing = this.#attempts.results > 0 || (!drain.isHeard && this.#link.isJoined);
       if (!isOwing || now() >= drain.farewell) return this.#link.close();
     }

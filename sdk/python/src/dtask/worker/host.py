@@ -17,14 +17,15 @@ from dtask.worker.config import Config
 from dtask.worker.guard import Guard
 from dtask.worker.handlers import Handlers
 from dtask.worker.route import Route
-from dtask.worker.session import NotLeader, Parted, Session
+from dtask.worker.session import NotLeader, Parted, Session, Timeouts
 
 log = logging.getLogger("dtask.worker")
 
 # How long a drained worker waits for its last results to be acknowledged.
 FAREWELL_WAIT = 10.0
 REPORTS_PER_FRAME = 1_000
-REPORT_BYTES_PER_FRAME = 4 << 20
+# A frame of reports is cut at this size, so that heartbeats fit in between.
+REPORT_BYTES_PER_FRAME = 256 << 10
 # Time is looked at this often, and at each frame; live output leaves as often.
 TICK = 0.05
 # When the loop stands still for so long, its owner should know: no heartbeat leaves meanwhile.
@@ -147,9 +148,10 @@ class Host:
         return len(self._attempts.ended_)
 
     async def _connect(self) -> None:
+        timeouts = Timeouts()
         while True:
             server = self._route.server()
-            session = Session(self._config.access, server)
+            session = Session(self._config.access, server, timeouts)
             try:
                 await self._converse(session)
             except NotLeader as error:
@@ -272,7 +274,7 @@ class Host:
                 started = [w.StartedAttempt(token=one.token, started_at_us=one.started_us) for one in fresh]
                 yield w.WorkerToLeader(session=session.id, started=w.WorkerStarted(attempts=started))
         yield from self._output(session.id)
-        while attempts.unsent:
+        while attempts.unsent and not session.uplink.is_full:
             reports: list[w.AttemptReport] = []
             size = 0
             while attempts.unsent and len(reports) < REPORTS_PER_FRAME and size < REPORT_BYTES_PER_FRAME:
@@ -282,7 +284,7 @@ class Host:
             yield w.WorkerToLeader(session=session.id, reports=w.WorkerReports(reports=reports))
         while self._saves:
             yield w.WorkerToLeader(session=session.id, save=self._saves.pop(0))
-        if beat:
+        if beat or session.uplink.needs_heartbeat:
             if news := attempts.take_progress():
                 yield w.WorkerToLeader(session=session.id, progress=w.WorkerProgress(attempts=news))
             self._seq += 1
@@ -334,6 +336,8 @@ class Host:
             return False
         now = lease.now()
         self._farewell_at = min(self._farewell_at, now + FAREWELL_WAIT)
+        if self._session is not None and self._session.uplink.is_full:
+            self._farewell_at = now + FAREWELL_WAIT
         # An heir comes to be heard, and has nothing else to do.
         told = self._heard or (self._session is None and not self._heir)
         return now >= self._farewell_at or (told and not self._attempts.ended_)

@@ -5,17 +5,19 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import Any, NamedTuple
 
 import grpc
 
 from dtask.access import Access
 from dtask.v1 import worker_pb2 as w
 from dtask.worker import lease
+from dtask.worker.uplink import Uplink
 
 METHOD = "/dtask.v1.WorkerService/Session"
 # A dead machine says nothing, and there are others.
 CONNECT_WAIT = 1.0
+CONNECT_WAIT_MAX = 8.0
 # A new leader answers once it has woken.
 WELCOME_WAIT = 3.0
 # Since the sending of the oldest unanswered heartbeat: another leader can be found before handlers are stopped.
@@ -40,17 +42,50 @@ class Refused(Exception):
     """The cluster does not want this worker, and will not want it later."""
 
 
+class Timeouts:
+    """The timeouts of a worker's sessions, which adapt to the link."""
+
+    def __init__(self) -> None:
+        self.connect = CONNECT_WAIT
+        self.silence = SILENCE_MAX
+        """How long a heartbeat may stay unanswered, apart from the time for uploads."""
+        self.went_silent = ""
+        """The node whose silence ended the last session."""
+
+    def connect_took(self, seconds: float) -> None:
+        """The next attempt gets twice as long. A node that connects quickly resets the timeout."""
+        self.connect = min(max(2 * seconds, CONNECT_WAIT), CONNECT_WAIT_MAX)
+
+    def welcomed(self, server: str, lease_seconds: float) -> None:
+        """A node that went silent and still leads was only slow, for example to send a large payload."""
+        longer = min(2 * self.silence, lease_seconds / 3) if server == self.went_silent else 0
+        self.silence, self.went_silent = max(SILENCE_MAX, longer), ""
+
+
+class Heartbeat(NamedTuple):
+    """A heartbeat that is not answered yet."""
+
+    seq: int
+    sent: float
+    deadline: float
+    offset: int
+
+
 class Session:
     """A stream to one node."""
 
-    def __init__(self, access: Access, server: str) -> None:
+    def __init__(self, access: Access, server: str, timeouts: Timeouts) -> None:
         self.server = server
         self.id = 0
         self.answered = 0.0
         """The sending of the newest answered Hello or Heartbeat."""
-        self.unanswered: deque[tuple[int, float]] = deque()
+        self.unanswered: deque[Heartbeat] = deque()
+        self.uplink = Uplink()
+        self._timeouts = timeouts
+        self._write_by: float | None = None
         self._access = access
-        self._channel = access.channel(server, grpc.aio)
+        # A keepalive ping would time out behind a large result. Heartbeats detect a dead connection.
+        self._channel = access.channel(server, grpc.aio, keepalive=False)
         self._call: Any = None
         self._beat_at = 0.0
         self._every = HEARTBEAT_MAX
@@ -59,7 +94,7 @@ class Session:
     async def greet(self, hello: Callable[[], w.WorkerHello]) -> w.SessionWelcome:
         """Introduces the worker; the Hello is made as it is sent."""
         try:
-            await asyncio.wait_for(self._channel.channel_ready(), CONNECT_WAIT)
+            await self._connect()
             open_stream = self._channel.stream_stream(
                 METHOD, w.WorkerToLeader.SerializeToString, w.LeaderToWorker.FromString
             )
@@ -83,9 +118,26 @@ class Session:
         if kind != "welcome":
             raise Parted(f"the node sent {kind} before its welcome message")
         self.id = frame.welcome.session
+        self._timeouts.welcomed(self.server, frame.welcome.lease_ttl_ms / 1000)
         self._every = min(max(frame.welcome.heartbeat_ms / 1000, 0.1), HEARTBEAT_MAX)
         self._beat_at = self.answered + self._every
         return frame.welcome  # type: ignore[no-any-return]
+
+    async def _connect(self) -> None:
+        begun = lease.now()
+        try:
+            await asyncio.wait_for(self._ready(), self._timeouts.connect)
+        except asyncio.TimeoutError:
+            self._timeouts.connect_took(self._timeouts.connect)
+            raise
+        self._timeouts.connect_took(lease.now() - begun)
+
+    async def _ready(self) -> None:
+        # Unlike `channel_ready`, this tells a refused connection from a slow one.
+        while (state := self._channel.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
+            if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
+                raise Parted("cannot connect")
+            await self._channel.wait_for_state_change(state)
 
     async def listen(self, hear: Callable[[w.LeaderToWorker], None]) -> None:
         """Hands over each frame until the stream ends, which is an exception."""
@@ -103,7 +155,11 @@ class Session:
                 await self._wake.wait()
                 self._wake.clear()
                 for frame in frames(lease.now() >= self._beat_at):
+                    self.uplink.count(frame.ByteSize())
+                    # A frozen node blocks the write once the buffers are full, and then no heartbeat is made.
+                    self._write_by = self._deadline()
                     await self._call.write(frame)
+                    self._write_by = None
         except (grpc.RpcError, asyncio.InvalidStateError) as error:
             raise Parted(_why(error)) from None
 
@@ -114,22 +170,31 @@ class Session:
     def beats(self, seq: int) -> None:
         """A heartbeat is made, and sent in a moment."""
         now = lease.now()
-        self.unanswered.append((seq, now))
+        self.unanswered.append(Heartbeat(seq, now, self._deadline(), self.uplink.mark()))
         self._beat_at = now + self._every
 
     def renewed(self, seq: int) -> float | None:
         """A heartbeat is answered: when it was sent. None when a newer one was answered before."""
-        sent = next((sent for number, sent in self.unanswered if number == seq), None)
-        if sent is not None:
-            while self.unanswered.popleft()[0] != seq:
-                pass
-            self.answered = sent
-        return sent
+        beat = next((beat for beat in self.unanswered if beat.seq == seq), None)
+        if beat is None:
+            return None
+        while self.unanswered.popleft().seq != seq:
+            pass
+        self.answered = beat.sent
+        if self.uplink.is_full:
+            self.wake()
+        self.uplink.confirm(beat.offset)
+        return beat.sent
+
+    def _deadline(self) -> float:
+        return lease.now() + self._timeouts.silence + self.uplink.transfer_seconds
 
     def tick(self) -> None:
         """Notices time: a heartbeat that is due, a leader that has gone silent."""
         now = lease.now()
-        if self.unanswered and now - self.unanswered[0][1] > SILENCE_MAX:
+        deadline = self.unanswered[0].deadline if self.unanswered else self._write_by
+        if deadline is not None and now > deadline:
+            self._timeouts.went_silent = self.server
             raise Parted("the node stopped responding to heartbeats")
         if now >= self._beat_at:
             self.wake()

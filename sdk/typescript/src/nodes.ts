@@ -1,0 +1,183 @@
+// The client's connections, the order in which nodes are asked, and failover from a frozen node.
+//
+// Silence alone does not show that a node is frozen: it may be far away, and a health check waits
+// behind the data on its connection. A node is therefore given up only when another node answers a
+// health check and it still does not.
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
+import type { Cluster } from './access.js';
+import { Connection } from './connection.js';
+
+/** Milliseconds of silence before a node gets a health check, and the least time that it has to answer. */
+const QUIET = 200;
+/** The other nodes get their health check this much later, so that connecting to them overlaps the wait. */
+const HEAD_START = 100;
+/** The timeouts for connecting and for a health check. */
+const CONNECT_WAIT = 3_000;
+const CHECK_WAIT = 10_000;
+/** The upload rate that a node is given time for: 4 Mbit/s. */
+export const BYTES_PER_MS = 500;
+/** After each failover a node gets 4 times as long, because the link may be slower than assumed. */
+const SCALE_STEP = 4;
+const SCALE_MAX = 64;
+/** The longer time applies until there has been no failover for this long. */
+const SCALE_LIFETIME = 30_000;
+/** Ends a dead connection when no other node answers. */
+const KEEPALIVE = { 'grpc.keepalive_time_ms': 5_000, 'grpc.keepalive_timeout_ms': 5_000 };
+
+interface Node {
+  readonly server: string;
+  readonly connection: Promise<Connection>;
+  /** Cancels the connection attempt and health checks. */
+  readonly closing: AbortController;
+  /** The calls in flight, and the size of their requests. */
+  calls: number;
+  bytes: number;
+  /** When the node last answered, or got a call while it was idle. */
+  quietSince: number;
+  isConnected: boolean;
+  isWatched: boolean;
+}
+
+/** One call's use of a node. */
+export interface Use {
+  /** Rejects with `Unreachable`. */
+  connection: Promise<Connection>;
+  /** Must be called once, when the call has ended. */
+  end(isAnswered: boolean): void;
+}
+
+export class Nodes {
+  /** The node that is asked first comes first. */
+  readonly #servers: string[];
+  readonly #nodes = new Map<string, Node>();
+  #scale = 1;
+  #scaleUntil = 0;
+
+  constructor(readonly cluster: Cluster) {
+    this.#servers = [...cluster.servers];
+  }
+
+  /** The node to ask now. */
+  get current(): string {
+    return this.#servers[0]!;
+  }
+
+  /** Registers a call with a request of `bytes`. The call is cancelled if the node turns out to be frozen. */
+  use(server: string, bytes: number): Use {
+    const node = this.#node(server);
+    if (node.calls++ === 0) node.quietSince = performance.now();
+    node.bytes += bytes;
+    if (!node.isWatched && this.#servers.length > 1) void this.#watch(node);
+    const end = (isAnswered: boolean): void => {
+      node.calls -= 1;
+      node.bytes -= bytes;
+      if (isAnswered) node.quietSince = performance.now();
+    };
+    return { connection: node.connection, end };
+  }
+
+  /** Another node is asked next, and this one over a new connection. */
+  avoid(server: string): void {
+    const node = this.#nodes.get(server);
+    if (node) this.#close(node);
+    if (this.#servers[0] === server) this.#servers.push(this.#servers.shift()!);
+  }
+
+  close(): void {
+    for (const node of this.#nodes.values()) this.#close(node);
+  }
+
+  #node(server: string): Node {
+    const known = this.#nodes.get(server);
+    if (known) return known;
+    const closing = new AbortController();
+    const connection = Connection.open(server, this.cluster.access, CONNECT_WAIT, KEEPALIVE, closing.signal);
+    const node: Node = {
+      server,
+      connection,
+      closing,
+      calls: 0,
+      bytes: 0,
+      quietSince: 0,
+      isConnected: false,
+      isWatched: false,
+    };
+    connection.then(() => (node.isConnected = true)).catch(() => {});
+    this.#nodes.set(server, node);
+    return node;
+  }
+
+  /** Calls that are in flight continue. */
+  #close(node: Node): void {
+    if (this.#nodes.get(node.server) === node) this.#nodes.delete(node.server);
+    node.closing.abort();
+    node.connection.then((it) => it.close()).catch(() => {});
+  }
+
+  async #watch(node: Node): Promise<void> {
+    node.isWatched = true;
+    while (node.calls > 0 && !node.closing.signal.aborted) {
+      const left = node.quietSince + QUIET - performance.now();
+      if (left > 0) {
+        await pause(left);
+        continue;
+      }
+      const done = new AbortController();
+      const successor = await this.#successor(node, done.signal);
+      done.abort();
+      if (successor !== undefined && node.calls > 0) this.#failOver(node, successor);
+      node.quietSince = performance.now();
+    }
+    node.isWatched = false;
+  }
+
+  /** Returns a node that answers, if this one stays silent. `signal` cancels the remaining health checks. */
+  async #successor(node: Node, signal: AbortSignal): Promise<string | undefined> {
+    const { quietSince } = node;
+    // Becomes true when the node answers, and never settles otherwise.
+    const alive = new Promise<boolean>((resolve) => {
+      void this.#answers(node, signal).then((isAnswered) => isAnswered && resolve(true));
+    });
+    const survives = async (milliseconds: number): Promise<boolean> =>
+      (await Promise.race([alive, pause(milliseconds)])) ||
+      node.quietSince !== quietSince ||
+      node.closing.signal.aborted;
+
+    const asked = performance.now();
+    if (node.isConnected && (await survives(HEAD_START))) return undefined;
+    const others = this.#servers
+      .filter((server) => server !== node.server)
+      .map(async (server) => ((await this.#answers(this.#node(server), signal)) ? server : Promise.reject()));
+    const successor = await Promise.race([alive, Promise.any(others).catch(() => undefined)]);
+    if (typeof successor !== 'string') return undefined;
+    if (!node.isConnected) return successor;
+    if (performance.now() > this.#scaleUntil) this.#scale = 1;
+    const deadline =
+      Math.max(asked + this.#scale * QUIET, performance.now()) + (this.#scale * node.bytes) / BYTES_PER_MS;
+    if (await survives(Math.max(deadline - performance.now(), 0))) return undefined;
+    this.#scale = Math.min(this.#scale * SCALE_STEP, SCALE_MAX);
+    this.#scaleUntil = performance.now() + SCALE_LIFETIME;
+    return successor;
+  }
+
+  async #answers(node: Node, signal: AbortSignal): Promise<boolean> {
+    try {
+      return await (await node.connection).answers({ within: CHECK_WAIT, signal });
+    } catch {
+      this.#close(node);
+      return false;
+    }
+  }
+
+  #failOver(node: Node, successor: string): void {
+    this.#servers.unshift(...this.#servers.splice(this.#servers.indexOf(successor), 1));
+    node.connection.then((it) => it.cancelCalls()).catch(() => {});
+    this.#close(node);
+  }
+}
+
+/** Waits, and then reads any responses that arrived while the event loop was blocked. */
+async function pause(milliseconds: number): Promise<void> {
+  await sleep(milliseconds, undefined, { ref: false });
+  await nextTurn();
+}
