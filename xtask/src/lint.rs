@@ -66,6 +66,8 @@ fn python_commands(files: &[&str]) -> Vec<Command> {
     for file in files.iter().filter(|file| needs_type_check(file)) {
         let mut mypy = command("target/lint/venv/bin/mypy", &["--strict", file]);
         mypy.args(["--follow-imports=silent", "--ignore-missing-imports"]);
+        // The SDK's settings exempt its generated stubs, which `--follow-imports` does not.
+        mypy.arg("--config-file=sdk/python/pyproject.toml");
         mypy.arg("--cache-dir=target/lint/mypy").env("MYPYPATH", "sdk/python/src");
         commands.push(mypy);
     }

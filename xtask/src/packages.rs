@@ -86,7 +86,7 @@ fn install(packages: &[(&str, bool)]) -> Result<()> {
         .output()
         .is_ok_and(|output| String::from_utf8_lossy(&output.stdout).trim() == "0");
     if !root || !succeeds("apt-get", &["--version"]) {
-        bail!("this stage needs packages that are missing; install {}", missing.join(", "));
+        bail!("this stage needs packages that are missing; install {}", describe(&missing));
     }
     let setting = std::env::var_os(CONSENT).unwrap_or_default();
     let stdin = std::io::stdin();
@@ -124,10 +124,7 @@ fn confirm(
     mut out: impl Write,
 ) -> Result<()> {
     let list = missing.join(" ");
-    let declined = format!(
-        "nothing was installed, and the tests need missing packages; install them with \
-         `apt-get install {list}`"
-    );
+    let declined = format!("nothing was installed; the tests need {}", describe(missing));
     match setting {
         "" | "yes" => {}
         "no" => bail!("{CONSENT}=no: {declined}"),
@@ -146,6 +143,13 @@ fn confirm(
         ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), declined);
     }
     Ok(())
+}
+
+/// Lists packages for a user who installs them by hand.
+fn describe(packages: &[&str]) -> String {
+    let promtool = "promtool (part of the package prometheus, which also starts a server)";
+    let names = packages.iter().map(|name| if *name == PROMETHEUS { promtool } else { name });
+    names.collect::<Vec<_>>().join(", ")
 }
 
 /// Debian does not put the server's programs on `PATH`.
@@ -185,7 +189,7 @@ mod tests {
 
     #[test]
     fn any_setting_but_yes_installs_nothing() {
-        for (setting, expected) in [("no", "apt-get install curl npm"), ("0", "invalid")] {
+        for (setting, expected) in [("no", "need curl, npm"), ("0", "invalid")] {
             let error = ask(setting, Some("y\n")).0.expect_err("the packages are declined");
             assert!(error.to_string().contains(expected), "{error}");
         }

@@ -14,43 +14,47 @@ use anyhow::{Context as _, Result};
 pub(super) use self::npm::build as npm;
 pub(super) use self::python::build as python;
 pub(super) use self::rust::build as crates;
-use super::Job;
+use super::{Job, VERSION};
 use crate::command::{check, command};
 
-/// Installs the Python and npm packages from their files and from git, and checks the contents of
-/// the crates. Compiles no Rust code.
+/// Installs the Python and npm packages, and checks the contents of the crates. Compiles no Rust.
 pub(super) fn check_quick(job: &Job) -> Result<()> {
-    let (binary, url) = (job.binary()?, snapshot(job)?);
+    let binary = job.binary()?;
+    let file = |suffix: &str| job.out.join(format!("dtask-{VERSION}{suffix}"));
+    let distributions = [file("-py3-none-any.whl").into(), file(".tar.gz").into()];
     // Both mostly wait for their package managers.
     std::thread::scope(|scope| {
-        let npm = scope.spawn(|| npm::check_installed(&job.out, &job.work, &binary, &url));
-        let python = python::check_installed(&job.out, &job.work, &binary, &url);
+        let npm = scope.spawn(|| npm::install(&file(".tgz"), &job.work.join("npm-user"), &binary));
+        let python = python::install(&distributions, &job.work.join("python-user"), &binary);
         python.and(npm.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })?;
     rust::check_contents(job)
 }
 
-/// Compiles and runs the crates, `cargo install --git` and a git dependency.
+/// Installs every SDK and the binary from a git URL, and compiles the crates.
 pub(super) fn check_full(job: &Job) -> Result<()> {
-    rust::check_installed(job, &snapshot(job)?)
+    let (binary, url) = (job.binary()?, snapshot(job)?);
+    let requirement = format!("git+{url}#subdirectory=sdk/python");
+    python::install(&[requirement.into()], &job.work.join("python-git-user"), &binary)?;
+    let tarball = npm::pack_clone(&url, &job.work.join("npm-clone"))?;
+    npm::install(&tarball, &job.work.join("npm-git-user"), &binary)?;
+    rust::check_installed(job, &url)
 }
 
 /// Commits the working tree to a new repository and returns its URL. Cloning the checkout itself
 /// would miss uncommitted changes, and Cargo cannot fetch from a shallow clone.
 fn snapshot(job: &Job) -> Result<String> {
     let repository = job.work.join("dtask.git");
-    if !repository.exists() {
-        let git = |arguments: &[&str]| {
-            let mut git = command("git", arguments);
-            git.env("GIT_DIR", &repository).env("GIT_CONFIG_GLOBAL", "/dev/null");
-            git
-        };
-        check(git(&["init", "--quiet", "--bare", "--initial-branch=main"]))?;
-        check(git(&["--work-tree=.", "add", "--all"]))?;
-        let mut commit = git(&["-c", "user.name=xtask", "-c", "user.email=", "--work-tree=."]);
-        commit.args(["commit", "--quiet", "--message=snapshot"]);
-        check(commit)?;
-    }
+    let git = |arguments: &[&str]| {
+        let mut git = command("git", arguments);
+        git.env("GIT_DIR", &repository).env("GIT_CONFIG_GLOBAL", "/dev/null");
+        git
+    };
+    check(git(&["init", "--quiet", "--bare", "--initial-branch=main"]))?;
+    check(git(&["--work-tree=.", "add", "--all"]))?;
+    let mut commit = git(&["-c", "user.name=xtask", "-c", "user.email=", "--work-tree=."]);
+    commit.args(["commit", "--quiet", "--message=snapshot"]);
+    check(commit)?;
     Ok(format!("file://{}", repository.display()))
 }
 

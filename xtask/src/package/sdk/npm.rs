@@ -1,7 +1,7 @@
 //! The npm tarball of the TypeScript SDK.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
@@ -24,24 +24,23 @@ pub(crate) fn build(job: &Job) -> Result<()> {
     pack(&copy, &job.out)
 }
 
-/// Installs the built tarball, and one that is packed from a clone, and runs a task with each.
-/// npm cannot install a subdirectory of a git repository directly.
-pub(super) fn check_installed(out: &Path, work: &Path, binary: &Path, url: &str) -> Result<()> {
-    let clone = work.join("npm-clone");
+/// Packs a clone and returns the tarball. npm cannot install a subdirectory of a git repository.
+pub(super) fn pack_clone(url: &str, clone: &Path) -> Result<PathBuf> {
     let mut git = command("git", &["clone", "--quiet", url]);
-    git.arg(&clone);
+    git.arg(clone);
     check(git)?;
-    pack(&clone, &clone)?;
-    for (name, source) in [("npm-user", out), ("npm-git-user", &clone)] {
-        let directory = work.join(name);
-        fs::create_dir(&directory)?;
-        fs::write(directory.join("package.json"), r#"{"private": true}"#)?;
-        let mut install = npm(&directory, &["install", "--prefer-offline"]);
-        install.arg(source.join(format!("dtask-{VERSION}.tgz")));
-        check(install)?;
-        check(smoke_test(Path::new("node"), "smoke.mjs", &directory, binary)?)?;
-    }
-    Ok(())
+    pack(clone, clone)?;
+    Ok(clone.join(format!("dtask-{VERSION}.tgz")))
+}
+
+/// Installs a tarball into a new project, and runs a task with it.
+pub(super) fn install(tarball: &Path, directory: &Path, binary: &Path) -> Result<()> {
+    fs::create_dir(directory)?;
+    fs::write(directory.join("package.json"), r#"{"private": true}"#)?;
+    let mut install = npm(directory, &["install", "--prefer-offline"]);
+    install.arg(tarball);
+    check(install)?;
+    check(smoke_test(Path::new("node"), "smoke.mjs", directory, binary)?)
 }
 
 fn pack(checkout: &Path, out: &Path) -> Result<()> {

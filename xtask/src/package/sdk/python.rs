@@ -1,5 +1,6 @@
 //! The wheel and the source distribution of the Python SDK.
 
+use std::ffi::OsString;
 use std::path::{Path, absolute};
 use std::process::Command;
 
@@ -7,7 +8,7 @@ use anyhow::Result;
 
 use super::{isolated, smoke_test};
 use crate::command::{check, command};
-use crate::package::{Job, VERSION};
+use crate::package::Job;
 use crate::packages::{self, install_if_changed};
 
 /// The environment with the pinned build backend. `sdk/python/check` uses the same one.
@@ -28,24 +29,19 @@ pub(crate) fn build(job: &Job) -> Result<()> {
     check(hatchling)
 }
 
-/// Installs the wheel, the source distribution and the git URL in turn, and runs a task with each.
-pub(super) fn check_installed(out: &Path, work: &Path, binary: &Path, url: &str) -> Result<()> {
-    let directory = work.join("python-user");
+/// Installs each source in turn into a new environment, and runs a task with it.
+pub(super) fn install(sources: &[OsString], directory: &Path, binary: &Path) -> Result<()> {
     let mut create = command("python3", &["-m", "venv"]);
     create.arg(directory.join("venv"));
     check(create)?;
     let python = directory.join("venv/bin/python");
-    let out = out.display();
-    let sources = [
-        format!("{out}/dtask-{VERSION}-py3-none-any.whl"),
-        format!("{out}/dtask-{VERSION}.tar.gz"),
-        format!("git+{url}#subdirectory=sdk/python"),
-    ];
     for (index, source) in sources.iter().enumerate() {
         // The first installation brings the dependencies.
         let options: &[&str] = if index == 0 { &[] } else { &["--force-reinstall", "--no-deps"] };
-        check(pip_install(&python, &[options, &["--no-compile", source]].concat()))?;
-        check(smoke_test(&python, "smoke.py", &directory, binary)?)?;
+        let mut pip = pip_install(&python, options);
+        pip.arg("--no-compile").arg(source);
+        check(pip)?;
+        check(smoke_test(&python, "smoke.py", directory, binary)?)?;
     }
     Ok(())
 }
