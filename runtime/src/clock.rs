@@ -3,7 +3,7 @@
 use dtask_core::time::Now;
 
 #[cfg(not(madsim))]
-use dtask_core::time::{Instant, Timestamp};
+use dtask_core::time::Timestamp;
 
 /// Reads both clocks.
 pub trait Clock: Send + Sync + 'static {
@@ -11,8 +11,8 @@ pub trait Clock: Send + Sync + 'static {
     fn now(&self) -> Now;
 }
 
-/// The machine's clocks: CLOCK_BOOTTIME goes on while the machine sleeps, so that a lease is not
-/// longer than its owner believes (P1.4).
+/// The machine's clocks. The monotonic one advances while the machine sleeps, so that a worker
+/// never overestimates its lease (P1.4).
 #[cfg(not(madsim))]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
@@ -20,18 +20,12 @@ pub struct SystemClock;
 #[cfg(not(madsim))]
 impl Clock for SystemClock {
     fn now(&self) -> Now {
-        use rustix::time::{ClockId, clock_gettime};
-        let mono = clock_gettime(ClockId::Boottime);
+        let mono = crate::platform::lease_clock();
         // std asks libc, so that a library laid over libc can shift a node's wall clock in tests.
         let wall = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
             .map_or(0, |since| i64::try_from(since.as_micros()).unwrap_or(i64::MAX));
-        Now {
-            mono: Instant::from_micros(
-                (mono.tv_sec as u64).saturating_mul(1_000_000) + mono.tv_nsec as u64 / 1_000,
-            ),
-            wall: Timestamp::from_micros(wall),
-        }
+        Now { mono, wall: Timestamp::from_micros(wall) }
     }
 }
 

@@ -11,10 +11,13 @@ static GIVEN: OnceLock<Rlimit> = OnceLock::new();
 /// Asks for as many as there may be, and tells how many that are.
 pub fn raise() -> usize {
     let given = *GIVEN.get_or_init(|| getrlimit(Resource::Nofile));
-    let all = Rlimit { current: given.maximum, maximum: given.maximum };
+    let most = match (given.maximum, crate::platform::OPEN_FILES_MAX) {
+        (None, Some(cap)) => given.current.map(|current| current.max(cap)),
+        (maximum, _) => maximum,
+    };
+    let all = Rlimit { current: most, maximum: given.maximum };
     // One that the system refuses leaves what was given.
-    let limit =
-        if setrlimit(Resource::Nofile, all).is_ok() { given.maximum } else { given.current };
+    let limit = if setrlimit(Resource::Nofile, all).is_ok() { most } else { given.current };
     limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
 }
 

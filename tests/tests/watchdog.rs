@@ -229,7 +229,9 @@ fn a_drained_worker_leaves_no_watchdog() {
     let started = stage.started(1, Duration::from_secs(30));
     let watchdog = watchdog_of(worker).expect("it watches the handler");
     let comm = fs::read_to_string(format!("/proc/{watchdog}/comm")).expect("it runs");
-    assert_eq!(comm.trim_end(), "dtask-watchdog");
+    // The portable implementation names the watchdog only in its first argument.
+    let is_portable = std::env::var_os("DTASK_PLATFORM").is_some_and(|it| it == "portable");
+    assert_eq!(comm.trim_end(), if is_portable { "dtask" } else { "dtask-watchdog" });
     // What this test inherited itself, every process that it starts has too.
     let inherited = open_files("self");
     let mut files = open_files(&watchdog);

@@ -27,6 +27,15 @@ const LONG_SIMULATIONS: &[&str] = &["determinism", "seeds"];
 /// Skips the integration tests of `dtask-runtime` that start a PostgreSQL server.
 const SKIP_POSTGRES: &[&str] = &["--skip", "postgres", "--skip", "tls::"];
 
+/// The worker's tests, which run a second time on the portable implementation of
+/// `runtime/src/platform`: the package, the kind or name of the target, and the test filter.
+const PORTABLE: &[(&str, &str, &[&str])] = &[
+    ("dtask-runtime", "lib", &["platform::"]),
+    ("dtask-process", "lib", &["work::tests::processes", "work::tests::leftovers"]),
+    // These tests mostly wait for a lease to expire, so they can run at the same time.
+    ("dtask-tests", "watchdog", &["--test-threads", "8", "--skip", "absence_of_all_schedulers"]),
+];
+
 /// A set of test executables that are built together.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Group {
@@ -73,7 +82,7 @@ pub(crate) fn run_deterministic(lane: Lane, with_long: bool) -> Result<()> {
     let is_long = |it: &Target| it.package == "dtask-sim" && LONG_SIMULATIONS.contains(&&*it.name);
     let suites = suites(Group::Unit)?.iter().filter(|suite| suite.is_deterministic());
     let suites = suites.filter(|suite| with_long || !is_long(&suite.target));
-    run(suites, lane, |_| vec!["--quiet"])
+    run(suites, lane, &[], |_| vec!["--quiet"])
 }
 
 /// Runs the documentation tests. Only Cargo can run them, so they do not belong to a group.
@@ -86,26 +95,42 @@ pub(crate) fn run_documentation() -> Result<()> {
 /// Runs the other unit tests, with or without those that start PostgreSQL.
 pub(crate) fn run_timing_sensitive(with_postgres: bool) -> Result<()> {
     let suites = suites(Group::Unit)?.iter().filter(|suite| !suite.is_deterministic());
-    run(suites, Lane::Foreground, |target| {
+    run(suites, Lane::Foreground, &[], |target| {
         let skip = !with_postgres && target.package == "dtask-runtime" && target.kind == "test";
         let mut arguments = vec!["--quiet"];
         if skip {
             arguments.extend(SKIP_POSTGRES);
         }
         arguments
-    })
+    })?;
+    run_portable(Group::Unit)
 }
 
 /// Runs the tests on real processes, one at a time.
 pub(crate) fn run_real() -> Result<()> {
     let arguments = |_: &Target| vec!["--nocapture", "--test-threads", "1"];
-    run(suites(Group::Real)?.iter(), Lane::Foreground, arguments)
+    run(suites(Group::Real)?.iter(), Lane::Foreground, &[], arguments)?;
+    run_portable(Group::Real)
+}
+
+/// Runs the group's tests that are listed in [`PORTABLE`].
+fn run_portable(group: Group) -> Result<()> {
+    let filter = |target: &Target| {
+        let name = if target.kind == "lib" { &target.kind } else { &target.name };
+        let entry = PORTABLE.iter().find(|it| it.0 == target.package && it.1 == name);
+        entry.map(|(_, _, filter)| [&["--quiet"], *filter].concat())
+    };
+    println!("Running the worker's tests with DTASK_PLATFORM=portable");
+    let suites = suites(group)?.iter().filter(|suite| filter(&suite.target).is_some());
+    let environment = [("DTASK_PLATFORM", "portable")];
+    run(suites, Lane::Foreground, &environment, |target| filter(target).unwrap_or_default())
 }
 
 /// Runs every suite, even after one has failed.
 fn run<'a>(
     suites: impl Iterator<Item = &'a Suite>,
     lane: Lane,
+    environment: &[(&str, &str)],
     arguments: impl Fn(&Target) -> Vec<&'static str>,
 ) -> Result<()> {
     let (mut failed, mut summary) = (Vec::new(), String::new());
@@ -113,6 +138,7 @@ fn run<'a>(
         let directory = target.manifest.parent().context("a manifest has no directory")?;
         let mut command = Command::new(executable);
         command.args(arguments(target)).current_dir(directory).env("CARGO_MANIFEST_DIR", directory);
+        command.envs(environment.iter().copied());
         let start = Instant::now();
         if let Err(error) = lane.check(command) {
             failed.push(format!("{target}: {error:#}"));

@@ -10,7 +10,6 @@ mod load;
 mod local;
 mod percentiles;
 mod postgres;
-mod process;
 
 use std::time::{Duration, Instant};
 
@@ -20,6 +19,7 @@ use dtask_proto::v1::{Cluster, GetClusterRequest};
 use tonic::transport::Endpoint;
 
 use crate::net::{self, Channel};
+use crate::platform::usage as process;
 
 pub use figures::Figures;
 
@@ -86,7 +86,8 @@ async fn measure(config: BenchConfig) -> Result<Figures> {
     let before = cluster(&mut status).await?;
     let memory_before = local.as_ref().map(local::Local::memory).unwrap_or_default();
     let cpu_before = local.as_ref().map(local::Local::cpu_times).unwrap_or_default();
-    let own_before = process::cpu_time(std::process::id())?;
+    let own_cpu = || process::cpu_time(std::process::id()).ok();
+    let own_before = own_cpu();
 
     let begin = Instant::now();
     let load = load::submit(&config, &leader).await?;
@@ -104,8 +105,9 @@ async fn measure(config: BenchConfig) -> Result<Figures> {
         figures.start_ms = load::start_latency(&leader, &load).await?;
     }
     if let Some(local) = &mut local {
-        let own = process::cpu_time(std::process::id())? - own_before;
-        figures.cpu_us_per_task = local.cpu_per_task(&cpu_before, own, load.accepted, &leader);
+        if let Some(own) = own_cpu().zip(own_before).map(|(now, before)| now - before) {
+            figures.cpu_us_per_task = local.cpu_per_task(&cpu_before, own, load.accepted, &leader);
+        }
         if config.waiting {
             figures.memory_bytes_per_task = local.memory_per_task(&memory_before, load.accepted);
         }

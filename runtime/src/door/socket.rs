@@ -1,12 +1,13 @@
 //! The admin socket in the directory of a closed node. Whoever can change that directory commands the cluster
 //! anyway, so he comes in there and shows nothing (P11.7).
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
-use std::path::{Path, PathBuf};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+
+use crate::platform::socket_path;
 
 /// Its name in a data directory.
 pub const NAME: &str = "admin.sock";
@@ -18,7 +19,7 @@ pub fn bind(data: &Path) -> io::Result<UnixListener> {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}
     }
-    let (short, _folder) = shorten(&path)?;
+    let (short, _folder) = socket_path(&path)?;
     let listener = UnixListener::bind(short)?;
     fs::set_permissions(&path, Permissions::from_mode(0o600))?;
     listener.set_nonblocking(true)?;
@@ -34,23 +35,12 @@ pub(crate) fn is_own(stream: &tokio::net::UnixStream) -> bool {
 
 /// Connects to the node that listens there.
 pub(crate) async fn connect(path: &Path) -> io::Result<tokio::net::UnixStream> {
-    let (short, _folder) = shorten(path)?;
+    let (short, _folder) = socket_path(path)?;
     tokio::net::UnixStream::connect(short).await
 }
 
 /// Whether this process comes in there, or will once the node is back.
 pub fn opens(path: &Path) -> bool {
-    let tried = shorten(path).and_then(|(short, _folder)| UnixStream::connect(short));
+    let tried = socket_path(path).and_then(|(short, _folder)| UnixStream::connect(short));
     tried.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
-}
-
-/// A socket's address has room for some hundred bytes. On Linux an open folder has a short name, for as
-/// long as it is kept.
-fn shorten(path: &Path) -> io::Result<(PathBuf, Option<File>)> {
-    let is_long = cfg!(target_os = "linux") && SocketAddr::from_pathname(path).is_err();
-    let Some((folder, name)) = path.parent().zip(path.file_name()).filter(|_| is_long) else {
-        return Ok((path.to_owned(), None));
-    };
-    let folder = File::open(folder)?;
-    Ok((Path::new(&format!("/proc/self/fd/{}", folder.as_raw_fd())).join(name), Some(folder)))
 }

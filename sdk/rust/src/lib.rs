@@ -7,7 +7,6 @@ mod client;
 mod context;
 mod environment;
 mod error;
-mod fuse;
 mod line;
 mod schedule;
 mod task;

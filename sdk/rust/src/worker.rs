@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_core::limits;
 use dtask_process::work::{self, HandlerError, Handlers, TaskError, TaskHandle, WorkConfig};
+use dtask_runtime::platform::{self, KillTimer};
 use futures_util::FutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::fuse::Fuse;
 use crate::task::read;
 use crate::{Context, Error, Failure, Task, environment};
 
@@ -36,7 +36,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Worker {
     handlers: Result<Handlers, HandlerError>,
     /// Each attempt holds it too: one that blocks outlives a worker that is dropped.
-    fuse: Arc<OnceLock<Arc<Fuse>>>,
+    kill_timer: Arc<OnceLock<Arc<KillTimer>>>,
     servers: Vec<String>,
     slots: Option<u32>,
     queues: Vec<String>,
@@ -48,7 +48,7 @@ impl Worker {
     pub fn new() -> Self {
         Self {
             handlers: Ok(Handlers::new()),
-            fuse: Arc::default(),
+            kill_timer: Arc::default(),
             servers: Vec::new(),
             slots: None,
             queues: Vec::new(),
@@ -71,11 +71,11 @@ impl Worker {
         R: Serialize,
         F: Future<Output = Result<R, Failure>> + Send,
     {
-        let (function, fuse) = (Arc::new(function), self.fuse.clone());
+        let (function, timer) = (Arc::new(function), self.kill_timer.clone());
         let untyped = move |handle: TaskHandle| {
-            let (function, fuse) = (function.clone(), fuse.clone());
+            let (function, timer) = (function.clone(), timer.clone());
             let attempt = async move {
-                let _armed = fuse;
+                let _armed = timer;
                 let payload = read(&handle.assignment.payload)
                     .map_err(|error| TaskError::retry(unfit("deserialize the payload", &error)))?;
                 let result = function(payload, Context::new(handle)).await.map_err(|it| it.0)?;
@@ -152,14 +152,14 @@ impl Worker {
                 *list = environment::list(name);
             }
         }
-        let fuse = Fuse::new()
+        let timer = KillTimer::new()
             .map_err(|why| Error::setup(format!("cannot create the lease timer: {why}")))?;
-        let fuse = self.fuse.get_or_init(|| Arc::new(fuse)).clone();
+        let timer = self.kill_timer.get_or_init(|| Arc::new(timer)).clone();
         let mut config = self.config(environment::text("DTASK_NAME").unwrap_or_else(host_name))?;
         config.lease = environment::duration("DTASK_LEASE")?.unwrap_or(config.lease);
         config.drain_timeout =
             environment::duration("DTASK_DRAIN_TIMEOUT")?.unwrap_or(DRAIN_TIMEOUT);
-        config.handlers = config.handlers.alarm(move |at| fuse.set(at));
+        config.handlers = config.handlers.alarm(move |at| timer.set(at));
         match work::run(config, shutdown).await.map_err(Error::setup)?.unacknowledged {
             0 => Ok(()),
             count => Err(Error::new(
@@ -209,6 +209,5 @@ fn panicked(panic: &(dyn Any + Send)) -> TaskError {
 }
 
 fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    name.split_whitespace().next().unwrap_or("worker").to_owned()
+    platform::host_name().unwrap_or_else(|| "worker".to_owned())
 }

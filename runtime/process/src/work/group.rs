@@ -1,20 +1,18 @@
 //! A process group of our own making, from the first process's start until the last one's end.
 //!
-//! The first process's exit is seen through a pidfd before it is reaped: until then its number,
-//! which is the group's, cannot be given to anyone else, so a signal never hits a stranger.
+//! The first process's exit is seen before it is reaped. Until then its id, which is also the
+//! group's, cannot be reused, so a signal never reaches an unrelated process.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::process::ExitStatus;
 use std::sync::Arc;
 
 use dtask_core::worker::Signal;
-use rustix::process::{self, Pid, PidfdFlags};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use dtask_runtime::platform::ExitWatch;
+use dtask_runtime::platform::members::{self, Member};
+use rustix::process::{self, Pid};
 use tokio::process::{Child, Command};
 
-use super::members::{self, Member};
 use super::watchdog::Watchdog;
 
 /// A running process group. Dropped, all of it is killed.
@@ -22,7 +20,7 @@ use super::watchdog::Watchdog;
 pub(super) struct Group {
     child: Child,
     pid: Pid,
-    exit: AsyncFd<OwnedFd>,
+    exit: ExitWatch,
     /// The first process is reaped: the number is not ours any more.
     over: bool,
     /// Knows the group too.
@@ -44,8 +42,7 @@ impl Group {
         if let Some(watchdog) = &watchdog {
             watchdog.started(pid);
         }
-        let watched = process::pidfd_open(pid, PidfdFlags::empty()).map_err(Into::into);
-        match watched.and_then(watch) {
+        match ExitWatch::new(pid) {
             Ok(exit) => Ok(Self { child, pid, exit, over: false, watchdog }),
             Err(error) => {
                 // Not yet reaped, so the number is still its.
@@ -77,8 +74,8 @@ impl Group {
 
     /// Waits until the first process has exited. It is not reaped by that. Safe to drop and call
     /// again.
-    pub(super) async fn exited(&self) -> io::Result<()> {
-        self.exit.readable().await.map(|mut ready| ready.retain_ready())
+    pub(super) async fn exited(&mut self) -> io::Result<()> {
+        self.exit.exited().await
     }
 
     /// The process group id.
@@ -117,13 +114,4 @@ impl Drop for Group {
     fn drop(&mut self) {
         self.end();
     }
-}
-
-/// A pidfd becomes readable when its process exits.
-fn watch(pidfd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
-    #[expect(
-        deprecated,
-        reason = "its successor is unsafe for types that may close early; an OwnedFd does not"
-    )]
-    AsyncFd::with_interest(pidfd, Interest::READABLE)
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use dtask_core::spec::text::format_duration_ms;
 use dtask_core::worker::Signal;
+use dtask_runtime::platform::members::Member;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
 
 use super::Grace;
 use super::group::Group;
-use super::members::Member;
 
 /// The first interval between two checks of the group. It doubles up to [`POLL_MAX`].
 const POLL_MIN: Duration = Duration::from_millis(1);
@@ -74,14 +74,14 @@ async fn exits_before_kill(group: &Group, signals: &mut UnboundedReceiver<Signal
     }
 }
 
-/// Resolves when no process of the group is running. An unreadable `/proc` proves nothing, so the
+/// Resolves when no process of the group is running. A failed search proves nothing, so the
 /// wait continues.
 async fn empty(group: &Group) {
     let mut interval = POLL_MIN;
     let mut known: Option<Member> = None;
     loop {
         // Checking one known process is much cheaper than searching all of them.
-        if !known.as_ref().is_some_and(|member| member.is_running(group.id())) {
+        if !known.as_ref().is_some_and(|member| member.seems_running(group.id())) {
             known = match group.leftovers() {
                 Ok(found) if found.is_empty() => return,
                 Ok(mut found) => found.pop(),
@@ -97,7 +97,7 @@ async fn empty(group: &Group) {
 fn describe(found: io::Result<Vec<Member>>) -> Option<String> {
     let found = match found {
         Ok(found) => found,
-        Err(error) => return Some(format!("any child processes (cannot read /proc: {error})")),
+        Err(error) => return Some(format!("any child processes (cannot list them: {error})")),
     };
     let names: BTreeSet<&str> = found.iter().map(|member| member.name.as_str()).collect();
     let more = if names.len() > NAMES_MAX { ", …" } else { "" };

@@ -2,13 +2,11 @@
 //! becomes the command. Without a watchdog that hears it, there is no handler.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
-use rustix::fs::OFlags;
+use dtask_runtime::platform::open_shared_pipe;
 use rustix::process::{getpid, getppid};
 
 use super::frame::Frame;
@@ -27,19 +25,23 @@ pub(super) fn run(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     if let Some(given) = files.to_str().and_then(|files| files.parse().ok()) {
         dtask_runtime::files::lower(given);
     }
+    // Opened before `exec`, so that the handler does not inherit it.
+    // SAFETY: the worker shared this pipe for this call alone.
+    let failures = unsafe { open_shared_pipe(&failures) };
     let error = match register(&worker, &watchdog) {
         Ok(()) => Command::new(program).args(words).exec(),
         Err(error) => error,
     };
     let failed = Frame::Failed(getpid(), error.raw_os_error().unwrap_or_default());
     // An error means that the worker is gone: nobody asks.
-    let _ = open(&failures).and_then(|mut pipe| pipe.write_all(&failed.bytes()));
+    let _ = failures.and_then(|mut pipe| pipe.write_all(&failed.bytes()));
     ExitCode::from(NOT_STARTED)
 }
 
 /// Upholds S11: the watchdog has this process in its pipe before anything of the handler runs.
 fn register(worker: &OsStr, watchdog: &OsStr) -> io::Result<()> {
-    let mut pipe = open(watchdog)?;
+    // SAFETY: the worker shared this pipe for this call alone.
+    let mut pipe = unsafe { open_shared_pipe(watchdog) }?;
     // The parent lives after the pipe was opened, so the pipe was its own, not that of a process
     // which has taken over its number.
     let parent = getppid().map(|pid| pid.to_string());
@@ -47,9 +49,4 @@ fn register(worker: &OsStr, watchdog: &OsStr) -> io::Result<()> {
         return Err(rustix::io::Errno::SRCH.into());
     }
     pipe.write_all(&Frame::Watch(getpid()).bytes())
-}
-
-/// Fails at once where nobody reads. Closed when the handler begins.
-fn open(path: &OsStr) -> io::Result<File> {
-    OpenOptions::new().write(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed()).open(path)
 }

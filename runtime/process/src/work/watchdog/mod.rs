@@ -13,15 +13,16 @@ mod launch;
 mod process;
 
 use std::collections::{HashSet, VecDeque};
-use std::ffi::OsString;
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
-use std::os::fd::{AsFd, AsRawFd as _};
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use dtask_core::time::Instant;
+use dtask_runtime::platform::{self, init};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::process::Pid;
 use tracing::warn;
@@ -40,6 +41,9 @@ const NAME: &str = "dtask-watchdog";
 /// Frames that may wait behind a full pipe, beside the four thousand in it. A watchdog that reads
 /// none of so many is as good as dead.
 const UNSENT_MAX: usize = 1_024;
+/// The longest that a watchdog outlives its worker: 10 s for the handlers to exit, and 10 s to find
+/// a leader.
+const OUTLIVES_MAX: Duration = Duration::from_secs(20);
 
 /// Becomes a watchdog or a handler when the process was started as one. To be called first in
 /// `main` by every binary that gives itself to [`super::Handlers::watchdog`].
@@ -53,6 +57,16 @@ pub fn intercept() -> Option<ExitCode> {
     } else {
         None
     }
+}
+
+/// If this process is PID 1, makes it an init process and returns in a child of it. If that child
+/// crashes, the init process keeps the container alive until the watchdog has told the leader.
+///
+/// # Safety
+/// The process must have only one thread.
+pub unsafe fn fork_if_pid_1() -> io::Result<()> {
+    // SAFETY: the caller gives the same guarantee.
+    unsafe { init::fork_if_pid_1(init::Helper { name: NAME, timeout: OUTLIVES_MAX }) }
 }
 
 /// A running watchdog. When the last handle is dropped, it kills what it still knows and ends.
@@ -90,6 +104,7 @@ impl Watchdog {
         let (process, pipe) = spawn(program, &stem, heir.as_ref())?;
         let (read, failures) = io::pipe()?;
         unblock(&read)?;
+        unblock(&failures)?;
         let state = State {
             process,
             pipe,
@@ -123,12 +138,10 @@ impl Watchdog {
     /// The command that makes the watchdog know a process and then becomes `argv`.
     pub(super) fn launcher(&self, argv: &[String]) -> tokio::process::Command {
         let mut command = tokio::process::Command::new(&self.program);
-        let path = |fd: i32| OsString::from(format!("/proc/{}/fd/{fd}", std::process::id()));
+        command.arg(LAUNCH).arg(std::process::id().to_string());
+        platform::share_pipe(command.as_std_mut(), &self.state().pipe);
+        platform::share_pipe(command.as_std_mut(), &self.failures);
         command
-            .arg(LAUNCH)
-            .arg(std::process::id().to_string())
-            .arg(path(self.state().pipe.as_raw_fd()))
-            .arg(path(self.failures.as_raw_fd()))
             .arg(dtask_runtime::files::given().map_or_else(String::new, |files| files.to_string()))
             .args(argv);
         command
@@ -221,6 +234,7 @@ fn spawn(program: &Path, stem: &Path, heir: Option<&Heir>) -> io::Result<(Child,
         .arg(format!("of-worker={}", std::process::id()))
         .env_clear()
         .env(STEM, stem)
+        .envs(platform::is_portable().then_some(platform::SWITCH))
         .envs(heir.map(Heir::env).into_iter().flatten())
         .current_dir("/")
         .stdin(read)

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use dtask_core::time::Instant;
 use dtask_runtime::clock::{Clock as _, SystemClock};
+use dtask_runtime::platform::{self, members};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getppid, kill_process_group, setsid, test_kill_process_group};
 use tokio::net::unix::pipe::Receiver;
@@ -16,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::frame::{FRAME_BYTES, Frame};
 use super::heir::Heir;
 use super::{NAME, STEM};
-use crate::work::{folder, members};
+use crate::work::folder;
 
 /// The longest sleep while anything runs: a timer stands still while the machine sleeps, the clock
 /// that leases are measured by does not.
@@ -42,7 +43,7 @@ pub(super) fn run() -> ExitCode {
 async fn watch() -> io::Result<()> {
     setsid()?;
     // Else `ps` and `top` name it after the link that it was executed by.
-    std::fs::write("/proc/self/comm", NAME)?;
+    platform::set_process_name(NAME)?;
     // Whoever stops a service signals all of its processes, and the worker then needs time to
     // drain: this one ends with the worker and no sooner.
     let kinds = [

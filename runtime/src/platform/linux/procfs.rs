@@ -1,7 +1,4 @@
-//! Finds the running processes of a process group in `/proc`.
-//!
-//! Signal 0 cannot tell whether a group is empty, because it also succeeds for zombies: the group's
-//! first process, which the worker reaps last, and orphans in a container without an init process.
+//! Finds running processes in `/proc`.
 
 use std::collections::HashSet;
 use std::io;
@@ -9,24 +6,11 @@ use std::io;
 use rustix::io::Errno;
 use rustix::process::Pid;
 
+use crate::platform::members::{Member, group_of};
+
 /// Maximum number of times that one search lists `/proc`. A repeat is needed only when a process
 /// exits during the previous pass, so the limit matters only on a host that forks constantly.
 const PASSES_MAX: usize = 8;
-
-/// A running process of a group.
-#[derive(Debug)]
-pub(super) struct Member {
-    pid: i32,
-    /// The program's name, as `ps` shows it.
-    pub(super) name: String,
-}
-
-impl Member {
-    /// Whether the process is still running in `group`.
-    pub(super) fn is_running(&self, group: Pid) -> bool {
-        matches!(inspect(self.pid, group), Ok(Status::Running(_)))
-    }
-}
 
 /// What a process is, relative to the group being searched.
 enum Status {
@@ -36,12 +20,13 @@ enum Status {
     OtherGroup,
 }
 
-/// Lists the running processes of `group`, except zombies. `exited` is a process that is already
-/// known to have exited; naming it saves a second pass.
-///
-/// # Errors
-/// `/proc` cannot be read, for example because the worker has no file descriptor left.
-pub(super) fn running(group: Pid, exited: Option<Pid>) -> io::Result<Vec<Member>> {
+/// Whether process `pid` is running in `group`.
+pub(in crate::platform) fn is_running(pid: i32, group: Pid) -> bool {
+    matches!(inspect(pid, group), Ok(Status::Running(_)))
+}
+
+/// Implements [`crate::platform::members::running`].
+pub(in crate::platform) fn members(group: Pid, exited: Option<Pid>) -> io::Result<Vec<Member>> {
     let mut seen: HashSet<i32> = exited.iter().map(|pid| pid.as_raw_nonzero().get()).collect();
     let mut members = Vec::new();
     for _ in 0..PASSES_MAX {
@@ -64,13 +49,11 @@ pub(super) fn running(group: Pid, exited: Option<Pid>) -> io::Result<Vec<Member>
 }
 
 fn inspect(pid: i32, group: Pid) -> io::Result<Status> {
-    // This is about ten times as fast as reading the `stat` file. The wrapper in rustix cannot be
-    // used: it requires a positive result, and kernel threads are in group 0.
-    // SAFETY: `getpgid` takes and returns plain integers and accesses no memory of this process.
-    match unsafe { libc::getpgid(pid) } {
-        -1 => return Ok(Status::Exited),
-        found if found != group.as_raw_nonzero().get() => return Ok(Status::OtherGroup),
-        _ => {}
+    // This is about ten times as fast as reading the `stat` file.
+    match group_of(pid) {
+        None => return Ok(Status::Exited),
+        Some(found) if found != group.as_raw_nonzero().get() => return Ok(Status::OtherGroup),
+        Some(_) => {}
     }
     let stat = match std::fs::read(format!("/proc/{pid}/stat")) {
         Ok(stat) => stat,
@@ -80,8 +63,19 @@ fn inspect(pid: i32, group: Pid) -> io::Result<Status> {
         Err(error) => return Err(error),
     };
     Ok(match name_if_running(&String::from_utf8_lossy(&stat)) {
-        Some(name) => Status::Running(Member { pid, name: name.to_owned() }),
+        Some(name) => Status::Running(Member::new(pid, name)),
         None => Status::Exited,
+    })
+}
+
+/// Whether a running child of this process has the given name.
+pub(in crate::platform) fn has_child_named(name: &str) -> bool {
+    let Ok(entries) = std::fs::read_dir("/proc") else { return false };
+    entries.flatten().any(|entry| {
+        let stat = std::fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
+        let parent = stat.rsplit_once(") ").and_then(|(_, fields)| fields.split(' ').nth(1));
+        name_if_running(&stat) == Some(name)
+            && parent.and_then(|parent| parent.parse().ok()) == Some(std::process::id())
     })
 }
 

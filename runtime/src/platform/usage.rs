@@ -1,4 +1,6 @@
-//! CPU time and memory of processes, from /proc.
+//! The CPU time and memory of processes, for benchmarks.
+//!
+//! The figures come from `/proc`. Without it every function fails, and `dtask bench` omits them.
 
 use std::time::Duration;
 
