@@ -2,58 +2,54 @@
 
 use std::io;
 
+use dtask_runtime::platform;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Waits until somebody asks this command to stop: by Ctrl-C, as `timeout` does, or by closing the
-/// terminal. Gives the signal's number.
+/// Waits for the first signal that asks this command to stop, and returns its number.
 ///
 /// # Errors
-/// The system refuses.
+/// A signal handler cannot be installed.
 pub(crate) async fn asked() -> io::Result<u8> {
-    let mut signals = Signals::new()?;
-    if ignores_hangup() {
-        return Ok(signals.next().await);
-    }
-    let mut hangup = signal(SignalKind::hangup())?;
-    tokio::select! {
-        biased;
-        number = signals.next() => Ok(number),
-        _ = hangup.recv() => Ok(1),
-    }
+    Ok(Signals::new()?.next().await)
 }
 
-/// Whether it was started by `nohup`: then it outlives its terminal.
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|m| m & 1 == 1)
-}
-
-/// SIGINT (Ctrl-C) and SIGTERM.
+/// SIGINT (Ctrl-C), SIGTERM, and SIGHUP from a closed terminal.
 #[derive(Debug)]
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
+    /// `None` under `nohup`, and after the first signal.
+    hangup: Option<Signal>,
 }
 
 impl Signals {
-    /// From here on the signals no longer end the process by themselves.
+    /// Installs handlers, so that these signals no longer kill the process.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A signal handler cannot be installed.
     pub(crate) fn new() -> io::Result<Self> {
+        let hangup = (!platform::ignores_hangup()).then(|| signal(SignalKind::hangup()));
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
+            hangup: hangup.transpose()?,
         })
     }
 
     /// The number of the next signal.
+    ///
+    /// SIGHUP counts only as the first signal, so it never cuts a drain short. A closing terminal
+    /// can send it twice, and systemd can send it right after SIGTERM.
     pub(crate) async fn next(&mut self) -> u8 {
-        tokio::select! {
+        let hangup = async { self.hangup.as_mut()?.recv().await };
+        let number = tokio::select! {
             biased;
             _ = self.interrupt.recv() => 2,
             _ = self.terminate.recv() => 15,
-        }
+            Some(()) = hangup => 1,
+        };
+        // tokio never uninstalls a handler, so a later SIGHUP has no effect.
+        self.hangup = None;
+        number
     }
 }
