@@ -67,7 +67,7 @@ pub(crate) fn tab() -> Option<Arc<Tab>> {
 }
 
 /// Lets a task of its own go on in the name of whoever asks now.
-pub(crate) fn for_him<F: Future>(work: F) -> impl Future<Output = F::Output> {
+pub fn for_him<F: Future>(work: F) -> impl Future<Output = F::Output> {
     NOW.try_with(Visit::clone).unwrap_or_default().asks(work)
 }
 

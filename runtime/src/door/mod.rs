@@ -49,9 +49,11 @@ use tokio::sync::watch;
 #[cfg(not(madsim))]
 use caller::Holder;
 #[cfg(not(madsim))]
-pub use caller::{Caller, asker, confined, namespace, sign};
+pub use caller::for_him;
 #[cfg(not(madsim))]
-pub(crate) use caller::{for_him, tab};
+pub(crate) use caller::tab;
+#[cfg(not(madsim))]
+pub use caller::{Caller, asker, confined, namespace, sign};
 #[cfg(not(madsim))]
 pub use gate::{COOKIE, outside, unauthenticated};
 #[cfg(not(madsim))]
@@ -79,7 +81,7 @@ pub(crate) const fn tab() -> Option<Arc<Tab>> {
 
 /// Nor has any of them a name.
 #[cfg(madsim)]
-pub(crate) const fn for_him<F>(work: F) -> F {
+pub const fn for_him<F>(work: F) -> F {
     work
 }
 

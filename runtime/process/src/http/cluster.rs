@@ -2,7 +2,8 @@
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::HeaderMap;
+use axum::http::header::{ACCEPT, CONTENT_TYPE, VARY};
 use axum::response::IntoResponse;
 use dtask_proto::v1;
 use dtask_runtime::api::json;
@@ -13,9 +14,6 @@ use super::edge::{Answer, Problem, answer};
 use super::input::{Pairs, Path};
 use super::tasks::ACT;
 use super::{Surface, input};
-
-/// What prometheus-client writes.
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Lets the workers of a name end.
 pub(super) async fn drain_worker(
@@ -124,8 +122,9 @@ pub(super) async fn readyz(State(surface): State<Surface>) -> Answer {
     })
 }
 
-pub(super) async fn metrics(State(surface): State<Surface>) -> Answer {
-    let reading = surface.calls.reading().await.map_err(Problem)?;
-    let page = surface.calls.status().metrics().page(reading);
-    Ok(([(CONTENT_TYPE, OPEN_METRICS)], page).into_response())
+pub(super) async fn metrics(State(surface): State<Surface>, headers: HeaderMap) -> Answer {
+    let accept = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let accept: Vec<&str> = accept.collect();
+    let (content_type, page) = surface.calls.metrics_page(&accept).await.map_err(Problem)?;
+    Ok(([(CONTENT_TYPE, content_type), (VARY, "accept")], page).into_response())
 }

@@ -2,7 +2,10 @@
 //! `application/problem+json` (RFC 9457).
 
 use axum::extract::{Request, State};
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, IF_MATCH, RETRY_AFTER};
+use axum::http::header::{
+    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, IF_MATCH, RETRY_AFTER,
+    WWW_AUTHENTICATE,
+};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -16,6 +19,10 @@ use super::Surface;
 
 /// The longest request id that is taken over from a caller.
 const REQUEST_ID_MAX: usize = 128;
+/// The content types of responses that are sent while they are produced.
+const STREAMED: [&str; 2] = ["text/event-stream", "application/octet-stream"];
+/// The values of `Content-Encoding` that mean compression.
+const COMPRESSED: [&str; 6] = ["gzip", "x-gzip", "deflate", "br", "zstd", "compress"];
 
 /// A refused request. It becomes a body in [`dress`], which knows the request's id.
 #[derive(Clone, Debug)]
@@ -95,11 +102,21 @@ pub(super) async fn dress(
         return misdirected(&surface).await;
     }
     let request_id = request_id(request.headers());
+    let compression = compression(request.headers());
     let mut response = match check_condition(&request) {
         Ok(()) => next.run(request).await,
         Err(fault) => Problem(fault).into_response(),
     };
-    if let Some(Problem(fault)) = response.extensions_mut().remove::<Problem>() {
+    if let Some(Problem(mut fault)) = response.extensions_mut().remove::<Problem>() {
+        // Plain JSON that is wrongly labelled as compressed is still accepted.
+        if let Some(name) = compression.filter(|_| fault.0.reason == Reason::JsonInvalid.word()) {
+            let detail = format!(
+                "Content-Encoding: {name} is not supported in requests; send uncompressed JSON"
+            );
+            fault = Fault::new(Code::InvalidArgument, Reason::MediaTypeUnsupported, detail);
+            *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+            response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        }
         render(&mut response, &fault, &request_id);
     }
     let status = surface.calls.status();
@@ -120,7 +137,19 @@ pub(super) async fn dress(
     }
     // Else a browser writes what it has preloaded to its disk, and shows that on the way back.
     headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    // By default, nginx holds a response back until a buffer is full.
+    if headers.get(CONTENT_TYPE).is_some_and(|kind| STREAMED.iter().any(|name| kind == name)) {
+        headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    }
     response
+}
+
+/// The compression that a request declares for its body.
+fn compression(headers: &HeaderMap) -> Option<&'static str> {
+    let mut declared = headers.get(CONTENT_ENCODING)?.to_str().ok()?.split(',');
+    declared.find_map(|name| {
+        COMPRESSED.into_iter().find(|known| name.trim().eq_ignore_ascii_case(known))
+    })
 }
 
 #[cfg(not(madsim))]
@@ -146,6 +175,10 @@ fn render(response: &mut Response, fault: &Fault, request_id: &str) {
     let mut problem = json::problem(fault, request_id);
     problem["status"] = response.status().as_u16().into();
     *response.body_mut() = problem.to_string().into();
+    if response.status() == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static("Bearer realm=\"dtask\"");
+        response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+    }
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
     headers.remove(axum::http::header::CONTENT_LENGTH);

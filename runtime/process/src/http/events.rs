@@ -26,12 +26,16 @@ pub(super) async fn follow(
     let mut request: v1::WatchEventsRequest = input::query(&pairs, &[])?;
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     request.after = last.or(request.after);
+    let has_cursor = request.after.is_some();
     let reader = surface.calls.0.watch_events(request).await.map_err(Problem)?;
+    // An id without data dispatches no event, but lets a client resume before the first event.
+    let start = (!has_cursor).then(|| Event::default().id(reader.cursor().to_string()));
     let some = stream::unfold(reader, |mut reader| async move {
         let events = reader.next().await.events;
         Some((stream::iter(events), reader))
     });
-    let events = some.flatten().map(|event| Ok::<_, Infallible>(said(&event)));
+    let events = stream::iter(start).chain(some.flatten().map(|event| said(&event)));
+    let events = events.map(Ok::<_, Infallible>);
     Ok(Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response())
 }
 

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::HeaderMap;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use dtask_core::tail;
 use dtask_proto::v1;
 use dtask_runtime::api::Fault;
 use dtask_runtime::calls::{Call, LogReader};
-use futures_util::{Stream, stream};
+use dtask_runtime::door;
+use futures_util::{Stream, StreamExt as _, stream};
 use serde_json::Value;
 
 use super::edge::{Answer, Problem, answer};
@@ -24,6 +25,9 @@ use super::{Surface, input};
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// What has ended says so within this; what says nothing is running.
 const FIRST_WORD: Duration = Duration::from_millis(100);
+/// A client that accepts server-sent events gets its response after this time even if the attempt
+/// has printed nothing. A proxy would otherwise give up waiting for the headers.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// A piece of a log, or why there is no further one.
 type Piece = Result<v1::LogChunk, Fault>;
@@ -117,24 +121,48 @@ async fn read_logs(
     if let Some(offset) = last.and_then(|id| id.parse().ok()) {
         request.offset = offset;
     }
-    let mut reader = surface.calls.logs(Call::default(), request).await.map_err(Problem)?;
+    let may_start_early = request.follow && accepts_events(headers);
+    let calls = surface.calls.clone();
+    let open = async move { calls.logs(Call::default(), request).await };
+    let mut open = Box::pin(door::for_him(open));
+    let mut reader = tokio::select! {
+        biased;
+        reader = &mut open => reader.map_err(Problem)?,
+        () = tokio::time::sleep(SILENCE_MAX), if may_start_early => {
+            return Ok(event_stream(stream::once(open).flat_map(|reader| match reader {
+                Ok(reader) => events(None, reader).left_stream(),
+                Err(fault) => stream::iter([Ok(error_event(&fault))]).right_stream(),
+            })));
+        }
+    };
     let mut text = Vec::new();
     if reader.is_live() {
         // An attempt that has ended says everything at once.
         let first = tokio::time::timeout(FIRST_WORD, reader.next()).await.ok().flatten();
         match first {
             Some(Ok(chunk)) if chunk.end => print(&mut text, &chunk),
-            first => {
-                let keep_alive = KeepAlive::new().interval(KEEP_ALIVE);
-                let events = Sse::new(events(first, reader)).keep_alive(keep_alive);
-                return Ok(events.into_response());
-            }
+            first => return Ok(event_stream(events(first, reader))),
         }
     }
     while let Some(chunk) = reader.next().await {
         print(&mut text, &chunk.map_err(Problem)?);
     }
     Ok(plain(text))
+}
+
+fn accepts_events(headers: &HeaderMap) -> bool {
+    let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    accepted.any(|types| types.contains("text/event-stream"))
+}
+
+fn event_stream(
+    events: impl Stream<Item = Result<Event, Infallible>> + Send + 'static,
+) -> Response {
+    Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response()
+}
+
+fn error_event(fault: &Fault) -> Event {
+    Event::default().event("error").json_data(&fault.0).unwrap_or_default()
 }
 
 /// A text that is not whole says so where something is missing.
@@ -167,10 +195,7 @@ fn events(
                 let event = if chunk.end { event.event("end") } else { event.event("output") };
                 (event.json_data(&chunk).unwrap_or_default(), !chunk.end)
             }
-            Err(fault) => {
-                let event = Event::default().event("error");
-                (event.json_data(&fault.0).unwrap_or_default(), false)
-            }
+            Err(fault) => (error_event(&fault), false),
         };
         Some((Ok(event), (None, more.then_some(reader))))
     })

@@ -2,7 +2,6 @@
 
 use axum::body::Body;
 use axum::extract::FromRequestParts;
-use axum::http::header::IF_MATCH;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use dtask_core::spec;
@@ -92,37 +91,6 @@ pub(super) fn of_path(field: &str, said: &mut String, word: String) -> Result<()
     }
     let detail = format!("the URL path has {word:?}, but the body has {said:?}");
     Err(Fault::invalid(field, detail, "omit this field from the body"))
-}
-
-/// What `If-Match` names: a task's `ETag`, as it came. `*` is any.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Tag {
-    pub(super) incarnation: Option<u64>,
-    pub(super) revision: Option<u32>,
-}
-
-/// Reads `If-Match`. A proxy that compresses marks a tag as weak: it is the same one.
-///
-/// # Errors
-/// What is no task's `ETag`.
-pub(super) fn if_match(headers: &HeaderMap) -> Result<Tag, Fault> {
-    let Some(tag) = headers.get(IF_MATCH) else { return Ok(Tag::default()) };
-    let tag = tag.to_str().unwrap_or_default().trim();
-    if tag == "*" {
-        return Ok(Tag::default());
-    }
-    let bare = tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"');
-    let (incarnation, revision) = match bare.split_once('.') {
-        Some((incarnation, revision)) => (incarnation.parse().map(Some), revision),
-        None => (Ok(None), bare),
-    };
-    match (incarnation, revision.parse()) {
-        (Ok(incarnation), Ok(revision)) => Ok(Tag { incarnation, revision: Some(revision) }),
-        (Err(_), _) | (_, Err(_)) => {
-            let hint = "send the ETag from the latest response for this task, such as \"17.3\"";
-            Err(Fault::invalid("If-Match", "not a valid task ETag", hint))
-        }
-    }
 }
 
 /// What the headers of a request that changes something say of its sending.
@@ -281,21 +249,6 @@ mod tests {
             let fault = id_of(key, 128).expect_err("it is no key");
             assert_eq!(fault.0.errors[0].field, "Idempotency-Key");
         }
-    }
-
-    #[test]
-    fn a_task_is_matched_by_its_revision() {
-        let mut headers = HeaderMap::new();
-        assert_eq!(if_match(&headers), Ok(Tag::default()));
-        let seen = |incarnation, revision| Tag { incarnation, revision };
-        let both = seen(Some(17), Some(3));
-        let tags = [("\"17.3\"", both), ("W/\"17.3\"", both), ("3", seen(None, Some(3)))];
-        for (tag, seen) in tags.into_iter().chain([("*", Tag::default())]) {
-            headers.insert(IF_MATCH, tag.parse().expect("a header"));
-            assert_eq!(if_match(&headers), Ok(seen), "{tag}");
-        }
-        headers.insert(IF_MATCH, "\"ours\"".parse().expect("a header"));
-        assert_eq!(if_match(&headers).expect_err("no tag").0.errors[0].field, "If-Match");
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! delays a heartbeat.
 
 mod cluster;
+mod conditions;
 mod edge;
 mod events;
 mod executions;
@@ -19,6 +20,7 @@ mod query;
 mod rest;
 mod routes;
 mod script;
+mod settings;
 mod tasks;
 #[cfg(all(test, not(madsim)))]
 mod tests;

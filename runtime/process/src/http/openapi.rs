@@ -1,6 +1,8 @@
 //! `GET /openapi.json`: the calls of HTTP for programs (OpenAPI 3.1), written from the table of routes and
 //! the schema, whose comments become the descriptions.
 
+mod headers;
+
 use std::sync::OnceLock;
 
 use axum::http::header::CONTENT_TYPE;
@@ -12,6 +14,11 @@ use super::routes::{Asks, ROUTES, Route};
 
 /// What a request says in its headers: `Idempotency-Key` and `Idempotency-Retry`.
 const IN_HEADERS: [&str; 2] = ["request_id", "retry"];
+/// Routes that need no access token in a secured cluster.
+const PUBLIC: [&str; 4] = ["GET /healthz", "GET /readyz", "GET /openapi.json", "POST /v1/logout"];
+/// Routes that make another call if a query parameter is present: the route, parameter and call.
+const SECOND_CALLS: [(&str, &str, &str); 2] =
+    [("GET /v1/fires", "step", "CountFires"), ("GET /v1/runs", "task_id", "LatestRuns")];
 
 pub(super) async fn page() -> Response {
     static PAGE: OnceLock<String> = OnceLock::new();
@@ -30,6 +37,8 @@ pub(super) fn document() -> Value {
     }
     let mut nouns = schema.nouns;
     nouns.insert("Problem".to_owned(), problem());
+    let mut components = headers::components();
+    components["schemas"] = nouns.into();
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -38,7 +47,10 @@ pub(super) fn document() -> Value {
             "license": {"name": "Apache 2.0", "identifier": "Apache-2.0"},
         },
         "paths": paths,
-        "components": {"schemas": nouns},
+        "servers": [{"url": "/"}],
+        // The empty alternative is for clusters without a cluster key.
+        "security": [{"token": []}, {"cookie": []}, {}],
+        "components": components,
     })
 }
 
@@ -56,32 +68,39 @@ fn operation(schema: &Schema, route: &Route, path: &str) -> Value {
     if route.asks == Asks::Query {
         parameters.extend(call.iter().flat_map(|call| in_query(schema, call, &in_path)));
     }
-    let told = match (call, route.answers) {
-        (_, Some("")) | (None, _) => json!({"text/plain": {"schema": {"type": "string"}}}),
-        (_, Some(noun)) => of_json(refers(noun)),
-        (Some(call), None) => of_json(refers(&call.answers)),
-    };
-    let wrong = json!({"application/problem+json": {"schema": refers("Problem")}});
+    if route.line == "POST /v1/tasks/{id}/retry" {
+        let fields = call.iter().flat_map(|call| in_query(schema, call, &in_path));
+        parameters.extend(fields.filter(|it| it["name"] == "run" || it["name"] == "all_steps"));
+    }
+    let mut description = call.map(|call| call.says.clone()).unwrap_or_default();
+    if let Some((selector, second)) = second_call(schema, route) {
+        description = format!("{description}\n\nWith `{selector}`: {}", second.says);
+        for parameter in in_query(schema, second, &in_path) {
+            if !parameters.iter().any(|known| known["name"] == parameter["name"]) {
+                parameters.push(parameter);
+            }
+        }
+    }
+    if parameters.iter().any(|parameter| parameter["name"] == "stale") {
+        parameters.push(json!({
+            "name": "consistency",
+            "in": "query",
+            "description": "`stale` has the same effect as `stale=true`.",
+            "schema": {"type": "string", "enum": ["linearizable", "stale"]},
+        }));
+    }
+    parameters.extend(request_headers(schema, route).into_iter().map(headers::parameter));
     let id = route.line.replace("/v1", "").to_ascii_lowercase();
     let id: Vec<&str> = id.split(|c: char| !c.is_ascii_alphanumeric()).collect();
     let id = id.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join("_");
-    let mut operation = json!({
-        "operationId": id,
-        "parameters": parameters,
-        "responses": {
-            "200": {"description": "The request succeeded.", "content": told},
-            "default": {"description": "The request failed. The body is an RFC 9457 problem \
-                                        document.", "content": wrong},
-        },
-    });
-    if route.call == "SubmitTask" {
-        operation["responses"]["201"] = operation["responses"]["200"].clone();
-        operation["responses"]["201"]["description"] = "The task was created.".into();
-        operation["responses"]["200"]["description"] =
-            "The task had already been accepted, so no new task was created.".into();
+    let responses = responses(schema, route);
+    let mut operation =
+        json!({"operationId": id, "parameters": parameters, "responses": responses});
+    if !description.is_empty() {
+        operation["description"] = description.into();
     }
-    if let Some(call) = call.filter(|call| !call.says.is_empty()) {
-        operation["description"] = call.says.as_str().into();
+    if PUBLIC.contains(&route.line) {
+        operation["security"] = json!([]);
     }
     match (route.asks, call) {
         (Asks::Task, _) => {
@@ -94,6 +113,83 @@ fn operation(schema: &Schema, route: &Route, path: &str) -> Value {
         (Asks::Query, _) | (Asks::Body, None) => {}
     }
     operation
+}
+
+/// The query parameter that selects a route's second call, and that call.
+fn second_call<'a>(schema: &'a Schema, route: &Route) -> Option<(&'static str, &'a Call)> {
+    let (_, selector, name) = SECOND_CALLS.into_iter().find(|(line, ..)| *line == route.line)?;
+    Some((selector, schema.calls.get(name)?))
+}
+
+fn request_headers(schema: &Schema, route: &Route) -> Vec<&'static str> {
+    let mut names = vec!["X-Request-Id"];
+    if let Some(call) = schema.calls.get(route.call) {
+        names.push("DTask-Namespace");
+        let request = schema.nouns.get(&call.takes);
+        if request.is_some_and(|request| request["properties"]["request_id"].is_object()) {
+            names.extend(["Idempotency-Key", "Idempotency-Retry"]);
+        }
+    }
+    names.extend::<&[&str]>(match route.call {
+        "UpdateTask" => &["If-Match", "If-None-Match"],
+        "DeleteTask" => &["If-None-Match"],
+        "StreamLogs" | "WatchEvents" => &["Last-Event-ID"],
+        _ => &[],
+    });
+    names
+}
+
+fn responses(schema: &Schema, route: &Route) -> Value {
+    let response = |description: &str, names: &[&str]| {
+        let headers = headers::of_response(names);
+        json!({"description": description, "headers": headers, "content": content(schema, route)})
+    };
+    let mut responses = match (route.line, route.call) {
+        (_, "SubmitTask") => json!({
+            "200": response(
+                "The task had already been accepted, so no new task was created.",
+                &["Location"],
+            ),
+            "201": response("The task was created.", &["Location"]),
+        }),
+        (_, "CreateToken") => json!({"201": response("The access token was created.", &[])}),
+        (_, "GetTask" | "UpdateTask" | "PauseTask" | "ResumeTask") => {
+            json!({"200": response("The request succeeded.", &["ETag"])})
+        }
+        ("POST /v1/login" | "POST /v1/logout", _) => json!({"204": {
+            "description": "The request succeeded.",
+            "headers": headers::of_response(&["Set-Cookie"]),
+        }}),
+        _ => json!({"200": response("The request succeeded.", &[])}),
+    };
+    responses["default"] = json!({
+        "description": "The request failed. The body is an RFC 9457 problem document.",
+        "headers": headers::of_response(&["Retry-After", "WWW-Authenticate"]),
+        "content": {"application/problem+json": {"schema": refers("Problem")}},
+    });
+    responses
+}
+
+/// The media types and schemas of a successful response.
+fn content(schema: &Schema, route: &Route) -> Value {
+    let text = json!({"schema": {"type": "string"}});
+    match (route.line, route.call) {
+        (_, "WatchEvents") => json!({"text/event-stream": text}),
+        (_, "StreamLogs") => json!({"text/plain": text, "text/event-stream": text}),
+        (_, "Backup") => {
+            json!({"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}})
+        }
+        ("GET /metrics", _) => json!({"application/openmetrics-text": text, "text/plain": text}),
+        ("GET /openapi.json", _) => of_json(json!({"type": "object"})),
+        _ => match (schema.calls.get(route.call), route.answers, second_call(schema, route)) {
+            (_, Some(""), _) | (None, ..) => json!({"text/plain": text}),
+            (_, Some(noun), _) => of_json(refers(noun)),
+            (Some(call), None, None) => of_json(refers(&call.answers)),
+            (Some(call), None, Some((_, second))) => {
+                of_json(json!({"anyOf": [refers(&call.answers), refers(&second.answers)]}))
+            }
+        },
+    }
 }
 
 /// The fields of a call's message that a query may have. A task's id may be `task_id` there, and an

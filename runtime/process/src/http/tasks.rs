@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::header::{ETAG, LOCATION};
+use axum::http::header::{ALLOW, ETAG, LOCATION};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use dtask_core::limits;
@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::edge::{Answer, Problem, answer, answer_with, no_such_method};
 use super::input::{Pairs, Path, Sending, Wanted};
-use super::{Surface, input};
+use super::{Surface, conditions, input};
 
 /// A body with one task: its payload as JSON text, escaped at worst sixfold.
 const TASK: Wanted = Wanted {
@@ -82,7 +82,10 @@ pub(super) async fn many(
         "batch" => submit_batch(&surface, &headers, body).await.into_response(),
         word => match names::number::<v1::Act>(word) {
             Ok(act) => act_on_many(&surface, act, &headers, body).await.into_response(),
-            Err(_) => no_such_method(method, uri).await,
+            Err(_) => {
+                let allowed = [(ALLOW, "GET,HEAD,PATCH,PUT,DELETE")];
+                (allowed, no_such_method(method, uri).await).into_response()
+            }
         },
     }
 }
@@ -159,7 +162,9 @@ async fn edit(
     how: Edit,
 ) -> Answer {
     input::of_path("id", &mut task.id, id)?;
-    let input::Tag { incarnation, revision } = input::if_match(headers)?;
+    let conditions::Tag { incarnation, revision } =
+        conditions::if_match(surface, &task.id, headers).await?;
+    conditions::if_none_match(surface, &task.id, headers).await?;
     let (replace, reset) = match how {
         Edit::Whole => (true, Vec::new()),
         Edit::Fields { reset } => (false, reset),
@@ -229,8 +234,10 @@ pub(super) async fn delete(
     State(surface): State<Surface>,
     Path(id): Path<String>,
     pairs: Pairs,
+    headers: HeaderMap,
 ) -> Answer {
     let request: v1::DeleteTaskRequest = input::query(&pairs, &[("id", id.into())])?;
+    conditions::if_none_match(&surface, &request.id, &headers).await?;
     answer(&surface.calls.delete_task(Call::default(), request).await.map_err(Problem)?)
 }
 

@@ -129,12 +129,12 @@ async fn whatever_the_document_names_is_served() {
         }
     }
     assert!(seen > 40, "{seen} calls");
-    // What refers to a noun finds it.
-    let text = document.to_string();
-    for noun in text.split("#/components/schemas/").skip(1) {
-        let noun = noun.split('"').next().expect("it ends");
-        assert!(document["components"]["schemas"][noun].is_object(), "{noun}");
+    for reference in document.to_string().split(r##""$ref":"#"##).skip(1) {
+        let pointer = reference.split('"').next().expect("it ends");
+        assert!(document.pointer(pointer).is_some_and(Value::is_object), "{pointer}");
     }
+    let cookie = &document["components"]["securitySchemes"]["cookie"]["name"];
+    assert_eq!(cookie, dtask_runtime::door::COOKIE);
 }
 
 #[tokio::test]

@@ -62,6 +62,11 @@ impl Calls {
 }
 
 impl EventReader {
+    /// The cursor after which the next events start.
+    pub const fn cursor(&self) -> u64 {
+        self.after
+    }
+
     /// The next events; waits until there are any, however long the database is away.
     pub async fn next(&mut self) -> v1::WatchEventsResponse {
         if std::mem::take(&mut self.missed) {

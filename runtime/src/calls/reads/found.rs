@@ -9,6 +9,11 @@ use crate::calls::Calls;
 use crate::calls::page::Place;
 use crate::ports::Found;
 
+/// The id or name under which a task is listed: the first in sort order that starts with `prefix`.
+pub(super) fn first_match<'a>(prefix: &str, task: &'a TaskView) -> Option<&'a str> {
+    [&*task.id, &*task.name].into_iter().filter(|word| word.starts_with(prefix)).min()
+}
+
 impl Calls {
     /// A page of them, in the order of the word that begins so. While the database is away, what is in
     /// memory.
@@ -41,8 +46,8 @@ impl Calls {
         let key =
             |word, row: &TaskView| Found { word, created_at: row.created_at, id: row.id.clone() };
         let on_page = |row: &TaskView| {
-            let word = if row.id.starts_with(&*prefix) { &row.id } else { &row.name };
-            Some(key(word.clone(), row)).filter(|key| Some(key) > after.as_ref())
+            Some(key(first_match(&prefix, row)?.into(), row))
+                .filter(|key| Some(key) > after.as_ref())
         };
         let rows = rows.into_iter().map(|(word, row)| (key(word, &row), row)).collect();
         let rows = self.add_unstored(rows, &unstored, &walk, on_page, |_, _| {}).await?;

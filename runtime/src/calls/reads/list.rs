@@ -299,7 +299,14 @@ impl Calls {
             live.into_iter().map(|task| (task.id.clone(), task)).collect();
         let (mut shown, mut seen) = (Vec::with_capacity(rows.len()), BTreeSet::new());
         for (place, row) in rows {
-            // A task whose id and name both begin with a prefix is shown once per page.
+            // The database returns a task twice if its id and its name both start with the prefix.
+            // Excluding the second row in SQL could scan a whole index for one page.
+            if let (Place::Found(found), Some(prefix)) = (&place, &filter.prefix)
+                && super::found::first_match(prefix, &row).is_some_and(|first| *first < *found.word)
+            {
+                continue;
+            }
+            // A renamed task can be found both in memory and in the database.
             if !seen.insert((row.id.clone(), row.serial)) {
                 continue;
             }

@@ -72,11 +72,13 @@ async fn a_task_is_found_by_the_beginning_of_its_id_or_name() {
         ("report-a", ""),
         ("other", "a report"),
         ("report", "report"),
+        ("report-c", "report about c"),
+        ("report-d", "reports"),
     ] {
         submit(&mut client, v1::TaskSpec { name: name.to_owned(), ..task(id, "noop") }).await;
         call(&cluster, 0, &format!("GET /v1/tasks/{id}/wait?timeout=60s"), "", "").await;
     }
-    let expected = ["report", "x1", "report-a", "report-b"];
+    let expected = ["report", "report-c", "x1", "report-a", "report-b", "report-d"];
     for size in [50, 1, 3] {
         let query = format!("prefix=report&page_size={size}");
         assert_eq!(ids(&cluster, &query).await, expected, "{query}");
