@@ -4,6 +4,9 @@
 //! The server refuses to run as root, so root starts it as another user. A shell stands between
 //! the test and the server and stops it when the test's process is gone, however it ended.
 
+mod pooler;
+mod variants;
+
 use std::fs::{File, Permissions};
 use std::io::{BufRead as _, BufReader};
 use std::net::{TcpListener, TcpStream};
@@ -17,6 +20,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
+pub use self::pooler::PgBouncer;
 use crate::process::{alive, parent, run, run_for_bytes};
 
 /// The server's one user, who owns everything in it.
@@ -93,25 +97,6 @@ impl Postgres {
     /// As [`Postgres::start`].
     pub fn start_with(options: &[&str]) -> Result<Self> {
         let mut server = Self::new(options)?;
-        server.begin()?;
-        Ok(server)
-    }
-
-    /// As [`Postgres::start`], with a certificate and its key (PEM) for those who ask for TLS.
-    ///
-    /// # Errors
-    /// As [`Postgres::start`].
-    pub fn start_with_tls(certificate: &Path, key: &Path) -> Result<Self> {
-        let mut server = Self::new(&["ssl=on"])?;
-        for (from, name) in [(certificate, "server.crt"), (key, "server.key")] {
-            let to = server.data().join(name);
-            std::fs::copy(from, &to)?;
-            // The server takes no key that others may read.
-            std::fs::set_permissions(&to, Permissions::from_mode(0o600))?;
-            if let Some((uid, gid)) = other_user()? {
-                chown(&to, Some(uid), Some(gid))?;
-            }
-        }
         server.begin()?;
         Ok(server)
     }

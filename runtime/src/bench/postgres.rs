@@ -1,10 +1,11 @@
 //! Which process of this machine serves a PostgreSQL URL: its CPU time counts as well.
 
 use anyhow::{Context as _, Result};
-use sqlx::{ConnectOptions as _, Connection as _};
+use sqlx::Row as _;
 
 use super::process;
 use crate::history::PostgresUrl;
+use crate::history::postgres::{Connector, Purpose};
 
 /// The first process of the server behind `url`; `None` when it is no PostgreSQL, or runs elsewhere.
 pub(crate) async fn first_process(url: &str) -> Result<Option<u32>> {
@@ -13,9 +14,9 @@ pub(crate) async fn first_process(url: &str) -> Result<Option<u32>> {
     }
     let url: PostgresUrl = url.parse()?;
     let asked = async {
-        let mut connection = url.options().connect().await?;
-        let pid: i32 =
-            sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut connection).await?;
+        let mut connection = Connector::new(url.clone(), Purpose::Write).connect().await?;
+        let rows = connection.rows("SELECT pg_backend_pid()").await?;
+        let pid: i32 = rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
         connection.close().await?;
         Ok::<_, sqlx::Error>(pid.unsigned_abs())
     };

@@ -11,9 +11,10 @@ use sqlx::migrate::{Migration, MigrationType, Migrator};
 /// A file's name and text.
 type File = (&'static str, &'static str);
 
+// `runtime/migrations` is a symbolic link, so that `cargo package` includes the files.
 macro_rules! files {
     ($folder:literal: $($name:literal)*) => {
-        &[$(($name, include_str!(concat!("../../../migrations/", $folder, "/", $name, ".sql")))),*]
+        &[$(($name, include_str!(concat!("../../migrations/", $folder, "/", $name, ".sql")))),*]
     };
 }
 

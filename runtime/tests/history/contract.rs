@@ -41,6 +41,8 @@ pub(crate) trait Backend: Sized + Send + 'static {
 
     /// Statements that make it reject tasks named `bad` and executions whose error is `bad`.
     const REJECT_BAD: [&'static str; 2];
+    /// A statement that records a migration of a newer release.
+    const NEWER_MIGRATION: &'static str;
 
     /// An empty one.
     fn empty() -> Self;

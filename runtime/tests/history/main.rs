@@ -3,7 +3,11 @@
 
 mod contract;
 #[cfg(feature = "real")]
+mod deployments;
+#[cfg(feature = "real")]
 mod encodings;
+#[cfg(feature = "real")]
+mod libpq;
 mod lives;
 #[cfg(feature = "real")]
 mod postgres;
@@ -56,6 +60,7 @@ macro_rules! every_fact {
             a_reader_sees_whole_batches_while_the_writer_writes
             changes_are_told_in_their_order_and_the_oldest_are_forgotten
             what_has_outlived_its_retain_is_forgotten_and_nothing_else
+            default_retention_spares_own_retentions_and_earlier_history
             covers_answers_when_the_cursor_gets_there_and_not_before
             a_database_whose_writer_has_gone_is_read_and_goes_on_with_the_next
         }

@@ -59,6 +59,9 @@ impl Backend for Schema {
         "ALTER TABLE tasks ADD CONSTRAINT bad_task CHECK (name <> 'bad')",
         "ALTER TABLE execution_logs ADD CONSTRAINT bad_execution CHECK (error <> 'bad')",
     ];
+    const NEWER_MIGRATION: &'static str = "INSERT INTO dtask_migrations \
+        (version, description, success, checksum, execution_time) \
+        SELECT 9999, 'newer', success, checksum, 1 FROM dtask_migrations WHERE version = 1";
 
     fn empty() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(1);

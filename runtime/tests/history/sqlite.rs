@@ -37,6 +37,9 @@ impl Backend for File {
         "CREATE TRIGGER bad_execution BEFORE INSERT ON execution_logs WHEN new.error = 'bad' \
          BEGIN SELECT raise(ABORT, 'bad_execution'); END",
     ];
+    const NEWER_MIGRATION: &'static str = "INSERT INTO _sqlx_migrations \
+        (version, description, success, checksum, execution_time) \
+        SELECT 9999, 'newer', success, checksum, 1 FROM _sqlx_migrations WHERE version = 1";
 
     fn empty() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
@@ -204,4 +207,26 @@ async fn tags_from_before_their_spans_are_found() {
 async fn rows_from_before_the_sums_are_counted_alike() {
     let migration = include_str!("../../../migrations/sqlite/0012_hours.sql");
     sums_of_earlier_rows::<File>(inserts(migration)).await;
+}
+
+#[tokio::test]
+async fn write_ahead_log_shrinks_after_a_long_read() {
+    let mut db = Database::<File>::fresh().await;
+    let wal = db.backend.path.with_file_name("history.db-wal");
+    let wal_mib = || std::fs::metadata(&wal).expect("the log exists").len() >> 20;
+    let mut reader = db.backend.stranger().await;
+    let long_read = sqlx::raw_sql("BEGIN; SELECT count(*) FROM tasks");
+    long_read.execute(&mut reader).await.expect("the read starts");
+    let mut batch = db.lives(1, 24);
+    for task in &mut batch.tasks {
+        task.view.payload = vec![1; 1 << 20].into();
+    }
+    db.writer.store(&batch).await.expect("stored");
+    assert!(wal_mib() >= 24, "{} MiB", wal_mib());
+    reader.close().await.expect("the read ends");
+    // The first write completes a checkpoint, and the second one restarts the log.
+    for number in [25, 26] {
+        db.writer.store(&db.lives(number, number)).await.expect("stored");
+    }
+    assert!(wal_mib() <= 16, "{} MiB", wal_mib());
 }

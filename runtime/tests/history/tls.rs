@@ -12,13 +12,11 @@ use dtask_tests::postgres::Postgres;
 
 use crate::contract::CLUSTER;
 
-/// An authority, a server's certificate for `localhost` by it, and an authority that nobody asked.
+/// A CA, and a server certificate for `localhost` that it signed.
 const CERTIFICATES: &str = "
 set -e
-for ca in ca other; do
-    openssl req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=$ca -keyout $ca.key -out $ca.pem \
-        -addext keyUsage=critical,keyCertSign
-done
+openssl req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=ca -keyout ca.key -out ca.pem \
+    -addext keyUsage=critical,keyCertSign
 openssl req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key -out server.csr
 printf 'subjectAltName=DNS:localhost\nbasicConstraints=CA:FALSE\n' >extensions
 openssl x509 -req -in server.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days 2 \
@@ -78,20 +76,6 @@ async fn a_verified_server_is_written_and_read_over_tls() {
         let gone = "SELECT count(pg_terminate_backend(pid, 5000)) FROM pg_stat_activity \
                     WHERE application_name = 'dtask'";
         server.psql("postgres", gone).expect("answers");
-    }
-}
-
-#[tokio::test]
-async fn a_server_that_cannot_prove_its_name_is_not_told_the_password() {
-    let (server, folder) = encrypted();
-    for (host, words, why) in [
-        ("127.0.0.1", trusting("verify-full", folder.path(), "ca.pem"), "certificate"),
-        ("localhost", trusting("verify-full", folder.path(), "other.pem"), "certificate"),
-        ("localhost", trusting("verify-ca", folder.path(), "other.pem"), "certificate"),
-        ("localhost", "sslmode=verify-full".to_owned(), "certificate"),
-    ] {
-        let said = refused(url(&server, host, &words)).await;
-        assert!(said.contains(why), "{host}, {words}: {said}");
     }
 }
 

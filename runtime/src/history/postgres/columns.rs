@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use dtask_core::time::Timestamp;
 use sqlx::encode::IsNull;
 use sqlx::error::BoxDynError;
+use sqlx::postgres::types::Oid;
 use sqlx::postgres::{
     PgArgumentBuffer, PgArguments, PgHasArrayType, PgRow, PgTypeInfo, PgValueFormat, PgValueRef,
 };
@@ -20,6 +21,10 @@ use crate::history::sql::Value;
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 /// 4714-11-24 BC, the first moment that PostgreSQL knows.
 const FIRST_MICROS: i64 = -211_813_488_000_000_000;
+/// The fixed ids of two built-in types. sqlx would look up a type's name with a query, which
+/// discards the unnamed statement that it is about to execute.
+const TIMESTAMPTZ: Oid = Oid(1184);
+const TIMESTAMPTZ_ARRAY: Oid = Oid(1185);
 
 /// A moment as `timestamptz`. One before the calendar's first is stored as that; none is later
 /// than its last.
@@ -28,7 +33,7 @@ pub(super) struct Moment(pub(super) Timestamp);
 
 impl Type<Postgres> for Moment {
     fn type_info() -> PgTypeInfo {
-        PgTypeInfo::with_name("timestamptz")
+        PgTypeInfo::with_oid(TIMESTAMPTZ)
     }
 
     fn compatible(ty: &PgTypeInfo) -> bool {
@@ -38,7 +43,7 @@ impl Type<Postgres> for Moment {
 
 impl PgHasArrayType for Moment {
     fn array_type_info() -> PgTypeInfo {
-        PgTypeInfo::with_name("_timestamptz")
+        PgTypeInfo::with_oid(TIMESTAMPTZ_ARRAY)
     }
 }
 

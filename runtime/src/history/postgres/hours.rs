@@ -2,14 +2,14 @@
 
 use dtask_core::state::outbox::HistoryBatch;
 use sqlx::Result;
-use sqlx::postgres::PgConnection;
 
 use super::columns::Moment;
+use super::connection::Connection;
 use crate::history::hours;
 use crate::history::hours::Sums;
 
 /// Raises the sums of the hours in which the batch's rows lie.
-pub(super) async fn raise(db: &mut PgConnection, batch: &HistoryBatch) -> Result<()> {
+pub(super) async fn raise(db: &mut Connection, batch: &HistoryBatch) -> Result<()> {
     let hours = hours::of(batch);
     if hours.is_empty() {
         return Ok(());
@@ -18,7 +18,7 @@ pub(super) async fn raise(db: &mut PgConnection, batch: &HistoryBatch) -> Result
     let status: Vec<&str> = hours.keys().map(|hour| hour.status).collect();
     let queue: Vec<&str> = hours.keys().map(|hour| hour.queue).collect();
     let sums = |pick: fn(&Sums) -> i64| hours.values().map(pick).collect::<Vec<i64>>();
-    sqlx::query(
+    let statement = sqlx::query(
         "INSERT INTO dtask_hours (at, status, queue, count, wait, run, run_max) \
          SELECT * FROM unnest($1::timestamptz[], $2::text[], $3::text[], $4::bigint[], \
          $5::bigint[], $6::bigint[], $7::bigint[]) ON CONFLICT (at, status, queue) DO UPDATE SET \
@@ -32,8 +32,6 @@ pub(super) async fn raise(db: &mut PgConnection, batch: &HistoryBatch) -> Result
     .bind(sums(|sums| sums.count))
     .bind(sums(|sums| sums.wait))
     .bind(sums(|sums| sums.run))
-    .bind(sums(|sums| sums.run_max))
-    .execute(db)
-    .await?;
-    Ok(())
+    .bind(sums(|sums| sums.run_max));
+    db.execute(statement).await.map(drop)
 }

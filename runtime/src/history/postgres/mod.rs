@@ -1,31 +1,40 @@
 //! History in a PostgreSQL database, which all nodes reach; only the leader writes.
+//!
+//! A URL has the same meaning as for libpq (decision 42). `connector` picks a server, `transport`
+//! and `login` start a session on it, and `relay` hands the session to sqlx.
 
+mod certificate;
 mod columns;
+mod connection;
+mod connector;
 mod encoding;
+mod files;
 mod hours;
+mod login;
+mod migrate;
 mod parameters;
+mod pool;
 mod reader;
+mod relay;
+mod settings;
 mod statements;
+mod syntax;
+mod tls;
 mod transaction;
+mod transport;
 mod url;
+mod verifier;
 mod writer;
 
 use std::time::Duration;
 
+pub(crate) use connector::{Connector, Purpose};
+pub use parameters::Environment;
 pub use reader::{Page, PostgresReader, Questions};
 pub use url::redact;
 pub use url::{PostgresUrl, UrlError};
 pub use writer::PostgresWriter;
 
-/// How long a server may take to accept a connection, with name resolution, TLS and login.
+/// How long a server may take to accept a connection, including TLS and login, unless the URL sets
+/// `connect_timeout`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// What a connection is told when it opens. A server that cannot answer in time is away; what it
-/// was doing then ends by itself.
-fn settings(timeout: Duration) -> String {
-    let millis = timeout.as_millis();
-    format!(
-        "SET statement_timeout = {millis}; SET lock_timeout = {millis}; \
-         SET idle_in_transaction_session_timeout = {millis}; SET TIME ZONE 'UTC'; SET jit = off"
-    )
-}

@@ -1,43 +1,64 @@
-//! Validates the parameters of a PostgreSQL URL before sqlx sees them.
+//! Collects connection parameters from the URL, the service file and the environment, in that order
+//! of precedence.
 //!
-//! sqlx ignores a parameter that it does not know and logs its value. A misspelt TLS setting would
-//! give a plain-text connection, and a misspelt `password` would end up in the log.
+//! An unknown parameter is ignored with a warning, unless it looks like a TLS setting: a misspelt
+//! one would give an unprotected connection. No message contains the value of an unknown parameter,
+//! which may be a password.
 
-use sqlx::postgres::PgSslMode;
-use url::Url;
+use std::collections::BTreeMap;
+use std::path::Path;
 
-const SSL_MODES: &str = "disable, allow, prefer, require, verify-ca or verify-full";
+use anyhow::{Result, bail, ensure};
 
-const MODE: [&str; 2] = ["sslmode", "ssl-mode"];
-const ROOT_CERTIFICATE: [&str; 3] = ["sslrootcert", "ssl-root-cert", "ssl-ca"];
+use super::files;
+use super::syntax::Parameter;
 
-/// The other parameters that sqlx applies, except `password` and `options[NAME]`.
-const APPLIED: [&str; 12] = [
-    "sslcert",
-    "ssl-cert",
-    "sslkey",
-    "ssl-key",
-    "statement-cache-capacity",
-    "host",
-    "hostaddr",
-    "port",
-    "dbname",
-    "user",
-    "application_name",
-    "options",
+/// Looks up an environment variable.
+pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// The supported parameters, each with the environment variable that gives its default.
+const KNOWN: [(&str, Option<&str>); 28] = [
+    ("application_name", Some("PGAPPNAME")),
+    ("channel_binding", Some("PGCHANNELBINDING")),
+    ("connect_timeout", Some("PGCONNECT_TIMEOUT")),
+    ("dbname", Some("PGDATABASE")),
+    ("gssencmode", Some("PGGSSENCMODE")),
+    ("host", Some("PGHOST")),
+    ("hostaddr", Some("PGHOSTADDR")),
+    ("options", Some("PGOPTIONS")),
+    ("passfile", Some("PGPASSFILE")),
+    ("password", Some("PGPASSWORD")),
+    ("port", Some("PGPORT")),
+    ("require_auth", Some("PGREQUIREAUTH")),
+    ("service", Some("PGSERVICE")),
+    ("ssl_max_protocol_version", Some("PGSSLMAXPROTOCOLVERSION")),
+    ("ssl_min_protocol_version", Some("PGSSLMINPROTOCOLVERSION")),
+    ("sslcert", Some("PGSSLCERT")),
+    ("sslcertmode", Some("PGSSLCERTMODE")),
+    ("sslcompression", None),
+    ("sslcrl", Some("PGSSLCRL")),
+    ("sslkey", Some("PGSSLKEY")),
+    ("sslmode", Some("PGSSLMODE")),
+    ("sslnegotiation", Some("PGSSLNEGOTIATION")),
+    ("sslpassword", None),
+    ("sslrootcert", Some("PGSSLROOTCERT")),
+    ("sslsni", Some("PGSSLSNI")),
+    ("statement-cache-capacity", None),
+    ("target_session_attrs", Some("PGTARGETSESSIONATTRS")),
+    ("user", Some("PGUSER")),
 ];
 
-/// Security settings of libpq, with the values that every connection satisfies anyway.
-const SATISFIED: [(&str, &[&str]); 8] = [
-    ("channel_binding", &["disable", "prefer"]),
-    ("gssencmode", &["disable", "prefer"]),
-    ("sslcertmode", &["allow"]),
-    ("sslcompression", &["0"]),
-    ("sslnegotiation", &["postgres"]),
-    ("sslsni", &["1"]),
-    ("ssl_min_protocol_version", &["TLSv1", "TLSv1.1", "TLSv1.2"]),
-    ("ssl_max_protocol_version", &["TLSv1.3"]),
+/// The spellings of sqlx, which earlier releases accepted.
+const ALIASES: [(&str, &str); 5] = [
+    ("ssl-mode", "sslmode"),
+    ("ssl-root-cert", "sslrootcert"),
+    ("ssl-ca", "sslrootcert"),
+    ("ssl-cert", "sslcert"),
+    ("ssl-key", "sslkey"),
 ];
+
+/// `sslkey` may hold the private key itself instead of its path.
+const SECRET: [&str; 3] = ["password", "sslpassword", "sslkey"];
 
 /// Parts of a parameter name that suggest a setting for TLS or server authentication.
 const TLS_WORDS: [&str; 12] = [
@@ -45,97 +66,138 @@ const TLS_WORDS: [&str; 12] = [
     "slmode", "ssmode",
 ];
 
+/// The effective parameters.
+#[derive(Default)]
+pub(super) struct Parameters {
+    values: BTreeMap<&'static str, Value>,
+    /// Messages for the log about parameters that have no effect.
+    pub(super) warnings: Vec<String>,
+}
+
+struct Value {
+    text: String,
+    /// See [`Parameter::form_value`].
+    form_text: String,
+    /// The environment variable that it came from.
+    variable: Option<&'static str>,
+}
+
+impl Parameters {
+    /// # Errors
+    /// A security setting is unsupported, or the service is not defined.
+    pub(super) fn collect(url: Vec<Parameter>, environment: Environment<'_>) -> Result<Self> {
+        let mut parameters = Self::default();
+        let service = url.iter().rfind(|it| it.name == "service").map(|it| it.value.clone());
+        // As in earlier releases, the URL's `options` add to these instead of replacing them.
+        let options = environment("PGOPTIONS").map(|options| ("options".to_owned(), options));
+        let service = match service.or_else(|| environment("PGSERVICE")) {
+            Some(name) if !name.is_empty() => files::service(&name, environment)?,
+            Some(_) | None => Vec::new(),
+        };
+        for (name, value) in options.into_iter().chain(service) {
+            parameters.add(Parameter { name, form_value: value.clone(), value })?;
+        }
+        for parameter in url {
+            parameters.add(parameter)?;
+        }
+        let has_host = parameters.values.contains_key("host");
+        for (name, variable) in KNOWN {
+            // `PGHOSTADDR` must not redirect a URL that names its host.
+            if let Some(text) = variable.and_then(environment).filter(|text| !text.is_empty())
+                && !(name == "hostaddr" && has_host)
+            {
+                let value = Value { form_text: text.clone(), text, variable };
+                parameters.values.entry(name).or_insert(value);
+            }
+        }
+        Ok(parameters)
+    }
+
+    fn add(&mut self, Parameter { name, value, form_value }: Parameter) -> Result<()> {
+        let shown = shown_name(&name, &value);
+        ensure!(
+            name.ends_with("password") || !value.contains("sslmode="),
+            "the value of {shown} contains `sslmode=`; separate them with `&`"
+        );
+        let setting = name.strip_prefix("options[").and_then(|rest| rest.strip_suffix(']'));
+        match (known_name(&name), setting) {
+            (Some("options"), _) => self.add_options(&form_value),
+            (Some(name), _) => self.set(name, value, form_value),
+            (None, Some(setting)) => {
+                let setting = format!("{setting}={form_value}");
+                let escaped = setting.replace('\\', "\\\\").replace(' ', "\\ ");
+                self.add_options(&format!("-c {escaped}"));
+            }
+            (None, None) if matches!((&*name, &*value), ("ssl", "true") | ("requiressl", "1")) => {
+                // These older spellings never lower a mode that verifies the server.
+                if !self.get("sslmode").is_some_and(|mode| mode.to_lowercase().contains("verify")) {
+                    self.set("sslmode", "require".to_owned(), "require".to_owned());
+                }
+            }
+            (None, None) if looks_like_tls(&name, &value) => bail!(
+                "{shown} looks like a TLS setting and is not supported, so the connection might \
+                 not be protected; check its spelling, and use sslmode and sslrootcert"
+            ),
+            (None, None) => {
+                self.warnings
+                    .push(format!("{shown} in the history URL is not supported and is ignored"));
+            }
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, name: &'static str, text: String, form_text: String) {
+        self.values.insert(name, Value { text, form_text, variable: None });
+    }
+
+    fn add_options(&mut self, more: &str) {
+        let all = self.get("options").map_or_else(|| more.to_owned(), |it| format!("{it} {more}"));
+        self.set("options", all.clone(), all);
+    }
+
+    /// A parameter's value. An empty one selects the default.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(|value| &*value.text).filter(|text| !text.is_empty())
+    }
+
+    /// A parameter's value as earlier releases read it.
+    pub(super) fn get_form_value(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(|value| &*value.form_text).filter(|text| !text.is_empty())
+    }
+
+    /// A file's path. A `+` in it stands for a space if only that file exists.
+    pub(super) fn path(&self, name: &str) -> Option<&str> {
+        let both = [self.get(name), self.get_form_value(name)];
+        both.into_iter().flatten().find(|path| Path::new(path).exists()).or(self.get(name))
+    }
+
+    /// The meaning of a parameter that takes one of several words.
+    ///
+    /// # Errors
+    /// It has another value.
+    pub(super) fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>> {
+        let Some(Value { text, variable, .. }) = self.values.get(name) else { return Ok(None) };
+        if let Some((_, choice)) = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(text))
+        {
+            return Ok(Some(*choice));
+        }
+        let value = if is_word(text) { format!("`{text}`") } else { "this value".to_owned() };
+        let words: Vec<_> = choices.iter().map(|(word, _)| *word).collect();
+        bail!("{} cannot be {value}; use one of: {}", variable.unwrap_or(name), words.join(", "))
+    }
+}
+
+fn known_name(name: &str) -> Option<&'static str> {
+    let name = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, name)| name);
+    KNOWN.iter().map(|(known, _)| *known).find(|known| *known == name)
+}
+
 /// Whether the value of a parameter is known not to be a secret.
 pub(super) fn is_public(name: &str) -> bool {
-    MODE.contains(&name)
-        || ROOT_CERTIFICATE.contains(&name)
-        // These two may hold the private key itself instead of its path.
-        || APPLIED.contains(&name) && !matches!(name, "sslkey" | "ssl-key")
-        || SATISFIED.iter().any(|(known, _)| *known == name)
-        || matches!(name, "connect_timeout" | "target_session_attrs")
+    known_name(name).is_some_and(|name| !SECRET.contains(&name))
 }
 
-/// Removes the parameters that have no effect from `url`, and returns warnings for the log.
-/// `default_mode` is the value of `PGSSLMODE`.
-///
-/// # Errors
-/// A TLS setting cannot be applied. The message contains no secret.
-pub(super) fn check(url: &mut Url, default_mode: Option<&str>) -> Result<Vec<String>, String> {
-    let misplaced = |text: &str| text.contains('=') && looks_like_tls(text, "");
-    if misplaced(url.path()) || url.fragment().is_some_and(misplaced) {
-        return Err(
-            "a TLS setting is outside the URL's query and would be ignored; put `?` before \
-                    the first parameter, and write `#` as %23"
-                .to_owned(),
-        );
-    }
-    let (mut kept, mut warnings) = (Vec::new(), Vec::new());
-    let (mut mode, mut has_root) = (None, false);
-    for (name, value) in url.query_pairs().into_owned() {
-        let shown = shown_name(&name, &value);
-        if MODE.contains(&&*name) {
-            mode = Some(ssl_mode(&name, &value)?);
-        } else if ROOT_CERTIFICATE.contains(&&*name) {
-            if value == "system" {
-                return Err(format!(
-                    "{name}=system is not supported; use sslmode=verify-full, which trusts \
-                     Mozilla's CAs, and name a PEM file to trust another CA"
-                ));
-            }
-            has_root = true;
-        } else if name != "password" && value.contains("sslmode=") {
-            return Err(format!(
-                "the value of {shown} contains `sslmode=`; separate them with `&`"
-            ));
-        } else if APPLIED.contains(&&*name) || name == "password" || name.starts_with("options[") {
-            // sqlx applies it.
-        } else if let Some((_, values)) = SATISFIED.iter().find(|(known, _)| *known == name) {
-            if values.contains(&&*value) {
-                continue;
-            }
-            return Err(format!(
-                "{name} can only be {}; remove it, and use sslmode=verify-full to authenticate the \
-                 server",
-                values.join(" or ")
-            ));
-        } else if name == "sslpassword" {
-            return Err("sslpassword is not supported; remove it and give sslkey an unencrypted \
-                        key file"
-                .to_owned());
-        } else if looks_like_tls(&name, &value) {
-            return Err(format!(
-                "{shown} looks like a TLS setting and is not supported, so the connection might \
-                 not be protected; the TLS parameters are sslmode, sslrootcert, sslcert and sslkey"
-            ));
-        } else {
-            warnings.push(format!("{shown} in the history URL is not supported and is ignored"));
-            continue;
-        }
-        kept.push((name, value));
-    }
-    if mode.is_none() {
-        let default_mode = default_mode.filter(|mode| !mode.is_empty());
-        mode = default_mode.map(|mode| ssl_mode("PGSSLMODE", mode)).transpose()?;
-    }
-    if has_root && !matches!(mode, Some(PgSslMode::VerifyCa | PgSslMode::VerifyFull)) {
-        warnings.push(
-            "sslrootcert in the history URL has no effect and the server's certificate is not \
-             checked; add sslmode=verify-full"
-                .to_owned(),
-        );
-    }
-    url.query_pairs_mut().clear().extend_pairs(kept);
-    Ok(warnings)
-}
-
-fn ssl_mode(name: &str, value: &str) -> Result<PgSslMode, String> {
-    value.parse().map_err(|_| {
-        let value = if is_word(value) { format!("`{value}`") } else { "this value".to_owned() };
-        format!("{name} cannot be {value}; use {SSL_MODES}")
-    })
-}
-
-fn looks_like_tls(name: &str, value: &str) -> bool {
+pub(super) fn looks_like_tls(name: &str, value: &str) -> bool {
     let (name, value) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
     TLS_WORDS.iter().any(|word| name.contains(word))
         || matches!(&*value.replace('_', "-"), "require" | "verify-ca" | "verify-full")
@@ -154,66 +216,4 @@ fn shown_name(name: &str, value: &str) -> String {
 /// Whether `text` can be a parameter's name.
 pub(super) fn is_word(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn checked(rest: &str, default_mode: Option<&str>) -> Result<(String, Vec<String>), String> {
-        let mut url = Url::parse(&format!("postgres://me@db.example/history{rest}")).expect(rest);
-        let warnings = check(&mut url, default_mode)?;
-        Ok((url.query().unwrap_or_default().to_owned(), warnings))
-    }
-
-    #[test]
-    fn tls_settings_that_cannot_be_applied_are_refused() {
-        for (rest, cause) in [
-            ("?sslmod=verify-full", "`sslmod`"),
-            ("?SSLMODE=require", "`SSLMODE`"),
-            ("?ssl_mode=require", "`ssl_mode`"),
-            ("?sskmode=require", "`sskmode`"),
-            ("?ssl=true", "`ssl`"),
-            ("?tls=1", "`tls`"),
-            ("?sslcrl=list.pem", "`sslcrl`"),
-            ("?require_auth=scram-sha-256", "`require_auth`"),
-            ("?channel_binding=require", "channel_binding can only be"),
-            ("?gssencmode=require", "gssencmode can only be"),
-            ("?ssl_min_protocol_version=TLSv1.3", "ssl_min_protocol_version can only be"),
-            ("?sslpassword=s3cretword", "sslpassword is not supported"),
-            ("?sslpasword=s3cretword", "`sslpasword`"),
-            ("?sslmode=verify_full", "sslmode cannot be `verify_full`"),
-            ("?sslmode=require;password=s3cretword", "sslmode cannot be this value"),
-            ("?sslmode=verify-full&sslrootcert=system", "sslrootcert=system"),
-            ("?connect_timeout=5?sslmode=require", "separate them with `&`"),
-            ("&sslmode=require", "outside the URL's query"),
-            ("?password=s3cret#word&sslmode=require", "outside the URL's query"),
-        ] {
-            let message = checked(rest, None).expect_err(rest);
-            assert!(message.contains(cause) && !message.contains("s3cret"), "{rest}: {message}");
-        }
-    }
-
-    #[test]
-    fn misspelt_pgsslmode_is_refused_unless_the_url_overrides_it() {
-        assert!(checked("", Some("requier")).expect_err("no mode").contains("PGSSLMODE"));
-        assert!(checked("?sslmode=require", Some("requier")).is_ok());
-    }
-
-    #[test]
-    fn harmless_parameters_are_removed_and_their_values_are_not_logged() {
-        let rest = "?connect_timeout=5&sslmode=require&channel_binding=prefer&pasword=s3cretword\
-                    &password=a%26b&s3cretrest";
-        let (query, warnings) = checked(rest, None).expect("accepted");
-        assert_eq!(query, "sslmode=require&password=a%26b");
-        assert_eq!(warnings.len(), 3, "{warnings:?}");
-        assert!(!warnings.concat().contains("s3cret"), "{warnings:?}");
-    }
-
-    #[test]
-    fn root_certificate_that_is_not_used_gives_a_warning() {
-        let warnings = |rest| checked(rest, None).expect(rest).1.len();
-        assert_eq!(warnings("?sslmode=require&sslrootcert=ca.pem"), 1);
-        assert_eq!(warnings("?sslmode=verify-full&sslrootcert=ca.pem"), 0);
-    }
 }

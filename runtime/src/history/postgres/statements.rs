@@ -6,10 +6,11 @@ use std::sync::LazyLock;
 
 use dtask_core::state::outbox::{ActRow, AttemptRow, HistoryGap, RunRow, TaskRow};
 use dtask_core::time::Timestamp;
-use sqlx::postgres::{PgArguments, PgConnection};
+use sqlx::postgres::PgArguments;
 use sqlx::{Arguments as _, AssertSqlSafe, Error, Result};
 
 use super::columns::{Moment, storable};
+use super::connection::Connection;
 use crate::history::changes::KEPT;
 use crate::history::queries::signed;
 use crate::history::rejected::IS_REJECTED_ROW;
@@ -43,8 +44,8 @@ fn statement(table: &Table) -> String {
 }
 
 /// Notes a gap: what was dropped since the ones before it.
-pub(super) async fn gap(db: &mut PgConnection, gap: &HistoryGap) -> Result<()> {
-    sqlx::query(AssertSqlSafe(format!(
+pub(super) async fn gap(db: &mut Connection, gap: &HistoryGap) -> Result<()> {
+    let statement = sqlx::query(AssertSqlSafe(format!(
         "INSERT INTO dtask_gaps (first, last, tasks, runs, executions) \
          SELECT $1::bigint, $2::bigint, \
          greatest($3::bigint - coalesce(sum(tasks), 0)::bigint, 0), \
@@ -58,15 +59,13 @@ pub(super) async fn gap(db: &mut PgConnection, gap: &HistoryGap) -> Result<()> {
     .bind(signed(gap.to))
     .bind(signed(gap.dropped.tasks))
     .bind(signed(gap.dropped.runs))
-    .bind(signed(gap.dropped.attempts))
-    .execute(db)
-    .await?;
-    Ok(())
+    .bind(signed(gap.dropped.attempts));
+    db.execute(statement).await.map(drop)
 }
 
 /// Names what a transaction changes, and forgets the oldest of these rows.
-pub(super) async fn changes(db: &mut PgConnection, changes: &Changes) -> Result<()> {
-    sqlx::query(
+pub(super) async fn changes(db: &mut Connection, changes: &Changes) -> Result<()> {
+    let statement = sqlx::query(
         "WITH old AS (DELETE FROM dtask_changes WHERE last <= $4) \
          INSERT INTO dtask_changes (first, last, events) VALUES ($1, $2, $3) \
          ON CONFLICT (last) DO UPDATE SET first = excluded.first, events = excluded.events",
@@ -74,14 +73,12 @@ pub(super) async fn changes(db: &mut PgConnection, changes: &Changes) -> Result<
     .bind(signed(changes.first))
     .bind(signed(changes.last))
     .bind(&changes.events[..])
-    .bind(signed(changes.last.saturating_sub(KEPT)))
-    .execute(db)
-    .await?;
-    Ok(())
+    .bind(signed(changes.last.saturating_sub(KEPT)));
+    db.execute(statement).await.map(drop)
 }
 
 /// Upserts tasks.
-pub(super) async fn tasks(db: &mut PgConnection, rows: &[TaskRow]) -> Result<()> {
+pub(super) async fn tasks(db: &mut Connection, rows: &[TaskRow]) -> Result<()> {
     // A statement may meet each row once, and a batch may hold two lives of an id.
     let mut newest: HashMap<&str, usize> = HashMap::with_capacity(rows.len());
     let age = |row: &TaskRow| (row.view.serial, row.number);
@@ -98,22 +95,22 @@ pub(super) async fn tasks(db: &mut PgConnection, rows: &[TaskRow]) -> Result<()>
 }
 
 /// Upserts runs.
-pub(super) async fn runs(db: &mut PgConnection, rows: &[RunRow]) -> Result<()> {
+pub(super) async fn runs(db: &mut Connection, rows: &[RunRow]) -> Result<()> {
     upsert(db, &RUNS, &UPSERT_RUNS, rows.iter(), tables::run).await
 }
 
 /// Upserts attempts.
-pub(super) async fn attempts(db: &mut PgConnection, rows: &[AttemptRow]) -> Result<()> {
+pub(super) async fn attempts(db: &mut Connection, rows: &[AttemptRow]) -> Result<()> {
     upsert(db, &ATTEMPTS, &UPSERT_ATTEMPTS, rows.iter(), tables::attempt).await
 }
 
 /// Inserts what callers did, unless it is there.
-pub(super) async fn acts(db: &mut PgConnection, rows: &[ActRow]) -> Result<()> {
+pub(super) async fn acts(db: &mut Connection, rows: &[ActRow]) -> Result<()> {
     upsert(db, &ACTS, &INSERT_ACTS, rows.iter(), tables::act).await
 }
 
 async fn upsert<'r, R: 'r>(
-    db: &mut PgConnection,
+    db: &mut Connection,
     table: &Table,
     sql: &'static str,
     rows: impl Iterator<Item = &'r R>,
@@ -128,7 +125,7 @@ async fn upsert<'r, R: 'r>(
             bind(&mut statement, row);
             statement.end_row();
         }
-        sqlx::query_with(sql, statement.arguments()?).execute(&mut *db).await?;
+        db.execute(sqlx::query_with(sql, statement.arguments()?)).await?;
     }
     Ok(())
 }

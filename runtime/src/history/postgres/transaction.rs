@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use dtask_core::state::outbox::HistoryBatch;
-use sqlx::postgres::PgConnection;
-use sqlx::{AssertSqlSafe, Connection as _, Error, Executor as _, Result};
+use sqlx::{AssertSqlSafe, Error, Result};
 
 use super::columns::{arguments, sqlstate};
-use super::writer::in_time;
+use super::connection::{Connection, in_time};
 use super::{hours, statements};
 use crate::api::when;
 use crate::history::changes;
@@ -26,15 +25,16 @@ pub(super) fn is_data_error(error: &Error) -> bool {
 }
 
 /// Stores all rows or none. Returns false if the cursor was not at `after`.
-pub(super) async fn store_all(connection: &mut PgConnection, batch: &HistoryBatch) -> Result<bool> {
-    let mut transaction = connection.begin().await?;
-    if !move_cursor(&mut transaction, batch).await? {
-        transaction.rollback().await?;
+/// After an error, the transaction may still be open.
+pub(super) async fn store_all(db: &mut Connection, batch: &HistoryBatch) -> Result<bool> {
+    db.begin().await?;
+    if !move_cursor(db, batch).await? {
+        db.run("ROLLBACK").await?;
         return Ok(false);
     }
-    write_rows(&mut transaction, batch).await?;
-    write_events(&mut transaction, batch).await?;
-    transaction.commit().await?;
+    write_rows(db, batch).await?;
+    write_events(db, batch).await?;
+    db.run("COMMIT").await?;
     Ok(true)
 }
 
@@ -42,39 +42,37 @@ pub(super) async fn store_all(connection: &mut PgConnection, batch: &HistoryBatc
 /// not at `after`. `max` limits each step: the search for thousands of rejected rows takes
 /// thousands of round trips, and a limit on the total would fail it on every retry.
 pub(super) async fn store_accepted(
-    connection: &mut PgConnection,
+    db: &mut Connection,
     batch: &HistoryBatch,
     max: Duration,
 ) -> Result<Option<Vec<Rejected>>> {
-    let mut transaction = in_time(max, connection.begin()).await?;
-    if !in_time(max, move_cursor(&mut transaction, batch)).await? {
-        in_time(max, transaction.rollback()).await?;
+    in_time(max, db.begin()).await?;
+    if !in_time(max, move_cursor(db, batch)).await? {
+        in_time(max, db.run("ROLLBACK")).await?;
         return Ok(None);
     }
     // A deferred constraint would fail the commit instead of its row.
-    in_time(max, transaction.execute("SET CONSTRAINTS ALL IMMEDIATE")).await?;
-    let mut search = Search { connection: &mut transaction, max };
+    in_time(max, db.run("SET CONSTRAINTS ALL IMMEDIATE")).await?;
+    let mut search = Search { connection: &mut *db, max };
     let rejected = rejected::store_accepted(&mut search, batch, when::now()).await?;
-    in_time(max, write_events(&mut transaction, batch)).await?;
-    in_time(max, transaction.commit()).await?;
+    in_time(max, write_events(db, batch)).await?;
+    in_time(max, db.run("COMMIT")).await?;
     Ok(Some(rejected))
 }
 
 /// Moves the cursor and records the batch's gap. Returns false if the cursor was not at `after`.
-async fn move_cursor(db: &mut PgConnection, batch: &HistoryBatch) -> Result<bool> {
+async fn move_cursor(db: &mut Connection, batch: &HistoryBatch) -> Result<bool> {
     // P9.2: the compare-and-set is the first statement. A second writer waits here for the
     // first one's row lock, and then finds the cursor moved.
-    let moved = sqlx::query(
+    let update = sqlx::query(
         "UPDATE dtask_cursor SET through = $4 \
          WHERE one = 1 AND cluster_id = $1 AND epoch = $2 AND through = $3",
     )
     .bind(cluster_text(batch.cluster))
     .bind(signed(batch.epoch))
     .bind(signed(batch.after))
-    .bind(signed(batch.through))
-    .execute(&mut *db)
-    .await?;
-    if moved.rows_affected() != 1 {
+    .bind(signed(batch.through));
+    if db.execute(update).await? != 1 {
         return Ok(false);
     }
     if let Some(gap) = &batch.gap {
@@ -83,7 +81,7 @@ async fn move_cursor(db: &mut PgConnection, batch: &HistoryBatch) -> Result<bool
     Ok(true)
 }
 
-async fn write_rows(db: &mut PgConnection, batch: &HistoryBatch) -> Result<()> {
+async fn write_rows(db: &mut Connection, batch: &HistoryBatch) -> Result<()> {
     statements::tasks(db, &batch.tasks).await?;
     statements::runs(db, &batch.runs).await?;
     statements::attempts(db, &batch.attempts).await?;
@@ -91,7 +89,7 @@ async fn write_rows(db: &mut PgConnection, batch: &HistoryBatch) -> Result<()> {
     hours::raise(db, batch).await
 }
 
-async fn write_events(db: &mut PgConnection, batch: &HistoryBatch) -> Result<()> {
+async fn write_events(db: &mut Connection, batch: &HistoryBatch) -> Result<()> {
     match changes::of(batch) {
         Some(changes) => statements::changes(db, &changes).await,
         None => Ok(()),
@@ -100,7 +98,7 @@ async fn write_events(db: &mut PgConnection, batch: &HistoryBatch) -> Result<()>
 
 /// A transaction that searches for rejected rows, with a time limit for each step.
 struct Search<'c> {
-    connection: &'c mut PgConnection,
+    connection: &'c mut Connection,
     max: Duration,
 }
 
@@ -110,11 +108,11 @@ impl Transaction for Search<'_> {
     async fn try_rows(&mut self, part: &HistoryBatch) -> Result<Option<String>> {
         let db = &mut *self.connection;
         let step = async {
-            db.execute("SAVEPOINT part").await?;
+            db.run("SAVEPOINT part").await?;
             match write_rows(db, part).await {
-                Ok(()) => db.execute("RELEASE part").await.map(|_| None),
+                Ok(()) => db.run("RELEASE part").await.map(|_| None),
                 Err(error) if is_data_error(&error) => {
-                    db.execute("ROLLBACK TO part; RELEASE part").await?;
+                    db.run("ROLLBACK TO part; RELEASE part").await?;
                     let message = error.as_database_error().map(|error| error.message());
                     Ok(Some(message.unwrap_or_default().to_owned()))
                 }
@@ -126,6 +124,6 @@ impl Transaction for Search<'_> {
 
     async fn run(&mut self, statement: Sql) -> Result<()> {
         let query = sqlx::query_with(AssertSqlSafe(statement.text), arguments(statement.values)?);
-        in_time(self.max, query.persistent(false).execute(&mut *self.connection)).await.map(drop)
+        in_time(self.max, self.connection.execute_once(query)).await.map(drop)
     }
 }

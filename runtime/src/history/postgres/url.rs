@@ -5,11 +5,9 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use sqlx::ConnectOptions as _;
-use sqlx::postgres::PgConnectOptions;
-use url::Url;
-
-use super::parameters;
+use super::parameters::{self, Environment, Parameters};
+use super::settings::Settings;
+use super::syntax;
 use crate::percent::decode;
 
 /// What replaces a password.
@@ -26,7 +24,7 @@ pub struct UrlError(String);
 /// an error.
 #[derive(Clone)]
 pub struct PostgresUrl {
-    pub(super) options: Arc<PgConnectOptions>,
+    pub(super) settings: Arc<Settings>,
     shown: Box<str>,
     /// The password as it is, and as the URL writes it.
     secrets: Vec<Box<str>>,
@@ -45,32 +43,27 @@ impl PostgresUrl {
         &self.warnings
     }
 
-    /// How to connect.
-    pub(crate) fn options(&self) -> &PgConnectOptions {
-        &self.options
-    }
-
     /// A text without the password.
     pub(crate) fn hide(&self, text: &str) -> String {
         hide(text, &self.secrets)
     }
-}
 
-impl FromStr for PostgresUrl {
-    type Err = UrlError;
-
-    fn from_str(text: &str) -> Result<Self, UrlError> {
+    /// Parses a URL with defaults from `environment` instead of the process's `PG…` variables and
+    /// home directory.
+    ///
+    /// # Errors
+    /// The URL is malformed, or has a setting that cannot be applied.
+    pub fn parse(text: &str, environment: Environment<'_>) -> Result<Self, UrlError> {
         let (shown, mut secrets) = redact(text);
-        if !Self::is_one(text) {
+        let Some((_, rest)) = text.split_once("://").filter(|_| Self::is_one(text)) else {
             return Err(UrlError("expected postgres://USER@HOST:PORT/DATABASE".to_owned()));
-        }
-        let mut url = Url::parse(text).map_err(|error| UrlError(error.to_string()))?;
-        let default_mode = std::env::var("PGSSLMODE").ok();
-        let warnings = parameters::check(&mut url, default_mode.as_deref()).map_err(UrlError)?;
-        let options = PgConnectOptions::from_url(&url)
-            .map_err(|error| UrlError(hide(&error.to_string(), &secrets)))?;
-        // PgBouncer refuses the startup parameter `extra_float_digits`, and no column is a float.
-        let options = options.application_name("dtask").extra_float_digits(None);
+        };
+        let invalid = |error: anyhow::Error| UrlError(hide(&format!("{error:#}"), &secrets));
+        let parameters = syntax::split(rest.trim_end()).map_err(invalid)?;
+        let parameters = Parameters::collect(parameters, environment).map_err(invalid)?;
+        let settings = Settings::new(&parameters, environment).map_err(invalid)?;
+        let mut warnings = parameters.warnings;
+        warnings.extend(settings.tls.warning());
         // As it is once its escapes are undone.
         let plain = |secret: &str| String::from_utf8_lossy(&decode(secret).0).into();
         let plain: Vec<Box<str>> = secrets.iter().map(|secret| plain(secret)).collect();
@@ -79,7 +72,18 @@ impl FromStr for PostgresUrl {
         secrets.dedup();
         // The longest first: a short one may be part of it.
         secrets.sort_by_key(|secret| core::cmp::Reverse(secret.len()));
-        Ok(Self { options: Arc::new(options), shown: shown.into(), secrets, warnings })
+        Ok(Self { settings: Arc::new(settings), shown: shown.into(), secrets, warnings })
+    }
+}
+
+impl FromStr for PostgresUrl {
+    type Err = UrlError;
+
+    fn from_str(text: &str) -> Result<Self, UrlError> {
+        Self::parse(text, &|name| match name {
+            "HOME" => std::env::home_dir()?.into_os_string().into_string().ok(),
+            name => std::env::var(name).ok(),
+        })
     }
 }
 

@@ -5,15 +5,17 @@ use std::time::Duration;
 use dtask_core::id::ClusterId;
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::Timestamp;
-use sqlx::postgres::PgConnection;
-use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Error, Executor as _, Result};
+use sqlx::{Error, Result, Row as _};
 
 use super::columns::Moment;
+use super::connection::{Connection, in_time, limits};
+use super::connector::{Connector, Purpose};
 use super::url::PostgresUrl;
-use super::{CONNECT_TIMEOUT, encoding, settings, transaction};
+use super::{CONNECT_TIMEOUT, encoding, migrate, transaction};
 use crate::api::when;
+use crate::history::DefaultSweep;
 use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
-use crate::history::migrations;
+use crate::history::default_sweep::{self, Paged};
 use crate::history::queries::signed;
 use crate::history::rejected::{self, Rejected};
 use crate::history::sweep::{self, Swept};
@@ -21,16 +23,14 @@ use crate::history::writer::{Cursor, WriteError, Writer};
 
 /// How long the server may take for one statement, and wait for one lock.
 const STATEMENT_MAX: Duration = Duration::from_secs(20);
-/// How long it may take to change its tables: an index over a year of history is among them.
-const MIGRATION_MAX: Duration = Duration::from_secs(3_600);
 
 /// Writes history into one PostgreSQL database.
 #[derive(Debug)]
 pub struct PostgresWriter {
-    url: PostgresUrl,
+    connector: Connector,
     /// How long the server may take for one statement.
     statement_max: Duration,
-    connection: Option<PgConnection>,
+    connection: Option<Connection>,
     /// How far a sweep has come.
     swept: i64,
     rejected_at: Option<Timestamp>,
@@ -48,7 +48,7 @@ impl PostgresWriter {
     /// A writer of the database at `url`, whose tables the first leader makes.
     pub const fn new(url: PostgresUrl) -> Self {
         Self {
-            url,
+            connector: Connector::new(url, Purpose::Write),
             statement_max: STATEMENT_MAX,
             connection: None,
             swept: 0,
@@ -68,77 +68,51 @@ impl PostgresWriter {
     /// One statement beside the batches; whether it has changed a row.
     pub(in crate::history) async fn execute(&self, sql: String) -> Result<bool, WriteError> {
         let mut connection = self.connect().await.map_err(|error| self.away(&error))?;
-        let done = connection.execute(sqlx::raw_sql(AssertSqlSafe(sql)));
-        let done = in_time(self.statement_max, done).await.map_err(|error| self.away(&error))?;
-        Ok(done.rows_affected() > 0)
+        let done = connection.run(connection.alone(&sql));
+        Ok(in_time(self.statement_max, done).await.map_err(|error| self.away(&error))? > 0)
     }
 
     fn transaction_max(&self) -> Duration {
         self.statement_max * 3 / 2
     }
 
-    async fn connect(&self) -> Result<PgConnection> {
-        let mut connection = in_time(CONNECT_TIMEOUT, dial(&self.url)).await?;
+    async fn connect(&self) -> Result<Connection> {
+        let mut connection = self.connector.connect().await?;
         // P9.4: what was reported as stored survives a power cut, whatever the server's default.
-        let own = "SET synchronous_commit = on; SET default_transaction_isolation = 'read \
-                   committed'; SET default_transaction_read_only = off; ";
-        let sql = format!("{own}{}", settings(self.statement_max));
-        in_time(CONNECT_TIMEOUT, connection.execute(sqlx::raw_sql(AssertSqlSafe(sql)))).await?;
+        connection.settings = format!(
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; {}",
+            limits(self.statement_max)
+        );
         Ok(connection)
     }
 
-    /// Whether the tables are those of this program, or of a newer one: it only adds.
-    async fn is_current(&self, connection: &mut PgConnection) -> Result<bool> {
-        in_time(self.statement_max, async {
-            let known = "SELECT to_regclass('_sqlx_migrations') IS NOT NULL";
-            if !sqlx::query_scalar::<_, bool>(known).fetch_one(&mut *connection).await? {
-                return Ok(false);
-            }
-            let done = "SELECT count(*) FROM _sqlx_migrations WHERE success";
-            let done: i64 = sqlx::query_scalar(done).fetch_one(connection).await?;
-            Ok(done >= migrations::POSTGRES.iter().count() as i64)
-        })
-        .await
-    }
-
-    /// Makes or changes the tables. Only the leader does (P9.2), under an advisory lock in case a
-    /// deposed one still believes that it leads.
-    async fn migrate(&self) -> Result<()> {
-        let mut connection = self.connect().await?;
-        connection.execute("SET statement_timeout = 0").await?;
-        in_time(MIGRATION_MAX, async {
-            // `run` asks for a bound that a future across threads cannot meet (rust-lang 100013).
-            encoding::ascii_migrations().run_direct(None, &mut connection, false).await?;
-            connection.close().await
-        })
-        .await
-    }
-
-    async fn claim(&mut self, cluster: ClusterId) -> Result<(PgConnection, Option<CursorRow>)> {
+    async fn claim(&mut self, cluster: ClusterId) -> Result<(Connection, Option<CursorRow>)> {
         let mut connection = self.connect().await?;
         if let Some(warning) = in_time(self.statement_max, encoding::check(&mut connection)).await?
             && !std::mem::replace(&mut self.warned, true)
         {
             tracing::warn!("{warning}");
         }
-        if !self.is_current(&mut connection).await? {
-            self.migrate().await?;
-        }
+        migrate::run(&mut connection, self.statement_max).await?;
         let claim = in_time(self.statement_max, async {
             // Two leaders of one cluster may meet here: the row of the first stays.
-            sqlx::query(
+            let insert = format!(
                 "INSERT INTO dtask_cursor (one, cluster_id, epoch, through) \
-                 VALUES (1, $1, $2, 0) ON CONFLICT (one) DO NOTHING",
-            )
-            .bind(cluster_text(cluster))
-            .bind(signed(fresh_epoch()))
-            .execute(&mut connection)
-            .await?;
+                 VALUES (1, '{}', {}, 0) ON CONFLICT (one) DO NOTHING",
+                cluster_text(cluster),
+                signed(fresh_epoch())
+            );
+            connection.run(connection.alone(&insert)).await?;
             read_claim(&mut connection).await
         });
         let claim = claim.await?;
-        let latest = sqlx::query_scalar(rejected::LATEST).fetch_optional(&mut connection);
-        self.rejected_at = in_time(self.statement_max, latest).await?.map(|Moment(at)| at);
+        let latest = in_time(self.statement_max, async {
+            connection.begin().await?;
+            let rows = connection.fetch(sqlx::query(rejected::LATEST)).await?;
+            connection.run("END").await?;
+            rows.first().map(|row| row.try_get(0)).transpose()
+        });
+        self.rejected_at = latest.await?.map(|Moment(at)| at);
         Ok((connection, claim))
     }
 
@@ -146,13 +120,14 @@ impl PostgresWriter {
     /// `after`, and nothing was written.
     async fn attempt(
         &self,
-        connection: &mut PgConnection,
+        connection: &mut Connection,
         batch: &HistoryBatch,
     ) -> Result<Option<Vec<Rejected>>> {
         // A server that is stopped in its tracks ends no statement: this side counts as well.
         let max = self.transaction_max();
         match in_time(max, transaction::store_all(connection, batch)).await {
             Err(error) if transaction::is_data_error(&error) => {
+                in_time(max, connection.run("ROLLBACK")).await?;
                 transaction::store_accepted(connection, batch, max).await
             }
             stored => Ok(stored?.then(Vec::new)),
@@ -190,11 +165,12 @@ impl PostgresWriter {
     }
 
     fn away_because(&self, why: &str) -> WriteError {
-        WriteError::Away(format!("{}: {}", self.url, self.url.hide(why)))
+        let url = self.connector.url();
+        WriteError::Away(format!("{url}: {}", url.hide(why)))
     }
 }
 
-impl Swept for PgConnection {
+impl Swept for Connection {
     const RETAIN: &'static str = "(more::jsonb #>> '{conditions,retain}')::bigint";
 
     fn moment(at: Timestamp) -> String {
@@ -202,13 +178,21 @@ impl Swept for PgConnection {
     }
 
     async fn number(&mut self, sql: String) -> Result<Option<i64>, String> {
-        let question = sqlx::query_scalar(AssertSqlSafe(sql)).persistent(false);
-        question.fetch_one(self).await.map_err(|error| error.to_string())
+        self.one(&sql).await.and_then(|row| row.try_get(0)).map_err(|error| error.to_string())
     }
 
     async fn delete(&mut self, sql: String) -> Result<i64, String> {
-        let done = self.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await;
-        done.map(|done| signed(done.rows_affected())).map_err(|error| error.to_string())
+        self.run(self.alone(&sql)).await.map(signed).map_err(|error| error.to_string())
+    }
+}
+
+impl Paged for Connection {
+    fn literal(text: &str) -> String {
+        format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+    }
+
+    async fn text(&mut self, sql: String) -> Result<Option<String>, String> {
+        self.one(&sql).await.and_then(|row| row.try_get(0)).map_err(|error| error.to_string())
     }
 }
 
@@ -282,6 +266,19 @@ impl Writer for PostgresWriter {
         swept.map_err(WriteError::Away)
     }
 
+    async fn sweep_default(
+        &mut self,
+        now: Timestamp,
+        pass: &mut DefaultSweep,
+    ) -> Result<bool, WriteError> {
+        let Some(mut connection) = self.connection.take() else { return Ok(false) };
+        let most = self.transaction_max();
+        let slice = async { Ok(default_sweep::slice(&mut connection, now, pass).await) };
+        let swept = in_time(most, slice).await.map_err(|error| self.away(&error))?;
+        self.connection = Some(connection);
+        swept.map_err(WriteError::Away)
+    }
+
     fn rejected_at(&self) -> Option<Timestamp> {
         self.rejected_at
     }
@@ -298,29 +295,10 @@ impl Writer for PostgresWriter {
     }
 }
 
-/// Boxed, so that the handshake is not compiled again in each crate that awaits a writer.
-fn dial(url: &PostgresUrl) -> futures_util::future::BoxFuture<'_, Result<PgConnection>> {
-    Box::pin(url.options.connect())
-}
-
-async fn read_claim(connection: &mut PgConnection) -> Result<Option<CursorRow>> {
-    let row: Option<(String, i64, i64)> =
-        sqlx::query_as("SELECT cluster_id, epoch, through FROM dtask_cursor WHERE one = 1")
-            .fetch_optional(connection)
-            .await?;
-    Ok(row.map(|(cluster, epoch, through)| CursorRow {
-        cluster,
-        cursor: Cursor { epoch: epoch.unsigned_abs(), through: through.unsigned_abs() },
-    }))
-}
-
-/// An answer in time, or none.
-pub(super) async fn in_time<T>(
-    max: Duration,
-    answer: impl Future<Output = Result<T>>,
-) -> Result<T> {
-    tokio::time::timeout(max, answer).await.unwrap_or_else(|_| {
-        let detail = format!("no response within {} s", max.as_secs());
-        Err(Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, detail)))
-    })
+async fn read_claim(connection: &mut Connection) -> Result<Option<CursorRow>> {
+    let sql = "SELECT cluster_id, epoch, through FROM dtask_cursor WHERE one = 1";
+    let Some(row) = connection.first(sql).await? else { return Ok(None) };
+    let number = |column| row.try_get(column).map(i64::unsigned_abs);
+    let cursor = Cursor { epoch: number(1)?, through: number(2)? };
+    Ok(Some(CursorRow { cluster: row.try_get(0)?, cursor }))
 }

@@ -28,6 +28,11 @@ const PAGE_BYTES: u32 = 8_192;
 /// memory.
 const CACHE_KIB: i32 = 32_768;
 
+/// The write-ahead log grows while a long read blocks checkpoints, and is then truncated to this
+/// size. It is twice the size that triggers a checkpoint (1,000 pages), so that ordinary writes
+/// reuse the file.
+const WAL_BYTES_KEPT: u32 = 16 << 20;
+
 fn options(path: &Path) -> SqliteConnectOptions {
     SqliteConnectOptions::new()
         .filename(path)
@@ -42,6 +47,7 @@ fn table_options(path: &Path) -> SqliteConnectOptions {
         .page_size(PAGE_BYTES)
         .journal_mode(SqliteJournalMode::Wal)
         .synchronous(SqliteSynchronous::Full)
+        .pragma("fullfsync", "ON")
         // A migration may make a table anew and rename it: views that people made stay as they are.
         .pragma("legacy_alter_table", "ON")
 }
@@ -54,8 +60,11 @@ fn connect(path: &Path) -> rusqlite::Result<Connection> {
     connection.busy_timeout(BUSY_TIMEOUT)?;
     // P9.4: what was reported as stored survives a power cut.
     connection.pragma_update(None, "synchronous", "FULL")?;
+    // On macOS a plain fsync does not flush the drive's cache. Other systems ignore this setting.
+    connection.pragma_update(None, "fullfsync", true)?;
     // As in `options`.
     connection.pragma_update(None, "foreign_keys", false)?;
     connection.pragma_update(None, "cache_size", -CACHE_KIB)?;
+    connection.pragma_update(None, "journal_size_limit", WAL_BYTES_KEPT)?;
     Ok(connection)
 }

@@ -13,8 +13,10 @@ use sqlx::{ConnectOptions as _, Connection as _};
 use super::file::{Files, prepare};
 use super::{connect, hours, spans, statements, table_options};
 use crate::api::when;
+use crate::history::DefaultSweep;
 use crate::history::changes;
 use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
+use crate::history::default_sweep::{self, Paged};
 use crate::history::migrations;
 use crate::history::queries::signed;
 use crate::history::rejected::{self, Rejected, Transaction};
@@ -215,6 +217,16 @@ impl Swept for Connection {
     }
 }
 
+impl Paged for Connection {
+    fn literal(text: &str) -> String {
+        format!("'{}'", text.replace('\'', "''"))
+    }
+
+    async fn text(&mut self, sql: String) -> Result<Option<String>, String> {
+        self.query_row(&sql, [], |row| row.get(0)).map_err(|error| error.to_string())
+    }
+}
+
 impl Writer for SqliteWriter {
     async fn open(&mut self, cluster: ClusterId) -> Result<Cursor, WriteError> {
         let before = self.open.take().map(|open| open.files);
@@ -286,6 +298,15 @@ impl Writer for SqliteWriter {
     async fn sweep(&mut self, now: Timestamp) -> Result<bool, WriteError> {
         let Some(open) = &mut self.open else { return Ok(false) };
         sweep::slice(&mut open.connection, now, &mut self.swept).await.map_err(WriteError::Away)
+    }
+
+    async fn sweep_default(
+        &mut self,
+        now: Timestamp,
+        pass: &mut DefaultSweep,
+    ) -> Result<bool, WriteError> {
+        let Some(open) = &mut self.open else { return Ok(false) };
+        default_sweep::slice(&mut open.connection, now, pass).await.map_err(WriteError::Away)
     }
 
     fn rejected_at(&self) -> Option<Timestamp> {

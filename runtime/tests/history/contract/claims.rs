@@ -22,10 +22,7 @@ pub(crate) async fn only_the_cluster_that_claimed_a_database_opens_or_moves_it<B
 pub(crate) async fn tables_of_a_newer_program_are_used_as_they_are<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     // As if a newer program had led: it adds tables and columns, and notes that it did.
-    let newer = "INSERT INTO _sqlx_migrations (version, description, success, checksum, \
-                 execution_time) SELECT 9999, 'newer', success, checksum, 1 FROM _sqlx_migrations \
-                 WHERE version = 1";
-    db.backend.execute(newer).await;
+    db.backend.execute(B::NEWER_MIGRATION).await;
     assert_eq!(db.writer.open(CLUSTER).await.expect("opens"), db.cursor);
     db.writer.store(&db.lives(1, 2)).await.expect("stored");
 }

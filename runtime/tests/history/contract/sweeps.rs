@@ -1,6 +1,9 @@
 //! What history forgets.
 
+use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::{Conditions, Event, Needs, OnFailure};
+use dtask_core::state::Retention;
+use dtask_runtime::history::DefaultSweep;
 
 use super::*;
 
@@ -49,4 +52,44 @@ pub(crate) async fn what_has_outlived_its_retain_is_forgotten_and_nothing_else<B
     while db.writer.sweep(at(7_200)).await.expect("swept") {}
     assert_eq!(db.backend.numbers(counts).await, [3, 1, 2]);
     assert_eq!(db.reader().task("task-000002").await, Ok(Some(batch.tasks[1].view.clone())));
+}
+
+pub(crate) async fn default_retention_spares_own_retentions_and_earlier_history<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    // Task N and its attempt finish at second N / 10.
+    let mut batch = db.lives(1, 4_500);
+    for (task, attempt) in batch.tasks.iter().zip(&mut batch.attempts) {
+        attempt.view.finished_at = task.view.finished_at;
+    }
+    for (place, retain_ms) in [(2_000, KEEP_FOREVER), (2_001, 86_400_000)] {
+        let conditions = Conditions { retain_ms: Some(retain_ms), ..Conditions::default() };
+        std::sync::Arc::make_mut(&mut batch.tasks[place].view.profile).conditions =
+            conditions.boxed();
+    }
+    // One task has runs from before and after the default was set, and one still has a later run.
+    (batch.tasks[2_003].view.finished_at, batch.tasks[2_003].view.runs_count) = (None, 3);
+    for task in &batch.tasks[2_002..2_004] {
+        for (run, second) in [(1, 50), (2, 150)] {
+            let last = task.view.last_run.clone().expect("it has run");
+            batch.runs.push(RunRow {
+                payload: dtask_core::state::OwnPayload::Unrecorded,
+                number: task.number,
+                task_id: task.view.id.clone(),
+                incarnation: task.view.serial,
+                queue: "default".into(),
+                view: RunView { run: RunNumber(run), finished_at: Some(at(second)), ..last },
+            });
+        }
+    }
+    db.writer.store(&batch).await.expect("stored");
+    let counts = "SELECT (SELECT count(*) FROM tasks), (SELECT count(*) FROM runs), \
+                  (SELECT count(*) FROM execution_logs)";
+    // Tasks 4,000 to 4,500 have not expired, and tasks 1 to 999 finished before second 100.
+    for (since, left) in [(100, [999 + 4 + 501, 2, 999 + 2 + 501]), (0, [3 + 501, 0, 2 + 501])] {
+        let retention = Retention { retain_ms: 3_600_000, since: at(since) };
+        let mut pass = DefaultSweep { retention, after: "it's \\".into() };
+        while db.writer.sweep_default(at(4_000), &mut pass).await.expect("swept") {}
+        while db.writer.sweep(at(4_000)).await.expect("swept") {}
+        assert_eq!(db.backend.numbers(counts).await, left);
+    }
 }

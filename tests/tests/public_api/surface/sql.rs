@@ -37,8 +37,8 @@ pub(super) fn read_postgres(surface: &mut Surface, postgres: &Postgres) -> Resul
 
 fn add_column(surface: &mut Surface, database: &str, names: [&str; 3], not_null: bool) {
     let [table, column, kind] = names;
-    // This table belongs to the migration library.
-    if table == "_sqlx_migrations" {
+    // These tables only record which migrations have been applied.
+    if matches!(table, "_sqlx_migrations" | "dtask_migrations") {
         return;
     }
     let kind = (!kind.is_empty()).then(|| kind.to_lowercase());

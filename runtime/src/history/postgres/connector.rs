@@ -1,0 +1,178 @@
+//! Finds a suitable server among the hosts of a URL and connects to it.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use anyhow::{Context as _, Result, anyhow};
+use futures_util::future::BoxFuture;
+use sqlx::Row as _;
+
+use super::connection::Connection;
+use super::login::{self, Greeting, Refusal};
+use super::relay;
+use super::settings::{Login, Server, Target};
+use super::tls::Mode;
+use super::transport::{Address, Transport};
+use super::url::PostgresUrl;
+
+const PROBE: &str = "SELECT pg_backend_pid(), pg_is_in_recovery(), \
+                     current_setting('transaction_read_only') = 'on'";
+
+/// What a connection is used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Read,
+    Write,
+}
+
+/// What a server can do at the moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Status {
+    Writable,
+    /// A primary with `default_transaction_read_only = on`.
+    ReadOnly,
+    Standby,
+}
+
+/// How well a server suits a purpose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fit {
+    Good,
+    /// It is used if no other server is good.
+    Fallback,
+    Unusable,
+}
+
+/// Opens connections for one purpose.
+#[derive(Debug)]
+pub(crate) struct Connector {
+    url: PostgresUrl,
+    purpose: Purpose,
+    /// The last good server is tried first, so that a silent one delays only one connection.
+    preferred: AtomicUsize,
+}
+
+impl Connector {
+    pub(crate) const fn new(url: PostgresUrl, purpose: Purpose) -> Self {
+        Self { url, purpose, preferred: AtomicUsize::new(0) }
+    }
+
+    pub(super) const fn url(&self) -> &PostgresUrl {
+        &self.url
+    }
+
+    /// Tries each address of each host for up to `connect_timeout`. The future is boxed so that it
+    /// is not compiled again in each crate that awaits a writer.
+    ///
+    /// # Errors
+    /// No server is usable. The message gives the reason for each.
+    pub(crate) fn connect(&self) -> BoxFuture<'_, sqlx::Result<Connection>> {
+        Box::pin(self.search())
+    }
+
+    async fn search(&self) -> sqlx::Result<Connection> {
+        let servers = &self.url.settings.servers;
+        let first = self.preferred.load(Ordering::Relaxed);
+        let (mut fallback, mut reasons) = (None, Vec::new());
+        for index in (first..servers.len()).chain(0..first) {
+            let server = &servers[index];
+            let mut note = |error: anyhow::Error| {
+                let label = if servers.len() > 1 { format!("{server}: ") } else { String::new() };
+                reasons.push(format!("{label}{error:#}"));
+            };
+            let addresses = self.in_time(Address::resolve(server)).await;
+            for address in addresses.map_err(&mut note).unwrap_or_default() {
+                match self.in_time(self.probe(server, &address)).await {
+                    Err(error) => note(error),
+                    Ok((connection, status)) => match self.fit(status) {
+                        Fit::Good => {
+                            self.preferred.store(index, Ordering::Relaxed);
+                            return Ok(connection);
+                        }
+                        Fit::Fallback => fallback = fallback.or(Some(connection)),
+                        Fit::Unusable if status == Status::Standby => {
+                            note(anyhow!("the server is a read-only standby"));
+                        }
+                        Fit::Unusable => note(anyhow!(
+                            "the database is read-only (default_transaction_read_only is on)"
+                        )),
+                    },
+                }
+            }
+        }
+        reasons.dedup();
+        fallback.ok_or_else(|| sqlx::Error::InvalidArgument(reasons.join("; ")))
+    }
+
+    fn fit(&self, status: Status) -> Fit {
+        use Status::{ReadOnly, Standby, Writable};
+        match (self.purpose, self.url.settings.target, status) {
+            (Purpose::Read, Target::PreferStandby, Standby) => Fit::Good,
+            (Purpose::Read, Target::PreferStandby, Writable | ReadOnly) => Fit::Fallback,
+            (_, _, Writable) | (Purpose::Read, Target::Primary, ReadOnly) => Fit::Good,
+            (Purpose::Read, Target::Any, ReadOnly | Standby) => Fit::Fallback,
+            (Purpose::Read, Target::Primary, Standby)
+            | (Purpose::Read, Target::ReadWrite, ReadOnly | Standby)
+            | (Purpose::Write, _, ReadOnly | Standby) => Fit::Unusable,
+        }
+    }
+
+    async fn in_time<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let max = self.url.settings.connect_timeout;
+        let outcome = tokio::time::timeout(max, work).await;
+        outcome.map_err(|_| anyhow!("no response within {} s", max.as_secs()))?
+    }
+
+    async fn probe(&self, server: &Server, address: &Address) -> Result<(Connection, Status)> {
+        let (transport, greeting) = self.log_in(server, address).await?;
+        let kept = self.url.settings.statements_kept;
+        let (inner, relay) = relay::hand_over(transport.stream, &greeting.messages, kept).await?;
+        let mut connection = Connection::new(inner, relay);
+        let row = connection.rows(PROBE).await?.pop().context("the server returned no row")?;
+        let has_pooler = greeting.process_id != Some(row.try_get(0)?);
+        connection.keeps_statements = !has_pooler && kept > 0;
+        let status = match (row.try_get(1)?, row.try_get(2)?) {
+            (true, _) => Status::Standby,
+            (false, true) => Status::ReadOnly,
+            (false, false) => Status::Writable,
+        };
+        Ok((connection, status))
+    }
+
+    /// Logs in as libpq would. If the server refuses, tries the URL as earlier releases read it.
+    async fn log_in(&self, server: &Server, address: &Address) -> Result<(Transport, Greeting)> {
+        let logins = &self.url.settings.logins;
+        match (self.negotiate(server, address, &logins[0]).await, logins.get(1)) {
+            (Err(error), Some(former)) if error.is::<Refusal>() => {
+                self.negotiate(server, address, former).await.map_err(|_| error)
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
+    /// With `sslmode=allow` and `prefer`, tries the other kind of connection if a rule of the server
+    /// refuses the first. A failed TLS handshake never leads to an unencrypted connection.
+    async fn negotiate(
+        &self,
+        server: &Server,
+        address: &Address,
+        login: &Login,
+    ) -> Result<(Transport, Greeting)> {
+        let settings = &*self.url.settings;
+        let (tls, mode) = (&settings.tls, settings.tls.mode);
+        let mut first = Transport::open(address, &server.host, tls, mode >= Mode::Prefer).await?;
+        let error = match login::log_in(&mut first, settings, server, login).await {
+            Ok(greeting) => return Ok((first, greeting)),
+            Err(error) => error,
+        };
+        let had_tls = first.certificate.is_some();
+        let has_choice = mode == if had_tls { Mode::Prefer } else { Mode::Allow };
+        if !(has_choice && error.downcast_ref().is_some_and(Refusal::is_by_rule)) {
+            return Err(error);
+        }
+        let mut second = Transport::open(address, &server.host, tls, !had_tls).await?;
+        match login::log_in(&mut second, settings, server, login).await {
+            Ok(greeting) => Ok((second, greeting)),
+            Err(other) => Err(other.context(format!("{error}; on the second attempt"))),
+        }
+    }
+}

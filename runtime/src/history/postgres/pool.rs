@@ -1,0 +1,144 @@
+//! The read-only connections of a node. sqlx's pool cannot use [`Connector`].
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use sqlx::postgres::{PgArguments, PgRow};
+use sqlx::{AssertSqlSafe, Error, Result};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::Instant;
+
+use super::CONNECT_TIMEOUT;
+use super::connection::{Connection, in_time, limits};
+use super::connector::{Connector, Purpose};
+use super::url::PostgresUrl;
+
+/// The number of queries that run at the same time. Further ones wait.
+const CONNECTIONS_MAX: usize = 4;
+/// An unused connection is closed after this time. If the URL has several hosts, so is a used one,
+/// because its server may no longer be the primary.
+const KEPT_MAX: Duration = Duration::from_secs(60);
+/// How long a query waits for a connection.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the server may take for one query.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Pool {
+    connector: Connector,
+    permits: Arc<Semaphore>,
+    idle: Mutex<Vec<Kept>>,
+}
+
+#[derive(Debug)]
+struct Kept {
+    connection: Connection,
+    expires: Instant,
+}
+
+/// A connection with an open transaction. Dropping it closes the connection.
+struct Lease {
+    kept: Kept,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Pool {
+    /// Must be called on the runtime that will run the queries.
+    pub(super) fn new(url: PostgresUrl) -> Arc<Self> {
+        let pool = Arc::new(Self {
+            connector: Connector::new(url, Purpose::Read),
+            permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            idle: Mutex::default(),
+        });
+        tokio::spawn(close_expired(Arc::downgrade(&pool)));
+        pool
+    }
+
+    pub(super) const fn url(&self) -> &PostgresUrl {
+        self.connector.url()
+    }
+
+    /// Runs a query in a read-only transaction.
+    pub(super) async fn fetch(
+        self: &Arc<Self>,
+        sql: String,
+        arguments: PgArguments,
+    ) -> Result<Vec<PgRow>> {
+        let mut lease = in_time(ACQUIRE_TIMEOUT, self.acquire()).await?;
+        let query = sqlx::query_with(AssertSqlSafe(sql), arguments);
+        let rows = in_time(ANSWER_MAX, lease.kept.connection.fetch(query)).await;
+        if matches!(rows, Ok(_) | Err(Error::Database(_))) {
+            tokio::spawn(self.clone().release(lease));
+        }
+        rows
+    }
+
+    async fn acquire(self: &Arc<Self>) -> Result<Lease> {
+        let permit = self.permits.clone().acquire_owned().await.map_err(|_| Error::PoolClosed)?;
+        let (pool, (sender, receiver)) = (self.clone(), oneshot::channel());
+        // Connecting can take longer than a query waits. The next query then gets the connection.
+        tokio::spawn(async move {
+            let lease = pool.begin().await.map(|kept| Lease { kept, _permit: permit });
+            if let Err(Ok(unused)) = sender.send(lease) {
+                pool.release(unused).await;
+            }
+        });
+        receiver.await.map_err(|_| Error::PoolClosed)?
+    }
+
+    /// Starts a transaction on an idle connection, or else on a new one.
+    async fn begin(&self) -> Result<Kept> {
+        let idle = self.idle().pop();
+        if let Some(mut kept) = idle {
+            if in_time(ACQUIRE_TIMEOUT, kept.connection.begin()).await.is_ok() {
+                return Ok(kept);
+            }
+            // The others probably lead to the same failed server.
+            self.idle().clear();
+        }
+        let mut connection = self.connector.connect().await?;
+        // Each query is planned for its own values, because the best index depends on them.
+        connection.settings = format!(
+            "SET TRANSACTION READ ONLY; SET LOCAL plan_cache_mode = force_custom_plan; {}",
+            limits(ANSWER_MAX)
+        );
+        in_time(ANSWER_MAX, connection.begin()).await?;
+        Ok(Kept { connection, expires: Instant::now() + KEPT_MAX })
+    }
+
+    async fn release(self: Arc<Self>, Lease { mut kept, _permit }: Lease) {
+        if in_time(ANSWER_MAX, kept.connection.run("END")).await.is_err() {
+            return;
+        }
+        if self.url().settings.servers.len() == 1 {
+            kept.expires = Instant::now() + KEPT_MAX;
+        }
+        if kept.expires > Instant::now() {
+            self.idle().push(kept);
+        } else {
+            close(kept).await;
+        }
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<Kept>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn close_expired(pool: Weak<Pool>) {
+    loop {
+        tokio::time::sleep(KEPT_MAX / 4).await;
+        let Some(pool) = pool.upgrade() else { return };
+        let now = Instant::now();
+        let expired: Vec<_> = pool.idle().extract_if(.., |kept| kept.expires <= now).collect();
+        for kept in expired {
+            close(kept).await;
+        }
+    }
+}
+
+async fn close(kept: Kept) {
+    if let Err(error) = in_time(CONNECT_TIMEOUT, kept.connection.close()).await {
+        tracing::debug!(%error, "a connection to the history database was not closed cleanly");
+    }
+}
