@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::due::success_due;
 use crate::api::{Fault, views, when};
 use crate::calls::{Call, Calls, No, odd};
-use crate::host::metrics::{MemberHealth, Reading};
+use crate::host::metrics::{Format, MemberHealth, Reading};
 
 /// Queues that have a metric of their own: names are the callers', and each is a series.
 const QUEUES_MAX: usize = 100;
@@ -47,6 +47,13 @@ pub(in crate::calls) struct Successes(Mutex<Option<(Instant, Latest)>>);
 type Ranked = BTreeMap<(u8, String), Times>;
 
 impl Calls {
+    /// The content type and the body of `/metrics`, for a request with these `Accept` headers.
+    pub async fn metrics_page(&self, accept: &[&str]) -> Result<(&'static str, String), Fault> {
+        let format = Format::negotiate(accept.iter().copied());
+        let reading = self.reading().await?;
+        Ok((format.content_type(), self.status.metrics().render(reading, format)))
+    }
+
     /// What the metrics page shows of the moment.
     pub async fn reading(&self) -> Result<Reading, Fault> {
         let view = match self.ask_here(Request::Cluster).await? {
