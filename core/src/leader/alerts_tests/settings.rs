@@ -4,8 +4,8 @@ use super::*;
 use crate::ask::{ClusterView, NodeView};
 use crate::consensus::Role;
 use crate::id::NodeId;
+use crate::spec::SettingsDraft;
 use crate::spec::conditions::KEEP_FOREVER;
-use crate::spec::{SettingsDraft, SettingsUpdate};
 use crate::state::Refusal;
 
 fn update(draft: &SettingsDraft<'_>) -> Command<'static> {
@@ -50,7 +50,7 @@ impl Rig {
 #[test]
 fn level_1_refuses_settings_and_the_task_options_that_depend_on_them() {
     let mut rig = Rig::at_level(FIRST);
-    let command = Command::Settings(Box::new(SettingsUpdate::default()));
+    let command = Command::Settings(Box::default());
     assert_eq!(rig.apply(&command), Applied::Refused(Refusal::Malformed));
     assert_eq!(rig.state.settings(), None);
     for conditions in [
