@@ -23,6 +23,8 @@ pub mod host;
 pub mod log_store;
 pub mod net;
 pub mod percent;
+#[cfg(not(madsim))]
+pub mod platform;
 pub mod ports;
 #[cfg(not(madsim))]
 pub mod room;

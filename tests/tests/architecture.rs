@@ -69,7 +69,17 @@ const STATE: House = House {
 const RUNTIME: House = House {
     folders: &["runtime/src", "runtime/process/src"],
     prefixes: &["crate::", "dtask_runtime::"],
-    ground: &["address", "api", "cause", "clock", "door", "files", "percent", "this_thread"],
+    ground: &[
+        "address",
+        "api",
+        "cause",
+        "clock",
+        "door",
+        "files",
+        "percent",
+        "platform",
+        "this_thread",
+    ],
     rooms: &[
         ("ports", &[]),
         ("room", &[]),

@@ -50,7 +50,7 @@ fn values_reach_handlers_but_not_the_log_history_or_backup() -> Result<()> {
         say(&servers, &[&line.split(' ').collect::<Vec<_>>(), rest].concat())
     };
     cluster.until("level 2", Duration::from_secs(20), |cluster| {
-        Ok((cluster.http(1, "/v1/cluster")?["level"] == 2).then_some(()))
+        Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == 2))
     })?;
 
     let submit = "submit --id leak --wait --max-retries 1 --backoff-base 10ms --secret-env A=db \

@@ -173,6 +173,14 @@ pub(crate) enum Command {
         /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
+    /// Write the manual pages to a directory
+    #[command(after_help = "Examples:
+  dtask man ~/.local/share/man/man1")]
+    Man {
+        /// Directory for the pages, which is created if it does not exist
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
 }
 
 /// `dtask config …`

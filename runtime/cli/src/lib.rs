@@ -116,6 +116,11 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
     let proof = Proof::of(shared.cluster_key.as_deref(), own).map_err(Failure::usage)?;
     let socket = socket::meant(&shared, named, &flag);
     let to = &To { shared, named, proof, socket };
+    if matches!(line.command, Command::Work(_) | Command::Dev(_)) {
+        // SAFETY: nothing above starts a thread.
+        unsafe { dtask_process::work::watchdog::fork_if_pid_1() }
+            .map_err(process::serve::not_started)?;
+    }
     match line.command {
         Command::Serve(args) => args.run(to.proof.clone()),
         Command::Work(args) => {
@@ -128,6 +133,7 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
             out.show(&settings, |settings| config_table(settings))
         }
         Command::Completions { shell } => show::out::raw(complete::script(shell).as_bytes()),
+        Command::Man { directory } => help::man::write(&directory),
         Command::Cron(cron) => cron.run(&out),
         Command::Run(args) => call(to, async |calls| args.run(calls, &out).await),
         Command::Submit(args) => call(to, async |calls| args.run(calls, &out).await),

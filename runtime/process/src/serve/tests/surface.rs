@@ -221,6 +221,10 @@ async fn run_that_is_not_there_is_not_found_by_any_call() {
 async fn wrong_requests_over_http_are_told_what_is_wrong() {
     let cluster = Nodes::start(1, None);
     cluster.leader().await;
+    let is_open = async || {
+        (call(&cluster, 0, "GET /v1/executions/1", "", "").await.status != 503).then_some(())
+    };
+    cluster.until("the history database is created", is_open).await;
     for (line, body, status, reason) in [
         ("POST /v1/tasks", r#"{"type":"x", }"#, 400, "JSON_INVALID"),
         ("POST /v1/tasks", r#"{"type":"x","cron_expr":"0 25 * * *"}"#, 400, "CRON_INVALID"),

@@ -105,11 +105,11 @@ impl Secrets {
         match &directory {
             Some(_) if allowed.is_empty() => return Err(SecretsError::NothingAllowed),
             // Resolving `.` needs the same permission as opening a file in the directory.
-            Some(path) => drop(
-                path.join(".")
-                    .metadata()
-                    .map_err(|error| SecretsError::Directory { path: path.clone(), error })?,
-            ),
+            Some(path) => {
+                if let Err(error) = path.join(".").metadata() {
+                    return Err(SecretsError::Directory { path: path.clone(), error });
+                }
+            }
             None => {
                 if let Some(pattern) = allowed.iter().find(|pattern| pattern.prefix().is_some()) {
                     return Err(SecretsError::WildcardWithoutDirectory(pattern.0.clone()));
