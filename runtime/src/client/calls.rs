@@ -218,8 +218,10 @@ impl Calls {
                     {
                         let left = (PATIENCE + wait).saturating_sub(begun.elapsed()).as_secs();
                         let cause = &why.message;
-                        let _unseen = writeln!(stderr(), "note: {cause}; retrying for up to {left} \
-                            more seconds");
+                        // A call that waits for a task without a time limit passes a year.
+                        let limit = (left < 86_400).then(|| format!(" for up to {left} more seconds"));
+                        let limit = limit.unwrap_or_default();
+                        let _unseen = writeln!(stderr(), "note: {cause}; retrying{limit}");
                     }
                     driver.feed(self.now(), Input::Ended { attempt, verdict: ending.verdict });
                 }

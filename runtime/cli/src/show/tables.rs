@@ -366,12 +366,12 @@ fn level(cluster: &v1::Cluster) -> String {
     if !expected || older.is_empty() {
         return cluster.level.to_string();
     }
+    let cause = match older.iter().all(|node| node.level_to.is_none()) {
+        true => "waiting for the supported level of",
+        false => "held back by an older version or --max-level on",
+    };
     let older: Vec<_> = older.iter().map(|node| node.id.to_string()).collect();
-    format!(
-        "{} (held back by an older version or --max-level on node {})",
-        cluster.level,
-        older.join(", ")
-    )
+    format!("{} ({cause} node {})", cluster.level, older.join(", "))
 }
 
 /// A status in the word of docs/reference/task.md.
