@@ -120,8 +120,9 @@ async fn pgbouncer_works_in_session_mode() {
 
 #[tokio::test]
 async fn pgbouncer_works_in_transaction_mode_and_other_clients_see_no_state() {
+    // A migration loads PL/pgSQL, which adds its default settings to the list.
     const STATE: &str = "SELECT (SELECT string_agg(name || '=' || setting, ' ' ORDER BY name) \
-                         FROM pg_settings WHERE name <> 'application_name'), \
+                         FROM pg_settings WHERE name !~ '^(application_name|plpgsql)'), \
                          (SELECT count(*) FROM pg_prepared_statements), \
                          (SELECT count(*) FROM pg_locks \
                           WHERE locktype = 'advisory' AND pid = pg_backend_pid())";
