@@ -131,7 +131,7 @@ impl Lab {
         if self.secured {
             let words =
                 ["token", "create", "worker", "--role", "worker", "--type", "*", "--out", "access"];
-            run(self.dtask(Some(1), &["--server", &self.address(1)]).args(words))?;
+            run(self.dtask(machine, &["--server", server]).args(words))?;
             command.env_remove("DTASK_CLUSTER_KEY").env("DTASK_ACCESS", "access");
         }
         command.args(["--handler", "produce=head -c 1000000 /dev/zero | tr '\\0' x"]);

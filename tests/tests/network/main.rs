@@ -186,10 +186,25 @@ fn frozen_leader(secured: bool, megabytes: usize) -> Result<()> {
     lab.never_logged("worker", "did not answer heartbeats")
 }
 
+/// This runs on loopback, because labs that exist at the same time may share a subnet.
 fn distant_node(secured: bool, _: usize) -> Result<()> {
-    let (mut lab, runtime) = (Lab::new(1, secured)?, tokio::runtime::Runtime::new()?);
-    lab.serve_alone()?;
-    let proxy = Proxy::new(runtime.handle(), free_port()?, lab.address(1))?;
+    let (mut lab, runtime) = (Lab::new(0, secured)?, tokio::runtime::Runtime::new()?);
+    let (grpc, http) =
+        (format!("127.0.0.1:{}", free_port()?), format!("127.0.0.1:{}", free_port()?));
+    let mut node = lab.dtask(None, &["serve", "--id", "1", "--peer", &format!("1={grpc}")]);
+    node.args([
+        "--grpc",
+        &grpc,
+        "--http",
+        &http,
+        "--data",
+        "node",
+        "--history",
+        "sqlite:history.db",
+    ]);
+    lab.start("node", node)?;
+    lab.until("the node leads", || Ok(lab.log("node").contains("became leader")))?;
+    let proxy = Proxy::new(runtime.handle(), free_port()?, grpc)?;
     proxy.delay(Duration::from_millis(150), Duration::ZERO);
     lab.work(None, proxy.address(), &[])?;
     let result =
