@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use dtask_tests::process::{binary, spawn};
 use dtask_tests::spaces::Spaces;
 use rustix::process::{Pid, Signal, kill_process};
@@ -12,6 +12,8 @@ use serde_json::Value;
 
 /// How long any wait may take. A stuck transfer never ends, so the value only limits a failure.
 const PATIENCE: Duration = Duration::from_secs(180);
+/// The queueing discipline of a slow link: 1 Mbit/s with a queue of 200 ms.
+const SLOW: &str = "root tbf rate 1mbit burst 8k latency 200ms";
 /// An address of the documentation range that the test makes drop every packet.
 const SILENT: &str = "192.0.2.3";
 
@@ -41,9 +43,20 @@ impl Lab {
         format!("{}:7100", self.spaces.address(machine))
     }
 
-    /// Limits what a machine sends to 1 Mbit/s, with a queue of 200 ms.
+    /// Limits what a machine sends.
     pub(crate) fn throttle(&self, machine: usize) -> Result<()> {
-        self.script(machine, "tc qdisc add dev eth0 root tbf rate 1mbit burst 8k latency 200ms")
+        self.script(machine, &format!("tc qdisc add dev eth0 {SLOW}")).map(drop)
+    }
+
+    /// Limits what a machine receives, at the bridge's end of its cable.
+    pub(crate) fn throttle_incoming(&self, machine: usize) -> Result<()> {
+        let index = self.script(machine, "cat /sys/class/net/eth0/iflink")?;
+        let mut devices = std::fs::read_dir("/sys/class/net")?.flatten();
+        let cable = devices.find(|device| {
+            std::fs::read_to_string(device.path().join("ifindex")).is_ok_and(|it| it == index)
+        });
+        let cable = cable.context("the machine has no cable")?.file_name();
+        run(Command::new("tc").args(["qdisc", "add", "dev"]).arg(cable).args(SLOW.split(' ')))
             .map(drop)
     }
 

@@ -134,13 +134,14 @@ fn payloads(secured: bool, megabytes: usize) -> Result<()> {
     run_at_once(&lab, "count", megabytes, &MEGABYTE.to_string())
 }
 
-/// Waits until the follower of a cluster of two has every committed entry.
+/// Waits until every follower has every committed entry.
 fn catch_up(lab: &Lab, leader: usize) -> Result<()> {
-    lab.until("the follower catches up", || {
+    lab.until("the followers catch up", || {
         let status = lab.status(leader)?;
-        let mut nodes = status["nodes"].as_array().into_iter().flatten();
-        let follower = nodes.find(|node| node["id"] != status["leader"]).context("no follower")?;
-        Ok(follower["match_index"].as_u64() >= status["commit_index"].as_u64())
+        let nodes = status["nodes"].as_array().into_iter().flatten();
+        let followers = nodes.filter(|node| node["id"] != status["leader"]);
+        let slowest = followers.map(|node| node["match_index"].as_u64().unwrap_or(0)).min();
+        Ok(slowest.is_some() && slowest >= status["commit_index"].as_u64())
     })
 }
 
@@ -159,16 +160,16 @@ fn snapshot(secured: bool, megabytes: usize) -> Result<()> {
     lab.never_logged("node1", "cannot send a snapshot")
 }
 
-/// Both nodes vote, so every entry needs the slow link and the leader needs its heartbeats.
+/// Two nodes commit entries at full speed, and the third lags behind its slow link.
 fn log_entries(secured: bool, megabytes: usize) -> Result<()> {
-    let mut lab = Lab::new(2, secured)?;
-    let peers = format!("1={},2={}", lab.address(1), lab.address(2));
-    for (machine, id) in [(1, "1"), (2, "2")] {
+    let mut lab = Lab::new(3, secured)?;
+    let peers = format!("1={},2={},3={}", lab.address(1), lab.address(2), lab.address(3));
+    for (machine, id) in [(1, "1"), (2, "2"), (3, "3")] {
         lab.serve(machine, &["--id", id, "--peer", &peers])?;
     }
-    lab.until("the cluster forms", || lab.ask(1, &["queue", "pause", "unused"]).map(|_| true))?;
+    lab.until("the cluster forms", || Ok(lab.status(1)?["leader"].is_u64()))?;
     let leader = lab.status(1)?["leader"].as_u64().context("no leader")? as usize;
-    lab.throttle(leader)?;
+    lab.throttle_incoming(leader % 3 + 1)?;
     submit(&lab, leader, "count", megabytes)?;
     catch_up(&lab, leader)
 }
