@@ -125,3 +125,28 @@ fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
     ensure!(code == 4 && said.contains(&format!("remove node {other}")), "{code}: {said}");
     Ok(())
 }
+
+#[test]
+fn auto_replace_refuses_the_directory_of_another_node() -> Result<()> {
+    let mut cluster = Cluster::new(3)?;
+    for id in cluster.ids() {
+        cluster.place(id).words = vec!["--auto-replace".to_owned()];
+    }
+    cluster.start_all()?;
+    until_voting(&cluster, &[1, 2, 3])?;
+    cluster.converged()?;
+    cluster.kill(3)?;
+    std::fs::remove_dir_all(cluster.data(3))?;
+    cluster.start(3)?;
+    until_voting(&cluster, &[1, 2, 4])?;
+    cluster.kill_all();
+    // Node 2 founded the cluster, and node 3 has joined it under another id.
+    for (other, error) in [(2, "belongs to node 2"), (3, "belongs to the node with --id 3")] {
+        cluster.place(1).data = Some(cluster.data(other));
+        cluster.start(1)?;
+        let status = cluster.ended(1, Duration::from_secs(10))?;
+        let log = cluster.log_of_life(1);
+        ensure!(status.code() == Some(4) && log.contains(error), "{status}: {log}");
+    }
+    Ok(())
+}

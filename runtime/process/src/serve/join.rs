@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::config::{ServeConfig, ServeError};
 use super::node::opened;
+use super::replace;
 
 /// How long a node may take to say whether its cluster is there. One that does not run refuses at once.
 pub(super) const LOOK_MAX: Duration = Duration::from_secs(1);
@@ -49,13 +50,16 @@ pub enum LostDirectory {
 
 impl LostDirectory {
     /// The options for opening the node's log.
-    pub(super) fn log(self, config: &ServeConfig) -> log_store::Options {
+    ///
+    /// # Errors
+    /// The directory was created for a node with another `--id`.
+    pub(super) fn log(self, config: &ServeConfig) -> Result<log_store::Options, ServeError> {
         let mut options = config.log();
-        if self == Self::Replace {
+        if self == Self::Replace && replace::is_own_directory(&config.data, config.id)? {
             // A replacement's id may be one that `--peer` later gives to an added node.
             options.others.clear();
         }
-        options
+        Ok(options)
     }
 }
 
@@ -67,7 +71,7 @@ pub(super) async fn enter(
     config: &mut ServeConfig,
     lost: LostDirectory,
 ) -> Result<Entered, ServeError> {
-    let options = lost.log(config);
+    let options = lost.log(config)?;
     let begun = opened(log_store::begin(&config.data, &options))?;
     if let Some(proof) = &config.proof {
         let wrong = |detail| ServeError::Option { option: proof.option(), detail };
@@ -103,6 +107,10 @@ pub(super) async fn enter(
             LostDirectory::Replace => 0,
         },
     };
+    if lost == LostDirectory::Replace {
+        replace::claim_directory(&config.data, config.id)?;
+    }
+    let options = lost.log(config)?;
     let joined = ask(&config.join, &request).await?;
     let founder = |it: v1::PeerFounder| (NodeId(it.id), Incarnation(it.incarnation));
     let founders = joined.founders.into_iter().map(founder).collect();

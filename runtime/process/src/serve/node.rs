@@ -59,7 +59,8 @@ pub async fn run(
         entered = join::enter(&mut config, lost) => entered?,
     };
     memory::fit_defaults(&mut config);
-    let (others, configured, log) = (join::others(&config), config.id, lost.log(&config));
+    let (others, configured, log) = (join::others(&config), config.id, lost.log(&config)?);
+    let data = config.data.clone();
     let (handle, inbox) = inbox();
     let mut node = start_with(config, &log, (handle.clone(), inbox), None)?;
     let (id, own) = (node.id, node.grpc.to_string());
@@ -88,12 +89,15 @@ pub async fn run(
     };
     node.stop();
     node.ended().await;
-    let may_replace = (entered, lost) == (Entered::Founder, LostDirectory::Replace);
+    let may_replace = || {
+        (entered, lost) == (Entered::Founder, LostDirectory::Replace)
+            && matches!(dtask_runtime::log_store::begin(&data, &log), Ok(Some(_)))
+    };
     let is_signalled = matches!(stopped, Some(Ok(())));
     let ended = match node.join() {
         // The peers were unreachable at the start, and have now rejected the empty directory.
         Err(ServeError::Halted(_))
-            if may_replace && !is_signalled && !join::formed(&others).await.is_empty() =>
+            if !is_signalled && may_replace() && !join::formed(&others).await.is_empty() =>
         {
             Err(ServeError::LeftOut)
         }

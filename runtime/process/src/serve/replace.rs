@@ -5,6 +5,9 @@
 //! record of its progress: it looks for a predecessor after every start.
 
 use std::convert::Infallible;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::Path;
 use std::time::Duration;
 
 use dtask_core::ask::{Reply, Request};
@@ -15,12 +18,50 @@ use dtask_runtime::host::inbox::NodeHandle;
 use dtask_runtime::net;
 use tokio::time::{sleep, timeout};
 
+use super::config::ServeError;
 use super::join;
 
 /// The time between attempts.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long the leader may take to remove a member.
 const REMOVAL_MAX: Duration = Duration::from_secs(10);
+
+/// The file in a replacement's data directory that holds the `--id` with which it joined.
+const CONFIGURED_ID: &str = "configured-id";
+
+/// Records which `--id` an empty directory is for. Its log will have another id, so the usual check
+/// could not tell that it was later mounted into another node.
+pub(super) fn claim_directory(data: &Path, configured: NodeId) -> Result<(), ServeError> {
+    let (path, draft) = (data.join(CONFIGURED_ID), data.join(CONFIGURED_ID).with_extension("new"));
+    let write = || {
+        let mut file = File::create(&draft)?;
+        writeln!(file, "{configured}")?;
+        file.sync_all()?;
+        fs::rename(&draft, &path)?;
+        File::open(data)?.sync_all()
+    };
+    write().map_err(|error| ServeError::Data(format!("{}: {error}", path.display())))
+}
+
+/// Whether this node has [claimed](claim_directory) the directory.
+///
+/// # Errors
+/// Another node has claimed it, or the record cannot be read.
+pub(super) fn is_own_directory(data: &Path, configured: NodeId) -> Result<bool, ServeError> {
+    let path = data.join(CONFIGURED_ID);
+    match fs::read_to_string(&path) {
+        Ok(text) if text.trim() == configured.to_string() => Ok(true),
+        Ok(text) => Err(ServeError::Halted(format!(
+            "{} belongs to the node with --id {:.20}, but this node has --id {configured}; use this \
+             node's own directory. If you changed --id on purpose, remove {}",
+            data.display(),
+            text.trim(),
+            path.display()
+        ))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(ServeError::Data(format!("{}: {error}", path.display()))),
+    }
+}
 
 /// What to do next, according to the leader's view of the cluster.
 #[derive(Debug, PartialEq, Eq)]
