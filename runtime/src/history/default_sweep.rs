@@ -10,6 +10,9 @@ use super::writer::DefaultSweep;
 
 /// A connection that can page through task ids.
 pub(super) trait Paged: Swept {
+    /// The part of `tasks.id` before its first `~`: the task that created a step or notification.
+    const CREATOR: &'static str;
+
     /// `text` as an SQL literal.
     fn literal(text: &str) -> String;
 
@@ -31,11 +34,14 @@ pub(super) async fn slice<D: Paged>(
     let retain_ms = i64::try_from(pass.retention.retain_ms).unwrap_or(i64::MAX);
     let before = D::moment(now.plus_micros(retain_ms.saturating_mul(-1_000)));
     let since = D::moment(pass.retention.since);
+    let (retain, creator) = (D::RETAIN, D::CREATOR);
+    // A step has the `retain` that its workflow had then, so the workflow's current one counts too.
     let tasks = format!(
-        "FROM tasks WHERE id > {after} AND id <= {} AND {} IS NULL \
-         AND (finished_at IS NULL OR finished_at >= {since})",
-        D::literal(&last),
-        D::RETAIN
+        "FROM tasks WHERE id > {after} AND id <= {} AND {retain} IS NULL \
+         AND (finished_at IS NULL OR finished_at >= {since}) \
+         AND (id NOT LIKE '%~%' OR \
+         (SELECT {retain} FROM tasks creator WHERE creator.id = {creator}) IS NULL)",
+        D::literal(&last)
     );
     let mut deleted = 0;
     for sql in statements(&tasks, &before, Some(&since)) {

@@ -187,6 +187,8 @@ impl Swept for Connection {
 }
 
 impl Paged for Connection {
+    const CREATOR: &'static str = "split_part(tasks.id, '~', 1)";
+
     fn literal(text: &str) -> String {
         format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
     }

@@ -218,6 +218,8 @@ impl Swept for Connection {
 }
 
 impl Paged for Connection {
+    const CREATOR: &'static str = "substr(tasks.id, 1, instr(tasks.id, '~') - 1)";
+
     fn literal(text: &str) -> String {
         format!("'{}'", text.replace('\'', "''"))
     }

@@ -66,6 +66,12 @@ pub(crate) async fn default_retention_spares_own_retentions_and_earlier_history<
         std::sync::Arc::make_mut(&mut batch.tasks[place].view.profile).conditions =
             conditions.boxed();
     }
+    // A step from before its workflow was set to be kept forever, and a step of another workflow.
+    for (step, workflow) in [(2_010, 2_000), (2_011, 2_020)] {
+        let id: Box<str> = format!("{}~1~a", batch.tasks[workflow].view.id).into();
+        batch.attempts[step].task_id = id.clone();
+        batch.tasks[step].view.id = id;
+    }
     // One task has runs from before and after the default was set, and one still has a later run.
     (batch.tasks[2_003].view.finished_at, batch.tasks[2_003].view.runs_count) = (None, 3);
     for task in &batch.tasks[2_002..2_004] {
@@ -85,7 +91,7 @@ pub(crate) async fn default_retention_spares_own_retentions_and_earlier_history<
     let counts = "SELECT (SELECT count(*) FROM tasks), (SELECT count(*) FROM runs), \
                   (SELECT count(*) FROM execution_logs)";
     // Tasks 4,000 to 4,500 have not expired, and tasks 1 to 999 finished before second 100.
-    for (since, left) in [(100, [999 + 4 + 501, 2, 999 + 2 + 501]), (0, [3 + 501, 0, 2 + 501])] {
+    for (since, left) in [(100, [999 + 5 + 501, 2, 999 + 3 + 501]), (0, [4 + 501, 0, 3 + 501])] {
         let retention = Retention { retain_ms: 3_600_000, since: at(since) };
         let mut pass = DefaultSweep { retention, after: "it's \\".into() };
         while db.writer.sweep_default(at(4_000), &mut pass).await.expect("swept") {}
