@@ -68,6 +68,8 @@ pub struct ClusterView {
     pub changes: u64,
     /// Live tasks in memory.
     pub live_tasks: u64,
+    /// How many of them are schedules with a next fire time.
+    pub active_schedules: u64,
     /// Namespaces that take nothing new.
     pub full_namespaces: Vec<Box<str>>,
     /// Attempts that were ever opened (the newest token's number, less what a restore raised).

@@ -240,6 +240,7 @@ impl Node {
             outbox_bytes_max: self.config.outbox_bytes_max,
             changes: self.state.changes(),
             live_tasks: self.state.live_tasks(),
+            active_schedules: self.state.active_schedules(),
             full_namespaces: self.state.full_namespaces(),
             attempts_opened: self.state.attempts_opened(),
             attempts_running: self.state.attempts_running(),

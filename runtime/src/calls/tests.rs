@@ -228,6 +228,7 @@ fn cluster_view() -> ClusterView {
         changes: 9,
         full_namespaces: Vec::new(),
         live_tasks: 0,
+        active_schedules: 0,
         attempts_opened: 0,
         attempts_running: 0,
         members: Default::default(),

@@ -22,6 +22,11 @@ use crate::state::view::{
 use crate::time::Timestamp;
 
 impl State {
+    /// The number of schedules that have a next fire time.
+    pub fn active_schedules(&self) -> u64 {
+        self.schedules.due_len() as u64
+    }
+
     /// A task as it stands. Of a child run: its task. `wait` is filled where the state alone knows
     /// the reason (not due, backoff); the leader fills what depends on workers.
     pub fn task_view(&self, record: RecordRef) -> Option<TaskView> {

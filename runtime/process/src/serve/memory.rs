@@ -72,9 +72,10 @@ pub(super) async fn watch(node: NodeHandle) -> Infallible {
     }
 }
 
+/// Counts the tasks that can be expected to finish, which excludes schedules.
 async fn tasks_in_memory(node: &NodeHandle) -> u64 {
     match node.ask(Request::Cluster).await {
-        Ok(Reply::Cluster(cluster)) => cluster.live_tasks,
+        Ok(Reply::Cluster(cluster)) => cluster.live_tasks.saturating_sub(cluster.active_schedules),
         // The node is stopping.
         _ => 0,
     }
@@ -127,11 +128,12 @@ impl Gate {
             return false;
         }
         self.peak_tasks = self.peak_tasks.max(tasks);
-        if tasks > self.peak_tasks / 2 {
+        let is_negligible = tasks < percent(limit, STEP_PERCENT) / limits::PAYLOAD_BYTES_MAX as u64;
+        if tasks > self.peak_tasks / 2 && !is_negligible {
             return true;
         }
-        // Half of the tasks have finished and the process has not shrunk. New tasks can reuse their
-        // memory, and without this rule an idle node could refuse work forever.
+        // Half of the tasks have finished, or too few are left to explain the memory use. New tasks
+        // can reuse that memory, and without this rule an idle node could refuse work forever.
         *self = Self { raised: process + percent(limit, STEP_PERCENT), peak_tasks: 0 };
         false
     }
@@ -164,6 +166,13 @@ mod tests {
         assert_eq!(gate.update(using(430, 105)), None);
         assert_eq!(gate.update(using(440, 110)), FULL);
         assert_eq!(gate.update(using(600, 0)), FULL);
+    }
+
+    #[test]
+    fn a_few_waiting_tasks_do_not_keep_a_node_full() {
+        let half_used = |tasks| Sample { limit: 1 << 30, ..using(1 << 29, tasks) };
+        assert_eq!(Gate::default().update(half_used(3)), None);
+        assert!(Gate::default().update(half_used(500)).is_some());
     }
 
     #[test]
