@@ -252,6 +252,8 @@ pub const NOTIFY_ONE_OFFS_MAX: u32 = 10;
 /// Default notifications about schedules in one window. They have their own limit so that failing
 /// one-off tasks cannot hide them.
 pub const NOTIFY_SCHEDULES_MAX: u32 = 30;
+/// How many of those can be about one schedule, so that a flapping one cannot hide the others.
+pub const NOTIFY_EACH_SCHEDULE_MAX: usize = 4;
 /// Lines of a run's log in a notification.
 pub const NOTIFY_LOG_LINES_MAX: usize = 10;
 /// Bytes of those lines. A chat message holds a few thousand characters.

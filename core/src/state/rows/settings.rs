@@ -31,14 +31,14 @@ pub struct SettingsRow {
 }
 
 /// One window of the limit on default notifications. The first notification opens it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Window {
     /// When it opened.
     pub start: Timestamp,
     /// Notifications sent about one-off tasks.
     pub one_offs: u32,
-    /// Notifications sent about schedules.
-    pub schedules: u32,
+    /// The schedule's serial for each notification sent about a schedule.
+    pub schedules: Vec<u64>,
     /// Notifications suppressed, in the order of [`Event::ALL`].
     pub suppressed: [u64; Event::ALL.len()],
 }
@@ -110,17 +110,33 @@ impl Window {
         self.start + limits::NOTIFY_WINDOW
     }
 
-    fn put(out: &mut Vec<u8>, window: Self) {
+    /// Counts a notification about the schedule with this serial, or else about a one-off task.
+    /// Returns false if a limit is reached.
+    pub(crate) fn admit(&mut self, schedule: Option<u64>) -> bool {
+        let Some(serial) = schedule else {
+            let has_room = self.one_offs < limits::NOTIFY_ONE_OFFS_MAX;
+            self.one_offs += u32::from(has_room);
+            return has_room;
+        };
+        let own = self.schedules.iter().filter(|sent| **sent == serial).count();
+        let has_room = own < limits::NOTIFY_EACH_SCHEDULE_MAX
+            && self.schedules.len() < limits::NOTIFY_SCHEDULES_MAX as usize;
+        self.schedules.extend(has_room.then_some(serial));
+        has_room
+    }
+
+    fn put(out: &mut Vec<u8>, window: &Self) {
         out.put_time(window.start);
         out.put_u32(window.one_offs);
-        out.put_u32(window.schedules);
+        out.put_list(&window.schedules, |out, serial| out.put_u64(*serial));
         for count in window.suppressed {
             out.put_u64(count);
         }
     }
 
     fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
-        let (start, one_offs, schedules) = (from.time()?, from.u32()?, from.u32()?);
+        let (start, one_offs) = (from.time()?, from.u32()?);
+        let schedules = from.list(limits::NOTIFY_SCHEDULES_MAX as usize, Cursor::u64)?;
         let mut window = Self { start, one_offs, schedules, ..Self::default() };
         for count in &mut window.suppressed {
             *count = from.u64()?;
@@ -146,7 +162,7 @@ impl SettingsRow {
         self.values.put(out);
         out.put_time(self.retain_since);
         out.put_u64(self.late_from_serial);
-        out.put_option(self.window, Window::put);
+        out.put_option(self.window.as_ref(), Window::put);
         out.put_u64(self.suppressed);
         out.put_list(&self.faults, |out, fault| fault.put(out));
     }
@@ -160,5 +176,15 @@ impl SettingsRow {
             suppressed: from.u64()?,
             faults: from.list(FAULTS_MAX, Fault::read)?,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn flapping_schedule_leaves_room_for_other_schedules() {
+        let mut window = super::Window::default();
+        assert_eq!((0..100).filter(|_| window.admit(Some(1))).count(), 4);
+        assert_eq!((2..100).filter(|serial| window.admit(Some(*serial))).count(), 26);
     }
 }

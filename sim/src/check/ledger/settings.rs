@@ -15,6 +15,8 @@ use crate::check::{Verdict, hold};
 const WINDOW: Duration = Duration::from_secs(600);
 /// The limits for one-off tasks and for schedules.
 const LIMITS: [u64; 2] = [10, 30];
+/// The limit for one schedule.
+const SCHEDULE_LIMIT: u64 = 4;
 
 /// The ledger's own model of the settings.
 #[derive(Debug, Default)]
@@ -36,14 +38,24 @@ struct Owed {
     name: String,
     event: Event,
     url: Box<str>,
-    of_schedule: bool,
+    /// The serial of its schedule, unless it is about a one-off task.
+    schedule: Option<u64>,
 }
 
 #[derive(Debug, Default)]
 struct Window {
     start: Timestamp,
     sent: [u64; 2],
+    by_schedule: BTreeMap<u64, u64>,
     suppressed: BTreeMap<Event, u64>,
+}
+
+impl Window {
+    fn is_full_for(&self, schedule: Option<u64>) -> bool {
+        let class = usize::from(schedule.is_some());
+        let own = schedule.and_then(|serial| self.by_schedule.get(&serial));
+        self.sent[class] == LIMITS[class] || own == Some(&SCHEDULE_LIMIT)
+    }
 }
 
 impl Ledger {
@@ -86,22 +98,22 @@ impl Ledger {
         let run = &self.records[&serial];
         let is_new_run =
             matches!(run.kind, Kind::Run { .. }) && serial > self.defaults.late_after_serial;
-        let conditions =
-            self.default_conditions(run).filter(|_| is_new_run && self.is_of_schedule(serial))?;
+        let conditions = self
+            .default_conditions(run)
+            .filter(|_| is_new_run && self.schedule_of(serial).is_some())?;
         conditions.url(Event::Late).and(conditions.late_after_ms)
     }
 
-    fn is_of_schedule(&self, serial: u64) -> bool {
-        let record = &self.records[&serial];
+    fn schedule_of(&self, serial: u64) -> Option<u64> {
         let task =
-            if let Kind::Run { parent } = record.kind { &self.records[&parent] } else { record };
-        task.recurrence().is_some()
+            if let Kind::Run { parent } = self.records[&serial].kind { parent } else { serial };
+        self.records[&task].recurrence().map(|_| task)
     }
 
     pub(super) fn owe_default(&mut self, serial: u64, event: Event, url: &str) {
         let name = format!("{}~{}", self.records[&serial].id, event.name());
-        let of_schedule = self.is_of_schedule(serial);
-        self.defaults.events.push(Owed { name, event, url: url.into(), of_schedule });
+        let schedule = self.schedule_of(serial);
+        self.defaults.events.push(Owed { name, event, url: url.into(), schedule });
     }
 
     /// Closes the window of the limit if it is over. This comes before an entry's commands.
@@ -131,10 +143,13 @@ impl Ledger {
         }
         let place = events.iter().position(|it| *it.name == *task.name && goes_to(&it.url));
         hold!("S48", place.is_some(), "{id} ({}) has no cause: {payload}", task.name);
-        let class = usize::from(events.remove(place.unwrap_or_default()).of_schedule);
+        let schedule = events.remove(place.unwrap_or_default()).schedule;
         let window = window.get_or_insert(Window { start: self.at, ..Window::default() });
-        window.sent[class] += 1;
-        hold!("S48", window.sent[class] <= LIMITS[class], "{id} exceeds the limit: {window:?}");
+        hold!("S48", !window.is_full_for(schedule), "{id} exceeds the limit: {window:?}");
+        window.sent[usize::from(schedule.is_some())] += 1;
+        if let Some(serial) = schedule {
+            *window.by_schedule.entry(serial).or_default() += 1;
+        }
         Ok(())
     }
 
@@ -145,8 +160,7 @@ impl Ledger {
             &mut self.defaults;
         hold!("S48", reports.is_empty(), "{reports:?} are not sent");
         for owed in events.drain(..) {
-            let class = usize::from(owed.of_schedule);
-            let full = window.as_mut().filter(|window| window.sent[class] == LIMITS[class]);
+            let full = window.as_mut().filter(|window| window.is_full_for(owed.schedule));
             hold!("S48", full.is_some(), "{owed:?} is not sent, although the limit allows it");
             if let Some(window) = full {
                 *window.suppressed.entry(owed.event).or_default() += 1;

@@ -7,7 +7,6 @@ use core::time::Duration;
 use super::message;
 use super::notify::work;
 use crate::id::RecordRef;
-use crate::limits;
 use crate::spec::{About, Event};
 use crate::state::apply::Changes;
 use crate::state::rows::settings::{FAULTS_MAX, Fault, SettingsRow, Window};
@@ -46,15 +45,11 @@ impl State {
 
     /// Counts a default notification against the limit. Returns false if it is suppressed.
     pub(super) fn admit_default(&mut self, source: RecordRef, event: Event) -> bool {
-        let (start, is_of_schedule) = (self.meta.at, self.is_of_schedule(source));
+        let schedule = self.task_of(source).filter(|_| self.is_of_schedule(source));
+        let (start, schedule) = (self.meta.at, schedule.map(|task| task.serial.0));
         self.edit_settings(|row| {
             let window = row.window.get_or_insert(Window { start, ..Window::default() });
-            let (sent, most) = match is_of_schedule {
-                true => (&mut window.schedules, limits::NOTIFY_SCHEDULES_MAX),
-                false => (&mut window.one_offs, limits::NOTIFY_ONE_OFFS_MAX),
-            };
-            if *sent < most {
-                *sent += 1;
+            if window.admit(schedule) {
                 return true;
             }
             for count in [&mut window.suppressed[event as usize], &mut row.suppressed] {
@@ -67,8 +62,10 @@ impl State {
     /// Closes the window of the limit if it is over, and reports how many notifications of each
     /// event it suppressed.
     pub(in crate::state::apply) fn close_notify_window(&mut self, changes: &mut Changes) {
-        let window = self.settings().and_then(|row| row.window);
-        let Some(window) = window.filter(|window| window.end() <= self.meta.at) else { return };
+        let window = self.settings().and_then(|row| row.window.as_ref());
+        let Some(window) = window.filter(|window| window.end() <= self.meta.at).cloned() else {
+            return;
+        };
         let settings = self.edit_settings(|row| {
             row.window = None;
             row.values.clone()
