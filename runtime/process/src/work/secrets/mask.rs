@@ -106,7 +106,7 @@ impl std::fmt::Debug for Mask {
     }
 }
 
-fn encodings(text: &str) -> [String; 5] {
+fn encodings(text: &str) -> [String; 8] {
     let json = serde_json::Value::from(text).to_string();
     let json = &json[1..json.len() - 1];
     // Python's `json` module escapes everything outside ASCII.
@@ -116,7 +116,12 @@ fn encodings(text: &str) -> [String; 5] {
     };
     let form: String = url::form_urlencoded::byte_serialize(text.as_bytes()).collect();
     let percent = form.replace('+', "%20").replace('*', "%2A").replace("%7E", "~");
-    [text.to_owned(), json.to_owned(), json.encode_utf16().map(escape).collect(), form, percent]
+    let ascii: String = json.encode_utf16().map(escape).collect();
+    // PHP also escapes slashes, and Go escapes HTML. Python's `quote` leaves slashes as they are.
+    let php = ascii.replace('/', "\\/");
+    let go = json.replace('&', "\\u0026").replace('<', "\\u003c").replace('>', "\\u003e");
+    let path = percent.replace("%2F", "/");
+    [text.to_owned(), json.to_owned(), ascii, php, go, form, percent, path]
 }
 
 #[cfg(test)]
@@ -150,6 +155,12 @@ mod tests {
         assert_eq!(mask.chunk(&mut held, "a hunt".into()), "a ");
         assert_eq!(mask.chunk(&mut held, "ing".into()), "hunting");
         assert!(mask.note().is_empty());
+    }
+
+    #[test]
+    fn encodings_of_python_php_and_go_are_masked() {
+        let masked = mask(&["a/b+c&d"]).text(r"a/b%2Bc%26d a\/b+c&d a/b+c\u0026d");
+        assert_eq!(masked, "*** *** ***");
     }
 
     #[test]
