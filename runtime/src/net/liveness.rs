@@ -153,6 +153,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Monitored<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        let was_blocked = self.is_blocked;
         let result = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
         let length = ready!(self.after_write(context, result))?;
         if self.outgoing.0.scan_vectored(slices, length).ping {
@@ -160,7 +161,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Monitored<S> {
             self.awaits_pong = true;
         }
         if self.outgoing.1.count(Instant::now(), length) {
-            self.activity.record();
+            self.activity.record_write(was_blocked);
         }
         Poll::Ready(Ok(length))
     }
@@ -241,6 +242,19 @@ mod tests {
         client.read_exact(&mut received).await?;
         assert_eq!(received, expected);
         sent
+    }
+
+    #[tokio::test]
+    async fn writes_that_a_proxy_absorbs_are_no_sign_of_a_slow_link() -> io::Result<()> {
+        for (activity, counts) in
+            [(Activity::default(), true), (Activity::ignoring_unblocked_writes(), false)]
+        {
+            let (client, _proxy) = duplex(1 << 20);
+            let mut client = Monitored::new(client, activity.clone());
+            client.write_all(&[&client_start()[..], &data(8 << 10)].concat()).await?;
+            assert_eq!(activity.is_within(Duration::MAX), counts);
+        }
+        Ok(())
     }
 
     #[tokio::test]

@@ -37,7 +37,7 @@ impl Session {
         let queue = outgoing.clone();
         let task = tokio::spawn(async move {
             findings.note(&server, "no response");
-            let activity = net::Activity::default();
+            let activity = net::Activity::ignoring_unblocked_writes();
             let ended = tokio::select! {
                 biased;
                 ended = converse(connection, &server, queue, &activity, &findings, &inbox) => ended,

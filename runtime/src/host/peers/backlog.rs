@@ -38,6 +38,8 @@ struct LargeAppend {
     term: u64,
     /// The index before its entries.
     index: u64,
+    /// The stream's [`Activity::generation`] when it was queued.
+    generation: u64,
     queued_at: Instant,
     repeat_at: Instant,
 }
@@ -79,15 +81,15 @@ impl Backlog {
         if message.kind != APPEND || bytes < LARGE_BYTES {
             return true;
         }
-        let (term, index) = (message.term, message.index);
+        let (term, index, generation) = (message.term, message.index, self.activity.generation());
         if let Some(last) = &self.last_large
-            && (last.term, last.index) == (term, index)
+            && (last.term, last.index, last.generation) == (term, index, generation)
             && now < if is_busy { last.repeat_at } else { last.queued_at + PICKUP }
         {
             return false;
         }
         let repeat_at = now + Duration::from_secs_f64(bytes as f64 / SLOWEST_BYTES_PER_SECOND);
-        self.last_large = Some(LargeAppend { term, index, queued_at: now, repeat_at });
+        self.last_large = Some(LargeAppend { term, index, generation, queued_at: now, repeat_at });
         true
     }
 }
@@ -116,6 +118,9 @@ mod tests {
         backlog.overflowed();
         assert!(passes(&mut backlog, 2, 8) && !passes(&mut backlog, 11, 8));
         assert!(passes(&mut backlog, 12, 8), "its response may have been lost");
+        activity.clear();
+        activity.record();
+        assert!(passes(&mut backlog, 13, 8), "it was lost with the previous connection");
     }
 
     #[test]
