@@ -39,13 +39,15 @@ const SASL_FINAL: u32 = 12;
 pub(super) struct Refusal {
     sqlstate: String,
     message: String,
+    /// The server had already asked for a password.
+    is_after_challenge: bool,
 }
 
 impl Refusal {
     /// Whether the server refused before it checked a password, as for a rule in `pg_hba.conf`.
     pub(super) fn is_by_rule(&self) -> bool {
         // PgBouncer reports every refusal as a protocol violation, including that TLS is required.
-        self.sqlstate == "28000" || self.sqlstate == "08P01"
+        !self.is_after_challenge && (self.sqlstate == "28000" || self.sqlstate == "08P01")
     }
 }
 
@@ -76,7 +78,8 @@ pub(super) async fn log_in(
         ("TimeZone", "UTC"),
     ];
     let options = settings.options.as_deref().map(|options| ("options", options));
-    let mut exchange = Exchange { transport, out: BytesMut::new(), bytes_left: BYTES_MAX };
+    let mut exchange =
+        Exchange { transport, out: BytesMut::new(), bytes_left: BYTES_MAX, is_challenged: false };
     frontend::startup_message(parameters.into_iter().chain(options), &mut exchange.out)?;
     exchange.authenticate(settings, server, login).await?;
     let mut greeting = Greeting { messages: Vec::new(), process_id: None };
@@ -101,6 +104,8 @@ struct Exchange<'a> {
     /// Messages to send before the next read.
     out: BytesMut,
     bytes_left: usize,
+    /// The server has asked for a password.
+    is_challenged: bool,
 }
 
 impl Exchange<'_> {
@@ -130,6 +135,7 @@ impl Exchange<'_> {
         if code == AUTHENTICATED {
             return Ok(());
         }
+        self.is_challenged = true;
         let password = password(settings, server, login)?;
         let password = password.as_bytes();
         match code {
@@ -199,7 +205,11 @@ impl Exchange<'_> {
             match tag {
                 NOTICE => {}
                 ERROR => {
-                    bail!(Refusal { sqlstate: field(&body, b'C'), message: field(&body, b'M') })
+                    bail!(Refusal {
+                        sqlstate: field(&body, b'C'),
+                        message: field(&body, b'M'),
+                        is_after_challenge: self.is_challenged
+                    })
                 }
                 _ => return Ok((tag, body)),
             }

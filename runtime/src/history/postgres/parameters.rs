@@ -110,6 +110,16 @@ impl Parameters {
                 parameters.values.entry(name).or_insert(value);
             }
         }
+        if environment("PGREQUIRESSL").is_some_and(|value| value.starts_with('1'))
+            && parameters.get("sslmode").is_none()
+        {
+            parameters.set("sslmode", "require".to_owned(), "require".to_owned());
+        }
+        for variable in ["PGSSLCRLDIR", "PGREQUIREPEER"] {
+            if environment(variable).is_some_and(|value| !value.is_empty()) {
+                parameters.warnings.push(format!("{variable} is not supported and is ignored"));
+            }
+        }
         Ok(parameters)
     }
 

@@ -110,9 +110,6 @@ impl Pool {
         if in_time(ANSWER_MAX, kept.connection.run("END")).await.is_err() {
             return;
         }
-        if self.url().settings.servers.len() == 1 {
-            kept.expires = Instant::now() + KEPT_MAX;
-        }
         if kept.expires > Instant::now() {
             self.idle().push(kept);
         } else {

@@ -55,7 +55,7 @@ pub(super) fn split(text: &str) -> Result<Vec<Parameter>> {
 }
 
 /// Splits at the `@` after the user and password, which may contain `@`, `?` and `#`.
-fn split_user(text: &str) -> (&str, &str) {
+pub(super) fn split_user(text: &str) -> (&str, &str) {
     let mut head = text.split('/').next().unwrap_or_default();
     if let Some((before, after)) = head.split_once('?')
         && after.split('@').next().is_some_and(|start| start.contains('='))

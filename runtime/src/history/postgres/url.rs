@@ -121,7 +121,10 @@ pub fn redact(url: &str) -> (String, Vec<Box<str>>) {
     let mut ranges = assigned_passwords(url);
     if let Some((scheme, rest)) = url.split_once("://") {
         let offset = scheme.len() + "://".len();
-        let found = password_of_user(rest).into_iter().chain(secret_parameters(rest));
+        // The parser's reading comes first. The other also covers URLs that the parser rejects.
+        let user = syntax::split_user(rest).0;
+        let parsed = user.find(':').map(|colon| colon + 1..user.len());
+        let found = parsed.into_iter().chain(password_of_user(rest)).chain(secret_parameters(rest));
         ranges.extend(found.map(|range| offset + range.start..offset + range.end));
     }
     ranges.retain(|range| !range.is_empty());
@@ -187,6 +190,11 @@ mod tests {
         for text in ["sqlite:./a:b@c", "127.0.0.1:7100", "1=node:7100", "none", "a://b:c"] {
             assert_eq!(redact(text), (text.to_owned(), Vec::new()));
         }
+    }
+
+    #[test]
+    fn password_with_an_at_sign_and_a_question_mark_is_hidden_whole() {
+        assert_eq!(redact("postgres://me:head@middle?tail@db/history").0, "postgres://me:***");
     }
 
     #[test]
