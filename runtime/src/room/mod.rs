@@ -356,7 +356,10 @@ impl Guest {
             false => Visit::of(caller, needs, headers),
         });
         let mut visit = visit.inspect_err(|fault| {
-            if self.room.may_tell() {
+            // The CLI asks for the settings with every submit, also with a restricted token.
+            let is_routine = fault.code() == tonic::Code::PermissionDenied
+                && path == "/dtask.v1.ClusterService/GetSettings";
+            if !is_routine && self.room.may_tell() {
                 tracing::warn!(%method, path, why = fault.0.detail, "request denied");
             }
         })?;
