@@ -119,9 +119,10 @@ impl Requests {
             if !self.allowed.iter().any(|prefix| prefix.covers(&url)) {
                 let error = format!(
                     "URL_NOT_ALLOWED: the URL at {host} does not match any --allow-http prefix of \
-                     this worker"
+                     this worker; check the path too"
                 );
-                return Ending::failure(error, false);
+                // A notification cannot choose its queue, and another worker may allow its URL.
+                return Ending::failure(error, is_notification(assignment));
             }
             if url.origin() != first_origin {
                 // This also holds after a redirect back, because the other origin chose that URL.
@@ -170,6 +171,11 @@ impl Requests {
             false,
         )
     }
+}
+
+/// Only the ids of steps and notifications contain a `~`.
+fn is_notification(assignment: &Assignment) -> bool {
+    assignment.step.is_empty() && assignment.task_id.contains('~')
 }
 
 /// Reads the result after a success status. The server has done the work, so the attempt succeeds

@@ -38,6 +38,18 @@ fn post() -> Value {
 }
 
 #[tokio::test]
+async fn only_a_notification_is_retried_when_its_url_is_not_allowed() {
+    let allowed = "http://127.0.0.1:1/shop".to_owned();
+    let task = request(&json!({"url": "http://127.0.0.1:1/ops"}));
+    for (id, retryable) in [("report", false), ("report~failure.7", true)] {
+        let assignment = Assignment { task_id: id.into(), ..task.clone() };
+        let (ending, _) = begin(to(&[&allowed]), assignment).end().await;
+        assert!(ending.error.starts_with("URL_NOT_ALLOWED"), "{ending:?}");
+        assert_eq!(ending.retryable, retryable, "{id}");
+    }
+}
+
+#[tokio::test]
 async fn retry_after_is_reported_with_a_retryable_failure() {
     let date = "Date: Tue, 14 Nov 2023 22:00:00 GMT\r\nRetry-After: Tue, 14 Nov 2023 22:02:00 GMT";
     for (status, headers, seconds) in
