@@ -48,9 +48,9 @@ tests:
       - series: 'up{job="dtask",instance="n1"}'
         values: '1x200'
       - series: 'dtask_member_up{job="dtask",instance="n1",member="2"}'
-        values: '1 0 0 0 1x30'
+        values: '1 0 0 0 1x16 stale _x3 1x5'
       - series: 'dtask_member_up{job="dtask",instance="n1",member="3"}'
-        values: '1x10 0x20'
+        values: '1x10 0x9 stale _x3 1x5'
     promql_expr_test:
       - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})
         eval_time: 15m
@@ -60,6 +60,15 @@ tests:
         exp_samples:
           - labels: '{alertname="DTaskNodeDown",job="dtask",member="3"}'
             value: 1
+      # There is no leader from 21m to 24m, and then the node is back.
+      - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 23m
+        exp_samples:
+          - labels: '{alertname="DTaskNodeDown",job="dtask",member="3"}'
+            value: 1
+      - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 27m
+        exp_samples: []
 
   - name: DTaskScrapeFailing
     interval: 1m
@@ -449,6 +458,25 @@ tests:
         eval_time: 18m
         exp_samples:
           - labels: '{alertname="DTaskFailureRateHigh",job="dtask",queue="q",type="broken"}'
+            value: 1
+
+  - name: DTaskNotificationsFailing
+    interval: 1m
+    input_series:
+      - series: 'up{job="dtask",instance="n1"}'
+        values: '1x200'
+      - series: 'dtask_queue_attempts_total{job="dtask",instance="n1",queue="notify",type="http",outcome="failed"}'
+        values: '_x10 1x20'
+      - series: 'dtask_queue_attempts_total{job="dtask",instance="n1",queue="shop/notify",type="http",outcome="succeeded"}'
+        values: '0+1x30'
+    promql_expr_test:
+      - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: []
+      - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples:
+          - labels: '{alertname="DTaskNotificationsFailing",job="dtask",queue="notify"}'
             value: 1
 
   - name: DTaskLeasesExpiring

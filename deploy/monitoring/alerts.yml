@@ -28,7 +28,11 @@ groups:
             between them, until a majority of voters is reachable.
 
       - alert: DTaskNodeDown
-        expr: max by (job, member) (dtask_member_up) == 0
+        # Only a leader reports members, so the second line keeps the alert firing while there is none.
+        expr: |
+          max by (job, member) (dtask_member_up) == 0
+          or (max by (job, member) (ALERTS{alertname="DTaskNodeDown",alertstate="firing"})
+            unless on (job) dtask_member_up)
         for: 5m
         labels:
           severity: critical
@@ -250,6 +254,23 @@ groups:
           description: >-
             Find the cause with `dtask troubles` and `dtask task logs ID`. To keep tasks from using
             up their retries while you fix it, run `dtask queue pause NAME`.
+
+      - alert: DTaskNotificationsFailing
+        # The second term finds a series that starts with its first failure.
+        expr: |
+          sum by (job, queue) (
+            increase(dtask_queue_attempts_total{queue=~"(.+/)?notify",outcome=~"failed|timed_out"}[15m]) > 0
+            or (dtask_queue_attempts_total{queue=~"(.+/)?notify",outcome=~"failed|timed_out"} > 0
+              unless dtask_queue_attempts_total offset 15m)
+          )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Notifications in queue {{ $labels.queue }} are failing
+          description: >-
+            A webhook is unreachable, or a worker lacks its URL or secret. `dtask errors --queue
+            notify` shows the cause.
 
       - alert: DTaskLeasesExpiring
         expr: sum by (job) (increase(dtask_leases_expired_total[5m])) > 0
