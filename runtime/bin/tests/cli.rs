@@ -319,6 +319,13 @@ fn what_could_only_fail_later_is_told_at_submit() {
     refused(&["submit", "exec"], 2, &["payload", "argv"]);
 }
 
+#[test]
+fn mistakes_with_secrets_and_retention_name_the_right_form() {
+    refused(&["submit", "--secret-env", "db-password", "--", "true"], 2, &["PASSWORD=db-password"]);
+    refused(&["submit", "--retain", "never", "--", "true"], 2, &["forever"]);
+    refused(&["submit", "--notify", "slack-ops", "--", "true"], 2, &["secret:NAME", "none"]);
+}
+
 /// Otherwise, a renamed option would be noticed only when a service fails to start.
 #[test]
 fn packaged_units_and_their_configuration_files_are_valid() {
@@ -330,8 +337,10 @@ fn packaged_units_and_their_configuration_files_are_valid() {
     for unit in [unit("scheduler"), unit("worker")] {
         let start =
             unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
-        let parsed = dtask_cli::command().try_get_matches_from(start.split_whitespace());
-        assert!(parsed.is_ok(), "{start}: {}", parsed.expect_err("it is wrong"));
+        // The parser alone does not read the configuration file, which has the required options.
+        if let Err(error) = dtask_cli::command().try_get_matches_from(start.split_whitespace()) {
+            assert_eq!(format!("{:?}", error.kind()), "MissingRequiredArgument", "{error}");
+        }
         let (_, file) = start.split_once("--config /etc/dtask/").expect("a configuration file");
         let file = format!("{packaging}/config/{file}");
         let output = dtask(folder().path(), &["config", "print", "--config", &file])

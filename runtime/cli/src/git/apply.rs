@@ -122,6 +122,7 @@ impl ApplyArgs {
             wanted.iter_mut().try_for_each(|task| prune::claim(&mut task.spec, owner))?;
         }
         let named: BTreeSet<String> = wanted.iter().map(|task| task.spec.id.clone()).collect();
+        wanted.iter().for_each(|task| crate::show::pitfalls::warn_of_literal_secrets(&task.spec));
         let delivery = Delivery::of_tasks(wanted.iter().map(|task| &task.spec));
         let all = wanted.len();
         let mut wanted = wanted.into_iter();

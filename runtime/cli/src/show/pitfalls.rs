@@ -1,8 +1,10 @@
-//! Notes on schedules that are valid but may not mean what their author intends: cron expressions
-//! from other dialects, and time zones that are ignored or do not follow daylight saving time.
+//! Notes on tasks that are valid but may not mean what their author intends: cron expressions from
+//! other dialects, time zones that are ignored or fixed, and secrets that are not resolved.
 
-use dtask_core::spec::zone;
+use dtask_core::spec::{secret, zone};
 use dtask_proto::v1;
+use dtask_runtime::api::{exec::EXEC, http::HTTP};
+use serde_json::Value;
 
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
@@ -26,6 +28,29 @@ pub(crate) fn of_cron(expr: &str, timezone: &str) -> Vec<String> {
     }
     notes.extend(fixed_offset(timezone));
     notes
+}
+
+/// Warns about `secret:NAME` in plain variables and headers, where it is sent as it is.
+pub(crate) fn warn_of_literal_secrets(task: &v1::TaskSpec) {
+    let steps = task.steps.iter().map(|step| (&step.r#type, &step.payload));
+    for (kind, payload) in steps.chain([(&task.r#type, &task.payload)]) {
+        let (field, instead) = match kind.as_str() {
+            EXEC => ("env", "--secret-env or secret_env"),
+            HTTP => ("headers", "secret_headers"),
+            _ => continue,
+        };
+        let payload: Value = serde_json::from_slice(payload).unwrap_or_default();
+        for (name, value) in payload[field].as_object().into_iter().flatten() {
+            let last_word = value.as_str().and_then(|text| text.rsplit(' ').next());
+            if last_word.is_some_and(|word| word.starts_with(secret::URL_PREFIX)) {
+                super::out::note(&format!(
+                    "warning: {field}.{name} of task {} is sent as plain text and is not resolved \
+                     as a secret\nhint: use {instead}",
+                    task.id
+                ));
+            }
+        }
+    }
 }
 
 /// Quartz and Amazon EventBridge require `?` in one day field and count weekdays from 1 for Sunday.

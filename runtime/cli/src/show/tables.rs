@@ -139,7 +139,12 @@ pub(crate) fn changed(changes: &[Edited]) -> String {
     if changes.is_empty() {
         return "no changes: the task already has these values".to_owned();
     }
-    let told = |change: &Edited| format!("{} → {}", change.before, change.after);
+    let told = |change: &Edited| {
+        let has_default = ["notify", "retain"].contains(&&*change.what);
+        let [before, after] = [&change.before, &change.after]
+            .map(|value| if has_default && value == "none" { "cluster default" } else { value });
+        format!("{before} → {after}")
+    };
     facts(changes.iter().map(|change| (&change.what, Some(told(change)))))
 }
 

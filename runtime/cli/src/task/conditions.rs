@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use dtask_core::limits;
+use dtask_core::spec::FieldError;
 use dtask_core::spec::conditions::{NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
 use dtask_core::spec::secret;
 use dtask_proto::v1;
@@ -89,7 +90,13 @@ const TASK_EVENTS: &str = "failure,recovered,late";
 pub(crate) fn retain(text: Option<&String>) -> Result<Option<i64>, Failure> {
     match text {
         Some(text) if text == "forever" => Ok(Some(RETAIN_FOREVER)),
-        text => Ok(span("retain", text)?),
+        text => span("retain", text).map_err(|error| {
+            FieldError {
+                hint: "use `forever`, or a duration of at least 1h, such as 30d".into(),
+                ..error
+            }
+            .into()
+        }),
     }
 }
 
@@ -106,7 +113,9 @@ pub(crate) fn notify(given: &[String], events: &str) -> Result<BTreeMap<String, 
     };
     let given: Vec<String> = given.iter().map(with_events).collect();
     let mut notify = BTreeMap::new();
-    for (events, url) in pairs("--notify", "failure,recovered=URL", &given)? {
+    for (events, url) in
+        pairs("--notify", "a URL, secret:NAME, failure,recovered=URL or none", &given)?
+    {
         notify.extend(events.split(',').map(|event| (event.to_owned(), url.clone())));
     }
     Ok(notify)

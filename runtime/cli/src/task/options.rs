@@ -18,7 +18,7 @@ use super::conditions::ConditionOptions;
 use crate::cron;
 use crate::fail::Failure;
 use crate::files::input;
-use crate::show::out;
+use crate::show::{out, pitfalls};
 
 /// The help heading of [`ScheduleOptions`].
 pub(crate) const SCHEDULE: &str = "Schedule";
@@ -244,6 +244,7 @@ impl TaskOptions {
         let spec = v1::TaskSpec { id, r#type: kind.to_owned(), payload, ..self.what.spec(now)? };
         // The node checks again; here a mistake is told without one.
         api::spec::new_task(spec.clone(), String::new)?;
+        pitfalls::warn_of_literal_secrets(&spec);
         self.what.warn_of_empty_values(false);
         Ok(spec)
     }
@@ -362,6 +363,17 @@ impl SpecOptions {
             payload.insert("env".to_owned(), env.into());
         }
         if !self.secret_env.is_empty() {
+            let is_variable =
+                |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+            // Shells drop variables with other names.
+            if let Some(name) =
+                self.secret_env.iter().find(|it| !it.contains('=') && !is_variable(it))
+            {
+                return Err(Failure::usage(format!(
+                    "--secret-env: `{name}` cannot be a variable's name"
+                ))
+                .hint(format!("name the variable too, as in --secret-env PASSWORD={name}")));
+            }
             let pairs = self.secret_env.iter().map(|it| it.split_once('=').unwrap_or((it, it)));
             payload.insert("secret_env".to_owned(), pairs.collect());
         }

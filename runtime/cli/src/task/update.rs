@@ -46,8 +46,8 @@ pub(crate) struct UpdateArgs {
     /// Show the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    /// New command and arguments. The environment and working directory are kept unless you pass
-    /// --env, --secret-env or --cwd
+    /// New command and arguments. The rest of the payload is kept, except that --env replaces all
+    /// plain variables, --secret-env all secret variables, and --cwd the directory
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -101,6 +101,7 @@ impl UpdateArgs {
             .await?;
         say_what_ends(&held, keeps_clock);
         announce(Timing::changed(&task));
+        pitfalls::warn_of_literal_secrets(&wanted);
         super::delivery::Delivery::of_tasks([&wanted]).warn(calls).await;
         out.show(&task, |_| tables::changed(&changes))?;
         if !changes.is_empty() && out.is_table() {
