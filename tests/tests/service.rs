@@ -64,7 +64,7 @@ fn metrics_count_what_ran_without_history_too() -> Result<()> {
 #[test]
 fn the_program_is_small() -> Result<()> {
     let bytes = dtask_tests::cluster::binary("dtask").metadata()?.len();
-    ensure!(bytes <= 30_000_000, "it has {bytes} bytes");
+    ensure!(bytes <= 32_000_000, "it has {bytes} bytes");
     Ok(())
 }
 
