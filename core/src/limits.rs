@@ -258,3 +258,10 @@ pub const NOTIFY_EACH_SCHEDULE_MAX: usize = 4;
 pub const NOTIFY_LOG_LINES_MAX: usize = 10;
 /// Bytes of those lines. A chat message holds a few thousand characters.
 pub const NOTIFY_LOG_BYTES_MAX: usize = 1_000;
+/// Secret variables of one task. The worker searches the task's output for each of them.
+pub const SECRETS_MAX: usize = 64;
+/// The value of a secret. Linux limits one environment variable to 128 KiB.
+pub const SECRET_BYTES_MAX: usize = 64 << 10;
+/// A node refuses new work when it uses this percentage of its cgroup's memory limit. It holds its
+/// state twice while it loads or receives a snapshot, so the state must stay below half of the limit.
+pub const MEMORY_PERCENT_MAX: u64 = 40;

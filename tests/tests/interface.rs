@@ -10,7 +10,7 @@ use dtask_tests::{files, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 32] = [
+const LIMITS: [(&str, u64); 38] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
@@ -22,6 +22,10 @@ const LIMITS: [(&str, u64); 32] = [
     ("Unfinished runs per schedule", limits::UNFINISHED_RUNS_MAX as u64),
     ("Fire times per backfill", limits::BACKFILL_FIRES_MAX as u64),
     ("Pause note", limits::NOTE_BYTES_MAX as u64),
+    ("Notification URL", limits::URL_BYTES_MAX as u64),
+    ("Log in a notification", limits::NOTIFY_LOG_BYTES_MAX as u64),
+    ("Secret variables or headers per task", limits::SECRETS_MAX as u64),
+    ("Value of a secret", limits::SECRET_BYTES_MAX as u64),
     ("Tasks per batch", limits::BATCH_TASKS_MAX as u64),
     ("Batch size (gRPC payloads, or HTTP body)", limits::BATCH_BYTES_MAX as u64),
     ("gRPC message, or HTTP body with one task", limits::MESSAGE_BYTES_MAX as u64),
@@ -29,12 +33,14 @@ const LIMITS: [(&str, u64); 32] = [
     ("Tasks, steps, tags and other list items per gRPC message", dtask_proto::PARTS_MAX as u64),
     ("Waiting clients per node", limits::WAITERS_MAX as u64),
     ("Unfinished tasks", limits::LIVE_TASKS_MAX),
+    ("Memory of a node in a cgroup", limits::MEMORY_PERCENT_MAX),
     ("Changes in flight on the leader", limits::INFLIGHT_BYTES_MAX as u64),
     ("History backlog", limits::OUTBOX_BYTES_MAX),
     ("Remembered ids and idempotency keys", limits::DEDUP_IDS_MAX as u64),
     ("Paused queues", limits::QUEUES_PAUSED_MAX as u64),
     ("Queues with a limit", limits::QUEUES_SET_MAX as u64),
     ("Access tokens", limits::PASSES_MAX as u64),
+    ("Default notifications per 10 minutes", limits::NOTIFY_SCHEDULES_MAX as u64),
     ("Connected workers", limits::WORKERS_MAX as u64),
     ("Slots per worker", limits::WORKER_SLOTS_MAX as u64),
     ("Types or queues per worker", limits::WORKER_KINDS_MAX as u64),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dtask_core::limits::SECRETS_MAX;
 use dtask_core::spec::secret::{NAME_RULE, is_valid_name};
 use serde::Deserialize;
 
@@ -9,9 +10,6 @@ use serde::Deserialize;
 pub const EXEC: &str = "exec";
 /// How a payload is written.
 pub const EXAMPLE: &str = r#"{"argv":["sh","-c","…"],"env":{…},"cwd":"…","stdin":"…"}"#;
-
-/// The most secrets that one task can use. The worker searches the output for each of them.
-const SECRETS_MAX: usize = 64;
 
 /// A command line, ready to be started.
 #[derive(Debug, Deserialize)]

@@ -14,9 +14,8 @@ use dtask_runtime::host::memory::{self, Shortage};
 use super::cgroup::{self, Cgroup};
 use super::config::ServeConfig;
 
-/// New work is refused when the process uses this percentage of the limit. A node holds its state
-/// twice while it loads or receives a snapshot, so the state must stay below half of the limit.
-const PROCESS_PERCENT: u64 = 40;
+/// New work is refused when the process uses this percentage of the limit.
+const PROCESS_PERCENT: u64 = limits::MEMORY_PERCENT_MAX;
 /// The threshold rises up to this percentage while the allocator keeps the memory of finished tasks.
 const PROCESS_PERCENT_MAX: u64 = 60;
 /// How far above the current use the threshold rises then, as a percentage of the limit.

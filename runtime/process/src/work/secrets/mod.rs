@@ -10,14 +10,12 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use dtask_core::limits::SECRET_BYTES_MAX;
 use dtask_core::spec::secret::{NAME_RULE, is_valid_name};
 use dtask_core::worker::Ending;
 use rustix::fs::{Mode, OFlags};
 
 pub(super) use mask::Mask;
-
-/// The largest value. Linux limits one environment variable to 128 KiB.
-const VALUE_BYTES_MAX: usize = 64 << 10;
 
 /// A secret's name, or a prefix of names followed by `*`.
 #[derive(Clone, Debug)]
@@ -72,7 +70,10 @@ pub enum SecretsError {
 /// Why an attempt cannot have a secret.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Unavailable {
-    #[error("SECRET_NOT_ALLOWED: secret {0:?} is not in --allow-secret of this worker")]
+    #[error(
+        "SECRET_NOT_ALLOWED: secret {0:?} is not in --allow-secret of this worker; a task must give \
+         the name of a secret, never its value"
+    )]
     NotAllowed(String),
     #[error("SECRET_NOT_FOUND: secret {name:?} is missing on this worker, which has {places}")]
     NotFound { name: String, places: String },
@@ -165,9 +166,9 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("it is not a regular file"));
     }
     let mut bytes = Vec::new();
-    file.take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > VALUE_BYTES_MAX {
-        return Err(io::Error::other(format!("it exceeds the limit of {VALUE_BYTES_MAX} bytes")));
+    file.take(SECRET_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > SECRET_BYTES_MAX {
+        return Err(io::Error::other(format!("it exceeds the limit of {SECRET_BYTES_MAX} bytes")));
     }
     Ok(bytes)
 }
@@ -194,8 +195,8 @@ fn decode(bytes: Vec<u8>) -> Result<String, String> {
 fn check(value: String) -> Result<String, String> {
     match value.len() {
         0 => Err("is empty".to_owned()),
-        1..=VALUE_BYTES_MAX if value.contains('\0') => Err(NOT_TEXT.to_owned()),
-        1..=VALUE_BYTES_MAX => Ok(value),
-        _ => Err(format!("exceeds the limit of {VALUE_BYTES_MAX} bytes")),
+        1..=SECRET_BYTES_MAX if value.contains('\0') => Err(NOT_TEXT.to_owned()),
+        1..=SECRET_BYTES_MAX => Ok(value),
+        _ => Err(format!("exceeds the limit of {SECRET_BYTES_MAX} bytes")),
     }
 }
