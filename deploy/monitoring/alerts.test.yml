@@ -467,7 +467,7 @@ tests:
         values: '1x200'
       - series: 'dtask_queue_attempts_total{job="dtask",instance="n1",queue="notify",type="http",outcome="failed"}'
         values: '_x10 1x20'
-      - series: 'dtask_queue_attempts_total{job="dtask",instance="n1",queue="shop/notify",type="http",outcome="succeeded"}'
+      - series: 'dtask_queue_attempts_total{job="dtask",instance="n1",queue="notify",type="http",outcome="succeeded"}'
         values: '0+1x30'
     promql_expr_test:
       - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})

@@ -259,8 +259,8 @@ groups:
         # The second term finds a series that starts with its first failure.
         expr: |
           sum by (job, queue) (
-            increase(dtask_queue_attempts_total{queue=~"(.+/)?notify",outcome=~"failed|timed_out"}[15m]) > 0
-            or (dtask_queue_attempts_total{queue=~"(.+/)?notify",outcome=~"failed|timed_out"} > 0
+            increase(dtask_queue_attempts_total{queue="notify",outcome=~"failed|timed_out"}[15m]) > 0
+            or (dtask_queue_attempts_total{queue="notify",outcome=~"failed|timed_out"} > 0
               unless dtask_queue_attempts_total offset 15m)
           )
         for: 5m
