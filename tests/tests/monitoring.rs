@@ -36,7 +36,8 @@ fn rules_and_dashboard_name_only_metrics_and_labels_that_a_node_exports() -> Res
     cluster.start_alone(1)?;
     cluster.leader()?;
     run(&cluster, 1, &["submit", "--every", "24h", "nightly"])?;
-    run(&cluster, 1, &["submit", "--queue", "notify", "waits"])?;
+    cluster.start_worker("w", 1)?;
+    run(&cluster, 1, &["submit", "--queue", "notify", "--wait", "--", "true"])?;
     run(&cluster, 1, &["submit", "--queue", "paused", "waits"])?;
     run(&cluster, 1, &["queue", "pause", "paused"])?;
     // Each combination of queue and type counts 100 KiB against the namespace's 512 MiB.
