@@ -17,13 +17,14 @@ pub(crate) async fn first_process(url: &str) -> Result<Option<u32>> {
         let mut connection = Connector::new(url.clone(), Purpose::Write).connect().await?;
         let rows = connection.rows("SELECT pg_backend_pid()").await?;
         let pid: i32 = rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
+        // The connection's process is a child of the first one, and exits when the connection closes.
+        let parent = process::parent(pid.unsigned_abs());
         connection.close().await?;
-        Ok::<_, sqlx::Error>(pid.unsigned_abs())
+        Ok::<_, sqlx::Error>(parent)
     };
-    let pid =
-        asked.await.map_err(|error| anyhow::anyhow!("{url}: {}", url.hide(&error.to_string())));
-    // Each connection has a process of its own, a child of the first one. It may be gone by now,
-    // and may never have been of this machine.
-    let pid = pid.context("cannot query the history database")?;
-    Ok(process::parent(pid).filter(|first| process::name(*first).is_some_and(|n| n == "postgres")))
+    let parent = asked.await;
+    let parent = parent.map_err(|error| anyhow::anyhow!("{url}: {}", url.hide(&error.to_string())));
+    // If the server runs on another machine, the id belongs to an unrelated process or to none.
+    let parent = parent.context("cannot query the history database")?;
+    Ok(parent.filter(|first| process::name(*first).is_some_and(|name| name == "postgres")))
 }
