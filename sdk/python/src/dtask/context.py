@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from dtask import values
 from dtask.errors import Cancelled, Fail
 from dtask.times import moment
+
+if TYPE_CHECKING:
+    from dtask.v1.worker_pb2 import AttemptAssignment
 
 current: ContextVar[Context | None] = ContextVar("dtask_context", default=None)
 
@@ -45,7 +48,7 @@ class Context:
 
     __slots__ = (
         "task_id", "task_name", "type", "run", "attempt", "token", "body", "cancelled", "step", "last_save", "last_progress",
-        "timezone",
+        "timezone", "queue", "tags", "traceparent", "tracestate",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
     )  # fmt: skip
 
@@ -67,6 +70,10 @@ class Context:
         upstreams: bytes = b"",
         saved: bytes = b"",
         timezone: str = "",
+        queue: str = "",
+        tags: Mapping[str, str] | None = None,
+        traceparent: str = "",
+        tracestate: str = "",
     ) -> None:
         self.task_id = task_id
         self.task_name = task_name
@@ -85,6 +92,12 @@ class Context:
         """The step's name, in a task that is made of steps."""
         self.timezone = timezone
         """The IANA time zone of the task's schedule, such as "Europe/Paris"; empty if it has none."""
+        self.queue = queue or "default"
+        self.tags = dict(tags) if tags else {}
+        """The task's tags. A workflow step has the tags of its workflow."""
+        self.traceparent = traceparent
+        """The W3C trace context that was given with the submit; empty if there was none."""
+        self.tracestate = tracestate
         self.last_save: bytes | None = None
         self.last_progress: tuple[int, str] | None = None
         """The worker reads both, from its own thread: each is replaced as a whole."""
@@ -95,6 +108,31 @@ class Context:
         self._timeout_ms = timeout_ms
         self._write = write
         self._waiter: threading.Event | None = None
+
+    @classmethod
+    def of(cls, assignment: AttemptAssignment, started_us: int, write: Callable[[str], None]) -> Context:
+        """The context of an assigned attempt. `write` receives the text of its log."""
+        return cls(
+            task_id=assignment.task_id,
+            task_name=assignment.task_name,
+            type=assignment.kind,
+            run=assignment.run,
+            attempt=assignment.attempt,
+            token=assignment.token,
+            body=assignment.payload,
+            scheduled_for_us=assignment.scheduled_for_us,
+            started_us=started_us,
+            timeout_ms=assignment.run_timeout_ms,
+            write=write,
+            step=assignment.step,
+            upstreams=assignment.upstreams,
+            saved=assignment.saved,
+            timezone=assignment.timezone,
+            queue=assignment.queue,
+            tags=assignment.tags,
+            traceparent=assignment.traceparent,
+            tracestate=assignment.tracestate,
+        )
 
     @property
     def payload(self) -> Any:

@@ -70,6 +70,12 @@ class Signature:
         return frozenset(name for name in self._readers if parameters[name].default is inspect.Parameter.empty)
 
     @cached_property
+    def _positional(self) -> list[str]:
+        """The parameters that a caller can pass by position."""
+        parameters = self._signature.parameters
+        return [name for name in self._readers if parameters[name].kind is not inspect.Parameter.KEYWORD_ONLY]
+
+    @cached_property
     def result(self) -> values.Reader:
         """Turns a result that came as JSON into what the function returned."""
         return values.reader(self._hints.get("return", Any))
@@ -80,6 +86,12 @@ class Signature:
 
     def payload(self, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> bytes:
         """The payload of a call; TypeError if the function could not be called like that."""
+        given = dict(zip(self._positional, arguments))
+        given.update(named)
+        # Most calls need no `bind`. Arguments are always in the order of the parameters, so that equal calls have
+        # equal payloads.
+        if len(given) == len(arguments) + len(named) and self._required <= given.keys() <= self._readers.keys():
+            return values.to_json({name: given[name] for name in self._readers if name in given}) if given else b""
         without_context = [one for one in self._signature.parameters.values() if one.name != self._context]
         bound = self._signature.replace(parameters=without_context).bind(*arguments, **named).arguments
         for one in without_context:
