@@ -68,6 +68,7 @@ fn state(queues: usize, runs: usize, most: Option<u32>) -> State {
                     start: Start::Ready,
                     open: None,
                     recalled: Vec::new(),
+                    trace: "",
                 }));
             }
             apply(entry);
@@ -95,6 +96,7 @@ fn create(id: &str, priority: u8) -> Command<'_> {
         start,
         open,
         recalled: Vec::new(),
+        trace: "",
     })
 }
 

@@ -116,6 +116,7 @@ impl Bench {
                 start: start(self.created),
                 open: None,
                 recalled: Vec::new(),
+                trace: "",
             }));
         }
         builder.finish()

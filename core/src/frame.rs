@@ -8,6 +8,8 @@ use bytes::Bytes;
 
 use crate::id::{InstanceId, NodeId, RunNumber, SessionId, Token};
 use crate::limits;
+use crate::spec::Trace;
+use crate::spec::task::defaults;
 use crate::spec::{AttemptOutcome, StopWhy};
 use crate::time::Timestamp;
 
@@ -310,11 +312,27 @@ pub struct Assignment {
     pub saved: Bytes,
     /// The IANA time zone of the task's cron schedule; empty if it has none.
     pub timezone: Box<str>,
+    /// The task's queue without its namespace; empty for the default queue.
+    pub queue: Box<str>,
+    /// The task's tags, ascending by name. A step has those of its workflow.
+    pub tags: Vec<(Box<str>, Box<str>)>,
+    /// The trace context of the submit. A step has that of its workflow.
+    pub trace: Trace,
 }
 
 impl Assignment {
     /// The bytes of what may be large.
-    pub const fn weight(&self) -> usize {
-        self.payload.len() + self.upstreams.len() + self.saved.len()
+    pub fn weight(&self) -> usize {
+        let tags: usize = self.tags.iter().map(|(name, value)| name.len() + value.len()).sum();
+        self.payload.len()
+            + self.upstreams.len()
+            + self.saved.len()
+            + tags
+            + self.trace.as_stored().len()
+    }
+
+    /// The name of the task's queue, without its namespace.
+    pub fn queue_name(&self) -> &str {
+        if self.queue.is_empty() { defaults::QUEUE } else { &self.queue }
     }
 }

@@ -51,6 +51,8 @@ pub const RETRIES_MAX: u16 = 10_000;
 pub const NO_RETRY_EXIT_MAX: usize = 64;
 /// Tags of a task: a profile is compared at each create.
 pub const TAGS_MAX: usize = 32;
+/// The longest `tracestate` of a task: the length that the W3C standard asks systems to propagate.
+pub const TRACESTATE_BYTES_MAX: usize = 512;
 /// How a process ends: its exit code, or a signal as its negative.
 pub const EXIT_CODES: RangeInclusive<i32> = -64..=255;
 /// The highest priority; 0 is the lowest.

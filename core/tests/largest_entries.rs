@@ -47,6 +47,7 @@ fn entries() -> Vec<Bytes> {
         start: Start::Ready,
         open: None,
         recalled: Vec::new(),
+        trace: "",
     };
     drafts.create(at, &profile, largest, Origin::Heir);
     let payload = vec![b'y'; limits::PAYLOAD_BYTES_MAX];

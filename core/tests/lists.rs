@@ -124,6 +124,7 @@ fn large(number: usize) -> NewTask {
         priority: 5,
         schedule: Schedule::Now,
         recalled: Vec::new(),
+        trace: dtask_core::spec::Trace::default(),
     }
 }
 

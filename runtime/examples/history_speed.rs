@@ -127,6 +127,7 @@ fn task(number: u64, ordered: bool) -> TaskRow {
             finished_at: Some(at),
             paused: None,
             backfill: None,
+            trace: dtask_core::spec::Trace::default(),
         },
     }
 }

@@ -316,6 +316,9 @@ fn assignment(task: &str, run: u32, token: Token) -> Assignment {
         upstreams: Bytes::new(),
         timezone: Box::default(),
         saved: Bytes::new(),
+        queue: "".into(),
+        tags: Vec::new(),
+        trace: dtask_core::spec::Trace::default(),
     }
 }
 

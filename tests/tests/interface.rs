@@ -10,7 +10,7 @@ use dtask_tests::{files, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 38] = [
+const LIMITS: [(&str, u64); 39] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
@@ -18,6 +18,7 @@ const LIMITS: [(&str, u64); 38] = [
     ("Error text of an attempt", limits::ERROR_BYTES_MAX as u64),
     ("Id, name, type, queue, owner, tag or label", limits::NAME_CHARS_MAX as u64),
     ("Tags per task", limits::TAGS_MAX as u64),
+    ("`tracestate` of a task", limits::TRACESTATE_BYTES_MAX as u64),
     ("Cron expression", limits::CRON_CHARS_MAX as u64),
     ("Unfinished runs per schedule", limits::UNFINISHED_RUNS_MAX as u64),
     ("Fire times per backfill", limits::BACKFILL_FIRES_MAX as u64),

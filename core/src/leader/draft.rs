@@ -466,7 +466,7 @@ fn rerun_weight(rerun: &Rerun<'_>) -> usize {
 
 fn past_weight(past: &Past<'_>) -> usize {
     let reason = past.last_run.as_ref().map_or(0, |run| run.reason.len());
-    REST + past.id.len() + past.name.len() + past.payload.len() + reason
+    REST + past.id.len() + past.name.len() + past.payload.len() + past.trace.len() + reason
 }
 
 /// A profile of its own and a recurrence, when they are there.
@@ -476,6 +476,7 @@ fn create_weight(create: &Create<'_>) -> usize {
     REST + create.id.len()
         + create.name.len()
         + create.payload.len()
+        + create.trace.len()
         + recalled_bytes(&create.recalled)
 }
 

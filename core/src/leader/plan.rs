@@ -18,6 +18,7 @@ use crate::effect::{Effect, Note};
 use crate::id::InstanceId;
 use crate::machine::Outbox;
 use crate::member::Member;
+use crate::member::SECOND;
 use crate::spec::schedule::searches;
 use crate::spec::{AttemptOutcome, NewTask, Profile, Schedule};
 use crate::state::view::TaskStatus;
@@ -348,7 +349,8 @@ impl Leader {
                 | TaskStatus::Cancelled
                 | TaskStatus::Skipped => None,
             };
-            let NewTask { id, name, payload, priority, profile, recalled, schedule: _ } = task;
+            let NewTask { id, name, payload, priority, profile, recalled, trace, schedule: _ } =
+                task;
             let create = Create {
                 id: &id,
                 name: &name,
@@ -359,6 +361,8 @@ impl Leader {
                 start,
                 open,
                 recalled,
+                // Dropped instead of refused: tracing must not fail submits during an upgrade.
+                trace: if state.level() >= SECOND { trace.as_stored() } else { "" },
             };
             // The id moves into the origin once its bytes are in the entry.
             // What its own queue holds back delays nobody else.

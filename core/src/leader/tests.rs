@@ -60,6 +60,7 @@ pub(super) fn create(id: &str, open: Option<InstanceId>) -> Create<'_> {
         start: Start::Ready,
         open,
         recalled: Vec::new(),
+        trace: "",
     }
 }
 

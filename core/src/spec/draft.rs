@@ -23,6 +23,7 @@ use super::task::{
     Schedule, defaults,
 };
 use super::text::{duration, format_duration_ms};
+use super::trace::Trace;
 pub use super::words;
 pub use super::words::parse_word;
 use super::zone;
@@ -101,6 +102,10 @@ pub struct Draft<'a> {
     pub tags: Vec<(&'a str, &'a str)>,
     /// What few tasks ask.
     pub conditions: ConditionsDraft<'a>,
+    /// The W3C `traceparent` of the submit, or empty.
+    pub traceparent: &'a str,
+    /// The W3C `tracestate` of the submit, or empty.
+    pub tracestate: &'a str,
 }
 
 impl Draft<'_> {
@@ -129,6 +134,10 @@ impl Draft<'_> {
         let debounce = self.debounce(&mut faults.0);
         let about = self.about(&mut faults);
         let conditions = self.conditions(&mut faults);
+        // A schedule's runs would all join the trace of the deploy that created it.
+        let trace = faults
+            .keep(Trace::parse(self.traceparent, self.tracestate))
+            .filter(|_| self.every_ms.is_none() && self.cron.is_none());
         match (kind, priority, retry, run_timeout_ms, schedule) {
             (Some(kind), Some(priority), Some(retry), Some(run_timeout_ms), Some(schedule))
                 if faults.0.is_empty() =>
@@ -150,6 +159,7 @@ impl Draft<'_> {
                         conditions,
                     },
                     recalled: Vec::new(),
+                    trace: trace.unwrap_or_default(),
                 };
                 task.come_home().map_err(|wrong| alloc::vec![wrong])?;
                 Ok(task)

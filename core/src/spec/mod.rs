@@ -20,6 +20,7 @@ pub mod settings;
 pub mod steps;
 pub mod task;
 pub mod text;
+pub mod trace;
 pub mod typos;
 pub mod upstream;
 pub mod words;
@@ -38,4 +39,5 @@ pub use task::{
     About, Backoff, DstFold, DstGap, Misfire, NewTask, Overlap, Profile, Recurrence, Retry, Rule,
     Schedule,
 };
+pub use trace::Trace;
 pub use upstream::{Fate, Handed, OnFailure, Recalled};

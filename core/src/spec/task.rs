@@ -10,6 +10,7 @@ use super::debounce::Debounce;
 use super::details::Details;
 use super::outcome::StopWhy;
 use super::steps;
+use super::trace::Trace;
 use super::upstream::Recalled;
 use crate::time::Timestamp;
 
@@ -31,6 +32,8 @@ pub struct NewTask {
     pub profile: Profile,
     /// No part of its spec: how those ended that it comes after, where history alone knows.
     pub recalled: Recalled,
+    /// The submitter's trace context. Not part of the spec, and always empty for a schedule.
+    pub trace: Trace,
 }
 
 /// What many tasks share. Interned by `apply` from the entry's own table (P5.2).

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::id::{RunNumber, Token};
 use crate::spec::codec::{put_profile, put_recurrence};
-use crate::spec::{AttemptOutcome, Fate, Profile, Recurrence};
+use crate::spec::{AttemptOutcome, Fate, Profile, Recurrence, Trace};
 use crate::time::Timestamp;
 
 /// A task's status (docs/reference/task.md). Derives from the task and its latest run.
@@ -124,6 +124,8 @@ pub struct TaskView {
     pub paused: Option<PauseView>,
     /// What is made up for.
     pub backfill: Option<BackfillView>,
+    /// The trace context that was given with the submit.
+    pub trace: Trace,
 }
 
 impl TaskView {
@@ -135,6 +137,7 @@ impl TaskView {
         let reason = self.last_run.as_ref().map_or(0, |run| run.reason.len());
         self.payload.len().max(spec.len() + self.name.len() + reason)
             <= crate::limits::PAYLOAD_BYTES_MAX
+            && self.trace.as_stored().len() <= Trace::BYTES_MAX
     }
 }
 

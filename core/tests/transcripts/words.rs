@@ -162,6 +162,7 @@ impl<'a> Words<'a> {
                 .boxed(),
             },
             recalled: Vec::new(),
+            trace: dtask_core::spec::Trace::default(),
         }
     }
 }

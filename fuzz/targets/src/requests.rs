@@ -128,6 +128,7 @@ pub(crate) fn applies(task: &NewTask) {
             start,
             open: None,
             recalled: Vec::new(),
+            trace: "",
         };
         drafts.create(at, &task.profile, create, Origin::Heir);
     }

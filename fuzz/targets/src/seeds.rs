@@ -100,6 +100,7 @@ fn commands() -> Vec<Command<'static>> {
             start,
             open: Some(InstanceId(7)),
             recalled: Vec::new(),
+            trace: "",
         })
     };
     let every = Rule::Every { period_ms: 60_000, start: Some(Timestamp::from_seconds(960)) };
@@ -310,6 +311,9 @@ fn frames() -> Vec<Seed> {
         upstreams: Bytes::new(),
         timezone: Box::default(),
         saved: Bytes::new(),
+        queue: "".into(),
+        tags: Vec::new(),
+        trace: dtask_core::spec::Trace::default(),
     };
     let leader = [
         LeaderFrame::Welcome {

@@ -327,6 +327,9 @@ impl Life {
                 upstreams: Bytes::new(),
                 timezone: Box::default(),
                 saved: Bytes::new(),
+                queue: "".into(),
+                tags: Vec::new(),
+                trace: dtask_core::spec::Trace::default(),
             });
         }
         Ok(list)

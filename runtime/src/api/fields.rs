@@ -33,13 +33,15 @@ pub fn given(spec: &v1::TaskSpec) -> Result<Fields, Fault> {
     Ok(given)
 }
 
-/// The fields of a spec that a task has, without its payload.
+/// The fields of a spec that a task has, without its payload and its trace context, which is not part
+/// of its definition.
 ///
 /// # Errors
 /// As [`given`].
 pub fn held(task: &v1::Task) -> Result<Fields, Fault> {
     let mut held = all(task)?;
-    held.retain(|name, value| name != "payload" && value.get() != "null" && NAMES.contains(name));
+    let is_left_out = |name: &str| ["payload", "traceparent", "tracestate"].contains(&name);
+    held.retain(|name, value| !is_left_out(name) && value.get() != "null" && NAMES.contains(name));
     Ok(held)
 }
 

@@ -78,6 +78,8 @@ pub(super) fn check(spec: &mut v1::TaskSpec, id: &str) -> Result<NewTask, Vec<Fi
         owner: &spec.owner,
         tags: conditions::pairs(&spec.tags),
         conditions: conditions::draft(spec, &mut unknown),
+        traceparent: &spec.traceparent,
+        tracestate: &spec.tracestate,
     };
     match draft.check() {
         Ok(task) if unknown.is_empty() => Ok(task),

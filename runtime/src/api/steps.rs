@@ -124,7 +124,7 @@ pub(super) fn show(task: &mut v1::Task) {
 
 fn shown(step: Step, task: &v1::Task) -> v1::Step {
     let Work { priority, profile, payload, taken_over: _ } = step.work;
-    let (id, name, recalled) = Default::default();
+    let (id, name, recalled, trace) = Default::default();
     let own = views::defined(NewTask {
         id,
         name,
@@ -133,6 +133,7 @@ fn shown(step: Step, task: &v1::Task) -> v1::Step {
         schedule: Schedule::Now,
         profile,
         recalled,
+        trace,
     });
     let delivery = |it: &v1::Task| or(it.delivery, &Delivery::AtLeastOnce.into());
     v1::Step {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dtask_core::ask::{Accepted, ClusterView, NodeView, QueueView, WorkerView};
 use dtask_core::consensus::Role;
 use dtask_core::limits;
+use dtask_core::spec::Trace;
 use dtask_core::spec::{
     AttemptOutcome, Backoff, Debounce, DstFold, DstGap, Misfire, NewTask, Overlap, Profile, Rule,
     Schedule,
@@ -49,6 +50,7 @@ pub fn task(view: TaskView) -> v1::Task {
         schedule,
         profile: Arc::unwrap_or_clone(view.profile),
         recalled: Vec::new(),
+        trace: Trace::default(),
     };
     v1::Task {
         status: status(view.status).into(),
@@ -66,13 +68,15 @@ pub fn task(view: TaskView) -> v1::Task {
         next_run_at: micros(view.next_run_at),
         finished_at: micros(view.finished_at),
         backfill: view.backfill.map(backfill),
+        traceparent: view.trace.parent().into(),
+        tracestate: view.trace.state().into(),
         ..defined(spec)
     }
 }
 
 /// What a spec says of its task, every default filled in.
 pub fn defined(spec: NewTask) -> v1::Task {
-    let NewTask { id, name, payload, priority, schedule, profile, recalled: _ } = spec;
+    let NewTask { id, name, payload, priority, schedule, profile, recalled: _, trace: _ } = spec;
     let Profile { kind, queue, retry, run_timeout_ms, key, debounce, about, conditions } = profile;
     let mut task = v1::Task {
         name: if name.is_empty() { id.clone().into() } else { name.into() },

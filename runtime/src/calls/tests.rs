@@ -64,6 +64,7 @@ pub(super) fn task(status: TaskStatus) -> TaskView {
         finished_at: None,
         paused: None,
         backfill: None,
+        trace: dtask_core::spec::Trace::default(),
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::spec::{About, Conditions, Day, Debounce, Details};
+use dtask_core::spec::{About, Conditions, Day, Debounce, Details, Trace};
 use dtask_core::state::view::{PauseView, TaskView};
 use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,10 @@ pub(super) struct More {
     conditions: Option<Stored>,
     #[serde(skip_serializing_if = "Option::is_none")]
     paused: Option<Paused>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    traceparent: Box<str>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    tracestate: Box<str>,
 }
 
 /// A task's pause, which a restore must not end (P14.4).
@@ -100,6 +104,8 @@ impl More {
                 // PostgreSQL's JSON has no such character.
                 note: pause.note.replace('\0', "\u{fffd}"),
             }),
+            traceparent: task.trace.parent().into(),
+            tracestate: task.trace.state().into(),
         }
     }
 
@@ -146,6 +152,11 @@ impl More {
         Conditions::from(self.conditions.as_ref()?).boxed()
     }
 
+    /// The task's trace context. A damaged one is dropped, so that the task can still be read.
+    pub(super) fn trace(&self) -> Trace {
+        Trace::parse(&self.traceparent, &self.tracestate).unwrap_or_default()
+    }
+
     /// The task's pause.
     pub(super) fn paused(self) -> Option<PauseView> {
         let Paused { since, note } = self.paused?;
@@ -160,7 +171,7 @@ impl More {
 
 /// Whether there is nothing to write: [`write()`] would give `None`.
 pub(super) fn is_plain(task: &TaskView) -> bool {
-    if task.paused.is_some() {
+    if task.paused.is_some() || !task.trace.is_empty() {
         return false;
     }
     let profile = &task.profile;

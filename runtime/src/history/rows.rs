@@ -36,6 +36,7 @@ pub(super) fn task(row: &dyn Columns) -> Result<TaskView> {
 
 /// A row of `tasks` without its payload.
 pub(super) fn task_brief(row: &dyn Columns) -> Result<TaskView> {
+    let more = More::read(row.text("more")?)?;
     Ok(TaskView {
         id: text(row, "id")?,
         serial: number(row, "incarnation")?,
@@ -57,7 +58,8 @@ pub(super) fn task_brief(row: &dyn Columns) -> Result<TaskView> {
         updated_at: time(row, "updated_at")?,
         next_run_at: row.time("next_run_at")?,
         finished_at: row.time("finished_at")?,
-        paused: More::read(row.text("more")?)?.paused(),
+        trace: more.trace(),
+        paused: more.paused(),
         backfill: None,
     })
 }

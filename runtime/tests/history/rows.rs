@@ -77,6 +77,7 @@ pub(crate) fn one_shot(number: u64) -> TaskRow {
             finished_at: Some(created_at),
             paused: None,
             backfill: None,
+            trace: dtask_core::spec::Trace::default(),
         },
     }
 }

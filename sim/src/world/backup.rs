@@ -98,6 +98,7 @@ impl World {
             start: Start::Ready,
             open: None,
             recalled: Vec::new(),
+            trace: "",
         }));
         state.apply(state.applied_index() + 1, &entry.finish(), &mut changes).ok()?;
         changes.answers.pop()

@@ -290,6 +290,7 @@ impl World {
                 conditions: None,
             },
             recalled: Vec::new(),
+            trace: dtask_core::spec::Trace::default(),
         };
         self.with_conditions(who, task)
     }

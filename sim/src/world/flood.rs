@@ -101,6 +101,7 @@ impl World {
             schedule: if now { Schedule::Now } else { Schedule::At(later) },
             profile: self.fresh_profile(),
             recalled: Vec::new(),
+            trace: dtask_core::spec::Trace::default(),
         };
         self.promises.invoked(&task);
         self.largest_submit = self.largest_submit.max(task.id.len() + task.payload.len());

@@ -239,6 +239,7 @@ impl World {
             schedule,
             profile: self.fresh_profile(),
             recalled: Vec::new(),
+            trace: dtask_core::spec::Trace::default(),
         };
         self.promises.invoked(&task);
         self.ask(0, Request::Submit(vec![task]), Purpose::Fresh(number), 0);

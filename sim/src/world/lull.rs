@@ -124,6 +124,7 @@ impl World {
                     schedule: Schedule::Now,
                     profile: profile.clone(),
                     recalled: Vec::new(),
+                    trace: dtask_core::spec::Trace::default(),
                 })
                 .collect();
             for task in &tasks {

@@ -366,7 +366,11 @@ pub fn recurrence_of(task: &NewTask) -> Option<&Recurrence> {
 /// What a task weighs while it waits.
 fn weight(task: &NewTask) -> usize {
     const REST: usize = 256;
-    REST + task.id.len() + task.name.len() + task.payload.len() + recalled_bytes(&task.recalled)
+    REST + task.id.len()
+        + task.name.len()
+        + task.payload.len()
+        + task.trace.as_stored().len()
+        + recalled_bytes(&task.recalled)
 }
 
 /// What a change weighs while it waits.

@@ -76,7 +76,8 @@ impl Leader {
                 return out.push(Effect::Answer { ticket, reply: Reply::Rejected(why) });
             }
         };
-        let NewTask { id, name, payload, priority, profile, schedule: _, recalled: _ } = *task;
+        let NewTask { id, name, payload, priority, profile, schedule: _, recalled: _, trace: _ } =
+            *task;
         let update = Update {
             target,
             // `apply` compares: an edit whose answer was lost is no other one.

@@ -135,7 +135,16 @@ fn second(second: u64) -> Timestamp {
 fn task(id: &str, kind: &str, priority: u8, schedule: Schedule) -> NewTask {
     let (name, payload) = (Box::default(), Bytes::new());
     let profile = Profile { kind: kind.into(), ..profile() };
-    NewTask { id: id.into(), name, payload, priority, schedule, profile, recalled: Vec::new() }
+    NewTask {
+        id: id.into(),
+        name,
+        payload,
+        priority,
+        schedule,
+        profile,
+        recalled: Vec::new(),
+        trace: crate::spec::Trace::default(),
+    }
 }
 
 fn recurring(rule: Rule) -> NewTask {

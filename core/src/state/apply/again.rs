@@ -136,7 +136,7 @@ impl State {
         let profile = table.resolve(self, past.profile)?;
         let serial = past.serial.0;
         let at = if past.at.is_some() { flag::HAS_AT } else { 0 };
-        let body = Body::task(past.id, past.name, past.payload);
+        let body = Body::task(past.id, past.name, past.trace, past.payload);
         let bytes = body.bytes().len() as u64;
         let slot = self.insert_known(Record {
             serial,

@@ -92,6 +92,7 @@ impl State {
             start: Start::Ready,
             open: None,
             recalled: Vec::new(),
+            trace: "",
         };
         let slot = self.insert_task(&create, profile, id_hash(self.key, id.as_bytes()));
         self.release_profile(profile);
@@ -178,7 +179,7 @@ impl State {
             updated_at: at,
             scheduled_for,
             last_token: 0,
-            body: Body::task(create.id, create.name, create.payload),
+            body: Body::task(create.id, create.name, create.trace, create.payload),
             phase: Phase::Scheduled,
             profile,
             attempts: 0,

@@ -190,7 +190,7 @@ impl State {
     fn replace_spec(&mut self, slot: u32, update: &Update<'_>, profile: u32) {
         let Some(record) = self.slab.at(slot) else { return };
         let first = self.spec_hash(slot, record);
-        let body = Body::task(record.body.id(), update.name, update.payload);
+        let body = Body::task(record.body.id(), update.name, record.body.trace(), update.payload);
         self.replace_body(slot, body);
         if let Some(record) = self.slab.at_mut(slot) {
             record.priority = update.priority;

@@ -174,6 +174,8 @@ pub(super) const FAULT: u8 = 42;
 
 /// Beside a priority of at most nine: the mark of a re-send (P8.2).
 pub(super) const RETRY: u8 = 0x80;
+/// A bit of the same byte: a trace context follows it.
+pub(super) const TRACED: u8 = 0x40;
 
 fn put_create(out: &mut Vec<u8>, create: &Create<'_>) {
     out.put_u8(1);
@@ -181,7 +183,13 @@ fn put_create(out: &mut Vec<u8>, create: &Create<'_>) {
     out.put_text(create.name);
     out.put_bytes(create.payload);
     out.put_u16(create.profile);
-    out.put_u8(create.priority | if create.retry { RETRY } else { 0 });
+    let priority = create.priority | if create.retry { RETRY } else { 0 };
+    if create.trace.is_empty() {
+        out.put_u8(priority);
+    } else {
+        out.put_u8(priority | TRACED);
+        out.put_text(create.trace);
+    }
     put_instance(out, create.open);
     put_start(out, &create.start);
     put_recalled(out, &create.recalled);
@@ -242,6 +250,9 @@ fn put_past(out: &mut Vec<u8>, past: &Past<'_>, tag: u8, deed: impl FnOnce(&mut 
     out.put_u32(past.failures);
     out.put_option(past.last_run.as_ref(), put_run);
     out.put_u64(past.as_of);
+    if !past.trace.is_empty() {
+        out.put_text(past.trace);
+    }
 }
 
 fn put_key(out: &mut Vec<u8>, key: RequestId<'_>) {

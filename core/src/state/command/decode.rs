@@ -2,13 +2,14 @@
 
 use alloc::boxed::Box;
 
-use super::codec::{FAULT, ORIGINAL, OWN, RECALLED, RESCHEDULE, RETRY, SETTINGS};
+use super::codec::{FAULT, ORIGINAL, OWN, RECALLED, RESCHEDULE, RETRY, SETTINGS, TRACED};
 use super::limits::read_limits;
 use crate::cursor::{Cursor, DecodeError};
 use crate::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
 use crate::limits;
 use crate::member::Levels;
 use crate::spec::SettingsUpdate;
+use crate::spec::Trace;
 use crate::spec::codec::{read_outcome, read_recurrence};
 use crate::spec::upstream::read_recalled;
 use crate::state::rows::codec::{read_hand, read_lease, read_run, read_status};
@@ -116,12 +117,20 @@ fn read_create<'a>(from: &mut Cursor<'a>) -> Result<Create<'a>, DecodeError> {
         name,
         payload,
         profile,
-        priority: priority & !RETRY,
+        priority: priority & !(RETRY | TRACED),
         retry: priority & RETRY != 0,
+        trace: if priority & TRACED == 0 { "" } else { read_trace(from)? },
         open: read_instance(from)?,
         start: read_start(from)?,
         recalled: from.last(read_recalled)?.unwrap_or_default(),
     })
+}
+
+/// Reads a trace context. An empty one is never written.
+fn read_trace<'a>(from: &mut Cursor<'a>) -> Result<&'a str, DecodeError> {
+    let trace = from.text()?;
+    let fits = (1..=Trace::BYTES_MAX).contains(&trace.len());
+    if fits { Ok(trace) } else { Err(DecodeError::Range("a trace context")) }
 }
 
 fn read_update<'a>(from: &mut Cursor<'a>) -> Result<Update<'a>, DecodeError> {
@@ -193,6 +202,7 @@ fn read_past<'a>(
         failures: from.u32()?,
         last_run: from.option(read_run)?,
         as_of: from.u64()?,
+        trace: from.last(read_trace)?.unwrap_or_default(),
     })
 }
 

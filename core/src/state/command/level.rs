@@ -11,6 +11,11 @@ impl Command<'_> {
         {
             return SECOND;
         }
+        let trace = match self {
+            Self::Create(create) => create.trace,
+            Self::Again { past, .. } | Self::DeletePast { past, .. } => past.trace,
+            _ => "",
+        };
         let is_new = matches!(
             self,
             Self::Revive { .. }
@@ -19,6 +24,6 @@ impl Command<'_> {
                 | Self::Trigger { rerun: Rerun { original: Some(_), .. }, .. }
                 | Self::Again { rerun: Rerun { original: Some(_), .. }, .. }
         );
-        if is_new { SECOND } else { FIRST }
+        if is_new || !trace.is_empty() { SECOND } else { FIRST }
     }
 }

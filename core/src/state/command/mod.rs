@@ -269,6 +269,8 @@ pub struct Create<'a> {
     pub open: Option<InstanceId>,
     /// How those ended that it comes after, where history alone knows.
     pub recalled: Recalled,
+    /// The stored form of the task's trace context, or empty. Level 2.
+    pub trace: &'a str,
 }
 
 /// Give a task another spec. Runs that have begun keep the one that they began with.
@@ -380,6 +382,8 @@ pub struct Past<'a> {
     /// The number that the next id was to get which leaves memory, before history was read: when
     /// this one left later, or all that tells is gone, the row may be older than its latest end.
     pub as_of: u64,
+    /// The stored form of the task's trace context, or empty. Level 2.
+    pub trace: &'a str,
 }
 
 impl<'a> Past<'a> {
@@ -405,6 +409,7 @@ impl<'a> Past<'a> {
             failures: view.consecutive_failures,
             last_run: view.last_run.clone(),
             as_of,
+            trace: view.trace.as_stored(),
         }
     }
 }

@@ -173,6 +173,7 @@ fn command(m: &Material, profile: u16) -> Command<'_> {
             start,
             open,
             recalled: Vec::new(),
+            trace: "",
         }),
         1 => Command::Open(Open { target, attempt: m.small[1] as u16, instance }),
         2 => Command::Close(Close {
@@ -344,6 +345,7 @@ fn again(m: &Material, profile: u16, open: Option<InstanceId>) -> Command<'_> {
         failures: m.small[1],
         last_run: m.flag.then_some(last_run),
         as_of: m.numbers[3],
+        trace: "",
     };
     match m.small[1] % 2 {
         0 => Command::Again { past: Box::new(past), rerun: rerun(m, open) },

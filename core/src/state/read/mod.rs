@@ -1,5 +1,6 @@
 //! What is shown of the state. Nothing here changes it.
 
+mod assignment;
 pub(super) mod due;
 pub(super) mod lines;
 pub(super) mod queues;

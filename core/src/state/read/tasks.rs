@@ -8,10 +8,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::queues::paused;
-use crate::frame::Assignment;
 use crate::id::{InstanceId, RecordRef, RunNumber, Token};
-use crate::member::SECOND;
-use crate::spec::{AttemptOutcome, Rule, steps};
+use crate::spec::{AttemptOutcome, Trace};
 use crate::state::State;
 use crate::state::rows::attempts::{Attempt, Ending};
 use crate::state::rows::record::{Hold, Phase, Record, flag};
@@ -240,6 +238,7 @@ impl State {
             finished_at: record.is_done().then_some(record.updated_at),
             paused: self.task_pause(slot).cloned(),
             backfill: self.schedules.at(slot).and_then(|schedule| schedule.hand),
+            trace: Trace::from_stored(record.body.trace()),
         })
     }
 
@@ -402,61 +401,6 @@ impl State {
             started_at: ending.and_then(|ending| ending.started_at),
             finished_at: ending.and_then(|ending| ending.finished_at),
         })
-    }
-
-    /// What a worker must know to run the open attempt `token` of a run.
-    pub fn assignment(&self, run: RecordRef, token: Token) -> Option<Assignment> {
-        let attempt = self.attempts.open(token.0)?;
-        if attempt.slot != run.slot.0 || attempt.serial != run.serial.0 {
-            return None;
-        }
-        let record = self.record(run)?;
-        let task = self.record(self.task_of(run)?)?;
-        let profile = &self.profiles.at(record.profile)?.profile;
-        let number =
-            if record.has(flag::RUN) { record.body.run_head().number } else { RunNumber(1) };
-        let (id, name) = (task.body.id(), task.body.name());
-        let payload = self.payload_of(run.slot.0);
-        let (mut step, mut upstreams, mut whole) = (None, Bytes::new(), None);
-        if !self.courses.is_empty() {
-            step = steps::named_by(id).map(|(_, step)| step);
-            upstreams = self.upstreams_of(run, step.is_some()).into();
-            whole = self.run_of_step(id);
-        }
-        Some(Assignment {
-            token,
-            task_id: id.into(),
-            task_name: if name.is_empty() { id.into() } else { name.into() },
-            run: number,
-            attempt: attempt.number,
-            kind: profile.kind.clone(),
-            payload: Bytes::copy_from_slice(payload),
-            // A step works on its run's fire time. That time is part of an `http` step's idempotency key,
-            // so it must not depend on the release of the leader.
-            scheduled_for: whole
-                .filter(|_| self.meta.level >= SECOND)
-                .and_then(|whole| self.record(whole))
-                .map_or(record.scheduled_for, |whole| whole.scheduled_for),
-            run_timeout_ms: profile.run_timeout_ms,
-            step: step.unwrap_or_default().into(),
-            upstreams,
-            saved: self.courses.at(run.slot.0).map(|it| it.head.saved.clone()).unwrap_or_default(),
-            timezone: self.zone_of(whole.unwrap_or(run)).unwrap_or_default().into(),
-        })
-    }
-
-    /// The run that the step with this task id belongs to.
-    fn run_of_step(&self, id: &str) -> Option<RecordRef> {
-        let slot = self.attempts.open(steps::run_token(id)?.0)?.slot;
-        Some(self.slab.at(slot)?.named(slot))
-    }
-
-    /// The time zone of the cron schedule that a run belongs to.
-    fn zone_of(&self, run: RecordRef) -> Option<&str> {
-        match &self.recurrence(self.parent_of(run.slot.0)?)?.rule {
-            Rule::Cron { zone, .. } => Some(zone),
-            Rule::Every { .. } => None,
-        }
     }
 }
 

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, RunNumber, Serial, Slot};
+use crate::spec::Trace;
 use crate::state::view::{RunCause, TaskStatus};
 use crate::time::Timestamp;
 
@@ -125,7 +126,8 @@ impl Record {
 
 /// Texts and payload of a task, or what a child run is a run of: one allocation.
 ///
-/// A task: id length u16, name length u16, id, name, payload. A run: parent slot u32, parent
+/// A task: id length u16, name length u16 (with [`TRACED`]), id, name, with [`TRACED`] its trace
+/// context (length u16, text), payload. A run: parent slot u32, parent
 /// serial u64, number u32, cause u8 (with [`BESIDE`]), the run that it repeats u32 (zero for none),
 /// with [`RECORDED`] its own payload (length u32, bytes), and the reason for which it was skipped or, of
 /// one that came back from history, why it failed.
@@ -134,6 +136,8 @@ pub(crate) struct Body(Box<[u8]>);
 
 const TASK_HEAD: usize = 4;
 const RUN_HEAD: usize = 21;
+/// A bit of a task's name length, from level 2 on: a trace context follows the name.
+const TRACED: u16 = 0x8000;
 /// Where a run's cause stands.
 const CAUSE: usize = 16;
 /// Beside the cause: it neither waits for the task's other runs nor keeps them waiting.
@@ -144,12 +148,18 @@ const RECORDED: u8 = 0x40;
 
 impl Body {
     /// A task's body. Texts are within `limits::NAME_CHARS_MAX`.
-    pub(crate) fn task(id: &str, name: &str, payload: &[u8]) -> Self {
-        let mut out = Vec::with_capacity(TASK_HEAD + id.len() + name.len() + payload.len());
+    pub(crate) fn task(id: &str, name: &str, trace: &str, payload: &[u8]) -> Self {
+        let (traced, trace_bytes) =
+            if trace.is_empty() { (0, 0) } else { (TRACED, 2 + trace.len()) };
+        let mut out =
+            Vec::with_capacity(TASK_HEAD + id.len() + name.len() + trace_bytes + payload.len());
         out.put_u16(id.len() as u16);
-        out.put_u16(name.len() as u16);
+        out.put_u16(name.len() as u16 | traced);
         out.raw(id.as_bytes());
         out.raw(name.as_bytes());
+        if !trace.is_empty() {
+            out.put_text(trace);
+        }
         out.raw(payload);
         Self(out.into_boxed_slice())
     }
@@ -201,10 +211,14 @@ impl Body {
                 && core::str::from_utf8(run_tail(bytes)?.1).is_ok()
         } else {
             let mut from = Cursor::new(bytes);
-            let (id, name) = (usize::from(from.u16()?), usize::from(from.u16()?));
-            let id = from.take(id)?;
-            let name = from.take(name)?;
-            !id.is_empty() && core::str::from_utf8(id).is_ok() && core::str::from_utf8(name).is_ok()
+            let (id, name) = (from.u16()?, from.u16()?);
+            let is_traced = name & TRACED != 0;
+            let id = from.take(id.into())?;
+            let name = from.take((name & !TRACED).into())?;
+            !id.is_empty()
+                && core::str::from_utf8(id).is_ok()
+                && core::str::from_utf8(name).is_ok()
+                && (!is_traced || (1..=Trace::BYTES_MAX).contains(&from.text()?.len()))
         };
         if fits { Ok(body) } else { Err(DecodeError::Range("a record's body")) }
     }
@@ -216,7 +230,7 @@ impl Body {
     fn lengths(&self) -> (usize, usize) {
         match self.0.first_chunk::<TASK_HEAD>() {
             Some(&[a, b, c, d]) => {
-                (u16::from_le_bytes([a, b]).into(), u16::from_le_bytes([c, d]).into())
+                (u16::from_le_bytes([a, b]).into(), (u16::from_le_bytes([c, d]) & !TRACED).into())
             }
             None => (0, 0),
         }
@@ -246,8 +260,24 @@ impl Body {
 
     /// A task's payload.
     pub(crate) fn payload(&self) -> &[u8] {
+        self.trace_and_payload().1
+    }
+
+    /// The stored form of a task's trace context; empty if it has none.
+    pub(crate) fn trace(&self) -> &str {
+        self.trace_and_payload().0
+    }
+
+    fn trace_and_payload(&self) -> (&str, &[u8]) {
         let (id, name) = self.lengths();
-        self.0.get(TASK_HEAD + id + name..).unwrap_or(&[])
+        let rest = self.0.get(TASK_HEAD + id + name..).unwrap_or(&[]);
+        let head = self.0.first_chunk::<TASK_HEAD>();
+        if head.is_none_or(|&[_, _, c, d]| u16::from_le_bytes([c, d]) & TRACED == 0) {
+            return ("", rest);
+        }
+        let mut from = Cursor::new(rest);
+        let trace = from.text().unwrap_or("");
+        (trace, from.take(from.remaining()).unwrap_or(&[]))
     }
 
     /// What a child run is a run of.

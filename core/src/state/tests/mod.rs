@@ -168,6 +168,7 @@ fn create(id: &str) -> Create<'_> {
         start: Start::Ready,
         open: None,
         recalled: Vec::new(),
+        trace: "",
     }
 }
 

@@ -20,6 +20,7 @@ use dtask_proto::v1::worker_to_leader::Frame as ToLeader;
 use crate::frame::{Assignment, Hello, Kept, LeaderFrame, Pipe, Progress, Report, WorkerFrame};
 use crate::id::{InstanceId, NodeId, RunNumber, SessionId, Token};
 use crate::limits;
+use crate::spec::Trace;
 use crate::spec::{AttemptOutcome, StopWhy};
 use crate::time::Timestamp;
 
@@ -368,6 +369,14 @@ fn encode_assignment(assignment: Assignment) -> pb::AttemptAssignment {
         upstreams: assignment.upstreams,
         saved: assignment.saved,
         timezone: assignment.timezone.into(),
+        tags: assignment
+            .tags
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect(),
+        traceparent: assignment.trace.parent().into(),
+        tracestate: assignment.trace.state().into(),
+        queue: assignment.queue.into(),
     }
 }
 
@@ -389,6 +398,14 @@ fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, Fr
         upstreams: assignment.upstreams,
         saved: assignment.saved,
         timezone: assignment.timezone.into(),
+        queue: assignment.queue.into(),
+        tags: assignment
+            .tags
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect(),
+        // A damaged trace context is no reason to refuse the attempt.
+        trace: Trace::parse(&assignment.traceparent, &assignment.tracestate).unwrap_or_default(),
     })
 }
 

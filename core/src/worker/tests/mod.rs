@@ -191,6 +191,9 @@ fn assignment(token: u64) -> Assignment {
         upstreams: Bytes::new(),
         timezone: Box::default(),
         saved: Bytes::new(),
+        queue: "".into(),
+        tags: Vec::new(),
+        trace: crate::spec::Trace::default(),
     }
 }
 

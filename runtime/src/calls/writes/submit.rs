@@ -21,6 +21,11 @@ const TOLD_IN_FULL_MAX: usize = 100;
 /// In so many bytes.
 const BRIEF_BYTES_MAX: usize = 300;
 
+/// A spec as an idempotency key identifies it. A resent request may belong to another trace.
+fn untraced(spec: &v1::TaskSpec) -> v1::TaskSpec {
+    v1::TaskSpec { traceparent: String::new(), tracestate: String::new(), ..spec.clone() }
+}
+
 impl Calls {
     /// Accepts one task.
     pub async fn submit_task(
@@ -36,7 +41,7 @@ impl Calls {
         // Only a node that does not lead needs the message once more.
         let again = (!self.status.leads()).then(|| request.clone());
         let content = key.content(|| v1::SubmitTasksRequest {
-            tasks: request.task.as_deref().into_iter().cloned().collect(),
+            tasks: request.task.as_deref().into_iter().map(untraced).collect(),
             ..v1::SubmitTasksRequest::default()
         });
         let retry = request.retry;
@@ -109,7 +114,7 @@ impl Calls {
         let again = (!self.status.leads()).then(|| request.clone());
         let content = key.content(|| v1::SubmitTasksRequest {
             request_id: key.0.clone().unwrap_or_default(),
-            tasks: request.tasks.clone(),
+            tasks: request.tasks.iter().map(untraced).collect(),
             retry: false,
         });
         let (tasks, results) = self.drafts(request.tasks).await?;

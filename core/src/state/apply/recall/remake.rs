@@ -5,6 +5,7 @@ use core::mem::replace;
 
 use super::plan::{Plan, Run};
 use crate::id::InstanceId;
+use crate::member::SECOND;
 use crate::spec::{Profile, StopWhy};
 use crate::state::index::table::id_hash;
 use crate::state::rows::ended::Ended;
@@ -47,6 +48,8 @@ impl State {
         self.check_room().map_err(|_| FULL)?;
         let profile = self.retain_profile_of(view)?;
         let name = if view.name == view.id { "" } else { &view.name };
+        // The database may be newer than the backup, whose level cannot store a trace context.
+        let trace = if self.meta.level >= SECOND { view.trace.as_stored() } else { "" };
         let own = plan.runs.first().filter(|_| plan.schedule.is_none());
         let due = view.at.or(own.map(|run| run.view.scheduled_for));
         let timed = if view.at.is_some() { flag::HAS_AT } else { 0 };
@@ -57,7 +60,7 @@ impl State {
             updated_at: self.meta.at,
             scheduled_for: due.unwrap_or(view.created_at),
             last_token: 0,
-            body: Body::task(&view.id, name, &view.payload),
+            body: Body::task(&view.id, name, trace, &view.payload),
             phase: Phase::Scheduled,
             profile,
             attempts: 0,

@@ -380,6 +380,7 @@ fn create(id: u8, spec: u8, open: Option<InstanceId>, ids: &[String]) -> Create<
         start,
         open,
         recalled: Vec::new(),
+        trace: "",
     }
 }
 

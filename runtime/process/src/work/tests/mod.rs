@@ -27,6 +27,9 @@ fn assignment(token: u64, kind: &str, payload: impl Into<Bytes>) -> Assignment {
         upstreams: Bytes::new(),
         timezone: "Asia/Tokyo".into(),
         saved: Bytes::new(),
+        queue: "".into(),
+        tags: Vec::new(),
+        trace: dtask_core::spec::Trace::default(),
     }
 }
 

@@ -240,7 +240,14 @@ class SessionOpen(_message.Message):
     def __init__(self, assignments: _Optional[_Iterable[_Union[AttemptAssignment, _Mapping]]] = ...) -> None: ...
 
 class AttemptAssignment(_message.Message):
-    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved", "timezone")
+    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved", "timezone", "tags", "traceparent", "tracestate", "queue")
+    class TagsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     TASK_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -254,6 +261,10 @@ class AttemptAssignment(_message.Message):
     UPSTREAMS_FIELD_NUMBER: _ClassVar[int]
     SAVED_FIELD_NUMBER: _ClassVar[int]
     TIMEZONE_FIELD_NUMBER: _ClassVar[int]
+    TAGS_FIELD_NUMBER: _ClassVar[int]
+    TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
+    TRACESTATE_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     token: int
     task_id: str
     task_name: str
@@ -267,7 +278,11 @@ class AttemptAssignment(_message.Message):
     upstreams: bytes
     saved: bytes
     timezone: str
-    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ...) -> None: ...
+    tags: _containers.ScalarMap[str, str]
+    traceparent: str
+    tracestate: str
+    queue: str
+    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., queue: _Optional[str] = ...) -> None: ...
 
 class SessionRenewed(_message.Message):
     __slots__ = ("seq", "extends", "dismissed")
