@@ -88,6 +88,14 @@ pub fn confined() -> Option<Arc<Holder>> {
     }
 }
 
+/// The role of the current caller's access token, or `None` if the caller uses no token.
+pub fn caller_role() -> Option<Role> {
+    match now() {
+        Caller::Holder(holder) => Some(holder.pass.role),
+        Caller::Anybody | Caller::Key => None,
+    }
+}
+
 impl Visit {
     /// What is done by `work` is done in his name.
     pub fn asks<F: Future>(self, work: F) -> impl Future<Output = F::Output> {

@@ -53,7 +53,7 @@ pub use caller::for_him;
 #[cfg(not(madsim))]
 pub(crate) use caller::tab;
 #[cfg(not(madsim))]
-pub use caller::{Caller, asker, confined, namespace, sign};
+pub use caller::{Caller, asker, caller_role, confined, namespace, sign};
 #[cfg(not(madsim))]
 pub use gate::{COOKIE, outside, unauthenticated};
 #[cfg(not(madsim))]
