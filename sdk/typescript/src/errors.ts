@@ -1,8 +1,7 @@
 // What can go wrong when the cluster is asked, and whose move it is.
 import { status as codes, type Metadata, type ServiceError } from '@grpc/grpc-js';
 import { millis, type Duration } from './times.js';
-import { Message } from './wire/message.js';
-import { Error as Refusal } from './wire/schema.js';
+import { Error as Refusal, Status } from './wire/schema.js';
 
 /** Why the cluster refused, or why it could not be asked. `UNREACHABLE` is the SDK's own word. */
 export type Reason =
@@ -120,19 +119,6 @@ export class Again extends Error {
       throw new TypeError(`invalid duration ${after}; use a value such as 1h30m, 250ms or 7d`);
   }
 }
-
-const Any = new Message<{ typeUrl: string; value: Uint8Array }>(
-  () => ({ typeUrl: '', value: new Uint8Array(0) }),
-  [
-    [1, 'typeUrl', 'string', 'one'],
-    [2, 'value', 'bytes', 'one'],
-  ],
-);
-/** google.rpc.Status */
-const Status = new Message<{ details: { typeUrl: string; value: Uint8Array }[] }>(
-  () => ({ details: [] }),
-  [[3, 'details', () => Any, 'many']],
-);
 
 /** What a node says about its refusal. `undefined` when it was not a node that spoke, but the transport. */
 export function refusalOf(error: ServiceError): DTaskError | undefined {

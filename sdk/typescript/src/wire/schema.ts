@@ -1,0 +1,138 @@
+// The messages and services of the protocol. `scripts/build` generates `generated/` from the .proto files.
+import protobuf from 'protobufjs/light.js';
+import { DESCRIPTOR } from './generated/descriptor.js';
+import type { AttemptAssignment__Output } from './generated/dtask/v1/AttemptAssignment.js';
+import type { AttemptOutcome__Output } from './generated/dtask/v1/AttemptOutcome.js';
+import type { AttemptReport__Output } from './generated/dtask/v1/AttemptReport.js';
+import type { Backoff__Output } from './generated/dtask/v1/Backoff.js';
+import type { Delivery__Output } from './generated/dtask/v1/Delivery.js';
+import type { DstFold__Output } from './generated/dtask/v1/DstFold.js';
+import type { DstGap__Output } from './generated/dtask/v1/DstGap.js';
+import type { Error__Output } from './generated/dtask/v1/Error.js';
+import type { Execution__Output } from './generated/dtask/v1/Execution.js';
+import type { ExecutionStatus__Output } from './generated/dtask/v1/ExecutionStatus.js';
+import type { Graph__Output } from './generated/dtask/v1/Graph.js';
+import type { LeaderToWorker__Output } from './generated/dtask/v1/LeaderToWorker.js';
+import type { ListTasksRequest__Output } from './generated/dtask/v1/ListTasksRequest.js';
+import type { Misfire__Output } from './generated/dtask/v1/Misfire.js';
+import type { OnUpstreamFailure__Output } from './generated/dtask/v1/OnUpstreamFailure.js';
+import type { Overlap__Output } from './generated/dtask/v1/Overlap.js';
+import type { Run__Output } from './generated/dtask/v1/Run.js';
+import type { RunCause__Output } from './generated/dtask/v1/RunCause.js';
+import type { StartedAttempt__Output } from './generated/dtask/v1/StartedAttempt.js';
+import type { Step__Output } from './generated/dtask/v1/Step.js';
+import type { StepState__Output } from './generated/dtask/v1/StepState.js';
+import type { StopReason__Output } from './generated/dtask/v1/StopReason.js';
+import type { Task__Output } from './generated/dtask/v1/Task.js';
+import type { TaskSpec__Output } from './generated/dtask/v1/TaskSpec.js';
+import type { TaskStatus__Output } from './generated/dtask/v1/TaskStatus.js';
+import type { TokenRange__Output } from './generated/dtask/v1/TokenRange.js';
+import type { Wait__Output } from './generated/dtask/v1/Wait.js';
+import type { WaitCode__Output } from './generated/dtask/v1/WaitCode.js';
+import type { WorkerHello__Output } from './generated/dtask/v1/WorkerHello.js';
+import type { WorkerToLeader__Output } from './generated/dtask/v1/WorkerToLeader.js';
+import type { TaskServiceDefinition } from './generated/dtask/v1/TaskService.js';
+import type { WorkerServiceDefinition } from './generated/dtask/v1/WorkerService.js';
+import { Message, type Method } from './message.js';
+
+/** The common prefix of an enum's values, such as `TASK_STATUS`. */
+type Prefix<Enum> = Enum extends `${infer Start}_UNSPECIFIED` ? Start : never;
+type Words<Enum, Start extends string> = Enum extends `${Start}_${infer Word}` ? Lowercase<Word> : Enum;
+
+/** A generated type as `Message` decodes it. */
+type Plain<T> = [T] extends [string | undefined]
+  ? Words<T, Prefix<T>>
+  : T extends Uint8Array
+    ? Uint8Array
+    : T extends (infer Item)[]
+      ? Plain<Item>[]
+      : T extends object
+        ? { [Key in keyof T]: Plain<T[Key]> }
+        : T;
+
+type Service<Definition> = {
+  [Name in keyof Definition as string extends Name ? never : Uncapitalize<Name & string>]: MethodOf<
+    Definition[Name]
+  >;
+};
+type MethodOf<Definition> = Definition extends {
+  requestDeserialize(bytes: Buffer): infer Ask;
+  responseDeserialize(bytes: Buffer): infer Answer;
+}
+  ? Method<Plain<Ask>, Plain<Answer>>
+  : never;
+
+export type AttemptAssignment = Plain<AttemptAssignment__Output>;
+export type AttemptOutcome = Plain<AttemptOutcome__Output>;
+export type AttemptReport = Plain<AttemptReport__Output>;
+export type Backoff = Plain<Backoff__Output>;
+export type Delivery = Plain<Delivery__Output>;
+export type DstFold = Plain<DstFold__Output>;
+export type DstGap = Plain<DstGap__Output>;
+export type Error = Plain<Error__Output>;
+export type Execution = Plain<Execution__Output>;
+export type ExecutionStatus = Plain<ExecutionStatus__Output>;
+export type Graph = Plain<Graph__Output>;
+export type LeaderToWorker = Plain<LeaderToWorker__Output>;
+export type ListTasksRequest = Plain<ListTasksRequest__Output>;
+export type Misfire = Plain<Misfire__Output>;
+export type OnUpstreamFailure = Plain<OnUpstreamFailure__Output>;
+export type Overlap = Plain<Overlap__Output>;
+export type Run = Plain<Run__Output>;
+export type RunCause = Plain<RunCause__Output>;
+export type StartedAttempt = Plain<StartedAttempt__Output>;
+export type Step = Plain<Step__Output>;
+export type StepState = Plain<StepState__Output>;
+export type StopReason = Plain<StopReason__Output>;
+export type Task = Plain<Task__Output>;
+export type TaskSpec = Plain<TaskSpec__Output>;
+export type TaskStatus = Plain<TaskStatus__Output>;
+export type TokenRange = Plain<TokenRange__Output>;
+export type Wait = Plain<Wait__Output>;
+export type WaitCode = Plain<WaitCode__Output>;
+export type WorkerHello = Plain<WorkerHello__Output>;
+export type WorkerToLeader = Plain<WorkerToLeader__Output>;
+
+const root = protobuf.Root.fromJSON(JSON.parse(DESCRIPTOR, enumWords)).resolveAll();
+
+export const AttemptReport: Message<AttemptReport> = message('AttemptReport');
+export const Error: Message<Error> = message('Error');
+export const TaskService: Service<TaskServiceDefinition> = service('TaskService');
+export const WorkerService: Service<WorkerServiceDefinition> = service('WorkerService');
+
+/** `google.rpc.Status`, in which gRPC carries the details of an error. */
+export const Status: Message<{ details: { typeUrl: string; value: Uint8Array }[] }> = new Message(
+  protobuf.Root.fromJSON({
+    nested: {
+      Any: { fields: { typeUrl: { id: 1, type: 'string' }, value: { id: 2, type: 'bytes' } } },
+      Status: { fields: { details: { id: 3, type: 'Any', rule: 'repeated' } } },
+    },
+  }).lookupType('Status'),
+);
+
+/** The codec of the message type with this name. */
+export function message<T>(name: string): Message<T> {
+  return new Message(root.lookupType(`dtask.v1.${name}`));
+}
+
+function service<Methods>(name: string): Methods {
+  const methods = root
+    .lookupService(`dtask.v1.${name}`)
+    .methodsArray.map((it) => [
+      it.name.charAt(0).toLowerCase() + it.name.slice(1),
+      {
+        path: `/dtask.v1.${name}/${it.name}`,
+        ask: message(it.requestType),
+        answer: message(it.responseType),
+      },
+    ]);
+  return Object.fromEntries(methods);
+}
+
+/** A JSON reviver that renames the values of each enum: `TASK_STATUS_RUNNING` becomes `running`. */
+function enumWords(key: string, value: object): object {
+  const first = key === 'values' ? Object.keys(value)[0] : undefined;
+  if (!first?.endsWith('_UNSPECIFIED')) return value;
+  const start = first.length - 'UNSPECIFIED'.length;
+  return Object.fromEntries(Object.entries(value).map(([name, id]) => [name.slice(start).toLowerCase(), id]));
+}
