@@ -83,3 +83,19 @@ def test_scoped_submit_token_can_declare_schedules(folder: Path, monkeypatch: py
     with dtask.Client(access=folder / "shop.access") as client:
         tasks = [client.schedule("daily", mirror.call(Point(x, 0)), every="1d") for x in (1, 2, 1, 1)]
     assert [task.message.revision for task in tasks] == [1, 2, 3, 3]
+
+
+def test_client_without_an_access_file_is_denied(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("DTASK_SERVER", raising=False)
+    monkeypatch.delenv("DTASK_ACCESS", raising=False)
+    with dtask.Client(dtask.access.Access.read(folder / "read.access").servers) as client:
+        with pytest.raises(dtask.Denied, match="requires authentication; set DTASK_ACCESS"):
+            client.get("daily")
+
+
+def test_scoped_submit_token_can_sync_declared_schedules(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("DTASK_SERVER", raising=False)
+    for id, changes in (("old", ["create old"]), ("new", ["create new", "delete old"])):
+        app = dtask.App("shop", access=folder / "shop.access")
+        app.declare_schedule(id, mirror.call(Point(0, 0)), every="1d")
+        assert list(map(str, app.sync_schedules())) == changes

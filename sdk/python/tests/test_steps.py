@@ -51,7 +51,7 @@ def test_retry_goes_on_at_the_failed_step(scheduler: Scheduler) -> None:
         with pytest.raises(dtask.TaskFailed):
             task.result(30)
         client.retry(task.id)
-        assert task.result(30) is None
+        assert task.result(30) == 2
         assert calls == ["first", "second", "second"]
         assert client.output(client.steps(task.id)["second"].execution) == 2
 

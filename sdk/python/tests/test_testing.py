@@ -128,8 +128,6 @@ def test_tests_may_be_coroutines() -> None:
     assert asyncio.run(both()) == ["succeeded", "failed"]
 
 
-def test_functions_that_no_payload_can_call_are_refused() -> None:
-    with pytest.raises(TypeError, match="cannot be passed by name"):
-        app.task()(lambda *files: None)
+def test_second_task_of_a_type_is_refused() -> None:
     with pytest.raises(ValueError, match="already"):
         app.task("grow")(lambda: None)

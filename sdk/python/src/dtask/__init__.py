@@ -3,6 +3,7 @@
 from dtask.app import App, TaskFunction
 from dtask.client import AsyncClient, Client
 from dtask.context import Context, Upstream
+from dtask.declared import ScheduleChange, SyncFailed
 from dtask.errors import (
     Again,
     Busy,
@@ -19,9 +20,10 @@ from dtask.errors import (
     TaskFailed,
     Unreachable,
 )
-from dtask.graph import step, steps
+from dtask.graph import Workflow, WorkflowStep, step, steps
 from dtask.model import Run, Step, Task
 from dtask.spec import Call, call
+from dtask.submitting import Submission
 from dtask.worker import Worker
 from dtask.words import Submitted
 
@@ -29,4 +31,5 @@ __all__ = [
     "Again", "App", "AsyncClient", "Busy", "Call", "Cancelled", "Client", "Conflict", "Context", "DTaskError", "Denied",
     "Fail", "FieldError", "Invalid", "NotFound", "OutcomeUnknown", "Run", "Step", "Submitted", "Task", "TaskCancelled",
     "TaskFailed", "TaskFunction", "Unreachable", "Upstream", "Worker", "call", "step", "steps",
+    "ScheduleChange", "Submission", "SyncFailed", "Workflow", "WorkflowStep",
 ]  # fmt: skip

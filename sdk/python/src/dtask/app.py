@@ -8,12 +8,15 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import cached_property, update_wrapper
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
 
+from dtask import declared, middleware
 from dtask.access import Access
-from dtask.client import AsyncClient, Client
+from dtask.client import AsyncClient, Client, SubmitMiddleware
+from dtask.context import Context
 from dtask.model import Task
-from dtask.spec import Call, Options, ScheduleOptions
+from dtask.spec import Call, Options, ScheduleOptions, override
 from dtask.task import Signature
 from dtask.times import Duration
+from dtask.v1 import types_pb2 as t
 from dtask.words import Submitted
 
 if TYPE_CHECKING:
@@ -24,21 +27,33 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 Returned = TypeVar("Returned")
+Submits = TypeVar("Submits", bound=SubmitMiddleware)
+Executes = TypeVar("Executes", bound=middleware.Middleware[Context])
+Loads = TypeVar("Loads", bound=Callable[[], object])
 
 
 class App:
-    """Holds tasks. `server` and `access` say where they are submitted; else DTASK_SERVER and DTASK_ACCESS do."""
+    """Holds tasks. `server` and `access` say where they are submitted; else DTASK_SERVER and DTASK_ACCESS do.
+
+    An app that declares schedules needs a `name` that no other app in the cluster or namespace has.
+    """
 
     def __init__(
         self,
+        name: str = "",
         *,
         server: str | Iterable[str] | None = None,
         access: str | os.PathLike[str] | None = None,
     ) -> None:
+        self.name = name
         self.tasks: dict[str, TaskFunction[..., Any, Any]] = {}
         self._given = (server, access)
         self._lock = threading.Lock()
         self._client: tuple[int, Client] | None = None
+        self._submit_middleware: list[SubmitMiddleware] = []
+        self._execution_middleware: list[middleware.Middleware[Context]] = []
+        self._on_load: list[Callable[[], object]] = []
+        self._declared: dict[str, t.TaskSpec] = {}
 
     @cached_property
     def access(self) -> Access:
@@ -49,19 +64,102 @@ class App:
         """A client for this process: one that was made before a fork is left to the parent."""
         with self._lock:
             if self._client is None or self._client[0] != os.getpid():
-                self._client = os.getpid(), Client(access=self.access)
+                self._client = os.getpid(), Client(access=self.access, middleware=self._submit_middleware)
             return self._client[1]
 
     def async_client(self) -> AsyncClient:
         """A new client for the running event loop."""
-        return AsyncClient(access=self.access)
+        return AsyncClient(access=self.access, middleware=self._submit_middleware)
 
-    def task(self, type: str = "", **options: Unpack[Options]) -> _Decorator:
-        """Makes a function a task. Its type is the function's name unless one is given."""
-        return _Decorator(self, type, options)
+    @overload
+    def task(self, type: str = "", **options: Unpack[Options]) -> _Decorator: ...
+    @overload
+    def task(
+        self, type: Callable[P, Coroutine[Any, Any, R]], **options: Unpack[Options]
+    ) -> TaskFunction[P, Coroutine[Any, Any, R], R]: ...
+    @overload
+    def task(self, type: Callable[P, R], **options: Unpack[Options]) -> TaskFunction[P, R, R]: ...
+    def task(
+        self, type: str | Callable[..., Any] = "", **options: Unpack[Options]
+    ) -> _Decorator | TaskFunction[..., Any, Any]:
+        """Makes a function a task, as `@app.task` or `@app.task(...)`. Its type is its name unless one is given."""
+        return _Decorator(self, "", options)(type) if callable(type) else _Decorator(self, type, options)
+
+    def submit_middleware(self, function: Submits) -> Submits:
+        """Registers `function(submissions, call_next)` to wrap each submit. The first one registered is outermost."""
+        middleware.check(function)
+        self._submit_middleware.append(function)
+        return function
+
+    def execution_middleware(self, function: Executes) -> Executes:
+        """Registers `function(context, call_next)` to wrap each attempt. What it returns is the attempt's result."""
+        middleware.check(function)
+        self._execution_middleware.append(function)
+        return function
+
+    def on_load(self, function: Loads) -> Loads:
+        """Registers a function that each worker process calls before its first task. It may register more tasks."""
+        self._on_load.append(function)
+        return function
+
+    def load(self) -> None:
+        """Calls the `on_load` functions that have not run yet. Workers and `sync_schedules` do this."""
+        while self._on_load:
+            function = self._on_load.pop(0)
+            try:
+                function()
+            except BaseException:
+                # Another try must not succeed with some tasks or schedules missing.
+                self._on_load.insert(0, function)
+                raise
+
+    def declare_schedule(
+        self,
+        id: str,
+        call: Call[Any],
+        *,
+        cron: str | None = None,
+        every: Duration | None = None,
+        **options: Unpack[ScheduleOptions],
+    ) -> None:
+        """Declares a schedule of a call or a workflow. Nothing is sent to the cluster until `sync_schedules`."""
+        self._require_name()
+        if not isinstance(call, Call):
+            raise TypeError(f"schedule {id!r} needs a call, not {type(call).__name__}; pass function.call(arguments)")
+        if not id or id in self._declared:
+            raise ValueError(f"schedule id {id!r} is empty or already declared; give each schedule its own id")
+        if (cron is None) == (every is None):
+            raise ValueError(f"schedule {id!r} requires exactly one of cron= and every=")
+        self._declared[id] = declared.mark(call.spec(id, cron=cron, every=every, **options), self.name)
+
+    def sync_schedules(
+        self,
+        *,
+        dry_run: bool = False,
+        prune: bool = True,
+        adopt: bool = False,
+        allow_empty: bool = False,
+        client: Client | None = None,
+    ) -> list[declared.ScheduleChange]:
+        """Creates and updates the declared schedules, and deletes those that this app declared only earlier.
+
+        Call it once for each deploy or rollback, not when a process starts: a restarted process of the previous
+        release would undo the changes. Raises SyncFailed if the cluster refuses a schedule, or if the id belongs to
+        a schedule that this app did not declare and `adopt` is not set.
+        """
+        self._require_name()
+        self.load()
+        words = (client or self.client).words
+        mode = declared.Mode(dry_run=dry_run, prune=prune, adopt=adopt, allow_empty=allow_empty)
+        return words.block(declared.sync(words, self.name, self._declared, mode))
+
+    def _require_name(self) -> None:
+        if not self.name:
+            raise ValueError('an app needs a name to declare schedules; create it with dtask.App("shop")')
 
     def signatures(self) -> Mapping[str, Signature]:
         """What a worker needs; TypeError if some annotation cannot come out of JSON."""
+        self.load()
         for task in self.tasks.values():
             task.signature.prepare()
         return {name: task.signature for name, task in self.tasks.items()}
@@ -79,7 +177,8 @@ class _Decorator:
         name = self._type or function.__name__
         if name in self._app.tasks:
             raise ValueError(f"task type {name!r} is already registered; choose another with @app.task(type=...)")
-        task: TaskFunction[..., Any, Any] = TaskFunction(self._app, name, function, Signature(function), self._options)
+        signature = Signature(function, self._app._execution_middleware)
+        task: TaskFunction[..., Any, Any] = TaskFunction(self._app, name, function, signature, self._options)
         self._app.tasks[name] = task
         return task
 
@@ -105,7 +204,8 @@ class TaskFunction(Generic[P, Returned, R]):
 
     def call(self, *arguments: P.args, **named: P.kwargs) -> Call[R]:
         """A call that is not made yet: for `client.submit`, `client.submit_many` and `client.schedule`."""
-        return Call(self.type, self.signature.payload(arguments, named), self._options, self.signature.result)
+        payload = self.signature.payload(arguments, named)
+        return Call(self.type, payload, self._options, self.signature.result, (), self._when or None, self.app)
 
     def options(
         self,
@@ -116,13 +216,13 @@ class TaskFunction(Generic[P, Returned, R]):
         **options: Unpack[Options],
     ) -> TaskFunction[P, Returned, R]:
         """The same task with other options: `resize.options(id="a", delay="5m").submit(path="a.png")`."""
-        when = {"id": id, "at": at, "delay": delay}
+        when = override(self._when, {"id": id, "at": at, "delay": delay})
         merged: Options = {**self._options, **options}
         return TaskFunction(self.app, self.type, self._function, self.signature, merged, when)
 
     def submit(self, *arguments: P.args, **named: P.kwargs) -> Submitted[R]:
         """Has a worker run it. `result()` of what this returns waits for the result."""
-        return self.app.client.submit(self.call(*arguments, **named), **self._when)
+        return self.app.client.submit(self.call(*arguments, **named))
 
     def schedule(
         self,
@@ -134,6 +234,7 @@ class TaskFunction(Generic[P, Returned, R]):
         **options: Unpack[ScheduleOptions],
     ) -> Task:
         """Runs it again and again, with the same arguments; changes the schedule of that id if there is one."""
-        body = self.signature.payload((), arguments or {})
+        positional, named = self.signature.split(arguments or {})
+        body = self.signature.payload(tuple(positional), named)
         call: Call[R] = Call(self.type, body, self._options, self.signature.result)
         return self.app.client.schedule(id, call, cron=cron, every=every, **options)

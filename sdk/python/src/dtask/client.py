@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from dtask.access import Access
+from dtask.middleware import Middleware, check
 from dtask.nodes import Nodes
+from dtask.submitting import Submission
 from dtask.transport import AsyncTransport, BlockingTransport, finish
 from dtask.words import Words
 
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 T = TypeVar("T")
+SubmitMiddleware = Middleware[Sequence[Submission]]
 
 # How long a call may look for a node that answers: an election takes two seconds.
 PATIENCE = 10.0
@@ -45,6 +48,13 @@ def _each(word: Callable[Concatenate[Words, P], AsyncIterator[T]]) -> Callable[C
     return call
 
 
+def _checked(chain: Sequence[SubmitMiddleware]) -> Sequence[SubmitMiddleware]:
+    """Returns the list itself, so that an app's clients also use middleware that is registered later."""
+    for middleware in chain:
+        check(middleware)
+    return chain
+
+
 class AsyncClient(Words):
     """Talks to a cluster, with asyncio. The nodes come from `server` or DTASK_SERVER, the way in from an access file."""
 
@@ -54,10 +64,12 @@ class AsyncClient(Words):
         *,
         access: str | os.PathLike[str] | Access | None = None,
         patience: float = PATIENCE,
+        middleware: Sequence[SubmitMiddleware] = (),
     ) -> None:
         found = access if isinstance(access, Access) else Access.find(server, access)
         self._transport = AsyncTransport(found)
         self._nodes = Nodes(found, self._transport, patience)
+        self._middleware = _checked(middleware)
 
     async def close(self) -> None:
         await self._transport.close()
@@ -70,8 +82,10 @@ class AsyncClient(Words):
 
 
 class _BlockingWords(Words):
-    def __init__(self, nodes: Nodes) -> None:
-        self._nodes = nodes
+    _blocking = True
+
+    def __init__(self, nodes: Nodes, middleware: Sequence[SubmitMiddleware]) -> None:
+        self._nodes, self._middleware = nodes, middleware
 
     def block(self, coroutine: Coroutine[Any, Any, T]) -> T:
         return finish(coroutine)
@@ -87,10 +101,11 @@ class Client:
         *,
         access: str | os.PathLike[str] | Access | None = None,
         patience: float = PATIENCE,
+        middleware: Sequence[SubmitMiddleware] = (),
     ) -> None:
         found = access if isinstance(access, Access) else Access.find(server, access)
         self._transport = BlockingTransport(found)
-        self.words = _BlockingWords(Nodes(found, self._transport, patience))
+        self.words = _BlockingWords(Nodes(found, self._transport, patience), _checked(middleware))
 
     submit = _blocking(Words.submit)
     submit_many = _blocking(Words.submit_many)

@@ -134,6 +134,13 @@ class Context:
             tracestate=assignment.tracestate,
         )
 
+    @staticmethod
+    def current() -> Context:
+        """The context of the attempt that runs this code. Raises LookupError outside an attempt."""
+        if (context := current.get()) is None:
+            raise LookupError("no attempt is running here; submit the task, or run it with dtask.testing.run")
+        return context
+
     @property
     def payload(self) -> Any:
         """The payload as plain JSON values."""

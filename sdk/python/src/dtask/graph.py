@@ -2,30 +2,147 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from dtask.spec import Call, StepOptions, fields
+from dtask import values
+from dtask.spec import Call, Options, ScheduleOptions, StepOptions, fields
+from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
 
 if TYPE_CHECKING:
+    from datetime import datetime
+
     from typing_extensions import Unpack
+
+    from dtask.app import App
+    from dtask.model import Task
+    from dtask.times import Duration
+    from dtask.words import Submitted, Words
 
 # They describe a function's own tasks, and change nothing about how it runs.
 _LABELS = ("name", "owner", "tags")
+_CLEANUP = (t.ON_UPSTREAM_FAILURE_ONLY, t.ON_UPSTREAM_FAILURE_RUN)
 
 
-def step(name: str, call: Call[Any], *, after: str | Sequence[str] = (), **options: Unpack[StepOptions]) -> t.Step:
+class WorkflowStep:
+    """A step and the call that it was made from. Other attributes, such as `name`, are those of its message."""
+
+    __slots__ = ("message", "call")
+    message: t.Step
+    call: Call[Any]
+
+    def __init__(self, message: t.Step, call: Call[Any]) -> None:
+        self.message, self.call = message, call
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_") or name in self.__slots__:
+            raise AttributeError(name)
+        return getattr(self.message, name)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if name in self.__slots__:
+            object.__setattr__(self, name, value)
+        else:
+            setattr(self.message, name, value)
+
+    def __eq__(self, other: object) -> bool:
+        return self.message == (other.message if isinstance(other, WorkflowStep) else other)
+
+    def __repr__(self) -> str:
+        return repr(self.message)
+
+
+@dataclass(frozen=True)
+class Workflow(Call[Any]):
+    """Steps that run as one task. Its result is that of its final step, or a dict by name if it has several."""
+
+    calls: Mapping[str, Call[Any]] = field(default_factory=dict, compare=False, repr=False)
+    """The call of each step, by step name."""
+
+    def submit(
+        self,
+        *,
+        id: str | None = None,
+        at: datetime | None = None,
+        delay: Duration | None = None,
+        **options: Unpack[Options],
+    ) -> Submitted[Any]:
+        """Submits the workflow through the app of its steps. The options apply to the workflow as a whole."""
+        return self._app().client.submit(self, id=id, at=at, delay=delay, **options)
+
+    def schedule(
+        self, id: str, *, cron: str | None = None, every: Duration | None = None, **options: Unpack[ScheduleOptions]
+    ) -> Task:
+        """Creates or updates a schedule that runs the workflow."""
+        return self._app().client.schedule(id, self, cron=cron, every=every, **options)
+
+    def _app(self) -> App:
+        apps = [call.app for call in self.calls.values() if call.app is not None]
+        if any(app.access != apps[0].access for app in apps):
+            raise ValueError("the workflow's steps belong to apps of different clusters; use client.submit(workflow)")
+        return apps[0] if apps else _default_app()
+
+
+@cache
+def _default_app() -> App:
+    from dtask.app import App
+
+    return App()
+
+
+def app_of(call: Call[Any]) -> App:
+    """The app that submits a call. A call without one uses DTASK_SERVER and DTASK_ACCESS."""
+    return call._app() if isinstance(call, Workflow) else call.app or _default_app()
+
+
+def step(
+    name: str, call: Call[Any], *, after: str | Sequence[str] = (), **options: Unpack[StepOptions]
+) -> WorkflowStep:
     """One step. What neither its function nor `options` say, it has from its task."""
+    if not isinstance(call, Call):
+        raise TypeError(f"step {name!r} needs a call, not {type(call).__name__}; pass function.call(arguments)")
     if call.steps:
         raise TypeError(f"step {name!r} is a workflow, and workflows cannot be nested; add its steps to the outer one")
     given = {**{key: value for key, value in call.options.items() if key not in _LABELS}, **options}
     if whole := given.keys() - StepOptions.__optional_keys__:
         raise TypeError(f"step {name!r}: {min(whole)!r} is not a step option; pass it to submit() or schedule()")
     before = [after] if isinstance(after, str) else after
-    return t.Step(name=name, type=call.type, payload=call.payload, after=before, **fields(given))
+    return WorkflowStep(t.Step(name=name, type=call.type, payload=call.payload, after=before, **fields(given)), call)
 
 
-def steps(*each: t.Step) -> Call[None]:
+def steps(*each: WorkflowStep | t.Step) -> Workflow:
     """These steps as one task, to be submitted or scheduled. `client.steps(id)` tells how each one stands."""
-    return Call("steps", reader=lambda _: None, steps=each)
+    messages = tuple(one.message if isinstance(one, WorkflowStep) else one for one in each)
+    calls = {one.name: one.call for one in each if isinstance(one, WorkflowStep)}
+    return Workflow("steps", steps=messages, calls=calls)
+
+
+def final_steps(steps: Sequence[t.Step]) -> list[str]:
+    """The names of the steps that no other step depends on. Cleanup steps are left out."""
+    regular = [step for step in steps if step.on_upstream_failure not in _CLEANUP]
+    after = {step.name: step.after for step in steps}
+    upstream: set[str] = set()
+    pending = [name for step in regular for name in step.after]
+    while pending:
+        name = pending.pop()
+        if name not in upstream:
+            upstream.add(name)
+            pending.extend(after.get(name, ()))
+    return [step.name for step in regular if step.name not in upstream]
+
+
+async def result(words: Words, id: str, run: int, workflow: Call[Any]) -> Any:
+    """The result of a workflow run that has succeeded. A final step that was skipped has the result None."""
+    calls = workflow.calls if isinstance(workflow, Workflow) else {}
+    states = await words.steps(id, run=run)
+    results: dict[str, Any] = {}
+    for name in final_steps(workflow.steps):
+        state, results[name] = states[name], None
+        if state.status == "succeeded":
+            request = w.GetExecutionRequest(id=state.execution)
+            value = values.from_result((await words._call("GetExecution", request, t.Execution)).output)
+            results[name] = calls[name].reader(value) if name in calls else value
+    return results.popitem()[1] if len(results) == 1 else results

@@ -18,7 +18,7 @@ from dtask.v1 import types_pb2 as t
 Rpc = Callable[[str, Any, Any], Awaitable[Any]]
 
 # The cluster has no live task with this id.
-_NOT_LIVE = ("NOT_FOUND", "HISTORY_UNAVAILABLE", "HISTORY_GAP")
+NOT_LIVE = ("NOT_FOUND", "HISTORY_UNAVAILABLE", "HISTORY_GAP")
 _COMPLETED = (t.TASK_STATUS_SUCCEEDED, t.TASK_STATUS_FAILED, t.TASK_STATUS_SKIPPED)
 _MANUAL = (t.RUN_CAUSE_TRIGGER, t.RUN_CAUSE_RETRY)
 
@@ -31,7 +31,7 @@ async def declare(rpc: Rpc, spec: t.TaskSpec) -> t.Task:
         if task := await _update(rpc, spec):
             return task
     except DTaskError as error:
-        if error.reason not in _NOT_LIVE:
+        if error.reason not in NOT_LIVE:
             raise
         found = False
     try:
@@ -44,7 +44,7 @@ async def declare(rpc: Rpc, spec: t.TaskSpec) -> t.Task:
             return await _get(rpc, spec.id)
         # Without a history database, this status is all that the cluster remembers of an ended task.
         if not found and accepted.status == t.TASK_STATUS_CANCELLED:
-            raise _cancelled(spec.id)
+            raise cancelled(spec.id)
         if not found and accepted.status in _COMPLETED:
             return t.Task(id=spec.id, type=spec.type, status=accepted.status, queue=spec.queue or "default")
     # Another process may have created it first, with another spec.
@@ -75,12 +75,12 @@ async def _update(rpc: Rpc, spec: t.TaskSpec) -> t.Task | None:
         return task
     # A cancelled schedule refuses updates while its last run is still stopping.
     if task.status == t.TASK_STATUS_CANCELLED or (refused and not task.HasField("finished_at")):
-        raise _cancelled(spec.id)
+        raise cancelled(spec.id)
     # After a manual run, a cancelled schedule has the status of that run. It still ended before its time.
     has_time_left = not task.HasField("ends_at") or task.ends_at > time.time_ns() // 1000
     is_open_ended = not task.HasField("max_runs") and has_time_left
     if is_open_ended and task.HasField("finished_at") and task.last_run.cause in _MANUAL:
-        raise _cancelled(spec.id)
+        raise cancelled(spec.id)
     return None if refused and _fire_times(task) != _fire_times(spec) else task
 
 
@@ -89,7 +89,7 @@ async def _get(rpc: Rpc, task_id: str) -> t.Task:
     return task
 
 
-def _cancelled(task_id: str) -> Conflict:
+def cancelled(task_id: str) -> Conflict:
     detail = f"schedule {task_id} was cancelled and will not fire; run `dtask task resume {task_id}` to restart it"
     return Conflict("TERMINAL", detail)
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Generic, Literal, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypedDict, TypeVar
 
 from dtask import values
 from dtask.times import Duration, microseconds, milliseconds
 from dtask.v1 import types_pb2 as t
+
+if TYPE_CHECKING:
+    from dtask.app import App
 
 R = TypeVar("R")
 
@@ -65,6 +68,9 @@ class Options(StepOptions, total=False):
     """For people (the id)."""
     owner: str
     tags: Mapping[str, str]
+    traceparent: str
+    """W3C trace context, which every attempt receives. Schedules ignore it."""
+    tracestate: str
 
 
 class ScheduleOptions(Options, total=False):
@@ -140,6 +146,8 @@ _FIELDS: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "name": ("name", str),
     "owner": ("owner", str),
     "tags": ("tags", _map("tags", '{"team": "shop"}')),
+    "traceparent": ("traceparent", str),
+    "tracestate": ("tracestate", str),
     "at": ("at", microseconds),
     "cron": ("cron_expr", str),
     "every": ("every", milliseconds),
@@ -169,18 +177,52 @@ class Call(Generic[R]):
     reader: values.Reader = lambda value: value
     """Turns the result that comes back into what the function returned."""
     steps: Sequence[t.Step] = ()
+    when: Mapping[str, Any] | None = field(default=None, repr=False)
+    """The `id`, `at` and `delay` of its submit, if `function.options(...)` set any."""
+    app: App | None = field(default=None, compare=False, repr=False)
 
     def spec(self, id: str, **more: Any) -> t.TaskSpec:
         """The protocol's form. Of `more`, what is None counts as not given."""
-        given = {**self.options, **{name: value for name, value in more.items() if value is not None}}
-        return t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **fields(given))
+        return self.spec_with(id, override(self.options, more))
+
+    def spec_with(self, id: str, options: Mapping[str, Any]) -> t.TaskSpec:
+        """The protocol's form, with `options` instead of the call's own."""
+        return t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **fields(options))
+
+    def merged(self, given: Mapping[str, Any]) -> dict[str, Any]:
+        """The `id`, `at`, `delay` and options of a submit. Values in `given` take precedence unless they are None."""
+        return override({**self.options, **self.when} if self.when else self.options, given)
+
+
+def override(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
+    """`options` with the values of `given` that are not None. An `at` replaces an earlier `delay`."""
+    merged = dict(options)
+    if given.get("at") is not None:
+        merged.pop("delay", None)
+    for name, value in given.items():
+        if value is not None:
+            merged[name] = value
+    return merged
 
 
 def fields(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Options as the protocol's fields."""
-    if unknown := options.keys() - _FIELDS.keys():
-        raise TypeError(f"unknown option {min(unknown)!r}; expected one of {', '.join(_FIELDS)}")
-    return {_FIELDS[name][0]: _FIELDS[name][1](value) for name, value in options.items()}
+    """Options as the protocol's fields. An option that is None has the cluster's default."""
+    found = {}
+    for name, value in options.items():
+        if name not in _FIELDS:
+            raise TypeError(f"unknown option {name!r}; expected one of {', '.join(_FIELDS)}")
+        if value is not None:
+            target, convert = _FIELDS[name]
+            try:
+                found[target] = convert(value)
+            except (TypeError, ValueError) as error:
+                raise (TypeError if isinstance(error, TypeError) else ValueError)(f"option {name}: {error}") from None
+    return found
+
+
+def option_name(target: str) -> str:
+    """The option that sets a field of the protocol's TaskSpec."""
+    return next((name for name, (known, _) in _FIELDS.items() if known == target), target)
 
 
 def call(type: str, **arguments: Any) -> Call[Any]:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import inspect
 import traceback
 import typing
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cached_property
+from types import GenericAlias
 from typing import Any, NamedTuple
 
-from dtask import values
+from dtask import middleware, values
 from dtask.context import Context
 from dtask.errors import Again, Fail
 
@@ -32,16 +33,18 @@ class PayloadMismatch(Exception):
 class Signature:
     """Which payload a function takes, and what it returns."""
 
-    def __init__(self, function: Callable[..., Any]) -> None:
+    def __init__(self, function: Callable[..., Any], chain: Sequence[middleware.Middleware[Context]] = ()) -> None:
         self.function = function
         self.is_async = inspect.iscoroutinefunction(function)
+        self.middleware = chain
+        """The execution middleware of the function's app, outermost first."""
         self._signature = inspect.signature(function)
-        for parameter in self._signature.parameters.values():
-            if parameter.kind in (parameter.VAR_POSITIONAL, parameter.POSITIONAL_ONLY):
-                raise TypeError(
-                    f"{function.__qualname__}: parameter {parameter} cannot be passed by name; "
-                    "task functions cannot have *args or positional-only parameters"
-                )
+        parameters = list(self._signature.parameters.values())
+        self._rest = next((one.name for one in parameters if one.kind is one.VAR_POSITIONAL), None)
+        """The name of the `*args` parameter. The payload has these arguments as a list under that name."""
+        kinds = [inspect.Parameter.POSITIONAL_ONLY, *([inspect.Parameter.POSITIONAL_OR_KEYWORD] if self._rest else [])]
+        self._leading = [one for one in parameters if one.kind in kinds]
+        """The parameters that must be passed by position."""
 
     @cached_property
     def _hints(self) -> dict[str, Any]:
@@ -54,50 +57,88 @@ class Signature:
         return next((name for name in self._signature.parameters if self._hints.get(name) is Context), None)
 
     @cached_property
+    def _annotations(self) -> dict[str, Any]:
+        """Like `_hints`, but with the metadata of `Annotated`, which Pydantic uses."""
+        return typing.get_type_hints(self.function, include_extras=True)
+
+    @cached_property
     def _readers(self) -> dict[str, values.Reader]:
-        named = [one for one in self._signature.parameters.values() if one.kind is not one.VAR_KEYWORD]
-        return {one.name: values.reader(self._hints.get(one.name, Any)) for one in named if one.name != self._context}
+        readers = {}
+        for name, parameter in self._signature.parameters.items():
+            if parameter.kind is not parameter.VAR_KEYWORD and name != self._context:
+                annotation = self._annotations.get(name, Any)
+                readers[name] = values.reader(GenericAlias(list, annotation) if name == self._rest else annotation)
+        return readers
 
     @cached_property
     def _more(self) -> values.Reader | None:
         """What reads the arguments of a `**more`."""
         more = [one for one in self._signature.parameters.values() if one.kind is one.VAR_KEYWORD]
-        return values.reader(self._hints.get(more[0].name, Any)) if more else None
+        return values.reader(self._annotations.get(more[0].name, Any)) if more else None
 
     @cached_property
     def _required(self) -> frozenset[str]:
         parameters = self._signature.parameters
-        return frozenset(name for name in self._readers if parameters[name].default is inspect.Parameter.empty)
+        without_default = (name for name in self._readers if parameters[name].default is inspect.Parameter.empty)
+        return frozenset(without_default) - {self._rest}
 
     @cached_property
-    def _positional(self) -> list[str]:
-        """The parameters that a caller can pass by position."""
-        parameters = self._signature.parameters
-        return [name for name in self._readers if parameters[name].kind is not inspect.Parameter.KEYWORD_ONLY]
+    def _public(self) -> inspect.Signature:
+        """The signature that callers see, which has no Context."""
+        parameters = [one for one in self._signature.parameters.values() if one.name != self._context]
+        return self._signature.replace(parameters=parameters)
+
+    @cached_property
+    def _simple(self) -> list[str] | None:
+        """The parameters that can be passed by position; None unless all parameters can also be passed by name."""
+        if self._rest or self._leading or self._more:
+            return None
+        return [name for name, one in self._public.parameters.items() if one.kind is not one.KEYWORD_ONLY]
 
     @cached_property
     def result(self) -> values.Reader:
         """Turns a result that came as JSON into what the function returned."""
-        return values.reader(self._hints.get("return", Any))
+        return values.reader(self._annotations.get("return", Any))
 
     def prepare(self) -> None:
-        """Raises TypeError now if some annotation cannot come out of JSON."""
+        """Raises TypeError now if some annotation cannot come out of JSON, or if middleware cannot wrap it."""
         _ = self._readers, self._more, self._required, self.result
+        if self.is_async:
+            middleware.require_async(self.middleware, f"the async task {self.function.__qualname__}")
 
     def payload(self, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> bytes:
         """The payload of a call; TypeError if the function could not be called like that."""
-        given = dict(zip(self._positional, arguments))
-        given.update(named)
-        # Most calls need no `bind`. Arguments are always in the order of the parameters, so that equal calls have
-        # equal payloads.
-        if len(given) == len(arguments) + len(named) and self._required <= given.keys() <= self._readers.keys():
-            return values.to_json({name: given[name] for name in self._readers if name in given}) if given else b""
-        without_context = [one for one in self._signature.parameters.values() if one.name != self._context]
-        bound = self._signature.replace(parameters=without_context).bind(*arguments, **named).arguments
-        for one in without_context:
+        if self._simple is not None:
+            given = dict(zip(self._simple, arguments))
+            given.update(named)
+            # The arguments are in the order of the parameters, as `bind` has them, so equal calls have equal payloads.
+            if len(given) == len(arguments) + len(named) and self._required <= given.keys() <= self._readers.keys():
+                return values.to_json({name: given[name] for name in self._readers if name in given}) if given else b""
+        bound = self._public.bind(*arguments, **named).arguments
+        for one in self._public.parameters.values():
             if one.kind is one.VAR_KEYWORD:
-                bound.update(bound.pop(one.name, {}))
+                more = bound.pop(one.name, {})
+                if shared := more.keys() & self._readers.keys():
+                    raise TypeError(f"keyword argument {min(shared)!r} has the name of a positional parameter")
+                bound.update(more)
         return values.to_json(bound) if bound else b""
+
+    def split(self, arguments: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+        """Arguments by parameter name, as positional and keyword arguments. Those of `*args` are a list."""
+        named = dict(arguments)
+        positional = []
+        for one in self._leading:
+            if one.name in named:
+                positional.append(named.pop(one.name))
+            elif one.name != self._context:
+                if one.default is one.empty:
+                    raise TypeError(f"missing a required argument: {one.name!r}")
+                positional.append(one.default)
+        if self._rest in named:
+            if not isinstance(rest := named.pop(self._rest), (list, tuple)):
+                raise TypeError(f"the arguments for *{self._rest} must be a list, not {type(rest).__name__}")
+            positional += rest
+        return positional, named
 
     def arguments(self, context: Context) -> dict[str, Any]:
         """The arguments of an attempt. Raises PayloadMismatch if its payload does not fit."""
@@ -130,17 +171,32 @@ class Signature:
             raise ValueError(f"missing required arguments: {', '.join(sorted(missing))}")
         return found
 
+    def _invoke(self, context: Context) -> Any:
+        if self._rest or self._leading:
+            positional, named = self.split(self.arguments(context))
+            return self.function(*positional, **named)
+        return self.function(**self.arguments(context))
+
+    async def _wrapped(self, context: Context) -> Any:
+        """Runs the function inside its middleware."""
+
+        async def handler() -> Any:
+            return await self._invoke(context) if self.is_async else self._invoke(context)
+
+        return await middleware.wrap(self.middleware, context, handler, blocking=not self.is_async)
+
     def call(self, context: Context) -> Ending:
         """Runs a plain function."""
         try:
-            return Ending(True, values.to_json(self.function(**self.arguments(context))))
+            value = middleware.run_blocking(self._wrapped(context)) if self.middleware else self._invoke(context)
+            return Ending(True, values.to_json(value))
         except Exception as error:
             return _failed(error, context)
 
     async def await_(self, context: Context) -> Ending:
         """Runs a coroutine function."""
         try:
-            value: Awaitable[Any] = self.function(**self.arguments(context))
+            value: Awaitable[Any] = self._wrapped(context) if self.middleware else self._invoke(context)
             return Ending(True, values.to_json(await value))
         except Exception as error:
             return _failed(error, context)

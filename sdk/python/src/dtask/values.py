@@ -55,7 +55,34 @@ def _plain(value: Any) -> Any:
         return list(value)
     if isinstance(value, (bytes, bytearray)):
         return {"base64": base64.b64encode(value).decode()}
-    raise TypeError(f"{type(value).__name__} is not JSON serializable; use built-in types or dataclasses")
+    if _is_pydantic(type(value)):
+        from dtask import pydantic_values
+
+        return pydantic_values.plain(value)
+    raise TypeError(
+        f"{type(value).__name__} is not JSON serializable; use built-in types, dataclasses or Pydantic 2 models"
+    )
+
+
+def _is_pydantic(kind: Any) -> bool:
+    """Whether this is a model, or another class that Pydantic defines the JSON form of, such as `HttpUrl`."""
+    return isinstance(kind, type) and hasattr(kind, "__get_pydantic_core_schema__")
+
+
+def _only_models(annotation: Any) -> bool:
+    """Whether the annotation consists of Pydantic models, perhaps with None, in unions and collections."""
+    origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
+    if origin is None:
+        return _is_pydantic(annotation) and hasattr(annotation, "model_fields")
+    parts = arguments[:1] if origin is typing.Annotated else arguments[1:] if origin is dict else arguments
+    parts = tuple(part for part in parts if part is not type(None) and part is not Ellipsis)
+    return origin in _MODEL_CONTAINERS and bool(parts) and all(map(_only_models, parts))
+
+
+def _pydantic(annotation: Any) -> Reader:
+    from dtask import pydantic_values
+
+    return pydantic_values.reader(annotation)
 
 
 _encode = json.JSONEncoder(default=_plain, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
@@ -93,6 +120,8 @@ def _make(annotation: Any) -> Reader:
         return lambda value: value
     if annotation is None or annotation is type(None):
         return _exactly(type(None))
+    if _only_models(annotation):
+        return _pydantic(annotation)
     origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
     # By name: those of typing_extensions are others on older Pythons.
     if origin is typing.Annotated or getattr(origin, "_name", "") in ("Required", "NotRequired", "ReadOnly"):
@@ -100,6 +129,9 @@ def _make(annotation: Any) -> Reader:
     if origin is typing.Literal:
         return _one_of(arguments)
     if origin in (typing.Union, types.UnionType):
+        # Pydantic chooses the model that fits best. The first one that fits could drop fields of another.
+        if len(models := tuple(filter(_only_models, arguments))) > 1:
+            arguments = tuple(typing.Union[models] if one is models[0] else one for one in arguments)
         return _first_of([reader(argument) for argument in arguments], annotation)
     kind = origin or annotation
     if not isinstance(kind, type):
@@ -107,11 +139,13 @@ def _make(annotation: Any) -> Reader:
     if kind in _SCALARS:
         return _SCALARS[kind]
     if hasattr(kind, "__required_keys__"):
-        return _fields(dict, typing.get_type_hints(kind), frozenset(kind.__required_keys__))
+        return _fields(dict, typing.get_type_hints(kind, include_extras=True), frozenset(kind.__required_keys__))
     if dataclasses.is_dataclass(kind):
         return _dataclass(kind)
     if issubclass(kind, enum.Enum):
         return _call(kind, f"one of {', '.join(repr(one.value) for one in kind)}")
+    if _is_pydantic(kind) and kind.__module__.startswith("pydantic"):
+        return _pydantic(annotation)
     if issubclass(kind, tuple) and arguments and arguments[-1] is not Ellipsis:
         return _tuple([reader(argument) for argument in arguments])
     if issubclass(kind, collections.abc.Mapping):
@@ -119,7 +153,11 @@ def _make(annotation: Any) -> Reader:
     for base, build in _COLLECTIONS.items():
         if issubclass(kind, base):
             return _items(reader(arguments[0] if arguments else Any), build)
-    raise TypeError(f"cannot decode JSON into {annotation!r}; use a dataclass, a TypedDict or a built-in type")
+    if _is_pydantic(kind):
+        return _pydantic(annotation)
+    raise TypeError(
+        f"cannot decode JSON into {annotation!r}; use a dataclass, a TypedDict, a Pydantic 2 model or a built-in type"
+    )
 
 
 def _wrong(expected: str, value: Any) -> WrongValue:
@@ -253,12 +291,13 @@ def _fields(build: Callable[..., Any], hints: dict[str, Any], required: frozense
 
 def _dataclass(kind: type[Any]) -> Reader:
     fields = [field for field in dataclasses.fields(kind) if field.init]
-    hints = typing.get_type_hints(kind)
+    hints = typing.get_type_hints(kind, include_extras=True)
     no_default = dataclasses.MISSING
     required = [one.name for one in fields if one.default is no_default and one.default_factory is no_default]
     return _fields(kind, {field.name: hints[field.name] for field in fields}, frozenset(required))
 
 
+_MODEL_CONTAINERS = (typing.Annotated, typing.Union, types.UnionType, list, tuple, set, frozenset, dict)
 _COLLECTIONS: dict[type, Callable[[list[Any]], Any]] = {
     list: list,
     tuple: tuple,

@@ -82,7 +82,9 @@ async def run_async(
     upstreams: Mapping[str, object] | None = None,
 ) -> Ended[R]:
     """`run` for tests that are coroutines."""
-    call = task.options().call(**(arguments or {}))
+    task.signature.prepare()
+    positional, named = task.signature.split(arguments or {})
+    call = task.call(*positional, **named)
     limit = timeout if timeout is not None else call.options.get("timeout", 0)
     most = 1 + (call.options.get("retries", RETRIES) if retries is None else retries)
     bench = _Bench(task)
@@ -103,6 +105,10 @@ async def run_async(
                 run_timeout_ms=milliseconds(limit),
                 saved=kept,
                 upstreams=before,
+                queue=call.options.get("queue"),
+                tags=call.options.get("tags"),
+                traceparent=call.options.get("traceparent"),
+                tracestate=call.options.get("tracestate"),
             )
             report = await bench.attempt(assignment, None if cancel_after is None else seconds(cancel_after))
             outcome = _OUTCOMES[report.outcome]

@@ -1,0 +1,207 @@
+"""Schedules that an app declares: makes the cluster match them, and deletes those that are no longer declared.
+
+Two tags mark a schedule as declared: the app's name and the schedule's own id. The id keeps a copy of the schedule,
+which has the same tags under another id, from being taken for a declared one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Literal
+
+from dtask import schedules
+from dtask.errors import Conflict, DTaskError, Invalid, NotFound
+from dtask.spec import option_name
+from dtask.v1 import task_pb2 as w
+from dtask.v1 import types_pb2 as t
+
+if TYPE_CHECKING:
+    from dtask.words import Words
+
+APP_TAG, ID_TAG = "dtask.app", "dtask.schedule"
+# The note of a schedule that was paused because it could not be deleted yet. Later releases compare it.
+REMOVED = "removed from the app's declared schedules"
+# The defaults that the cluster fills in. Only a dry run depends on them; a test compares them with the cluster's.
+_DEFAULTS: dict[str, Any] = {
+    "queue": "default",
+    "priority": 5,
+    "timezone": "UTC",
+    "backoff": t.BACKOFF_EXPONENTIAL,
+    "backoff_base": 1_000,
+    "timeout": 86_400_000,
+    "catch_up": 86_400_000,
+    "misfire": t.MISFIRE_FIRE_ONCE,
+    "dst_gap": t.DST_GAP_AUTO,
+    "dst_fold": t.DST_FOLD_AUTO,
+    "every_from": t.EVERY_FROM_START,
+    "delivery": t.DELIVERY_AT_LEAST_ONCE,
+    "on_upstream_failure": t.ON_UPSTREAM_FAILURE_SKIP,
+    "slots": 1,
+    "late_after": 600_000,
+}
+_DEFINITION = set(t.TaskSpec.DESCRIPTOR.fields_by_name) - {"traceparent", "tracestate"}
+_INHERITED = set(t.Step.DESCRIPTOR.fields_by_name) - {"name", "type", "payload", "key"}
+
+
+@dataclass(frozen=True)
+class ScheduleChange:
+    """What `App.sync_schedules` did with one schedule, or would do in a dry run."""
+
+    id: str
+    action: Literal["create", "update", "keep", "delete", "pause", "error"]
+    detail: str = ""
+    """The options that an update changes, or the reason for a pause or an error."""
+
+    def __str__(self) -> str:
+        return f"{self.action} {self.id}" + (f": {self.detail}" if self.detail else "")
+
+
+@dataclass(frozen=True)
+class Mode:
+    """The options of `App.sync_schedules`."""
+
+    dry_run: bool
+    prune: bool
+    adopt: bool
+    allow_empty: bool
+
+
+class SyncFailed(DTaskError):
+    """Some declared schedules could not be applied. `changes` lists them, together with the changes that were made."""
+
+    remedy = "Correct the schedules whose entry in `changes` is an error, and sync again."
+    changes: tuple[ScheduleChange, ...] = ()
+
+
+async def sync(words: Words, app: str, specs: Mapping[str, t.TaskSpec], mode: Mode) -> list[ScheduleChange]:
+    """Applies every spec, and then prunes. An error prevents pruning, because the spec may replace a schedule."""
+    removed = [task for task in await _declared_by(words, app) if task.id not in specs] if mode.prune else []
+    if removed and not specs and not mode.allow_empty:
+        raise ValueError(
+            f"app {app!r} declares no schedules, so all {len(removed)} that it declared earlier would be deleted; "
+            "check that their modules are imported, or pass --allow-empty (allow_empty=True)"
+        )
+    changes = []
+    for id, spec in specs.items():
+        try:
+            changes.append(await _apply(words, app, spec, mode.dry_run, mode.adopt))
+        except (Invalid, Conflict, NotFound) as error:
+            changes.append(ScheduleChange(id, "error", str(error)))
+    if errors := [change for change in changes if change.action == "error"]:
+        failed = SyncFailed("SYNC_FAILED", f"nothing was pruned because of these errors: {'; '.join(map(str, errors))}")
+        failed.changes = tuple(changes)
+        raise failed
+    return changes + [await _remove(words, task, mode.dry_run) for task in removed]
+
+
+def mark(spec: t.TaskSpec, app: str) -> t.TaskSpec:
+    spec.tags[APP_TAG], spec.tags[ID_TAG] = app, spec.id
+    return spec
+
+
+def _declarer(task: t.Task) -> str | None:
+    return task.tags.get(APP_TAG) if task.tags.get(ID_TAG) == task.id else None
+
+
+async def _declared_by(words: Words, app: str) -> list[t.Task]:
+    request = w.ListTasksRequest(recurring=True, tag=[f"{APP_TAG}={app}"], page_size=1_000, view=t.VIEW_BRIEF)
+    found: dict[str, t.Task] = {}
+    while True:
+        page = await words._call("ListTasks", request, w.ListTasksResponse)
+        found.update((task.id, task) for task in page.tasks if _declarer(task) == app)
+        if not page.next_page_token:
+            return [found[id] for id in sorted(found)]
+        request.page_token = page.next_page_token
+
+
+async def _apply(words: Words, app: str, spec: t.TaskSpec, dry_run: bool, adopt: bool) -> ScheduleChange:
+    before = None
+    try:
+        before = (await words.get(spec.id)).message
+    except DTaskError as error:
+        if error.reason not in schedules.NOT_LIVE:
+            raise
+    if before is not None:
+        _check_owner(before, app, adopt)
+    after: t.Task | t.TaskSpec = spec
+    if not dry_run:
+        after = await schedules.declare(words._call, spec)
+    elif before is not None and before.status == t.TASK_STATUS_CANCELLED:
+        raise schedules.cancelled(spec.id)
+    if before is None or (isinstance(after, t.Task) and after.incarnation != before.incarnation):
+        return ScheduleChange(spec.id, "create")
+    old, new = _definition(before), _definition(after)
+    changed = sorted(option_name(name) for name in old.keys() | new.keys() if old.get(name) != new.get(name))
+    if before.paused.note == REMOVED:
+        changed.append("resumed")
+        if not dry_run:
+            await words.resume(spec.id)
+    return ScheduleChange(spec.id, "update" if changed else "keep", ", ".join(changed))
+
+
+def _check_owner(task: t.Task, app: str, adopt: bool) -> None:
+    if not task.cron_expr and not task.every:
+        raise Conflict("ID_CONFLICT", "a one-off task has this id; use another id")
+    declarer = _declarer(task)
+    if declarer != app and not adopt:
+        origin = f"app {declarer!r} declares it" if declarer else "no app declares it"
+        raise Conflict(
+            "ID_CONFLICT",
+            f"a schedule with this id exists, and {origin}; use another id, or take it over with --adopt (adopt=True)",
+        )
+
+
+def _definition(task: t.Task | t.TaskSpec) -> dict[str, Any]:
+    """The fields that a spec can set, with their defaults filled in."""
+    found = _DEFAULTS | {name: value for name, value in _set_fields(task).items() if name in _DEFINITION}
+    if isinstance(task, t.Task):
+        # A stored task has these even if they are 0.
+        found |= {name: getattr(task, name) for name in ("priority", "max_retries", "backoff_base", "backoff_max")}
+    if not task.jitter:
+        found.pop("jitter", None)
+    found.setdefault("name", task.id)
+    found.setdefault("max_retries", 0 if task.delivery == t.DELIVERY_AT_MOST_ONCE else 3)
+    found.setdefault("backoff_max", max(600_000, found["backoff_base"]))
+    found.setdefault("overlap", t.OVERLAP_BUFFER_ALL if task.misfire == t.MISFIRE_FIRE_ALL else t.OVERLAP_SKIP)
+    found["except"] = sorted(set(found.get("except", ())))
+    found["steps"] = {step.name: _step_definition(step, found) for step in task.steps}
+    if not task.cron_expr:
+        for name in ("timezone", "dst_gap", "dst_fold"):
+            del found[name]
+    return found
+
+
+def _step_definition(step: t.Step, workflow: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields of a step, with those that it inherits filled in."""
+    own = _set_fields(step)
+    found = {name: workflow[name] for name in _INHERITED if name in workflow} | own | {"after": set(step.after)}
+    if "max_retries" not in own and step.delivery == t.DELIVERY_AT_MOST_ONCE != workflow["delivery"]:
+        found["max_retries"] = 0
+    if "backoff_max" not in own:
+        found["backoff_max"] = max(workflow["backoff_max"], found["backoff_base"])
+    return found
+
+
+def _set_fields(message: t.Task | t.TaskSpec | t.Step) -> dict[str, Any]:
+    return {field.name: value for field, value in message.ListFields()}
+
+
+async def _remove(words: Words, task: t.Task, dry_run: bool) -> ScheduleChange:
+    """Deletes a schedule. If it is running, it is paused instead, so that the run finishes and no other one starts."""
+    running = task.status == t.TASK_STATUS_RUNNING
+    if not dry_run:
+        try:
+            await words.delete(task.id)
+            running = False
+        except NotFound:
+            running = False
+        except Conflict as error:
+            if error.reason != "RUNNING":
+                raise
+            running = True
+            if not task.HasField("paused"):
+                await words.pause(task.id, REMOVED)
+    if running:
+        return ScheduleChange(task.id, "pause", "it is running, so a later sync will delete it")
+    return ScheduleChange(task.id, "delete")

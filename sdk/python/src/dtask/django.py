@@ -1,0 +1,85 @@
+"""Django support: setup and task discovery in workers, database connections around attempts, and submit on commit."""
+
+from __future__ import annotations
+
+import contextvars
+import uuid
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any
+
+import django
+from asgiref.sync import ThreadSensitiveContext, sync_to_async
+from django.apps import apps
+from django.db import close_old_connections, connections, reset_queries, transaction
+from django.utils.module_loading import autodiscover_modules
+
+from dtask import graph
+from dtask.app import App
+from dtask.context import Context
+from dtask.spec import Call, Options, fields
+from dtask.times import Duration, seconds
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from typing_extensions import Unpack
+
+
+def install(app: App) -> None:
+    """Makes the app's workers set up Django, import each installed app's `tasks` module and manage connections."""
+    app.on_load(_set_up)
+
+    @app.execution_middleware
+    async def database_connections(context: Context, call_next: Callable[[], Awaitable[Any]]) -> Any:
+        if app.tasks[context.type].signature.is_async:
+            # As in an ASGI request, the attempt's queries run in a thread of its own, which ends with the attempt.
+            async with ThreadSensitiveContext():
+                try:
+                    return await call_next()
+                finally:
+                    await sync_to_async(connections.close_all)()
+        # Django does the same around each request.
+        reset_queries()
+        close_old_connections()
+        try:
+            return await call_next()
+        finally:
+            close_old_connections()
+
+
+def _set_up() -> None:
+    if not apps.ready:
+        django.setup()
+    autodiscover_modules("tasks")
+
+
+def submit_on_commit(
+    call: Call[Any],
+    *,
+    using: str | None = None,
+    id: str | None = None,
+    at: datetime | None = None,
+    delay: Duration | None = None,
+    **options: Unpack[Options],
+) -> str:
+    """Submits a call or a workflow after the transaction of the database `using` commits, and returns the task's id.
+
+    Nothing is submitted after a rollback. Outside a transaction, the task is submitted immediately. If the process
+    dies or the cluster is unreachable after the commit, the task is not submitted.
+    """
+    if not isinstance(call, Call):
+        raise TypeError(f"submit_on_commit needs a call, not {type(call).__name__}; pass function.call(arguments)")
+    given = call.merged({"id": id, "at": at, "delay": delay, **options})
+    task_id: str = given.pop("id", "") or str(uuid.uuid4())
+    # Raise for a wrong option now, while the transaction can still roll back.
+    fields({name: value for name, value in given.items() if name != "delay"})
+    seconds(given.get("delay", 0))
+    app = graph.app_of(call)
+    # Submit middleware sees the caller's context variables, such as the current span.
+    variables = contextvars.copy_context()
+
+    def submit() -> None:
+        app.client.submit(call, id=task_id, **given)
+
+    transaction.on_commit(lambda: variables.run(submit), using=using)
+    return task_id

@@ -1,0 +1,96 @@
+"""Pydantic 2 models as JSON, and back. `values` imports this module only after it has met a Pydantic type."""
+
+from __future__ import annotations
+
+import inspect
+import json
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Any
+
+import pydantic
+
+from dtask.values import Reader, WrongValue
+
+# Pydantic 2.11 added `by_name`, with which a model accepts its field names as well as their aliases.
+_BY_NAME: dict[str, Any] = (
+    {"by_alias": True, "by_name": True}
+    if "by_name" in inspect.signature(pydantic.TypeAdapter.validate_json).parameters
+    else {}
+)
+# Pydantic writes this in place of a secret.
+_MASK = "**********"
+_ERRORS_SHOWN = 3
+
+
+def plain(value: Any) -> Any:
+    """A model, or a value of another Pydantic type, as plain JSON values that `reader` turns into an equal value."""
+    kind: type = type(value)
+    adapter, by_alias = _writer(kind)
+    dumped = adapter.dump_python(value, mode="json", by_alias=by_alias, round_trip=True)
+    if _MASK in repr(dumped) and _masked(adapter.dump_python(value, by_alias=by_alias, round_trip=True), dumped):
+        raise TypeError(
+            f"{kind.__name__} has a secret value, which would arrive as {_MASK!r}; payloads and results are "
+            "stored in plain text, so pass the name of the secret instead"
+        )
+    return dumped
+
+
+def reader(annotation: Any) -> Reader:
+    """Validates a JSON value as `annotation`."""
+    adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(annotation)
+
+    def read(value: Any) -> Any:
+        try:
+            # Strict models accept times, UUIDs and tuples in their JSON form only from JSON text.
+            return adapter.validate_json(json.dumps(value), **_BY_NAME)
+        except pydantic.ValidationError as error:
+            raise WrongValue(_describe(error)) from None
+
+    return read
+
+
+def _describe(error: pydantic.ValidationError) -> str:
+    """Names the fields but not their values, so that equal failures have equal texts."""
+    found = error.errors()
+    shown = [f"{'.'.join(map(str, each['loc']))}: {each['msg']}".removeprefix(": ") for each in found[:_ERRORS_SHOWN]]
+    more = f"; and {len(found) - len(shown)} more" if len(found) > len(shown) else ""
+    return f"expected a valid {error.title} ({'; '.join(shown)}{more})"
+
+
+@lru_cache(maxsize=1024)
+def _writer(kind: type) -> tuple[pydantic.TypeAdapter[Any], bool]:
+    """Returns the type's adapter, and whether to write aliases: only if the type can read all of them back."""
+    adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(kind)
+    aliases = list(_aliases(adapter.core_schema))
+    if not _BY_NAME and not all(written in read for written, read in aliases):
+        raise TypeError(
+            f"{kind.__name__} has a field whose validation and serialization aliases differ; "
+            f"this requires Pydantic 2.11 or later, but {pydantic.VERSION} is installed"
+        )
+    return adapter, all(written is None or written in read for written, read in aliases)
+
+
+def _aliases(schema: Any) -> Iterator[tuple[str | None, list[Any]]]:
+    """For each aliased field in a core schema, the alias that it is written with and those that it is read by."""
+    if isinstance(schema, dict):
+        if schema.get("type") in ("model-field", "dataclass-field", "typed-dict-field"):
+            written, read = schema.get("serialization_alias"), schema.get("validation_alias")
+            choices = read if isinstance(read, list) and isinstance(read[0], list) else [read]
+            if written or read:
+                yield written, [each[0] if isinstance(each, list) and len(each) == 1 else each for each in choices]
+        schema = list(schema.values())
+    if isinstance(schema, (list, tuple)):
+        for each in schema:
+            yield from _aliases(each)
+
+
+def _masked(original: Any, dumped: Any) -> bool:
+    """Whether a secret in `original` became the mask in `dumped`. A field serializer may have revealed it instead."""
+    if hasattr(original, "get_secret_value"):
+        return bool(dumped == _MASK)
+    if isinstance(original, dict) and isinstance(dumped, dict):
+        return any(map(_masked, original.values(), dumped.values()))
+    if isinstance(original, (list, tuple, set, frozenset)) and isinstance(dumped, list):
+        return any(map(_masked, original, dumped))
+    return False

@@ -1,0 +1,133 @@
+"""Turns calls into submit requests: ids, delays and submit middleware."""
+
+from __future__ import annotations
+
+import time
+import uuid
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TYPE_CHECKING, Any
+
+from dtask import middleware
+from dtask.spec import Call, R, fields
+from dtask.times import milliseconds
+from dtask.v1 import task_pb2 as w
+from dtask.v1 import types_pb2 as t
+
+if TYPE_CHECKING:
+    from dtask.words import Submitted, Words
+
+# The cluster accepts 4 MiB. Middleware can make a batch larger than it was when it was formed.
+REQUEST_BYTES_MAX = 4_000_000
+
+
+class Submission:
+    """A task that is about to be submitted. Submit middleware can change its options, tags and trace context."""
+
+    __slots__ = ("_call", "_id", "options", "tags", "traceparent", "tracestate")
+
+    def __init__(self, call: Call[Any], given: Mapping[str, Any]) -> None:
+        self._call = call
+        self.options: dict[str, Any] = call.merged(given)
+        """The other options by name, such as `priority` or `delay`. Options that nobody set are absent."""
+        self._id: str = self.options.pop("id", "") or str(uuid.uuid4())
+        self.tags: dict[str, str] = fields({"tags": self.options.pop("tags", None)}).get("tags", {})
+        self.traceparent: str = self.options.pop("traceparent", None) or ""
+        self.tracestate: str = self.options.pop("tracestate", None) or ""
+
+    @property
+    def id(self) -> str:
+        """The id that the caller gave, or a generated one."""
+        return self._id
+
+    @property
+    def type(self) -> str:
+        """The task type; "steps" for a workflow."""
+        return self._call.type
+
+    @property
+    def queue(self) -> str:
+        return str(self.options.get("queue") or "default")
+
+    @queue.setter
+    def queue(self, queue: str) -> None:
+        self.options["queue"] = queue
+
+    def _given(self) -> dict[str, Any]:
+        given = {"tags": self.tags, "traceparent": self.traceparent, "tracestate": self.tracestate}
+        return {**given, **self.options, "id": self._id}
+
+    def __repr__(self) -> str:
+        return f"<submission {self.id} of type {self.type}>"
+
+
+async def one(words: Words, call: Call[R], given: Mapping[str, Any]) -> Submitted[R]:
+    """Submits one task. `given` has its `id`, `at`, `delay` and options."""
+    if not words._middleware:
+        return await _send(words, call, call.merged(given))
+    submission = Submission(call, given)
+
+    async def send() -> list[Submitted[R]]:
+        return [await _send(words, call, submission._given())]
+
+    return (await _through_middleware(words, [submission], send))[0]
+
+
+async def many(words: Words, calls: list[Call[R]]) -> list[Submitted[R]]:
+    """Submits one batch."""
+    if not words._middleware:
+        return await words._send_batch(calls, [_spec(call, call.merged({})) for call in calls])
+    submissions = [Submission(call, {}) for call in calls]
+
+    async def send() -> list[Submitted[R]]:
+        return await _send_in_parts(words, calls, [_spec(each._call, each._given()) for each in submissions])
+
+    return await _through_middleware(words, submissions, send)
+
+
+async def _through_middleware(
+    words: Words, submissions: list[Submission], send: Callable[[], Awaitable[list[Submitted[R]]]]
+) -> list[Submitted[R]]:
+    accepted: list[Submitted[R]] = []
+
+    async def action() -> list[Submitted[R]]:
+        accepted[:] = await send()
+        return list(accepted)
+
+    if not words._blocking:
+        middleware.require_async(words._middleware, "a submit of an AsyncClient")
+    await middleware.wrap(words._middleware, tuple(submissions), action, words._blocking)
+    if not accepted:
+        raise RuntimeError(
+            f"a submit middleware returned, but task {submissions[0].id} was not confirmed; "
+            "middleware must call `call_next` and let its exceptions pass, or raise its own"
+        )
+    return accepted
+
+
+async def _send_in_parts(words: Words, calls: list[Call[R]], specs: list[t.TaskSpec]) -> list[Submitted[R]]:
+    if len(specs) == 1 or sum(spec.ByteSize() for spec in specs) <= REQUEST_BYTES_MAX:
+        return await words._send_batch(calls, specs)
+    half = len(specs) // 2
+    first = await _send_in_parts(words, calls[:half], specs[:half])
+    return first + await _send_in_parts(words, calls[half:], specs[half:])
+
+
+def _spec(call: Call[Any], given: dict[str, Any]) -> t.TaskSpec:
+    """Builds the spec, and consumes `given`."""
+    id, delay = given.pop("id", ""), given.pop("delay", None)
+    spec = call.spec_with(id, given)
+    if delay is not None:
+        spec.at = time.time_ns() // 1_000 + milliseconds(delay) * 1_000
+    return spec
+
+
+async def _send(words: Words, call: Call[R], given: dict[str, Any]) -> Submitted[R]:
+    delay = given.get("delay")
+    request = w.SubmitTaskRequest(task=_spec(call, given))
+    if not request.task.id:
+        # It becomes the task's id, and makes a repeat harmless.
+        request.request_id = str(uuid.uuid4())
+    if delay is not None:
+        # With it, the cluster recognizes a repeat although `at` is later each time.
+        request.delay = max(milliseconds(delay), 0)
+    return await words._send(call, request)

@@ -1,0 +1,131 @@
+"""Declared schedules: what a sync creates, updates and deletes, and what it leaves alone."""
+
+import subprocess
+import sys
+import threading
+from datetime import datetime, timezone
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import dtask
+from dtask.testing import Scheduler
+
+CALL = dtask.call("report")
+pytestmark = pytest.mark.usefixtures("dtask_scheduler")
+
+
+def release(name: str, **crons: str) -> dtask.App:
+    app = dtask.App(name)
+    for id, cron in crons.items():
+        app.declare_schedule(f"{name}-{id}", CALL, cron=cron)
+    return app
+
+
+def sync(app: dtask.App, **mode: Any) -> list[str]:
+    """Syncs, and checks that a dry run predicted the same changes."""
+    predicted = app.sync_schedules(dry_run=True, **mode)
+    assert app.sync_schedules(**mode) == predicted
+    return [str(change) for change in predicted]
+
+
+def test_deploy_and_rollback() -> None:
+    old, new = release("a", kept="@daily", gone="0 2 * * *"), release("a", kept="0 3 * * *", added="@daily")
+    assert sync(old) == ["create a-kept", "create a-gone"]
+    assert sync(old) == ["keep a-kept", "keep a-gone"]
+    assert sync(new, prune=False) == ["update a-kept: cron", "create a-added"]
+    assert sync(new) == ["keep a-kept", "keep a-added", "delete a-gone"]
+    assert sync(old) == ["update a-kept: cron", "create a-gone", "delete a-added"]
+    assert {task.id for task in old.client.list(recurring=True, prefix="a-")} == {"a-kept", "a-gone"}
+
+
+def test_other_schedules_are_never_changed(dtask_client: dtask.Client) -> None:
+    sync(release("b", own="@daily"))
+    sync(release("b2", own="@daily"))
+    dtask_client.schedule("b-manual", CALL, cron="@daily", owner="b")
+    dtask_client.schedule("b-copy", CALL, cron="@daily", tags=dtask_client.get("b-own").message.tags)
+    dtask_client.submit(CALL, id="b-once")
+
+    claims = release("b", manual="@hourly", once="@daily", wrong="61 * * * *")
+    claims.declare_schedule("b2-own", CALL, cron="@hourly")
+    with pytest.raises(dtask.SyncFailed, match="no app declares.*one-off task.*CRON_INVALID.*'b2' declares") as failed:
+        claims.sync_schedules()
+    assert [change.action for change in failed.value.changes] == ["error"] * 4
+
+    with pytest.raises(ValueError, match="--allow-empty"):
+        release("b").sync_schedules()
+    assert sync(release("b"), allow_empty=True) == ["delete b-own"]
+    assert [dtask_client.get(id).message.revision for id in ("b-manual", "b-copy", "b2-own", "b-once")] == [1] * 4
+    assert sync(release("b", manual="@hourly"), adopt=True) == ["update b-manual: cron, owner, tags"]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"every": "1h", "timezone": "Europe/Paris", "delivery": "at_most_once", "retry_delay": "1h", "slots": 1},
+        {"cron": "0  2 * * mon", "misfire": "fire_all", "except_dates": ["12-25", "01-01"], "retain": "forever"},
+        {"every": "1d", "starts_at": datetime(2100, 1, 1, tzinfo=timezone.utc), "retries": 0, "priority": 0},
+        {"every": "1d", "notify": {"late": "https://hooks.example/a"}, "late_after": "10m", "jitter": 0},
+    ],
+)
+def test_dry_run_knows_the_defaults_of_the_cluster(options: dict[str, Any]) -> None:
+    workflow = dtask.steps(
+        dtask.step("b", CALL, after=["c", "a"], retries=0, priority=5, on_upstream_failure="skip"),
+        dtask.step("a", CALL, retries=3, delivery="at_least_once"),
+        dtask.step("c", CALL, retry_delay="2h", delivery="at_most_once"),
+    )
+    for call in (CALL, workflow):
+        app = dtask.App("c")
+        app.declare_schedule("c-one", call, **options)
+        app.sync_schedules()
+        assert sync(app) == ["keep c-one"]
+
+
+def test_manual_edit_is_reverted_and_manual_pause_stays(dtask_client: dtask.Client) -> None:
+    app = release("d", one="@daily")
+    sync(app)
+    dtask_client.schedule("d-one", CALL, cron="@daily", retries=9, tags=dtask_client.get("d-one").message.tags)
+    dtask_client.pause("d-one")
+    assert sync(app) == ["update d-one: retries"] and dtask_client.get("d-one").paused
+
+
+def test_running_schedule_is_paused_and_a_rollback_resumes_it(dtask_scheduler: Scheduler) -> None:
+    old, new = dtask.App("e"), release("e", other="@daily")
+    started, finish = threading.Event(), threading.Event()
+
+    @old.task
+    def slow() -> None:
+        started.set()
+        finish.wait(30)
+
+    old.declare_schedule("e-slow", slow.call(), every="1d")
+    sync(old)
+    with dtask_scheduler.working(old):
+        old.client.trigger("e-slow")
+        assert started.wait(30)
+        assert sync(new)[1] == "pause e-slow: it is running, so a later sync will delete it"
+        assert old.client.get("e-slow").paused
+        assert sync(old)[0] == "update e-slow: resumed" and not old.client.get("e-slow").paused
+        finish.set()
+        assert old.client.wait("e-slow", 30, run=1).last_run.status == "succeeded"
+    assert sync(new)[1] == "delete e-slow"
+
+
+def test_command_prints_each_change(tmp_path: Path) -> None:
+    sync(release("f", gone="@daily"))
+    (tmp_path / "shop.py").write_text(
+        "import dtask\napp = dtask.App('f')\napp.declare_schedule('f-new', dtask.call('report'), every='1h')\n"
+    )
+    command = [sys.executable, "-m", "dtask", "schedules", "shop:app"]
+    changes = "create f-new\ndelete f-gone\n"
+    dry_run = subprocess.check_output([*command, "--dry-run"], cwd=tmp_path, text=True)
+    assert dry_run == changes + "dry run: nothing was changed\n"
+    assert subprocess.check_output(command, cwd=tmp_path, text=True) == changes
+
+
+def test_declaration_needs_a_named_app_and_its_own_id() -> None:
+    with pytest.raises(ValueError, match="needs a name"):
+        dtask.App().declare_schedule("a", CALL, every="1h")
+    with pytest.raises(ValueError, match="already declared"):
+        release("g", one="@daily").declare_schedule("g-one", CALL, every="1h")
