@@ -1,18 +1,15 @@
 // Fire times of a day: hours by minutes, so that pile-ups at :00 are seen at once. Rows are real hours:
 // the day that autumn makes longer has 25, and both its 02:00 stand there with their letters.
 import { html, nothing, svg } from './vendor/lit-html/lit-html.js';
-import { count, query } from './text.js';
+import { interactive, percent, selected, valueTable } from './chartarea.js';
+import { colorScale, compact, HOUR, MINUTE } from './scales.js';
+import { count, number, query } from './text.js';
 import { clock, day, letters, wall } from './time.js';
 
 /** @typedef {import('./app.js').At} At */
 
-const MINUTE = 60_000;
-const HOUR = 60 * MINUTE;
-const CELL = 10;
-const ROW = 12;
+const ROW = 16;
 const STEPS = 5;
-/** Room for the hours' names. */
-const LEFT = 56;
 
 /** The first minute of the day that `moment` lies in. @param {number} moment @param {string} zone */
 export function dayBegins(moment, zone) {
@@ -29,47 +26,85 @@ export function dayBegins(moment, zone) {
  * @param {number} from @param {number} to @param {At} at
  */
 export function heat(minutes, from, to, at) {
-  const rows = Array.from({ length: Math.round((to - from) / HOUR) }, (_, i) => from + i * HOUR);
-  const cells = [...minutes].filter(([minute]) => minute >= from && minute < to);
-  const most = Math.max(1, ...cells.map(([, fires]) => fires));
-  // What goes on in every minute is the ground, on which the rest stands out.
-  const ahead = Math.floor((to - Math.max(from, at.now)) / MINUTE);
-  const least =
-    cells.length < ahead
-      ? 0
-      : Math.min(...cells.filter(([minute]) => minute > at.now).map(([, fires]) => fires));
-  const level = (/** @type {number} */ fires) =>
-    Math.max(1, Math.ceil((STEPS * (fires - least)) / Math.max(1, most - least)));
+  const rows = Array.from({ length: Math.ceil((to - from) / HOUR) }, (_, i) => from + i * HOUR);
+  const timeOf = (/** @type {number} */ index) => from + index * MINUTE;
+  const counts = Array.from({ length: (to - from) / MINUTE }, (_, i) => minutes.get(timeOf(i)) ?? 0);
+  // Only fire times in the future are counted.
+  const past = Math.max(0, Math.min(counts.length, Math.floor((at.now - from) / MINUTE)));
+  // The scale starts at the count that every minute has, so that peaks stand out.
+  const most = Math.max(0, ...counts);
+  const scale = colorScale(Math.min(most, ...counts.slice(past + 1)), most, STEPS);
+  const levelOf = (/** @type {number} */ fires) => scale.find((range) => fires <= range.to)?.level;
   // Letters tell hours apart where clocks change.
-  const changes = rows.length > 0 && letters(from, at.zone) !== letters(to, at.zone);
+  const changes = letters(from, at.zone) !== letters(to, at.zone);
   const name = (/** @type {number} */ hour) =>
     `${clock(hour, at.zone)}${changes ? ` ${letters(hour, at.zone)}` : ''}`;
-  return html`<figure class="heat">
-    <div class="sideways" tabindex="0" role="group" aria-label="Fire times by hour and minute">
-      <svg viewBox="0 0 ${LEFT + 60 * CELL} ${rows.length * ROW + 16}">
-        ${[0, 15, 30, 45].map((minute) => svg`<text x=${LEFT + minute * CELL} y="10">:${String(minute).padStart(2, '0')}</text>`)}
-        ${rows.map((hour, i) => {
-          const sum = cells.reduce(
-            (sum, [minute, fires]) => sum + (minute >= hour && minute < hour + HOUR ? fires : 0),
-            0,
-          );
-          const says = `${day(hour, at.zone, at.now)} ${clock(hour, at.zone)} ${letters(hour, at.zone)}: ${count(sum, 'fire time')}`;
-          const href = `/fires${query({ from: new Date(hour).toISOString(), to: new Date(hour + HOUR).toISOString() })}`;
-          return svg`<a href=${href} aria-label=${says} data-says=${says}><text x="0" y=${i * ROW + 25}>${name(hour)}</text>
-          <rect class="ground" x=${LEFT} y=${i * ROW + 16} width=${60 * CELL} height=${ROW - 1}/></a>`;
-        })}
-        ${cells.map(([minute, fires]) => {
-          const row = Math.floor((minute - from) / HOUR);
-          const column = Math.round((minute - from - row * HOUR) / MINUTE);
-          const says = `${clock(minute, at.zone)} ${letters(minute, at.zone)}: ${count(fires, 'fire time')}`;
-          return svg`<rect class="q${level(fires)}" x=${LEFT + column * CELL} y=${row * ROW + 16} width=${CELL - 1} height=${ROW - 1} data-says=${says}/>`;
-        })}
-        ${
-          at.now >= from && at.now < to
-            ? svg`<rect class="present" x=${LEFT + (((at.now - from) % HOUR) / MINUTE) * CELL} y=${Math.floor((at.now - from) / HOUR) * ROW + 15} width="1.500" height=${ROW + 1}/>`
-            : nothing
-        }
-      </svg>
+  const ofHour = (/** @type {number} */ row) => counts.slice(60 * row, 60 * row + 60);
+  const sum = (/** @type {number} */ row) => ofHour(row).reduce((a, b) => a + b, 0);
+  const isPast = (/** @type {number} */ row) => 60 * row + 60 <= past;
+  const href = (/** @type {number} */ hour) =>
+    `/fires${query({ from: new Date(hour).toISOString(), to: new Date(hour + HOUR).toISOString() })}`;
+  const when = (/** @type {number} */ time) =>
+    `${day(time, at.zone, at.now, true)} ${clock(time, at.zone)} ${letters(time, at.zone)}`;
+  const value = (/** @type {number} */ i) => (i < past ? 'in the past' : count(counts[i], 'fire time'));
+  /** @param {number} index @param {string} kind @param {number} [length] in minutes */
+  const cell = (index, kind, length = 1) =>
+    svg`<rect class=${kind} x=${percent((index % 60) / 60)} y=${Math.floor(index / 60) * ROW} width=${percent((length - 0.1) / 60)} height=${ROW - 2}/>`;
+  const cursor = selected(at, 'heat');
+  const drawing = html`<svg height=${rows.length * ROW} aria-hidden="true">
+    ${[0, 10, 20, 30, 40, 50].map((minute) => svg`<text x=${percent(minute / 60)} y="-6">:${minute || '00'}</text>`)}
+    <text class="y" x="-6" y="-6">Hour</text>
+    <text x="100%" dx="6" y="-6">Total</text>
+    ${rows.map((hour, i) => {
+      const gone = Math.min(60, past - 60 * i);
+      return svg`<text class="y" x="-6" y=${i * ROW + 11}>${name(hour)}</text>
+        ${cell(60 * i, 'ground', ofHour(i).length)}${gone > 0 ? cell(60 * i, 'past', gone) : nothing}
+        <text x="100%" dx="6" y=${i * ROW + 11}>${isPast(i) ? '' : compact(sum(i))}</text>`;
+    })}
+    ${counts.map((fires, i) => (fires && i >= past ? cell(i, `q${levelOf(fires)}`) : nothing))}
+    ${cursor === undefined ? nothing : cell(cursor, 'selected')}
+  </svg>`;
+  const within = (/** @type {number} */ fraction, /** @type {number} */ parts) =>
+    Math.max(0, Math.min(parts - 1, Math.floor(fraction * parts)));
+  /** @type {import('./chartarea.js').Area} */
+  const area = {
+    id: 'heat',
+    label: 'Fire times per minute',
+    count: counts.length,
+    first: past,
+    row: 60,
+    find: (x, y) => 60 * within(y, rows.length) + within(x, 60),
+    place: (i) => [((i % 60) + 0.5) / 60, (Math.floor(i / 60) + 0.5) / rows.length],
+    text: (i) => `${when(timeOf(i))}: ${value(i)}`,
+    tooltip: (i) =>
+      html`<b>${when(timeOf(i))}</b>
+        <p>${value(i)}</p>
+        <p class="muted">${i < past ? '' : `${number(sum(Math.floor(i / 60)))} to come in this hour`}</p>`,
+    href: (i) => href(rows[Math.floor(i / 60)]),
+  };
+  const table = () =>
+    rows.flatMap((hour, i) => {
+      const peak = Math.max(...ofHour(i));
+      const busiest = `${number(peak)} at ${clock(timeOf(60 * i + ofHour(i).indexOf(peak)), at.zone)}`;
+      const link = html`<a href=${href(hour)}>${when(hour)}</a>`;
+      return isPast(i) ? [] : [[link, number(sum(i)), peak ? busiest : '–']];
+    });
+  return html`<figure class="chart heat ${changes ? 'zones' : ''}">
+    <figcaption>
+      <h2>Fire times <span class="muted">per minute, one row for each hour</span></h2>
+    </figcaption>
+    ${interactive(area, drawing, at)}
+    <div class="legend">
+      <span><i class="swatch ground"></i>0</span>
+      ${scale.map(
+        ({ level, from, to }) =>
+          html`<span
+            ><i class="swatch q${level}"></i>${number(from)}${to > from ? `–${number(to)}` : ''}</span
+          >`,
+      )}
+      ${past ? html`<span><i class="swatch past"></i>Past</span>` : nothing}
+      <span class="zone">Times in ${changes ? at.zone : letters(from, at.zone)}</span>
     </div>
+    ${valueTable('Fire times', ['Hour', 'Fire times', 'Busiest minute'], table, at)}
   </figure>`;
 }

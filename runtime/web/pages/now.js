@@ -1,8 +1,8 @@
 // Is something failing, late or stuck? One sentence, then each trouble with its reason and what to do.
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { cancel, restOfCluster, retry } from '../acts.js';
-import { bars } from '../bars.js';
 import { fromTasks } from '../fires.js';
+import { queueLink } from '../identity.js';
 import { between, nothingHere, runPath, taskLink, when } from '../parts.js';
 import { shape } from '../shape.js';
 import { strip } from '../strip.js';
@@ -13,9 +13,14 @@ import { apart, troubles, wrong } from '../troubles.js';
 /** @typedef {import('../app.js').At} At */
 /** @typedef {import('../troubles.js').Trouble} Trouble */
 
-const DAY = 86_400_000;
 const ROWS = 10;
 const TROUBLES = 20;
+const HISTORY = { from: '-24h', byQueue: true };
+
+/** The charts load after the first render. @type {typeof import('../activity.js') | undefined} */
+let charts;
+/** @type {Promise<unknown> | undefined} */
+let loading;
 
 /** Kinds of troubles: their shape, and what many of them are together. @type {Record<string, [string, string, string]>} */
 const KINDS = {
@@ -70,10 +75,19 @@ function sentence(at) {
   </h1>`;
 }
 
+/** @param {number} others */
+const andMore = (others) =>
+  others > 0 ? html` <span class="muted">and ${number(others)} more</span>` : nothing;
+
 /** @param {Trouble} trouble @param {At} at */
 function troubleRow(trouble, at) {
   const [id] = trouble.task_ids;
   const one = alone(trouble);
+  const { tasks = [] } = /** @type {Partial<import('../schema.js').Trouble>} */ (trouble);
+  const task = tasks.find((each) => each.id === id);
+  // A group starts with its earliest task. The time of the response stands for an unknown start.
+  const start = one && task ? task.since : trouble.since;
+  const since = start === at.got.troubles?.at ? null : start;
   const [form] = KINDS[trouble.kind] ?? ['trouble'];
   const list = {
     // Failing one-off tasks come with one sample id, failing schedules with all of theirs.
@@ -89,9 +103,9 @@ function troubleRow(trouble, at) {
     <td class="subject">
       ${
         one
-          ? taskLink({ id })
+          ? taskLink(task ?? { id })
           : id
-            ? html`${number(trouble.count)} × ${taskLink({ id })}`
+            ? html`${taskLink(task ?? { id })}${andMore(trouble.count - 1)}`
             : html`<a class="name" href="/cluster">cluster</a>`
       }
     </td>
@@ -99,9 +113,7 @@ function troubleRow(trouble, at) {
       <span class="reason">${line(wrong(trouble), 240) || 'no error message'}</span>
     </td>
     ${of?.length ? html`<td class="strips">${strip(of, at)}</td>` : nothing}
-    <td class="since">
-      ${trouble.since ? html`<span class="muted">since</span> ${when(trouble.since, at)}` : nothing}
-    </td>
+    <td class="since">${since ? html`<span class="muted">since</span> ${when(since, at)}` : nothing}</td>
     <td class="acts">
       ${
         one && trouble.kind === 'failing'
@@ -179,10 +191,14 @@ function running(at) {
             </caption>
             <tbody>
               ${rows.map(
-                (/** @type {any} */ row) =>
+                (/** @type {import('../schema.js').Execution} */ row) =>
                   html`<tr>
                     <td class="number">${between(row.started_at ?? row.opened_at, null, at)}</td>
-                    <td class="grow">${taskLink({ id: row.task_id })}</td>
+                    <td class="grow">
+                      ${taskLink({ id: row.task_id, name: row.task_name, type: row.type })}
+                    </td>
+                    <td class="muted"><bdi>${line(row.type, 24)}</bdi></td>
+                    <td>${queueLink(row.queue)}</td>
                     <td class="muted"><bdi>${line(row.worker_id)}</bdi></td>
                     <td class="acts">
                       <a class="button" href="/executions/${row.id}">Log</a
@@ -239,15 +255,16 @@ function errors(at) {
       </caption>
       <tbody>
         ${rows.slice(0, 8).map(
-          (/** @type {any} */ row) =>
+          (/** @type {import('../schema.js').ErrorGroup} */ row) =>
             html`<tr>
               <td class="number">${number(row.count)} ×</td>
               <td class="grow">
                 <a class="name reason" href="/executions/${row.latest_execution}">${line(row.error, 160)}</a>
               </td>
               <td class="number">
-                ${taskLink({ id: row.task_ids[0] })}${row.task_ids.length > 1 ? html` <span class="muted">and others</span>` : nothing}
+                ${taskLink(row.tasks[0] ?? { id: row.task_ids[0] })}${row.task_ids.length > 1 ? html` <span class="muted">and others</span>` : nothing}
               </td>
+              <td>${queueLink(row.queues[0])}${andMore(row.queues.length - 1)}</td>
               <td class="away right">${away(row.last_at, at.now)}</td>
             </tr>`,
         )}
@@ -263,6 +280,10 @@ export default {
   calls(at) {
     // What is wrong comes first, and waits neither for the database nor for the drawing of the rest.
     if (at.blank) return {};
+    loading ??= import('../activity.js').then((module) => {
+      charts = module;
+      at.draw();
+    });
     const ids = apart(troubles(at.got))
       .filter((row) => row.kind === 'failing' && alone(row))
       .slice(0, TROUBLES)
@@ -270,7 +291,7 @@ export default {
     return {
       running: `/v1/executions${query({ status: 'running', page_size: ROWS })}`,
       schedules: `/v1/tasks${query({ recurring: true, order_by: 'next_run_at', page_size: ROWS })}`,
-      stats: '/v1/stats?from=-24h&step=1h&by=status',
+      stats: '/v1/stats?from=-24h&step=1h&by=status,queue',
       errors: '/v1/errors?from=-24h',
       strips: ids.length && `/v1/runs${query({ task_id: ids.join(','), latest: 20 })}`,
     };
@@ -284,19 +305,8 @@ export default {
     }
     return html`${sentence(at)}${troubleTable(at)}
       <div class="columns">
-        ${heard(at, 'running') && running(at)}${heard(at, 'schedules') && next(at)}
-        ${
-          at.got.stats
-            ? html`<section class="wide">
-                <h2>
-                  <a href="/executions?from=-24h">Runs per hour</a>
-                  <span class="muted">last 24 h</span>
-                </h2>
-                ${bars(at.got.stats, at.now - DAY, at.now, at)}
-              </section>`
-            : nothing
-        }
-        ${errors(at)}
+        ${charts?.attemptsChart(at, HISTORY)}${charts?.busiestQueues(at, HISTORY)}
+        ${heard(at, 'running') && running(at)}${heard(at, 'schedules') && next(at)} ${errors(at)}
       </div>`;
   },
   command: () => ['troubles'],

@@ -1,120 +1,115 @@
-// Where work piles up, and who could take it.
+// Lists the queues with their backlog, trends, limits and workers.
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
-import { limit, restOfQueue } from '../acts.js';
-import { head, nothingHere, unserved, when } from '../parts.js';
+import { historyOf, statsCall, statsNotice, TREND_HEADINGS, trendCells } from '../activity.js';
+import { head, nothingHere, unserved } from '../parts.js';
+import {
+  blocked,
+  limitTexts,
+  listedQueues,
+  oldestWait,
+  QUEUE_CALLS,
+  queueActions,
+  queueNamed,
+  rangeName,
+  rangeStart,
+  rangeTabs,
+  stateOf,
+  workerNames,
+} from '../queue.js';
 import { shape } from '../shape.js';
-import { line, number, plain, query } from '../text.js';
+import { line, number, part, plain, query } from '../text.js';
 
 /** @typedef {import('../app.js').At} At */
 
-/** Workers that serve a queue. @param {At} at @param {string} name */
-const servants = (at, name) =>
-  (at.got.workers?.workers ?? []).filter(
-    (/** @type {any} */ worker) =>
-      worker.connected && (!worker.queues.length || worker.queues.includes(name)),
-  );
+/** Each row has 3 sparklines, so further rows are drawn only on request. */
+const ROWS = 100;
 
-/** @param {any} queue @param {At} at */
-function row(queue, at) {
-  const rest = restOfQueue(queue.name);
-  const workers = servants(at, queue.name);
-  const most = queue.concurrency ?? queue.limit;
-  const setLimit = (/** @type {Event} */ event) => {
-    const text = /** @type {HTMLInputElement} */ (event.target).value.trim();
-    /** @type {HTMLInputElement} */ (event.target).value = most ? String(most) : '';
-    if (text !== String(most ?? '') && (text === '' || Number(text) > 0))
-      at.act(limit(queue.name, Number(text) || undefined));
-  };
-  return html`<tr class=${queue.paused ? 'resting' : ''}>
-    <td>
-      ${shape(queue.paused ? 'paused' : queue.ready && !workers.length ? 'late' : queue.running ? 'running' : 'ready')}
-    </td>
-    <td class="subject">
-      <a class="name" href="/tasks${query({ queue: queue.name, status: 'pending' })}"
+/** @param {At} at */
+const scope = (at) => ({ from: rangeStart(at), byQueue: true });
+
+/** @param {import('../schema.js').Queue} queue @param {import('../activity.js').History | undefined} data @param {At} at */
+function row(queue, data, at) {
+  const [icon, state] = stateOf(queue, at);
+  const note = queue.paused?.note ? `: ${line(queue.paused.note, 80)}` : '';
+  return html`<tr>
+    <td class="queue-name">
+      ${shape(icon, false)}
+      <a class="name" href="/queues/${part(queue.name)}${query({ from: at.query.get('from') })}"
         ><bdi>${plain(queue.name)}</bdi></a
       >
+      <small title=${note ? state + note : nothing}><bdi>${state}${note}</bdi></small>
     </td>
-    <td class="number right" data-name="ready">
-      ${number(queue.ready)}
-      ${
-        queue.behind
-          ? html`<span class="muted" title="Runs blocked by other runs with the same concurrency key">
-              + ${number(queue.behind)}</span
-            >`
-          : nothing
-      }
+    <td class="right" data-name="Backlog">
+      <a class="name" href="/tasks${query({ queue: queue.name, status: 'ready' })}">${number(queue.ready)}</a>
+      ${queue.behind ? html`<small>${blocked(queue)}</small>` : nothing}
     </td>
-    <td class="moment">${when(queue.oldest_ready_at, at)}</td>
-    <td class="number right" data-name="running">${number(queue.running)}</td>
-    <td class="right" data-name="concurrency limit">
-      <input
-        class="few"
-        inputmode="numeric"
-        .value=${most ? String(most) : ''}
-        placeholder="none"
-        aria-label="Concurrency limit of ${plain(queue.name)}"
-        @change=${setLimit}
-      />
+    <td class="right" data-name="Oldest wait">${oldestWait(queue, at)}</td>
+    <td class="right" data-name="Running">
+      <a class="name" href="/executions${query({ queue: queue.name, status: 'running' })}"
+        >${number(queue.running)}</a
+      >
     </td>
-    <td class="grow">
-      ${
-        queue.paused
-          ? html`paused since ${when(queue.paused.since, at)}
-            ${queue.paused.note ? html`· <bdi>${line(queue.paused.note, 80)}</bdi>` : nothing}`
-          : workers.length
-            ? html`<span class="muted"
-                >${workers
-                  .slice(0, 4)
-                  .map((/** @type {any} */ worker) => plain(worker.name))
-                  .join(', ')}${workers.length > 4 ? ` and ${workers.length - 4} more` : ''}</span
-              >`
-            : html`<span class="bad">No connected workers</span>`
-      }
+    ${trendCells(data, queue.name)}
+    <td class="queue-limits" data-name="Limits">
+      ${limitTexts(queue).map((text) => html`<span>${text}</span> `)}
     </td>
-    <td class="acts">
-      <button @click=${() => at.act(queue.paused ? rest.resume : rest.pause)}>
-        ${queue.paused ? 'Resume' : 'Pause'}
-      </button>
-      ${queue.paused ? html`<button @click=${() => at.act(rest.note)}>Edit note</button>` : nothing}
-    </td>
+    <td class="queue-workers" data-name="Served by">${workerNames(queue, at, 3)}</td>
+    <td class="acts">${queueActions(queue, at)}</td>
   </tr>`;
 }
 
 /** @type {import('../app.js').Page} */
 export default {
   title: () => 'Queues',
-  calls: () => ({ main: '/v1/queues', workers: '/v1/workers' }),
+  calls: (at) => ({ ...QUEUE_CALLS, stats: statsCall(at, scope(at)) }),
   every: () => 2000,
   view(at) {
-    const rows = at.got.main?.queues ?? [];
-    return html`${head('Queues')}${unserved(at)}
+    const data = historyOf(at, scope(at));
+    const names = [...new Set([...listedQueues(at).map(({ name }) => name), ...(data?.queues ?? [])])].sort();
+    const showAll = () => {
+      at.ui.all = true;
+      at.draw();
+    };
+    return html`${head('Queues', rangeTabs(at))}${unserved(at)}${statsNotice(at)}
     ${
-      rows.length
-        ? html`<table class="list">
-            <caption class="unseen">
-              Queues
-            </caption>
-            <thead>
-              <tr>
-                <th scope="col"><span class="unseen">Status</span></th>
-                <th scope="col">Queue</th>
-                <th scope="col" class="right">Ready</th>
-                <th scope="col">Waiting since</th>
-                <th scope="col" class="right">Running</th>
-                <th scope="col" class="right">Concurrency limit</th>
-                <th scope="col">Workers</th>
-                <th scope="col"><span class="unseen">Actions</span></th>
-              </tr>
-            </thead>
-            <tbody>
-              ${rows.map((/** @type {any} */ queue) => row(queue, at))}
-            </tbody>
-          </table>`
+      names.length
+        ? html`<table class="queues">
+              <caption class="unseen">
+                Queues
+              </caption>
+              <thead>
+                <tr>
+                  <th scope="col">Queue</th>
+                  <th scope="col" class="right">Backlog</th>
+                  <th scope="col" class="right">Oldest wait</th>
+                  <th scope="col" class="right">Running</th>
+                  ${TREND_HEADINGS}
+                  <th scope="col">Limits</th>
+                  <th scope="col">Served by</th>
+                  <th scope="col"><span class="unseen">Actions</span></th>
+                </tr>
+              </thead>
+              <tbody>
+                ${names.slice(0, at.ui.all ? undefined : ROWS).map((name) => row(queueNamed(at, name), data, at))}
+              </tbody>
+            </table>
+            ${
+              names.length > ROWS && !at.ui.all
+                ? html`<button class="newer" @click=${showAll}>
+                    Show ${number(names.length - ROWS)} more
+                  </button>`
+                : nothing
+            }
+            <p class="muted">
+              The backlog is the number of runs that are ready to start. Throughput, mean wait and failure
+              rate cover the ${rangeName(at)}, and each trend is scaled to its own peak.
+            </p>`
         : nothingHere(
-            'No active queues. A queue is listed while it has ready or running tasks, is paused or has a limit. To pause a queue:',
-            "dtask queue pause mail --note 'the relay is down'",
+            `No queue has been active in the ${rangeName(at)}. A queue exists as soon as a task uses it:`,
+            'dtask submit --queue mail -- echo hello',
           )
     }`;
   },
   command: () => ['queue', 'list'],
+  request: () => QUEUE_CALLS.main,
 };
