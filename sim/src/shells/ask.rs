@@ -141,7 +141,7 @@ async fn stub(
         }
         Question::Look(id) => task(tasks.get_task(v1::GetTaskRequest { id, stale: false }).await?),
         Question::Wait(id, timeout) => {
-            let request = v1::WaitTaskRequest { id, run: None, timeout: Some(timeout) };
+            let request = v1::WaitTaskRequest { id, timeout: Some(timeout), ..Default::default() };
             let waited = tasks.wait_task(request).await?.into_inner();
             Answer::Waited(waited.done, Box::new(waited.task.unwrap_or_default()))
         }

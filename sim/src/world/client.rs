@@ -14,6 +14,7 @@ use dtask_core::time::Timestamp;
 use super::World;
 use super::call::{Call, id_of};
 use super::config::{around, log_uniform};
+use super::context;
 use super::event::Event;
 use super::requests::marked;
 use super::trace::Probe;
@@ -251,7 +252,7 @@ impl World {
         if known.len() == KNOWN_MAX {
             known.swap_remove(0);
         }
-        known.push(task);
+        known.push(context::for_repeat(task));
     }
 
     pub(super) fn draw_task(&mut self, who: usize, schedule: Schedule) -> NewTask {
@@ -292,6 +293,7 @@ impl World {
             recalled: Vec::new(),
             trace: dtask_core::spec::Trace::default(),
         };
+        let task = context::with_context(task, client.made);
         self.with_conditions(who, task)
     }
 

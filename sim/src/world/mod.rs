@@ -12,6 +12,7 @@ pub mod client;
 pub mod clock;
 mod conditions;
 pub mod config;
+mod context;
 pub mod database;
 pub mod disk;
 mod doctor;

@@ -332,3 +332,14 @@ fn another_end_leaves_the_clock_of_a_period() {
         assert_eq!((view.revision, view.next_run_at), (2, Some(second(60))));
     }
 }
+
+#[test]
+fn level_1_accepts_a_traced_task_without_its_trace_context() {
+    let mut rig = Rig::new();
+    let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    let trace = crate::spec::Trace::parse(parent, "").expect("valid");
+    rig.submit(NewTask { trace, ..task("a", "mail", 5, Schedule::Now) });
+    rig.turn(at(1));
+    assert_eq!(rig.state.level(), 1);
+    assert!(rig.view("a").trace.is_empty());
+}

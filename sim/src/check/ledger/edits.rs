@@ -211,6 +211,7 @@ impl Ledger {
             profile.kind,
             profile.run_timeout_ms
         );
+        self.s63_an_attempt_carries_its_context(run, given)?;
         self.s38_what_is_handed_on_is_what_was_agreed(run, given)
     }
 }

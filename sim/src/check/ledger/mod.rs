@@ -9,6 +9,7 @@ mod attempts;
 mod backfill;
 mod callers;
 mod conditions;
+mod context;
 mod debounce;
 mod details;
 mod edits;
@@ -300,6 +301,7 @@ impl Ledger {
         if let Some(record) = self.records.get_mut(&serial) {
             (record.said, record.payload) = (said, xxh3_64(create.payload));
             record.priority = create.priority;
+            record.trace = create.trace.into();
         }
         self.close_if_over(serial, entry.at);
         self.meet(serial, entry.at);
@@ -349,6 +351,7 @@ impl Ledger {
             deleted: false,
             said: 0,
             payload: 0,
+            trace: Box::default(),
             revision: 1,
             first: None,
             former: Vec::new(),

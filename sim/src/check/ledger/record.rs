@@ -100,6 +100,8 @@ pub struct Record {
     pub said: u64,
     /// A hash of a task's payload.
     pub payload: u64,
+    /// The stored form of a task's trace context.
+    pub trace: Box<str>,
     /// Version of a task's spec.
     pub revision: u32,
     /// What the submit of a task said that has another spec since, and its profile.
