@@ -95,6 +95,22 @@ pub(super) fn task_env(assignment: &Assignment) -> impl Iterator<Item = (String,
     .map(|(name, value)| (format!("DTASK_TASK_{name}"), value.into()))
 }
 
+/// The W3C headers that carry the attempt's trace context. Empty values are left out.
+pub(super) fn trace_headers(assignment: &Assignment) -> impl Iterator<Item = (&'static str, &str)> {
+    [("traceparent", assignment.trace.parent()), ("tracestate", assignment.trace.state())]
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+}
+
+/// Sets `TRACEPARENT` and `TRACESTATE` in `env`, if the attempt has a trace context.
+pub(super) fn trace_env(assignment: &Assignment, env: &mut BTreeMap<String, OsString>) {
+    if !assignment.trace.is_empty() {
+        // One that `--pass-env` passed on belongs to another trace.
+        env.remove("TRACESTATE");
+    }
+    env.extend(trace_headers(assignment).map(|(name, it)| (name.to_uppercase(), it.into())));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,7 @@ use dtask_core::id::RunNumber;
 use dtask_core::worker::Ending;
 use dtask_runtime::api::exec::{EXAMPLE, parse};
 
-use super::environment::task_env;
+use super::environment::{task_env, trace_env};
 use super::process::{Launch, Processes, Stdout};
 use super::runner::{Begun, Events, Runner};
 use super::secrets::{Mask, Secrets};
@@ -44,6 +44,7 @@ impl Runner for ExecRunner {
         };
         let mask = Mask::new(&values, &[]);
         let mut env = self.processes.env.clone();
+        trace_env(&assignment, &mut env);
         env.extend(payload.env.into_iter().map(|(name, value)| (name, value.into())));
         env.extend(payload.secret_env.into_keys().zip(values.into_iter().map(Into::into)));
         env.extend(task_env(&assignment));

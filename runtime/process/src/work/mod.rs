@@ -24,6 +24,8 @@ mod group;
 #[cfg(not(madsim))]
 mod http;
 #[cfg(not(madsim))]
+mod last_line;
+#[cfg(not(madsim))]
 mod leftovers;
 #[cfg(not(madsim))]
 mod process;

@@ -20,9 +20,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStdin, Command};
 use tokio::sync::{mpsc, watch};
 
-use super::environment::task_env;
+use super::environment::{task_env, trace_env};
 use super::folder::{Folder, fresh_stem};
 use super::group::Group;
+use super::last_line::StderrTail;
 use super::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
 use super::secrets::Mask;
 use super::watchdog::Watchdog;
@@ -67,6 +68,7 @@ impl Runner for CommandRunner {
     fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun {
         let mut env = self.processes.env.clone();
         env.extend(task_env(&assignment));
+        trace_env(&assignment, &mut env);
         let launch = Launch {
             argv: vec!["sh".into(), "-c".into(), self.command.clone()],
             env,
@@ -192,6 +194,7 @@ impl Launch {
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let mut kept = Kept::new(self.stdout);
         let mut again_after = None;
+        let mut stderr_tail = StderrTail::default();
         let is_cut_off = AtomicBool::new(false);
         let (status, killed) = {
             let (gone, over) = watch::channel(false);
@@ -208,7 +211,7 @@ impl Launch {
             };
             let shown = (self.stdout == Stdout::Logged).then_some(Pipe::Stdout);
             let out = flow.read(stdout, shown, |data| kept.push(data));
-            let err = flow.read(stderr, Some(Pipe::Stderr), |_| {});
+            let err = flow.read(stderr, Some(Pipe::Stderr), |data| stderr_tail.push(data));
             let report =
                 async { again_after = folder.listen(flow.log, flow.mask, flow.over.clone()).await };
             // What the command has left behind may hold stdin for ever.
@@ -248,6 +251,13 @@ impl Launch {
             Ok(status) => ending(status, result_of(kept.data.into()), again_after),
             Err(error) => Ending::failure(format!("cannot wait for the process: {error}"), true),
         };
+        // A command that was stopped from outside has not written why it ended.
+        let was_stopped = [-libc::SIGKILL, -libc::SIGTERM].map(Some).contains(&ending.exit_code);
+        if !(ending.succeeded || was_stopped || ending.again_after.is_some())
+            && let Some(line) = stderr_tail.last_line(|line| self.mask.text(line))
+        {
+            ending.error = format!("{}: {line}", ending.error).into();
+        }
         events.log().write(self.mask.note()).await;
         let escaped = is_cut_off.into_inner().then(|| leftovers::ESCAPED.to_owned());
         for note in killed.into_iter().chain(escaped) {

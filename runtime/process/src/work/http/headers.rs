@@ -9,7 +9,7 @@ use hyper::HeaderMap;
 use hyper::header::HeaderName;
 use ring::{digest, hmac};
 
-use crate::work::environment::task_env;
+use crate::work::environment::{task_env, trace_headers};
 
 /// The shortest secret that Standard Webhooks allows.
 const SECRET_BYTES_MIN: usize = 24;
@@ -54,6 +54,12 @@ pub(super) fn own(assignment: &Assignment, body: &[u8], keys: &[hmac::Key]) -> H
         set("webhook-signature", signature(keys, &id, &second, body).as_bytes());
         set("webhook-id", id.as_bytes());
         set("webhook-timestamp", second.as_bytes());
+    }
+    // These are printable already, and must not be percent-encoded.
+    for (name, value) in trace_headers(assignment) {
+        if let Ok(value) = value.parse() {
+            headers.insert(name, value);
+        }
     }
     headers
 }

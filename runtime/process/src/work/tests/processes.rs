@@ -210,6 +210,9 @@ async fn exit_codes_and_signals_are_reported() {
         ("exit 0", 0, ""),
         ("exit 3", 3, "exit code 3"),
         ("exit 75", 75, "exit code 75"),
+        ("echo busy >&2; echo 'disk full' >&2; echo done; exit 1", 1, "exit code 1: disk full"),
+        ("echo warning >&2", 0, ""),
+        ("echo working >&2; kill -9 $$", -9, "killed by signal 9"),
         ("kill -9 $$", -9, "killed by signal 9"),
     ] {
         let (ending, _) = Attempt::exec(script(shell)).end().await;

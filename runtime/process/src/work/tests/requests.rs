@@ -23,7 +23,10 @@ use crate::work::{Handlers, Requests};
 async fn a_request_is_json_names_its_attempt_and_is_signed() {
     let host = server().await;
     let payload = json!({"url": format!("{host}/echo"), "method": "POST", "body": {"a": 1}});
-    let task = Assignment { task_id: "a~b".into(), task_name: "é".into(), ..request(&payload) };
+    let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    let trace = dtask_core::spec::Trace::parse(parent, "a=1%2").expect("valid");
+    let task =
+        Assignment { task_id: "a~b".into(), task_name: "é".into(), trace, ..request(&payload) };
     let requests = to(&[&host]).signed(&BASE64_STANDARD.encode([7; 32])).expect("a secret");
     let got = echoed(&begin(requests, task).end().await.0);
     let header = |name: &str| got[name].as_str().expect(name);
@@ -32,6 +35,7 @@ async fn a_request_is_json_names_its_attempt_and_is_signed() {
     assert_eq!(header("idempotency-key"), "a~b:3@1700000000000000");
     assert_eq!((header("dtask-task-fencing-token"), header("dtask-task-name")), ("5", "%C3%A9"));
     assert_eq!(header("dtask-task-timezone"), "Asia/Tokyo");
+    assert_eq!((header("traceparent"), header("tracestate")), (parent, "a=1%2"));
     let signed = format!(r#"{}.{}.{{"a":1}}"#, header("webhook-id"), header("webhook-timestamp"));
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &[7; 32]), signed.as_bytes());
     assert_eq!(header("webhook-signature"), format!("v1,{}", BASE64_STANDARD.encode(tag)));
