@@ -29,7 +29,7 @@ const MOMENTS: [&str; 9] = [
 ];
 
 /// Integers that are durations.
-const DURATIONS: [&str; 18] = [
+const DURATIONS: [&str; 19] = [
     "every",
     "catch_up",
     "backoff_base",
@@ -48,6 +48,7 @@ const DURATIONS: [&str; 18] = [
     "late_after",
     "node_fault_after",
     "retain",
+    "delay",
 ];
 
 /// Messages with one field, whose JSON is that field's: a map has no lists but these.

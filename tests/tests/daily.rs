@@ -3,6 +3,8 @@
 
 #[path = "daily/steps.rs"]
 mod steps;
+#[path = "daily/traces.rs"]
+mod traces;
 
 use std::process::Output;
 use std::time::Duration;

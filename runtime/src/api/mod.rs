@@ -15,6 +15,7 @@ pub mod limits;
 mod reason;
 pub mod spec;
 mod steps;
+pub mod trace;
 pub mod views;
 pub mod when;
 pub mod why;

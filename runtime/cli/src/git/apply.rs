@@ -318,7 +318,7 @@ async fn create(
 ) -> Result<Option<Timing>, Failure> {
     let is_paused = placeholder.is_some();
     let first = placeholder.unwrap_or_else(|| wanted.clone());
-    let accepted = submit::submit(calls, first).await.map_err(again)?;
+    let accepted = submit::submit(calls, first, None).await.map_err(again)?;
     if !accepted.created || !is_paused {
         return Ok(accepted.created.then(|| Timing::accepted(&accepted)));
     }

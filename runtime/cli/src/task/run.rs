@@ -86,7 +86,7 @@ impl RunArgs {
                 // It may have been accepted already, or be on its way.
                 return cancel(calls, &id, stopped.map_err(deaf)?).await;
             }
-            accepted = submit(calls, spec) => accepted.map_err(own)?,
+            accepted = submit(calls, spec, None) => accepted.map_err(own)?,
         };
         if self.detach {
             return out.show(&accepted, |accepted| accepted.id.clone());
@@ -180,7 +180,8 @@ async fn stream(calls: &Calls, id: &str) -> Result<Flaws, Failure> {
 /// The attempt after `past`, once there is one; `None` when the task ends without another.
 async fn next_attempt(calls: &Calls, id: &str, past: Option<u64>) -> Result<Option<u64>, Failure> {
     loop {
-        let request = v1::WaitTaskRequest { id: id.to_owned(), run: None, timeout: Some(200) };
+        let request =
+            v1::WaitTaskRequest { id: id.to_owned(), timeout: Some(200), ..Default::default() };
         let answer = calls
             .call(Repeat::Read, async |mut to| to.tasks.wait_task(request.clone()).await)
             .await?;

@@ -97,7 +97,8 @@ impl SubmitArgs {
             true => "another task with the same concurrency key is already waiting",
             false => "the outcome of its --after-task tasks does not satisfy --on-upstream-failure",
         };
-        let accepted = submit(calls, spec.clone()).await?;
+        let delay = span("in", self.options.what.schedule.r#in.as_ref())?;
+        let accepted = submit(calls, spec.clone(), delay).await?;
         if accepted.created {
             super::delivery::Delivery::of_tasks([&spec]).warn(calls).await;
         }
@@ -212,14 +213,19 @@ impl SubmitArgs {
     }
 }
 
-/// Submits a spec that has an id.
+/// Submits a spec that has an id, with the trace context of the environment. `delay` is the number of
+/// milliseconds from which its `at` was computed.
 ///
 /// # Errors
 /// What the cluster refused, or where it could not be reached.
 pub(crate) async fn submit(
     calls: &Calls,
-    spec: v1::TaskSpec,
+    mut spec: v1::TaskSpec,
+    delay: Option<i64>,
 ) -> Result<v1::SubmitTaskResponse, Failure> {
+    let [parent, state] =
+        ["TRACEPARENT", "TRACESTATE"].map(|it| std::env::var(it).unwrap_or_default());
+    api::trace::inherit(&parent, &state, std::slice::from_mut(&mut spec));
     let answer = calls
         .call(Repeat::SameId, async |mut to| {
             let retry = to.again;
@@ -227,6 +233,7 @@ pub(crate) async fn submit(
                 .submit_task(v1::SubmitTaskRequest {
                     task: Some(Box::new(spec.clone())),
                     retry,
+                    delay,
                     ..Default::default()
                 })
                 .await

@@ -26,6 +26,7 @@ mod tasks;
 mod tests;
 #[cfg(not(madsim))]
 mod tokens;
+mod trace;
 
 use std::sync::Arc;
 

@@ -45,7 +45,8 @@ pub(super) async fn submit(
     headers: HeaderMap,
     body: Body,
 ) -> Answer {
-    let task = json::read_task(&input::text(body, TASK).await?)?;
+    let mut task = json::read_task(&input::text(body, TASK).await?)?;
+    super::trace::inherit(&headers, std::slice::from_mut(&mut task));
     let mut request = v1::SubmitTaskRequest { task: Some(Box::new(task)), ..Default::default() };
     Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
     let calls = &surface.calls;
@@ -108,6 +109,7 @@ async fn act_on_many(surface: &Surface, act: i32, headers: &HeaderMap, body: Bod
 
 async fn submit_batch(surface: &Surface, headers: &HeaderMap, body: Body) -> Answer {
     let mut request: v1::SubmitTasksRequest = input::message(body, BATCH).await?;
+    super::trace::inherit(headers, &mut request.tasks);
     let sending = Sending::read(headers, REQUEST_ID_OF_BATCH_MAX)?;
     sending.mark(&mut request.request_id, &mut request.retry);
     answer(&surface.calls.submit_tasks(Call::default(), request).await.map_err(Problem)?)

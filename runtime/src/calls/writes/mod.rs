@@ -2,6 +2,7 @@
 
 mod act;
 mod backfill;
+mod delayed;
 pub(super) mod edit;
 mod ended;
 pub(super) mod many;

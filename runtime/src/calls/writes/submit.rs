@@ -33,6 +33,17 @@ impl Calls {
         call: Call,
         mut request: v1::SubmitTaskRequest,
     ) -> Result<v1::SubmitTaskResponse, Fault> {
+        match request.delay.take() {
+            Some(delay_ms) => Box::pin(self.submit_delayed(call, request, delay_ms)).await,
+            None => self.submit_once(call, request).await,
+        }
+    }
+
+    pub(super) async fn submit_once(
+        &self,
+        call: Call,
+        mut request: v1::SubmitTaskRequest,
+    ) -> Result<v1::SubmitTaskResponse, Fault> {
         let draft: &mut v1::TaskSpec = request.task.get_or_insert_default();
         names::lengthen_tasks(&mut request.request_id, std::slice::from_mut(draft));
         let key =

@@ -38,6 +38,7 @@ async fn request_id_makes_one_task_wherever_it_is_asked() {
         task: Some(Box::new(task)),
         request_id: request_id.to_owned(),
         retry: false,
+        delay: None,
     };
     for at in 0..3 {
         let mut client = cluster.tasks(at).await;
@@ -97,7 +98,8 @@ async fn worker_runs_a_task_and_any_node_shows_it() {
     let follower = (cluster.leader().await + 1) % 3;
     let mut client = cluster.tasks(follower).await;
     submit(&mut client, task("greet", "hello")).await;
-    let wait = v1::WaitTaskRequest { id: "greet".to_owned(), run: None, timeout: Some(60_000) };
+    let wait =
+        v1::WaitTaskRequest { id: "greet".to_owned(), timeout: Some(60_000), ..Default::default() };
     let done = answered(async || client.wait_task(wait.clone()).await).await.expect("it ends");
     assert!(done.done);
     let ended = done.task.expect("with the task");

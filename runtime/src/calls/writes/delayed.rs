@@ -1,0 +1,45 @@
+//! Recognizes a repeated submit of a delayed task. The client computes `at` from its clock, so the
+//! repeat has a later `at` and would otherwise be an ID conflict.
+
+use dtask_proto::v1;
+
+use crate::api::{Fault, Reason};
+use crate::calls::{Call, Calls};
+
+/// How far the stored task's delay may be from the requested one. It covers the clock difference
+/// between client and leader, and the time that the first submit took to be accepted.
+const TOLERANCE_MS: u64 = 60_000;
+
+impl Calls {
+    /// Submits a task whose `at` lies `delay_ms` after the client's current time.
+    pub(super) async fn submit_delayed(
+        &self,
+        call: Call,
+        mut request: v1::SubmitTaskRequest,
+        delay_ms: i64,
+    ) -> Result<v1::SubmitTaskResponse, Fault> {
+        if request.task.as_ref().is_none_or(|spec| spec.at.is_none()) {
+            let hint = "set task.at to the current time plus the delay";
+            return Err(self.refused(Fault::invalid("delay", "requires task.at", hint)));
+        }
+        let conflict = match self.submit_once(call, request.clone()).await {
+            Err(fault) if fault.is(Reason::IdConflict) => fault,
+            result => return result,
+        };
+        let spec = request.task.get_or_insert_default();
+        let stored = self.task(v1::GetTaskRequest { id: spec.id.clone(), stale: false }).await;
+        let Some(at) = stored.ok().and_then(|task| due_time_with_delay(&task, delay_ms)) else {
+            return Err(conflict);
+        };
+        // The state machine compares all other fields. The key is on record with the other `at`.
+        spec.at = Some(at);
+        request.request_id.clear();
+        self.submit_once(call, request).await
+    }
+}
+
+/// The due time of `task`, if it was submitted with about this delay.
+fn due_time_with_delay(task: &v1::Task, delay_ms: i64) -> Option<i64> {
+    let stored_delay_ms = task.at?.saturating_sub(task.created_at) / 1_000;
+    task.at.filter(|_| stored_delay_ms.abs_diff(delay_ms) <= TOLERANCE_MS)
+}
