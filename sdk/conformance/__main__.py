@@ -18,7 +18,9 @@ CHECK_SECONDS_MAX = 90
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="conformance", description=__doc__)
     parser.add_argument("--list", action="store_true", help="List the checks and exit")
-    parser.add_argument("--only", default="", metavar="WORD", help="Run only checks whose name or rule matches WORD")
+    parser.add_argument(
+        "--only", action="append", metavar="WORD", help="Run only checks whose name or rule matches WORD; repeatable"
+    )
     parser.add_argument("--jobs", type=int, default=64, help="Number of checks to run in parallel [default: 64]")
     parser.add_argument("--watchdog", action="store_true", help="Require a watchdog to report after the worker exits")
     parser.add_argument("command", nargs="*", metavar="COMMAND", help="Command that starts one worker process")
@@ -49,7 +51,8 @@ async def run(check: Check, command: list[str], jobs: asyncio.Semaphore, watchdo
 
 async def main() -> int:
     asked = arguments()
-    chosen = [check for check in CHECKS if asked.only in check.name or asked.only == check.rule]
+    words = asked.only or [""]
+    chosen = [check for check in CHECKS if any(word in check.name or word == check.rule for word in words)]
     if asked.list:
         for check in chosen:
             print(f"[{check.rule}] {check.name}: {check.says}")

@@ -1,6 +1,7 @@
 """The worker that the conformance suite tests: its task types as functions of this SDK.
 
-With the argument `threads` they are plain functions, otherwise coroutines.
+Without an argument they are coroutines. With `threads`, those that wait are plain functions. With `processes`, all but
+`block` are plain functions, and run in the process pool.
 """
 
 import asyncio
@@ -84,7 +85,50 @@ def in_thread(file: str, seconds: float, context: dtask.Context | None) -> str:
     return "slept"
 
 
-if sys.argv[1:] == ["threads"]:
+in_processes = sys.argv[1:] == ["processes"]
+
+if in_processes:
+    # The pool can kill a handler that hangs, so this worker does not offer `hang`.
+    for kind in ("echo", "fail", "fail_for_good", "given", "tell", "print", "hang", "zone"):
+        del app.tasks[kind]
+
+    @app.task("echo")
+    def echo_(context: dtask.Context) -> Any:
+        return context.payload
+
+    @app.task("fail")
+    def fail_(error: str) -> None:
+        raise RuntimeError(error)
+
+    @app.task("fail_for_good")
+    def fail_for_good_(error: str) -> None:
+        raise dtask.Fail(error)
+
+    @app.task("given")
+    def given_(context: dtask.Context) -> Any:
+        statuses = {name: it.status for name, it in context.upstreams.items()}
+        return {"step": context.step, "saved": context.saved, "upstreams": statuses}
+
+    @app.task("tell")
+    def tell_(progress: int, note: str, saves: list[Any], seconds: float, again_ms: int, context: dtask.Context) -> None:
+        context.progress(progress, note)
+        for value in saves:
+            context.save(value)
+            context.sleep(seconds)
+        raise dtask.Again(again_ms / 1000)
+
+    @app.task("print")
+    def print_lines_(lines: list[str], seconds: float) -> None:
+        for line in lines:
+            print(line)
+        time.sleep(seconds)
+
+    @app.task("zone")
+    def zone_(context: dtask.Context) -> str:
+        return context.timezone
+
+
+if in_processes or sys.argv[1:] == ["threads"]:
 
     @app.task()
     def sleep(file: str, seconds: float, context: dtask.Context) -> str:
@@ -119,6 +163,7 @@ else:
         return await in_loop(file, seconds, True)
 
 
-logging.basicConfig(level="INFO")
-logging.getLogger("dtask").setLevel("DEBUG")
-sys.exit(run(dtask.Worker(app)))
+if __name__ == "__main__":
+    logging.basicConfig(level="INFO")
+    logging.getLogger("dtask").setLevel("DEBUG")
+    sys.exit(run(dtask.Worker(app, processes="auto" if in_processes else 0)))

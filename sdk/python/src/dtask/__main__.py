@@ -1,27 +1,58 @@
-"""`python -m dtask work module:app`: a worker from the command line."""
+"""The command line: `python -m dtask work MODULE:NAME` and `python -m dtask schedules MODULE:NAME`."""
 
 from __future__ import annotations
 
 import argparse
-import importlib
 import logging
 import os
 import sys
 
+from dtask import declared_command, reload
 from dtask.app import App
-from dtask.worker import Worker
-from dtask.worker.worker import run
+from dtask.worker import Worker, worker
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m dtask", description="Run Python functions as DTask tasks")
-    work = parser.add_subparsers(required=True).add_parser("work", help="Start a worker that runs the tasks of an app")
+    commands = parser.add_subparsers(required=True, metavar="COMMAND")
+    work = commands.add_parser("work", help="Start a worker that runs the tasks of an app")
+    work.set_defaults(run=start_worker)
     work.add_argument("app", help="The dtask.App to load, as MODULE:NAME, for example shop.tasks:app")
     work.add_argument("--server", help="Comma-separated gRPC addresses of scheduler nodes [env: DTASK_SERVER]")
     work.add_argument("--access", help="Access file for authenticating to a secured cluster [env: DTASK_ACCESS]")
-    work.add_argument("--slots", type=int, help="Maximum concurrent attempts [env: DTASK_SLOTS] [default: 16]")
+    work.add_argument(
+        "--slots", type=int, help="Maximum concurrent attempts [env: DTASK_SLOTS] [default: 16, or one per process]"
+    )
+    work.add_argument(
+        "--processes",
+        nargs="?",
+        const="auto",
+        metavar="N",
+        help="Run regular (non-async) functions in N child processes instead of threads. Without N, or with `auto`, "
+        "start one per slot if --slots is set, and otherwise one per CPU [env: DTASK_PROCESSES]",
+    )
+    work.add_argument(
+        "--max-tasks-per-process",
+        type=int,
+        metavar="N",
+        help="Replace a child process after N attempts [env: DTASK_MAX_TASKS_PER_PROCESS] [default: no limit]",
+    )
+    work.add_argument(
+        "--max-memory-per-process",
+        metavar="SIZE",
+        help="Replace a child process whose resident memory exceeds SIZE after an attempt, for example 500MB "
+        "[env: DTASK_MAX_MEMORY_PER_PROCESS] [default: no limit]",
+    )
     work.add_argument(
         "--queue", action="append", help="Queue to take tasks from; repeatable [env: DTASK_QUEUE] [default: all queues]"
+    )
+    work.add_argument(
+        "--label",
+        action="extend",
+        type=labels,
+        metavar="NAME=VALUE",
+        help="Worker label that tasks select with `require` or `prefer`; repeatable or comma-separated "
+        "[env: DTASK_LABEL]",
     )
     work.add_argument("--name", help="Worker name, recorded with each attempt [env: DTASK_NAME] [default: host name]")
     work.add_argument(
@@ -32,37 +63,81 @@ def arguments() -> argparse.Namespace:
     work.add_argument(
         "--drain-timeout",
         help="Time that running attempts have to finish after SIGTERM before they are stopped and requeued "
-        "[env: DTASK_DRAIN_TIMEOUT] [default: 30s]",
+        "[env: DTASK_DRAIN_TIMEOUT] [default: 30s, or 1s with --reload]",
     )
     work.add_argument("--log", default="info", help="Log level: debug, info, warning or error [default: info]")
+    work.add_argument(
+        "--reload", action="store_true", help="Restart the worker when a Python file changes; for development"
+    )
+    work.add_argument(
+        "--reload-dir",
+        action="append",
+        type=directory,
+        metavar="DIR",
+        help="Directory to watch; repeatable, and implies --reload [default: the current directory]",
+    )
+    schedules = commands.add_parser("schedules", help=declared_command.HELP)
+    declared_command.add_arguments(schedules)
+    schedules.set_defaults(run=lambda told: declared_command.run(find(told.app), told))
     return parser.parse_args()
+
+
+def labels(text: str) -> list[tuple[str, str]]:
+    """Parses the value of --label."""
+    parts = [label.strip().partition("=") for label in text.split(",")]
+    if not all(name and equals for name, equals, _ in parts):
+        raise argparse.ArgumentTypeError(f"invalid label {text!r}; use NAME=VALUE")
+    return [(name, value) for name, _, value in parts]
+
+
+def directory(path: str) -> str:
+    """Checks the value of --reload-dir."""
+    if not os.path.isdir(path):
+        raise argparse.ArgumentTypeError(f"{path!r} is not a directory")
+    return path
 
 
 def find(path: str) -> App:
     """The app that MODULE:NAME names."""
-    module, _, name = path.partition(":")
     sys.path.insert(0, os.getcwd())
-    found = importlib.import_module(module)
-    app = getattr(found, name or "app", None)
-    if not isinstance(app, App):
-        sys.exit(f"error: {path} is not a dtask.App; pass MODULE:NAME, for example shop.tasks:app")
-    return app
+    try:
+        return worker.find(path)
+    except worker.AppNotFound as error:
+        sys.exit(f"error: {error}")
+
+
+def start_worker(told: argparse.Namespace) -> int:
+    """Runs the `work` command and returns its exit status."""
+    logging.basicConfig(level=told.log.upper(), format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+    if told.reload or told.reload_dir:
+        if not reload.attach():
+            return reload.supervise(told.reload_dir or ["."])
+        told.drain_timeout = told.drain_timeout or os.environ.get("DTASK_DRAIN_TIMEOUT") or "1s"
+    # Import the app first, so that an exception in it keeps its traceback.
+    find(told.app)
+    try:
+        configured = Worker(
+            told.app,
+            server=told.server,
+            access=told.access,
+            slots=told.slots,
+            queues=told.queue,
+            name=told.name,
+            labels=dict(told.label) if told.label else None,
+            lease=told.lease,
+            drain_timeout=told.drain_timeout,
+            processes=told.processes,
+            max_tasks_per_process=told.max_tasks_per_process,
+            max_memory_per_process=told.max_memory_per_process,
+        )
+    except ValueError as error:
+        sys.exit(f"error: {error}")
+    return worker.run(configured)
 
 
 def main() -> None:
     told = arguments()
-    logging.basicConfig(level=told.log.upper(), format="%(asctime)s %(levelname)s %(name)s: %(message)s")
-    worker = Worker(
-        find(told.app),
-        server=told.server,
-        access=told.access,
-        slots=told.slots,
-        queues=told.queue,
-        name=told.name,
-        lease=told.lease,
-        drain_timeout=told.drain_timeout,
-    )
-    sys.exit(run(worker))
+    sys.exit(told.run(told))
 
 
 if __name__ == "__main__":

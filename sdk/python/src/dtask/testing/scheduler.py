@@ -69,7 +69,7 @@ class Scheduler:
     def working(self, app: App) -> Iterator[None]:
         """A worker in a thread of this process, so that handlers see what the test has patched."""
         name = f"test-{uuid.uuid4().hex[:8]}"
-        worker = Worker(app, server=self.address, name=name, drain_timeout=1)
+        worker = Worker(app, server=self.address, name=name, drain_timeout=1, processes=0)
         loop = asyncio.new_event_loop()
         thread = threading.Thread(target=loop.run_until_complete, args=[worker.serve()], daemon=True)
         thread.start()

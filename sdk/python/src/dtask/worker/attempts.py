@@ -54,7 +54,7 @@ class Attempt:
     __slots__ = (
         "token", "assignment", "lease_from", "named_from", "timeout_at", "started_us", "output",
         "outcome", "kill_at", "fenced", "forgotten", "context", "handle", "sent_save", "save_at", "sent_progress",
-        "returned_at", "kills",
+        "returned_at", "kills", "waiting",
     )  # fmt: skip
 
     def __init__(self, assignment: w.AttemptAssignment, lease_from: float, named_from: int, timeout_at: float) -> None:
@@ -74,6 +74,8 @@ class Attempt:
         """How often the runner has tried to kill the handler."""
         self.returned_at = -NEVER
         """When the handler returned; set by the runner."""
+        self.waiting = False
+        """Set by a runner that cannot invoke the handler yet. It calls `Attempts.begin` when it can."""
         self.fenced = False
         self.forgotten = False
         self.context: Any = None
@@ -90,6 +92,12 @@ class Attempt:
         if self.output is None:
             self.output = Output()
         self.output.write(text)
+
+    def write_bytes(self, data: bytes) -> None:
+        """Adds the output of a child process to the log."""
+        if self.output is None:
+            self.output = Output()
+        self.output.write_bytes(data)
 
 
 def describe(attempt: Attempt) -> str:
@@ -162,8 +170,22 @@ class Attempts:
         self.running[token] = attempt
         self.due = min(self.due, self._due(attempt))
         attempt.started_us = now_us
-        self.started.append(attempt)
         self._runner.start(attempt)
+        if attempt.waiting:
+            attempt.timeout_at = NEVER
+        else:
+            self.started.append(attempt)
+
+    def begin(self, now: float, now_us: int, attempt: Attempt) -> bool:
+        """Starts the timeout of a waiting attempt. Returns False if its lease no longer allows it to start."""
+        if now >= attempt.lease_from + self.fence.ask:
+            return False
+        timeout = attempt.assignment.run_timeout_ms
+        attempt.waiting, attempt.started_us = False, now_us
+        attempt.timeout_at = now + timeout / 1000 if timeout else NEVER
+        self.due = min(self.due, self._due(attempt))
+        self.started.append(attempt)
+        return True
 
     def ended(self, attempt: Attempt, ending: Ending, now_us: int) -> w.AttemptReport | None:
         """Records that the handler has ended, and returns its report; None if it was recorded before."""
@@ -174,6 +196,11 @@ class Attempts:
         if attempt.outcome is None and attempt.returned_at >= attempt.timeout_at:
             attempt.outcome = w.ATTEMPT_OUTCOME_TIMED_OUT
         report = self._report(attempt, ending, now_us)
+        if attempt.waiting:
+            report.ClearField("started_at_us")
+            if report.outcome not in _STOP_OUTCOMES:
+                report.outcome, report.not_started = w.ATTEMPT_OUTCOME_INTERRUPTED, True
+                report.error = "no child process was ready to run the handler"
         if not attempt.forgotten or report.outcome in _STOP_OUTCOMES:
             self._keep(report, attempt.named_from)
         return report
@@ -270,7 +297,7 @@ class Attempts:
     def joined(self, fence: Fence) -> None:
         """A session stands: everything is told anew (rule 2)."""
         self.fence = fence
-        self.started = list(self.running.values())
+        self.started = [attempt for attempt in self.running.values() if not attempt.waiting]
         for attempt in self.started:
             attempt.sent_save = attempt.sent_progress = None
         self.unsent = {token: report for token, (report, _) in self.ended_.items()}

@@ -5,11 +5,11 @@ from __future__ import annotations
 import base64
 import os
 import select
-import struct
 import subprocess
 import sys
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 
 from dtask.worker import watchdog
 
@@ -24,21 +24,36 @@ class Guard:
     def __init__(self, will: bytes) -> None:
         self._will = will
         self._process: subprocess.Popen[bytes] | None = None
+        self._groups: set[int] = set()
         self.told = _NOTHING_RUNS
 
     def start(self) -> None:
         line = [sys.executable, "-I", "-S", str(watchdog.__file__), str(os.getpid()), str(os.getpgrp())]
         self._process = subprocess.Popen(line, stdin=subprocess.PIPE, start_new_session=True, bufsize=0)
-        self._say(self._will)
+        self._say(self._will + b"".join(watchdog.RECORD.pack(self.told, group) for group in self._groups))
+
+    def watch_group(self, group: int) -> None:
+        """Makes the watchdog kill this process group along with the worker."""
+        self._groups.add(group)
+        self._send(self.told, group)
+
+    def forget_group(self, group: int) -> None:
+        """Call this once the group is dead, because its id may be reused."""
+        self._groups.discard(group)
+        # A new watchdog is not told about the group.
+        with suppress(OSError):
+            self._say(watchdog.RECORD.pack(self.told, -group))
 
     def tell(self, until: float) -> None:
         """The process may live until then; infinity when nothing runs."""
         until = _NOTHING_RUNS if until == float("inf") else until
-        if until == self.told:
-            return
+        if until != self.told:
+            self._send(until, 0)
+
+    def _send(self, until: float, group: int) -> None:
         for _ in range(2):
             try:
-                self._say(struct.pack("d", until))
+                self._say(watchdog.RECORD.pack(until, group))
                 break
             except OSError:
                 # Somebody has killed it: another one takes its place.
@@ -52,7 +67,7 @@ class Guard:
         """Passes on serialized reports, as many as time allows. The process must exit right after this call."""
         if self._process is None or self._process.stdin is None:
             return
-        self._say(struct.pack("d", watchdog.EXITING))
+        self._say(watchdog.RECORD.pack(watchdog.EXITING, 0))
         pipe, deadline = self._process.stdin.fileno(), time.monotonic() + _HAND_OVER_SECONDS
         os.set_blocking(pipe, False)
         writable = select.poll()

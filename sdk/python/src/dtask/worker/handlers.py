@@ -38,23 +38,7 @@ class Handlers:
             ending = Ending(False, error=f"this worker has no handler for task type {assignment.kind!r}")
             self._loop.call_soon(self._ended, attempt, ending)
             return
-        context = attempt.context = Context(
-            task_id=assignment.task_id,
-            task_name=assignment.task_name,
-            type=assignment.kind,
-            run=assignment.run,
-            attempt=assignment.attempt,
-            token=assignment.token,
-            body=assignment.payload,
-            scheduled_for_us=assignment.scheduled_for_us,
-            started_us=attempt.started_us,
-            timeout_ms=assignment.run_timeout_ms,
-            write=attempt.write,
-            step=assignment.step,
-            upstreams=assignment.upstreams,
-            saved=assignment.saved,
-            timezone=assignment.timezone,
-        )
+        context = attempt.context = Context.of(assignment, attempt.started_us, attempt.write)
         if signature.is_async:
             killable = Killable(lambda: signature.await_(context))
             task = self._loop.create_task(self._await(context, killable))

@@ -16,6 +16,9 @@ from dtask.worker.attempts import NEVER, RESULT_BYTES_MAX, Attempt, Attempts, de
 from dtask.worker.config import Config
 from dtask.worker.guard import Guard
 from dtask.worker.handlers import Handlers
+from dtask.worker.pool.pool import Pool
+from dtask.worker.pool.settings import Settings
+from dtask.worker.pool.source import AppSource
 from dtask.worker.route import Route
 from dtask.worker.session import NotLeader, Parted, Session, Timeouts
 
@@ -52,6 +55,7 @@ class Host:
         kinds: Sequence[str],
         tasks: Mapping[str, Signature],
         *,
+        pool: tuple[Settings, AppSource] | None = None,
         heir_of: int = 0,
         exit_reports: Sequence[w.AttemptReport] = (),
     ) -> None:
@@ -61,9 +65,10 @@ class Host:
         self._heir = bool(heir_of)
         self._config = config
         self._kinds = kinds
-        self._handlers = Handlers(tasks, self._ended)
+        self._handlers = Handlers(tasks, self.finish)
         self._attempts = Attempts(config.slots, lease.Fence.of(config.lease), self)
         self._guard = Guard(config.will(self.instance, kinds))
+        self._pool = Pool(*pool, self._guard, self) if pool else None
         self._route = Route(config.access.servers)
         self._session: Session | None = None
         self._seq = 0
@@ -85,20 +90,28 @@ class Host:
     def start(self, attempt: Attempt) -> None:
         if not self._guard.told:
             self._guard.tell(attempt.lease_from + self._attempts.fence.guard)
-        self._handlers.start(attempt)
+        self._runner(attempt).start(attempt)
 
     def ask(self, attempt: Attempt) -> None:
-        self._handlers.ask(attempt)
+        self._runner(attempt).ask(attempt)
 
     def kill(self, attempt: Attempt) -> None:
-        if attempt.kills == 2 and not attempt.fenced:
+        if attempt.kills == 2 and not attempt.fenced and self._runner(attempt) is self._handlers:
             log.warning(
                 "%s did not stop when asked: it is blocked in a call or catches dtask.Cancelled. "
                 "The worker will exit if the handler is still running when its lease expires; "
-                "set a timeout on blocking calls",
+                "set a timeout on blocking calls, or run regular functions in child processes with --processes",
                 describe(attempt),
             )
-        self._handlers.kill(attempt)
+        self._runner(attempt).kill(attempt)
+
+    def _runner(self, attempt: Attempt) -> Handlers | Pool:
+        return self._pool if self._pool and attempt.assignment.kind in self._pool.kinds else self._handlers
+
+    def begin(self, attempt: Attempt) -> bool:
+        """Called by the pool when a waiting attempt gets a child."""
+        self._wake()
+        return self._attempts.begin(lease.now(), time.time_ns() // 1000, attempt)
 
     def die(self, attempt: Attempt) -> None:
         try:
@@ -123,6 +136,8 @@ class Host:
                 task.cancel()
             await asyncio.gather(ticking, connecting, return_exceptions=True)
             await self._clear()
+        if self._pool and self._pool.error:
+            raise self._pool.error
 
     def drain(self, within: float) -> None:
         """Takes nothing new; what still runs after so many seconds is handed back."""
@@ -138,6 +153,8 @@ class Host:
         while self._attempts.running and lease.now() < until:
             await asyncio.sleep(TICK)
             self._attempts.expire(lease.now())
+        if self._pool:
+            await self._pool.close()
         # Otherwise the watchdog stays, and ends the process with the first lease.
         if not self._attempts.running:
             self._guard.tell(NEVER)
@@ -148,6 +165,9 @@ class Host:
         return len(self._attempts.ended_)
 
     async def _connect(self) -> None:
+        # The worker offers no slot before it can fill it.
+        if self._pool:
+            await self._pool.open()
         timeouts = Timeouts()
         while True:
             server = self._route.server()
@@ -250,7 +270,8 @@ class Host:
         if attempt is not None and attempt.output is not None:
             attempt.output.reader = None
 
-    def _ended(self, attempt: Attempt, ending: Ending) -> None:
+    def finish(self, attempt: Attempt, ending: Ending) -> None:
+        """Called by a runner when a handler has returned or is dead."""
         if report := self._attempts.ended(attempt, ending, time.time_ns() // 1000):
             _log_failure(attempt, report, ending)
         if not self._attempts.running and self._guard.told and self._guard.told < lease.now() + 2:

@@ -45,12 +45,18 @@ class _Logged(logging.Handler):
         return logging.getLogger().handlers[:1] == [self]
 
 
+def add_log_handler() -> logging.Handler:
+    """Makes the root logger copy a handler's records into its attempt's log."""
+    logged = _Logged()
+    logged.setFormatter(logging.Formatter("%(levelname)s %(name)s: %(message)s"))
+    logging.getLogger().addHandler(logged)
+    return logged
+
+
 @contextmanager
 def captured() -> Iterator[None]:
     """As long as this lasts, `print` and `logging` in a handler are kept."""
-    logged, stream = _Logged(), sys.stdout
-    logged.setFormatter(logging.Formatter("%(levelname)s %(name)s: %(message)s"))
-    logging.getLogger().addHandler(logged)
+    logged, stream = add_log_handler(), sys.stdout
     sys.stdout = _Printed(stream)
     try:
         yield

@@ -23,7 +23,9 @@ class Output:
         self._lock = threading.Lock()
 
     def write(self, text: str) -> None:
-        data = text.encode(errors="replace")
+        self.write_bytes(text.encode(errors="replace"))
+
+    def write_bytes(self, data: bytes) -> None:
         with self._lock:
             self.written += len(data)
             self._kept += data

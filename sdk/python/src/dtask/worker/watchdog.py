@@ -1,8 +1,9 @@
 """The watchdog: a process of its own that kills its worker when that does not say in time that it may live.
 
-`watchdog.py WORKER GROUP` first reads one line, the will of the worker: JSON for `heir`. Then come moments, each a double of
-lease.now(): until then the worker may live without a further word, 0 means that nothing runs. It uses the standard
-library alone, and nothing of the worker's but its pipe.
+`watchdog.py WORKER GROUP` first reads one line, the will of the worker: JSON for `heir`. Then come records. Each has a
+time of lease.now(), until which the worker may live without sending another record (0 means that nothing runs), and the
+process group of a pool child: positive to add it, negative to remove it, or 0. The watchdog uses only the standard
+library, and nothing of the worker's but its pipe.
 
 A worker that exits because a handler cannot be stopped sends EXITING, and then one base64 line for each attempt's report.
 """
@@ -18,6 +19,7 @@ import time
 
 # A wait does not count while the machine sleeps, our clock does: so look often.
 PERIOD = 0.25
+RECORD = struct.Struct("dq")
 EXITING = -1.0
 # How long a worker that has sent EXITING may take to exit before it is killed.
 EXIT_WAIT = 0.5
@@ -30,12 +32,16 @@ def watch(worker: int, group: int) -> None:
     leads_group = group == worker
     will, _, said = _until_line().partition(b"\n")
     until = 0.0
+    children: set[int] = set()
     while True:
-        while len(said) >= 8:
-            (until,), said = struct.unpack("d", said[:8]), said[8:]
+        while len(said) >= RECORD.size:
+            (until, child), said = RECORD.unpack_from(said), said[RECORD.size :]
+            if child > 0:
+                children.add(child)
+            children.discard(-child)
             if until == EXITING:
                 reports = _exit_reports(worker, said)
-                if not leads_group or _ends(group):
+                if _ends(children | {group} if leads_group else children):
                     _speak({**json.loads(will), "reports": reports})
                 return
         if select.select([0], [], [], PERIOD if until else None)[0]:
@@ -44,12 +50,16 @@ def watch(worker: int, group: int) -> None:
                 break
             said += data
         elif until and time.clock_gettime(CLOCK) >= until:
+            # Before the write to stderr, which may block.
+            for child in children:
+                _kill(child)
             # Another process may have its number by now, but not our parenthood.
             if os.getppid() == worker:
                 os.write(2, b"dtask: the worker did not move until its leases were over, and is killed\n")
                 os.killpg(worker, signal.SIGKILL) if leads_group else os.kill(worker, signal.SIGKILL)
             return
-    if until and leads_group and _ends(worker):
+    releases = bool(until) and leads_group
+    if _ends(children | {worker} if releases else children) and releases:
         _speak(json.loads(will))
 
 
@@ -81,17 +91,33 @@ def _until_line() -> bytes:
     return said
 
 
-def _ends(group: int) -> bool:
-    """Kills what is left of a dead worker's group, and sees it gone."""
+def _ends(groups: set[int]) -> bool:
+    """Kills what is left of a dead worker's process groups, and sees them gone."""
+    # Every group gets its signal before the first search of /proc, which takes time.
+    groups = set(filter(_kill, groups))
     for _ in range(100):
-        try:
-            os.killpg(group, signal.SIGKILL)
-        except ProcessLookupError:
-            return True
-        if not _lives(group):
+        groups = {group for group in groups if not kill_group(group)}
+        if not groups:
             return True
         time.sleep(0.05)
     return False
+
+
+def kill_group(group: int) -> bool:
+    """Sends SIGKILL to a process group, and returns whether all of its processes are already dead."""
+    return not (_kill(group) and _lives(group))
+
+
+def _kill(group: int) -> bool:
+    """Returns whether the group still exists."""
+    try:
+        os.killpg(group, signal.SIGKILL)
+    except ProcessLookupError:
+        return False
+    except PermissionError:
+        # The remaining processes belong to another user or, on macOS, are zombies.
+        pass
+    return True
 
 
 def _lives(group: int) -> bool:

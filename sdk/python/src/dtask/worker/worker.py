@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 import logging
 import os
 import signal
 import socket
 import sys
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
+from typing import Literal
 
 from dtask.access import Access
+from dtask.app import App
 from dtask.errors import Denied, DTaskError
 from dtask.times import Duration, seconds
 from dtask.worker.config import Config
 from dtask.worker.host import Host
 from dtask.worker.log import captured
+from dtask.worker.pool.settings import PoolError, Settings
+from dtask.worker.pool.source import AppSource, refuse_nested_worker
 from dtask.worker.session import Refused
-
-if TYPE_CHECKING:
-    from dtask.app import App
 
 log = logging.getLogger("dtask.worker")
 
@@ -30,11 +31,17 @@ class Worker:
 
     `slots` attempts run at once (DTASK_SLOTS, 16), of the given `queues` (DTASK_QUEUE, all). `lease` says how long its
     silence is borne before another worker may start what this one ran (DTASK_LEASE, 90 s).
+
+    `app` is an App or its location as "MODULE:NAME". With `processes` (DTASK_PROCESSES), regular functions run in that
+    many child processes instead of threads, and `slots` defaults to the same number. "auto" means one process for each
+    slot, or for each CPU if `slots` is not set. Each child imports the app and the main script, so start the worker
+    under `if __name__ == "__main__":`. A child is replaced after `max_tasks_per_process` attempts, or after an attempt
+    that leaves it above `max_memory_per_process` (bytes, or a size such as "500MB").
     """
 
     def __init__(
         self,
-        app: App,
+        app: App | str,
         *,
         slots: int | None = None,
         queues: Iterable[str] | None = None,
@@ -44,14 +51,20 @@ class Worker:
         drain_timeout: Duration | None = None,
         server: str | Iterable[str] | None = None,
         access: str | os.PathLike[str] | None = None,
+        processes: int | Literal["auto"] | None = None,
+        max_tasks_per_process: int | None = None,
+        max_memory_per_process: int | str | None = None,
     ) -> None:
         told = os.environ.get
         listed = [f"{key}={value}" for key, value in (labels or {}).items()]
-        self._app = app
+        slots = slots or int(told("DTASK_SLOTS") or 0) or None
+        self._pool = Settings.of(slots, processes, max_tasks_per_process, max_memory_per_process)
+        self._app_path = app if isinstance(app, str) else None
+        self._app = app = find(app) if isinstance(app, str) else app
         self._config = Config(
             access=app.access if server is None and access is None else Access.find(server, access),
             name=name or told("DTASK_NAME") or socket.gethostname(),
-            slots=slots or int(told("DTASK_SLOTS") or 16),
+            slots=slots or (self._pool.processes if self._pool else 16),
             queues=tuple(_words(told("DTASK_QUEUE")) if queues is None else queues),
             labels=tuple(_words(told("DTASK_LABEL")) if labels is None else listed),
             lease=seconds(lease or told("DTASK_LEASE") or 90),
@@ -61,6 +74,8 @@ class Worker:
 
     def run(self) -> None:
         """Works until SIGTERM or Ctrl-C, then finishes what runs: `drain_timeout` long, and the rest is handed back."""
+        # Setup code such as django.setup() must not run inside an event loop.
+        self._app.load()
         asyncio.run(self._run())
 
     async def _run(self) -> None:
@@ -80,12 +95,23 @@ class Worker:
     async def serve(self) -> None:
         """Works until `drain` is called, or somebody lets the worker go (`dtask worker drain`).
 
-        Raises Denied when the cluster refuses it, and DTaskError when it did not take the last results.
+        Raises Denied when the cluster refuses it, and DTaskError when it did not take the last results. Raises
+        RuntimeError when its child processes cannot start.
         """
+        refuse_nested_worker()
         tasks = self._app.signatures()
         if not tasks:
-            raise ValueError("the app has no tasks; register at least one function with @app.task()")
-        self._host = host = Host(self._config, sorted(tasks), tasks)
+            raise ValueError("the app has no tasks; register at least one function with @app.task")
+        if self._app._declared:
+            log.info(
+                "the app declares %d schedules; workers do not apply them, "
+                "so run `python -m dtask schedules MODULE:NAME` with each deploy",
+                len(self._app._declared),
+            )
+        pool = None
+        if self._pool and not all(task.is_async for task in tasks.values()):
+            pool = self._pool, AppSource.of(self._app, self._app_path)
+        self._host = host = Host(self._config, sorted(tasks), tasks, pool=pool)
         try:
             with captured():
                 await host.run()
@@ -106,6 +132,19 @@ class Worker:
             self._host.drain(self._drain_timeout if within is None else seconds(within))
 
 
+class AppNotFound(ValueError):
+    """MODULE:NAME does not name an app."""
+
+
+def find(path: str) -> App:
+    """Imports the app that MODULE:NAME names."""
+    module, _, name = path.partition(":")
+    app = getattr(importlib.import_module(module), name or "app", None)
+    if not isinstance(app, App):
+        raise AppNotFound(f"{path} is not a dtask.App; pass MODULE:NAME, for example shop.tasks:app")
+    return app
+
+
 def _words(text: str | None) -> list[str]:
     return [word.strip() for word in (text or "").split(",") if word.strip()]
 
@@ -117,4 +156,7 @@ def run(worker: Worker) -> int:
     except DTaskError as error:
         print(f"error: {error}", file=sys.stderr)
         return 4
+    except PoolError as error:
+        print(f"error: {error}", file=sys.stderr)
+        return 1
     return 0

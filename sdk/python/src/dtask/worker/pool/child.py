@@ -1,0 +1,177 @@
+"""The program of a child process: it imports the app and runs one attempt at a time on its main thread."""
+
+from __future__ import annotations
+
+import contextvars
+import faulthandler
+import os
+import resource
+import select
+import signal
+import sys
+import threading
+import traceback
+from collections.abc import Mapping
+from types import FrameType
+
+from dtask.context import Context, current
+from dtask.errors import Cancelled
+from dtask.task import Ending, Signature
+from dtask.v1 import worker_pb2 as w
+from dtask.worker.attempts import RESULT_BYTES_MAX
+from dtask.worker.pool import wire
+from dtask.worker.pool.settings import PoolError
+from dtask.worker.pool.streams import Streams
+
+PROGRESS_PERIOD_MS = 200
+
+
+class _ChildContext(Context):
+    """Sends each save to the worker at once, so that it survives a crash of this process."""
+
+    __slots__ = ("child",)
+    child: Child
+
+    def save(self, value: object) -> None:
+        super().save(value)
+        self.child.send_note(self, wire.SAVE, self.last_save)
+
+
+class Child:
+    """The state that the main thread, the control thread and the signal handler share."""
+
+    def __init__(self, requests: int, replies: int, control: int, stdout: int, stderr: int) -> None:
+        for descriptor in (requests, replies, control, stdout, stderr):
+            os.set_inheritable(descriptor, False)
+        self._requests, self._replies, self._control = open(requests, "rb", closefd=False), replies, control
+        self._streams = Streams(stdout, stderr)
+        self._sending = threading.Lock()
+        self._context: Context | None = None
+        self._in_handler = False
+        self._cancelled = False
+        self._interrupt_requested = False
+        self._interrupted = False
+        self._forked = False
+
+    def run(self) -> int:
+        """Returns the exit status."""
+        signal.signal(signal.SIGTERM, self._on_sigterm)
+        os.register_at_fork(after_in_child=self._after_fork)
+        faulthandler.enable(self._streams.pipe)
+        threading.Thread(target=self._watch, name="dtask-control", daemon=True).start()
+        source, max_memory = wire.read(self._requests)
+        try:
+            tasks = source.load()
+        except BaseException as error:
+            reason = str(error) if isinstance(error, PoolError) else f"cannot import the app\n{traceback.format_exc()}"
+            self._send(wire.START_FAILED, reason.rstrip())
+            return 1
+        # The app may have installed its own handler.
+        signal.signal(signal.SIGTERM, self._on_sigterm)
+        self._streams.capture_logging()
+        self._send(wire.READY, None)
+        while request := wire.read(self._requests):
+            ending = self._run_attempt(tasks, w.AttemptAssignment.FromString(request[0]), request[1])
+            memory = _resident_bytes() if max_memory else 0
+            self._send(wire.DONE, (tuple(ending), memory if memory > max_memory else 0))
+        return 0
+
+    def _run_attempt(self, tasks: Mapping[str, Signature], assignment: w.AttemptAssignment, started_us: int) -> Ending:
+        context = _ChildContext.of(assignment, started_us, self._streams.write_log)
+        assert isinstance(context, _ChildContext)
+        context.child = self
+        self._context = context
+        if self._cancelled:
+            context.cancel()
+        self._streams.capturing = True
+        try:
+            ending = contextvars.copy_context().run(self._call, tasks[assignment.kind], context)
+        except BaseException as error:
+            trace = traceback.format_exc() if self._interrupted else ""
+            context.write(trace)
+            ending = Ending(False, error=f"{type(error).__name__}: {error}".removesuffix(": "), traceback=trace)
+        self._streams.capturing = False
+        if context.last_progress is not None:
+            self.send_note(context, wire.PROGRESS, context.last_progress)
+        self._context = None
+        if len(ending.output) > RESULT_BYTES_MAX:
+            ending = ending._replace(output=ending.output[: RESULT_BYTES_MAX + 1])
+        return ending
+
+    def _call(self, signature: Signature, context: Context) -> Ending:
+        current.set(context)
+        try:
+            self._in_handler = True
+            return signature.call(context)
+        finally:
+            self._in_handler = False
+
+    def send_note(self, context: Context, kind: int, value: object) -> None:
+        """Sends a save or progress from any thread, unless its attempt has ended."""
+        with self._sending:
+            if self._context is context:
+                wire.write_all(self._replies, wire.encode((kind, value)))
+
+    def _send(self, kind: int, value: object) -> None:
+        with self._sending:
+            wire.write_all(self._replies, wire.encode((kind, value)))
+
+    def _watch(self) -> None:
+        """Handles stop requests, forwards progress, and kills the process group when the worker is gone."""
+        control = select.poll()
+        control.register(self._control, select.POLLIN)
+        sent_progress = None
+        try:
+            while True:
+                if control.poll(PROGRESS_PERIOD_MS):
+                    if not (command := os.read(self._control, 1)):
+                        return
+                    self._cancelled = True
+                    self._interrupt_requested |= command == wire.INTERRUPT
+                    if context := self._context:
+                        context.cancel()
+                if self._interrupt_requested and not self._interrupted and self._in_handler:
+                    signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+                context = self._context
+                if context and context.last_progress and context.last_progress is not sent_progress:
+                    sent_progress = context.last_progress
+                    self.send_note(context, wire.PROGRESS, sent_progress)
+        finally:
+            os.killpg(0, signal.SIGKILL)
+
+    def _on_sigterm(self, _number: int, _frame: FrameType | None) -> None:
+        """Interrupts the handler if the worker asked for that.
+
+        Any other SIGTERM is ignored. A service manager may send one to all processes, and the worker then drains.
+        """
+        # An exception in the middle of a message would corrupt the pipe. The control thread signals again.
+        if self._interrupt_requested and self._in_handler and not self._interrupted and not self._sending.locked():
+            self._interrupted = True
+            raise Cancelled("the handler did not stop when asked")
+
+    def _after_fork(self) -> None:
+        """Disconnects a process that a handler has forked from the worker, and lets SIGTERM end it."""
+        if self._forked:
+            return
+        self._forked = True
+        if signal.getsignal(signal.SIGTERM) == self._on_sigterm:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        self._sending = threading.Lock()
+        null = os.open(os.devnull, os.O_RDWR)
+        for descriptor in (self._requests.fileno(), self._replies, self._control):
+            os.dup2(null, descriptor, inheritable=False)
+        os.close(null)
+
+
+def _resident_bytes() -> int:
+    try:
+        with open("/proc/self/statm", "rb") as statm:
+            return int(statm.read().split()[1]) * resource.getpagesize()
+    except FileNotFoundError:
+        # macOS offers only the peak, and counts it in bytes.
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+
+
+def main() -> None:
+    """Exits normally, so that `atexit` functions such as those of tracing exporters run."""
+    sys.exit(Child(*map(int, sys.argv[1:])).run())

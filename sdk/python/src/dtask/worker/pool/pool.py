@@ -1,0 +1,270 @@
+"""Keeps a fixed number of child processes, gives attempts to them, and replaces those that exit."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+from collections import deque
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from dtask.task import Ending
+from dtask.worker import lease
+from dtask.worker.attempts import NEVER, Attempt
+from dtask.worker.guard import Guard
+from dtask.worker.pool import wire
+from dtask.worker.pool.process import Process
+from dtask.worker.pool.settings import PoolError, Settings
+from dtask.worker.pool.source import AppSource
+
+log = logging.getLogger("dtask.worker")
+
+TICK = 0.05
+# So long before the kill, Cancelled is raised in the handler, which lets `finally` blocks and middleware run.
+INTERRUPT_BEFORE_KILL = 1.0
+# The time that a recycled child has for its `atexit` functions.
+EXIT_WAIT = 10.0
+# An attempt that has waited so long for a child is requeued. The leader allows 5 s on top of a task's timeout.
+WAIT_MAX = 4.0
+RESTART_DELAY = 1.0
+# The pool gives up when replacements have failed to start for so long.
+FAILING_MAX = 5.0
+# A replacement may take this long to import the app, or 5 times as long as the first children if that is more.
+START_WAIT = 60.0
+CRASH_LOG_LINES = 20
+
+
+class Owner(Protocol):
+    """The worker, as the pool needs it."""
+
+    def begin(self, attempt: Attempt) -> bool:
+        """Starts the clock of an attempt that has waited. Returns False if it may no longer run."""
+
+    def finish(self, attempt: Attempt, ending: Ending) -> None: ...
+    def drain(self, within: float) -> None: ...
+
+
+@dataclass
+class _Notes:
+    """Stands in for the handler's `Context`, which is in the child."""
+
+    last_save: bytes | None = None
+    last_progress: tuple[int, str] | None = None
+
+
+class Pool:
+    """Runs the attempts of regular handlers. An attempt ends only once its handler has returned or is dead."""
+
+    def __init__(self, settings: Settings, source: AppSource, guard: Guard, owner: Owner) -> None:
+        self.kinds = frozenset(source.task_modules)
+        self.error: PoolError | None = None
+        """Why the pool has stopped starting children."""
+        self._settings, self._source, self._guard, self._owner = settings, source, guard, owner
+        self._processes: list[Process] = []
+        self._idle: deque[Process] = deque()
+        self._waiting: dict[Attempt, float] = {}
+        """Attempts without a child, oldest first, each with the time at which it is requeued."""
+        self._start_wait = NEVER
+        """The first children have no time limit."""
+        self._spawn_at = 0.0
+        self._failing_since = NEVER
+        self._closing = False
+        self._supervisor: asyncio.Task[None] | None = None
+
+    async def open(self) -> None:
+        """Returns once every child has imported the app. Raises PoolError if one cannot."""
+        begun = lease.now()
+        log.info("starting %d child processes", self._settings.processes)
+        self._replenish()
+        self._supervisor = asyncio.create_task(self._supervise())
+        while len(self._idle) < self._settings.processes:
+            if self.error:
+                raise self.error
+            await asyncio.sleep(TICK / 5)
+        self._start_wait = max(START_WAIT, 5 * (lease.now() - begun))
+
+    async def close(self) -> None:
+        """Lets idle children exit normally, kills the others, and waits for all of them."""
+        self._closing = True
+        for process in self._processes:
+            if process.ready and process.attempt is None:
+                self._retire(process)
+            else:
+                self._kill(process)
+        deadline = lease.now() + EXIT_WAIT + 1
+        try:
+            while self._processes and lease.now() < deadline:
+                await asyncio.sleep(TICK / 5)
+                self._check()
+        finally:
+            if self._supervisor is not None:
+                self._supervisor.cancel()
+            for process in self._processes:
+                process.signal_group(signal.SIGKILL)
+                process.close()
+            self._processes.clear()
+
+    def start(self, attempt: Attempt) -> None:
+        attempt.context = _Notes()
+        while self._idle and not self._waiting:
+            if self._assign(self._idle.pop(), attempt):
+                return
+        attempt.waiting = True
+        self._waiting[attempt] = lease.now() + WAIT_MAX
+
+    def ask(self, attempt: Attempt) -> None:
+        if attempt in self._waiting:
+            del self._waiting[attempt]
+            asyncio.get_running_loop().call_soon(self._owner.finish, attempt, Ending(False, error="it had not started"))
+        elif attempt.handle is not None:
+            attempt.handle.control(wire.CANCEL)
+            # The child ignores this signal. It is for the handler's subprocesses.
+            attempt.handle.signal_group(signal.SIGTERM)
+
+    def kill(self, attempt: Attempt) -> None:
+        if attempt.handle is not None:
+            self._kill(attempt.handle)
+
+    def _assign(self, process: Process, attempt: Attempt) -> bool:
+        if not process.send((attempt.assignment.SerializeToString(), attempt.started_us)):
+            return False
+        process.attempt, attempt.handle = attempt, process
+        return True
+
+    def _release(self, process: Process) -> None:
+        """Gives a free child the oldest waiting attempt, if there is one."""
+        for attempt in self._waiting:
+            if self._owner.begin(attempt):
+                del self._waiting[attempt]
+                if not self._assign(process, attempt):
+                    # The child has just died. The attempt ends when the child is reaped.
+                    process.attempt, attempt.handle = attempt, process
+                return
+        self._idle.append(process)
+
+    def _on_message(self, process: Process, kind: int, value: Any) -> None:
+        attempt = process.attempt
+        if kind == wire.READY and not process.retired:
+            process.ready, process.kill_at, self._failing_since = True, NEVER, NEVER
+            self._release(process)
+        elif kind == wire.START_FAILED:
+            process.start_error, process.kill_at = value, lease.now() + INTERRUPT_BEFORE_KILL
+        elif attempt is None:
+            return
+        elif kind == wire.DONE:
+            self._done(process, attempt, Ending(*value[0]), value[1])
+        elif kind == wire.SAVE:
+            attempt.context.last_save = value
+        elif kind == wire.PROGRESS:
+            attempt.context.last_progress = value
+
+    def _done(self, process: Process, attempt: Attempt, ending: Ending, excess_memory: int) -> None:
+        attempt.returned_at = lease.now()
+        if attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at:
+            # The handler's subprocesses must be dead before the task is retried.
+            process.ending = ending
+            return self._retire(process)
+        process.read_output()
+        process.attempt = attempt.handle = None
+        process.tasks_done += 1
+        self._owner.finish(attempt, ending)
+        if excess_memory:
+            log.info("replacing child process %d, which uses %d MB of memory", process.pid, excess_memory // 1_000_000)
+            self._retire(process)
+        elif process.tasks_done == self._settings.max_tasks:
+            log.debug("replacing child process %d after %d tasks", process.pid, process.tasks_done)
+            self._retire(process)
+        elif not process.retired:
+            self._release(process)
+
+    def _retire(self, process: Process) -> None:
+        """Asks a child to exit normally, and starts its replacement."""
+        if not process.retired:
+            process.retired, process.kill_at = True, lease.now() + EXIT_WAIT
+            process.send(None)
+            self._replenish()
+
+    def _kill(self, process: Process) -> None:
+        process.retired = True
+        process.signal_group(signal.SIGKILL)
+
+    def _replenish(self) -> None:
+        if self._closing or self.error or lease.now() < self._spawn_at:
+            return
+        for _ in range(self._settings.processes - sum(not it.retired for it in self._processes)):
+            try:
+                process = Process(self._on_message)
+            except OSError as error:
+                return self._start_failed(str(error))
+            self._processes.append(process)
+            process.kill_at = lease.now() + self._start_wait
+            self._guard.watch_group(process.pid)
+            process.send((self._source, self._settings.max_memory))
+
+    def _start_failed(self, reason: str) -> None:
+        now = lease.now()
+        self._spawn_at, self._failing_since = now + RESTART_DELAY, min(self._failing_since, now)
+        if self._start_wait != NEVER and now < self._failing_since + FAILING_MAX:
+            log.error("cannot start a child process, and will try again: %s", reason)
+        else:
+            self._give_up(PoolError(f"cannot start a child process: {reason}"))
+
+    def _give_up(self, error: PoolError) -> None:
+        self.error = self.error or error
+        self._owner.drain(NEVER)
+
+    async def _supervise(self) -> None:
+        while True:
+            await asyncio.sleep(TICK)
+            try:
+                self._check()
+            except Exception as error:
+                # Running attempts still depend on this loop.
+                if not self.error:
+                    log.exception("the process pool failed")
+                self._give_up(PoolError(f"the process pool failed: {error}"))
+
+    def _check(self) -> None:
+        now = lease.now()
+        for process in list(self._processes):
+            attempt = process.attempt
+            if process.has_exited():
+                if process in self._idle:
+                    self._idle.remove(process)
+                if process.reap():
+                    self._exited(process)
+            elif now >= process.kill_at:
+                process.start_error = process.start_error or f"importing the app took over {self._start_wait:.0f} s"
+                process.signal_group(signal.SIGKILL)
+            elif attempt is not None and now >= attempt.kill_at - INTERRUPT_BEFORE_KILL and not process.interrupted:
+                process.interrupted = True
+                process.control(wire.INTERRUPT)
+        for attempt, deadline in list(self._waiting.items()):
+            if now >= deadline or self.error:
+                del self._waiting[attempt]
+                self._owner.finish(attempt, Ending(False))
+        self._replenish()
+
+    def _exited(self, process: Process) -> None:
+        """Handles a child whose whole process group is dead."""
+        self._processes.remove(process)
+        if attempt := process.attempt:
+            attempt.handle = None
+            self._owner.finish(attempt, process.ending or _crash(process, attempt))
+        elif not process.retired and not process.ready:
+            self._start_failed(process.start_error or f"it {process.describe_exit()} while importing the app")
+        elif not process.retired:
+            log.warning("idle child process %d %s", process.pid, process.describe_exit())
+            self._spawn_at = lease.now() + RESTART_DELAY
+        self._guard.forget_group(process.pid)
+
+
+def _crash(process: Process, attempt: Attempt) -> Ending:
+    if process.retired:
+        return Ending(False, error="the handler's process was killed")
+    # The last output, such as the stack after a segmentation fault, also belongs in the worker's log.
+    lines = attempt.output.tail().decode(errors="replace").splitlines() if attempt.output else []
+    return Ending(
+        False, error=f"the handler's process {process.describe_exit()}", traceback="\n".join(lines[-CRASH_LOG_LINES:])
+    )
