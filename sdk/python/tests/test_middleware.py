@@ -1,7 +1,11 @@
 """Middleware, trace context and OpenTelemetry, with a real scheduler."""
 
 import asyncio
+import json
+import subprocess
+import sys
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -84,6 +88,36 @@ def test_attempt_is_a_child_of_its_submit() -> None:
         "dtask.run": 1,
         "dtask.attempt": 1,
     }
+
+
+TRACED = """
+import os, dtask, dtask.opentelemetry
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider, export
+
+provider = TracerProvider()
+exporter = export.ConsoleSpanExporter(out=open("spans", "a"))
+provider.add_span_processor(export.BatchSpanProcessor(exporter, schedule_delay_millis=600_000))
+trace.set_tracer_provider(provider)
+app = dtask.App()
+dtask.opentelemetry.instrument(app)
+
+@app.task
+def in_child() -> list[int]:
+    return [os.getpid(), trace.get_current_span().get_span_context().span_id]
+"""
+
+
+def test_child_process_exports_its_span_before_it_exits(tmp_path: Path) -> None:
+    (tmp_path / "traced.py").write_text(TRACED)
+    worker = subprocess.Popen([sys.executable, "-m", "dtask", "work", "traced:app", "--processes", "1"], cwd=tmp_path)
+    try:
+        pid, span_id = app.client.submit(dtask.call("in_child")).result(60)
+    finally:
+        worker.terminate()
+    assert worker.wait(30) == 0 and pid != worker.pid
+    span, [send] = json.loads((tmp_path / "spans").read_text()), spans("send default")
+    assert (int(span["context"]["span_id"], 16), int(span["parent_id"], 16)) == (span_id, send.context.span_id)
 
 
 def test_failure_is_an_error_and_again_is_not() -> None:
