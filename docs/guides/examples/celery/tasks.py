@@ -26,9 +26,7 @@ if __name__ == "__main__":
     # chord(charge.s(cents) for cents in …)(total.s()).get()
     charges = [dtask.step(f"charge-{cents}", charge.call(cents)) for cents in (100, 200, 300)]
     last = dtask.step("total", total.call(), after=[step.name for step in charges])
-    chord = app.client.submit(dtask.steps(*charges, last))
-    chord.result()
-    print(app.client.output(app.client.steps(chord.id)["total"].execution))
+    print(dtask.steps(*charges, last).submit().result())
 
     # beat_schedule, without a beat process of which exactly one must run
     print(charge.schedule("subscription", {"cents": 999}, cron="0 6 1 * *").next_run_at.day)
