@@ -58,6 +58,9 @@ def test_access_file_opens_the_cluster(folder: Path, monkeypatch: pytest.MonkeyP
     try:
         with dtask.Client(access=folder / "submit.access") as client:
             assert client.submit(mirror.call(Point(1, 2))).result(30) == Point(2, 1)
+            # This cluster has no history database.
+            workflow = dtask.steps(dtask.step("only", mirror.call(Point(3, 4))))
+            assert client.submit(workflow).result(30) == Point(4, 3)
     finally:
         worker.terminate()
     assert worker.wait(20) == 0

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
     from dtask.app import App
-    from dtask.model import Task
+    from dtask.model import Step, Task
     from dtask.times import Duration
     from dtask.words import Submitted, Words
 
@@ -142,7 +142,16 @@ async def result(words: Words, id: str, run: int, workflow: Call[Any]) -> Any:
     for name in final_steps(workflow.steps):
         state, results[name] = states[name], None
         if state.status == "succeeded":
-            request = w.GetExecutionRequest(id=state.execution)
-            value = values.from_result((await words._call("GetExecution", request, t.Execution)).output)
+            value = await _output(words, state)
             results[name] = calls[name].reader(value) if name in calls else value
     return results.popitem()[1] if len(results) == 1 else results
+
+
+async def _output(words: Words, step: Step) -> Any:
+    # Unlike GetExecution, this request works without a history database. A step that a retry reused has no task.
+    if step.task_id:
+        request = w.ListExecutionsRequest(task_id=step.task_id, order_by="id desc", page_size=1, view=t.VIEW_FULL)
+        for execution in (await words._call("ListExecutions", request, w.ListExecutionsResponse)).executions:
+            if execution.id == step.execution:
+                return values.from_result(execution.output)
+    return await words.output(step.execution or 0)
