@@ -16,7 +16,8 @@ type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
 const CLIENT_API: [&str; 5] = ["types", "task", "admin", "cluster", "overview"];
 
 /// Integers that are moments; other names that end in `_at` are too.
-const MOMENTS: [&str; 9] = [
+const MOMENTS: [&str; 10] = [
+    "failing_since",
     "at",
     "since",
     "until",

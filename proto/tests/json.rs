@@ -69,6 +69,7 @@ fn run() -> Run {
         execution_id: Some(41),
         started_at: Some(NINE),
         finished_at: Some(NINE + 1_500_000),
+        ..Run::default()
     }
 }
 
@@ -186,7 +187,12 @@ fn questions_match_their_golden_files() {
     let (id, task_id) = ("report".to_owned(), "report".to_owned());
     golden(
         "SubmitTaskRequest",
-        &SubmitTaskRequest { task: Some(Box::new(spec())), request_id: "r1".into(), retry: true },
+        &SubmitTaskRequest {
+            task: Some(Box::new(spec())),
+            request_id: "r1".into(),
+            retry: true,
+            delay: None,
+        },
     );
     let tasks = vec![TaskSpec::default()];
     golden(
@@ -260,7 +266,7 @@ fn questions_match_their_golden_files() {
         ..ActOnTasksRequest::default()
     };
     golden("ActOnTasksRequest", &many);
-    golden("WaitTaskRequest", &WaitTaskRequest { id, run: None, timeout: Some(30_000) });
+    golden("WaitTaskRequest", &WaitTaskRequest { id, timeout: Some(30_000), ..Default::default() });
     let runs = ListRunsRequest { task_id: task_id.clone(), ..ListRunsRequest::default() };
     golden("ListRunsRequest", &runs);
     let executions = ListExecutionsRequest {
@@ -308,7 +314,10 @@ fn answers_match_their_golden_files() {
     golden("GetStatusResponse", &status);
     let tasks = ListTasksResponse { tasks: vec![task()], ..ListTasksResponse::default() };
     golden("ListTasksResponse", &tasks);
-    golden("WaitTaskResponse", &WaitTaskResponse { done: true, task: Some(task()) });
+    golden(
+        "WaitTaskResponse",
+        &WaitTaskResponse { done: true, task: Some(task()), execution: None },
+    );
     let refused = RefusedTask { id: "report".into(), error: Some(error()) };
     golden("RefusedTask", &refused);
     let many = ActOnTasksResponse {
@@ -361,6 +370,7 @@ fn workers_and_cluster_match_their_golden_files() {
         draining: false,
         connected: true,
         silent: 1_250,
+        ..Worker::default()
     };
     golden("Worker", &worker);
     golden("ListWorkersResponse", &ListWorkersResponse { workers: vec![worker] });
@@ -380,6 +390,7 @@ fn workers_and_cluster_match_their_golden_files() {
             free_slots: Some(0),
         }],
         behind: 30,
+        ..Queue::default()
     };
     let limits = LimitQueueRequest {
         name: "mail".into(),
@@ -403,6 +414,7 @@ fn workers_and_cluster_match_their_golden_files() {
         diverged: false,
         level_from: Some(1),
         level_to: Some(2),
+        silent: None,
     };
     let limits = Limits {
         payload_bytes_max: 1 << 20,
@@ -445,6 +457,7 @@ fn workers_and_cluster_match_their_golden_files() {
         seats: 3,
         spare: Some(1),
         superseded_by: Some("00000000000000ab".into()),
+        caller_role: None,
     };
     let token = AccessToken {
         name: "w7".into(),

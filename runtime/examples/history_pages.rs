@@ -137,7 +137,7 @@ fn pages(rows: i64) -> Vec<(&'static str, Page)> {
     let outcomes = failed.map(Some).to_vec();
     let errors = ExecutionQuery { outcomes, newest_first: true, limit: 1_001, ..base.clone() };
     let (from, to) = (Timestamp::from_seconds(START), Timestamp::from_seconds(START + 86_400));
-    let day = HourQuery { from, to, by_status: true, by_queue: false, limit: 10_001 };
+    let day = HourQuery { from, to, by_status: true, limit: 10_001, ..HourQuery::default() };
     vec![
         ("tasks, newest first", tasks(all.clone(), None)),
         ("tasks, oldest first", oldest),
@@ -171,6 +171,7 @@ fn pages(rows: i64) -> Vec<(&'static str, Page)> {
                 task_id: "nightly7".into(),
                 after: Some((1, dtask_core::id::RunNumber(5_000))),
                 limit: 51,
+                ..RunQuery::default()
             }),
         ),
         ("executions", execution(base.clone())),

@@ -120,6 +120,8 @@ fn task(number: u64, ordered: bool) -> TaskRow {
             last_success_at: Some(at),
             last_failure_at: None,
             consecutive_failures: 0,
+            streak_start: None,
+            edited_at: None,
             revision: 1,
             created_at: at,
             updated_at: at,

@@ -117,6 +117,10 @@ pub struct RunQuery {
     pub newest_first: bool,
     /// The last row of the page before.
     pub after: Option<(u64, RunNumber)>,
+    /// Only runs that were due at or after this time.
+    pub from: Option<Timestamp>,
+    /// Only runs that were due before this time.
+    pub to: Option<Timestamp>,
     /// At most this many.
     pub limit: u32,
 }
@@ -149,10 +153,17 @@ pub struct Occasion {
     pub run: RunNumber,
 }
 
-/// How much ended within a span of time, by hours.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How long statistics by minute are kept.
+pub const MINUTES_KEPT: Duration = Duration::from_secs(48 * 3_600);
+
+/// Selects the statistics of a time range, by hour or by minute.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HourQuery {
-    /// The beginning of the first hour.
+    /// Return a row for each minute instead of each hour.
+    pub by_minute: bool,
+    /// Only this queue, or the queues of this namespace.
+    pub queue: Option<Box<str>>,
+    /// The beginning of the first hour or minute.
     pub from: Timestamp,
     /// Before this moment.
     pub to: Timestamp,
@@ -164,10 +175,10 @@ pub struct HourQuery {
     pub limit: u32,
 }
 
-/// What ended alike within an hour.
+/// The statistics of one hour or minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HourRow {
-    /// The hour's beginning.
+    /// The beginning of the hour or minute.
     pub at: Timestamp,
     /// Unless all statuses are taken together: that of an execution, or `skipped`.
     pub status: Option<Box<str>>,
@@ -181,6 +192,10 @@ pub struct HourRow {
     pub run_ms: u64,
     /// How long the longest ran.
     pub run_max_ms: u64,
+    /// First attempts whose wait is in `first_wait_ms`. Earlier releases do not count them.
+    pub first_attempts: u64,
+    /// The total wait of those attempts.
+    pub first_wait_ms: u64,
 }
 
 /// A page of `execution_logs`, by token.
@@ -194,6 +209,8 @@ pub struct ExecutionQuery {
     pub worker: Option<Box<str>>,
     /// The task's queue.
     pub queue: Option<Box<str>>,
+    /// The current type of the task. No index has it, so limit the query with `after` and `before`.
+    pub kind: Option<Box<str>>,
     /// Only of this run.
     pub run: Option<RunNumber>,
     /// Newest first, or oldest first.
@@ -204,6 +221,33 @@ pub struct ExecutionQuery {
     pub before: Option<Token>,
     /// At most this many.
     pub limit: u32,
+}
+
+/// The columns of a task that lists of its runs and attempts show.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskLabel {
+    /// The task's id.
+    pub id: Box<str>,
+    /// The task's incarnation.
+    pub incarnation: u64,
+    /// The display name, which defaults to the id.
+    pub name: Box<str>,
+    /// The type.
+    pub kind: Box<str>,
+    /// The queue.
+    pub queue: Box<str>,
+}
+
+impl From<&TaskView> for TaskLabel {
+    fn from(task: &TaskView) -> Self {
+        Self {
+            id: task.id.clone(),
+            incarnation: task.serial,
+            name: task.name.clone(),
+            kind: task.profile.kind.clone(),
+            queue: task.profile.queue.clone(),
+        }
+    }
 }
 
 /// A page of what callers did, the latest first.
@@ -217,6 +261,8 @@ pub struct ActQuery {
     pub actor: Option<Box<str>>,
     /// To which task, queue or token.
     pub target: Option<Box<str>>,
+    /// Only this action.
+    pub act: Option<Box<str>>,
     /// The last row of the page before: when, and its change number.
     pub after: Option<(Timestamp, u64)>,
     /// At most this many.
@@ -298,6 +344,17 @@ pub enum Lost {
     },
 }
 
+/// What the history database has of one task.
+#[derive(Debug)]
+pub struct StoredTask {
+    /// The task's rejected rows.
+    pub losses: Vec<Loss>,
+    /// The newest incarnation, unless it was deleted.
+    pub task: Option<TaskView>,
+    /// The latest execution, if it was requested.
+    pub execution: Option<AttemptRow>,
+}
+
 /// The reader of the history database; any node reads. Called from the second runtime and from
 /// the node's own, so it does its work on threads of its own.
 pub trait HistoryRead: Send + Sync + 'static {
@@ -313,6 +370,17 @@ pub trait HistoryRead: Send + Sync + 'static {
     /// Up to 1,000 rejected rows: those of `tasks` first, then the newest first.
     fn losses(&self, _query: LossQuery) -> Rows<'_, Vec<Loss>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+    /// Reads a task's rejected rows, the task and optionally its latest execution, in this order. A
+    /// row that replaces a rejected one in between is then seen by the later read.
+    fn stored_task<'a>(&'a self, id: &'a str, with_execution: bool) -> Rows<'a, StoredTask> {
+        Box::pin(async move {
+            let losses = self.losses(LossQuery::OfTask { id: id.into(), run: None }).await?;
+            let task = self.task(id).await?;
+            let execution =
+                if with_execution { self.latest_execution(id, None).await? } else { None };
+            Ok(StoredTask { losses, task, execution })
+        })
     }
     /// A page of tasks, without payloads.
     fn tasks(&self, query: TaskQuery) -> Rows<'_, Vec<TaskView>>;
@@ -337,16 +405,22 @@ pub trait HistoryRead: Send + Sync + 'static {
     fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> Rows<'_, Vec<RunRow>>;
     /// A page of runs that ended badly.
     fn bad_runs(&self, query: BadRunQuery) -> Rows<'_, Vec<RunRow>>;
-    /// The types of these tasks, as far as they are known.
-    fn kinds(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<(Box<str>, Box<str>)>>;
+    /// The labels of the newest tasks with these ids, including deleted ones.
+    fn labels(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<TaskLabel>>;
     /// A page of what callers did. A database that keeps none has none.
     fn acts(&self, _query: ActQuery) -> Rows<'_, Vec<ActedRow>> {
         Box::pin(async { Ok(Vec::new()) })
     }
-    /// How much ended, hour by hour.
+    /// Statistics by hour or by minute.
     fn hours(&self, query: HourQuery) -> Rows<'_, Vec<HourRow>>;
     /// A page of executions, without what they gave and printed.
     fn executions(&self, query: ExecutionQuery) -> Rows<'_, Vec<AttemptRow>>;
+    /// The last execution of a page, or `None` if the page has fewer than `query.limit` rows.
+    fn page_end(&self, query: ExecutionQuery) -> Rows<'_, Option<Token>> {
+        let last = (query.limit as usize).saturating_sub(1);
+        let page = self.executions(query);
+        Box::pin(async move { Ok(page.await?.get(last).map(|row| row.view.token)) })
+    }
     /// The latest execution of a task, or of one of its runs.
     fn latest_execution<'a>(
         &'a self,

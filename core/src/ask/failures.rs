@@ -9,6 +9,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::AffectedTask;
 use crate::id::{RecordRef, Serial};
 use crate::spec::steps;
 use crate::state::view::TaskStatus;
@@ -24,7 +25,7 @@ const ATTEMPTS_MIN: u64 = 3;
 const RATIO: u64 = 20;
 /// This many failures with no success after them are reported whatever the ratio is.
 const STREAK: u64 = 10;
-/// Pairs of queue and type that are counted: about 1 KiB each. Half are reserved for failing ones.
+/// Pairs of queue and type that are counted: about 1.5 KiB each. Half are reserved for failing ones.
 const TYPES_MAX: usize = 2_000;
 /// Runs in retry that are remembered. Beyond this the oldest run is forgotten.
 const RETRYING_MAX: usize = 10_000;
@@ -59,8 +60,8 @@ pub struct FailingType<'a> {
     pub succeeded: u64,
     /// When the earliest of these failures happened.
     pub since: Timestamp,
-    /// The id of the task that failed last.
-    pub task: &'a str,
+    /// The task that failed last, with the time of that failure.
+    pub task: &'a AffectedTask,
     /// The first line of its error.
     pub error: &'a str,
 }
@@ -68,7 +69,7 @@ pub struct FailingType<'a> {
 #[derive(Debug)]
 struct Failure {
     at: Timestamp,
-    task: Box<str>,
+    task: AffectedTask,
     error: Box<str>,
 }
 
@@ -196,7 +197,7 @@ impl Failure {
         let mut lines = error.unwrap_or_default().lines().map(str::trim);
         let line = lines.find(|line| !line.is_empty()).unwrap_or_default();
         let error = line[..line.floor_char_boundary(ERROR_BYTES_MAX)].into();
-        Some(Self { at: state.at(), task: task.into(), error })
+        Some(Self { at: state.at(), task: AffectedTask::find(state, task, state.at()), error })
     }
 }
 

@@ -17,4 +17,4 @@ pub use refusal::Rejection;
 pub use reply::{Accepted, Joined, ProgressView, Reply};
 pub use request::{MemberWish, Request, Seen, StoredTask, Stretch, TaskFilter};
 pub use standing::{ClusterView, NodeView, WorkerView};
-pub use trouble::{Trouble, TroubleKind};
+pub use trouble::{AffectedTask, Trouble, TroubleKind};

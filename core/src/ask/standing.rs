@@ -20,6 +20,8 @@ pub struct WorkerView {
     pub slots: u32,
     /// How many it runs.
     pub running: u32,
+    /// The slots that those attempts occupy.
+    pub used_slots: u32,
     /// Its types.
     pub kinds: Vec<Box<str>>,
     /// Its queues; empty means all.
@@ -30,6 +32,8 @@ pub struct WorkerView {
     pub draining: bool,
     /// It has a session; one without keeps its attempts until their leases end.
     pub connected: bool,
+    /// It has a session, but gets no new attempts because its heartbeats have stopped.
+    pub unresponsive: bool,
     /// Milliseconds since its last heartbeat.
     pub silent_ms: u64,
 }
@@ -110,6 +114,8 @@ pub struct NodeView {
     pub behind: bool,
     /// It was heard of within an election timeout (the leader knows).
     pub alive: Option<bool>,
+    /// Milliseconds since the responding node last heard from it, if it ever has.
+    pub silent_ms: Option<u64>,
     /// How far its wall clock is ahead of the voters' median, in milliseconds, as far as the node
     /// asked has heard (P6.2).
     pub clock_offset_ms: Option<i64>,

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::state::State;
 use crate::time::Timestamp;
 
 /// What kind of trouble it is.
@@ -39,5 +40,30 @@ pub struct Trouble {
     /// The first line of the latest error, for [`TroubleKind::Failing`].
     pub error: String,
     /// Some of the tasks.
-    pub tasks: Vec<Box<str>>,
+    pub tasks: Vec<AffectedTask>,
+}
+
+/// One of the tasks that a trouble affects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AffectedTask {
+    /// The task's id.
+    pub id: Box<str>,
+    /// The display name, which defaults to the id.
+    pub name: Box<str>,
+    /// The type.
+    pub kind: Box<str>,
+    /// The queue.
+    pub queue: Box<str>,
+    /// When the trouble began for this task.
+    pub since: Timestamp,
+}
+
+impl AffectedTask {
+    /// Describes a task that is in memory. Any other task has only its id.
+    pub fn find(state: &State, id: &str, since: Timestamp) -> Self {
+        let task = state.find(id).and_then(|task| state.task_glance(task));
+        let (name, kind, queue) =
+            task.map_or(("", "", ""), |it| (it.name, &it.profile.kind, &it.profile.queue));
+        Self { id: id.into(), name: name.into(), kind: kind.into(), queue: queue.into(), since }
+    }
 }

@@ -125,7 +125,7 @@ fn failed_one_off_tasks_are_a_trouble_until_they_succeed_again() {
     rig.one_offs(300, Failed);
     let troubles = rig.troubles(TroubleKind::Failing);
     let [trouble] = &troubles[..] else { panic!("{troubles:?}") };
-    assert_eq!((trouble.count, trouble.since, &*trouble.tasks[0]), (300, at(0).wall, "t300"));
+    assert_eq!((trouble.count, trouble.since, &*trouble.tasks[0].id), (300, at(0).wall, "t300"));
     assert_eq!(
         format!("{}; {}", trouble.summary, trouble.advice),
         "300 of 300 one-off tasks of type exec in queue default failed in the last hour: \
@@ -214,7 +214,7 @@ fn missed_fire_time_is_a_trouble_until_the_next_run() {
     rig.turn_at(333);
     let troubles = rig.troubles(TroubleKind::Skipping);
     let [trouble] = &troubles[..] else { panic!("{troubles:?}") };
-    assert_eq!((trouble.since, &*trouble.tasks[0]), (at(300).wall, "job"));
+    assert_eq!((trouble.since, &*trouble.tasks[0].id), (at(300).wall, "job"));
     assert!(trouble.advice.contains("backfill job --from 1970-01-01T00:21:40Z"), "{trouble:?}");
     rig.now.wall = rig.now.wall + Duration::from_secs(4 * 86_400);
     assert_eq!(rig.troubles(TroubleKind::Skipping), []);

@@ -176,6 +176,11 @@ impl PeerVitals {
         heard.is_some_and(|(_, at)| now.mono.since(at) <= ALIVE)
     }
 
+    /// The time since a peer was last heard from, if it ever was.
+    pub(super) fn silence(&self, now: Now, peer: NodeId) -> Option<Duration> {
+        self.peers.get(&peer)?.heard.map(|(_, at)| now.mono.since(at))
+    }
+
     /// Whether it was heard, and that is too long ago.
     pub(super) fn has_fallen_silent(&self, now: Now, peer: NodeId) -> bool {
         self.peers.get(&peer).is_some_and(|peer| peer.heard.is_some() && !peer.is_heard(now))

@@ -44,7 +44,7 @@ pub use index::queues::QueueId;
 pub use index::ready::{ClassId, ReadyClass, ReadyRun};
 pub use read::due::{DueHand, DueSchedule, OpenAttempt};
 pub use read::lines::{Line, Rest};
-pub use read::queues::{QueueView, TypeView};
+pub use read::queues::{QueueView, TypeView, WorkView};
 pub use read::retries::{OwnPayload, RunInput};
 pub use read::samples::{AttemptEvent, AttemptSample};
 pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};

@@ -110,8 +110,12 @@ pub struct TaskView {
     pub last_failure_at: Option<Timestamp>,
     /// Failures since the latest success.
     pub consecutive_failures: u32,
+    /// When the first of 2 or more such failures happened, if known. See [`Self::failing_since`].
+    pub streak_start: Option<Timestamp>,
     /// Version of the spec.
     pub revision: u32,
+    /// When the spec was last edited, if known. See [`Self::spec_changed_at`].
+    pub edited_at: Option<Timestamp>,
     /// When it was accepted.
     pub created_at: Timestamp,
     /// Latest change.
@@ -129,6 +133,16 @@ pub struct TaskView {
 }
 
 impl TaskView {
+    /// When the first of the consecutive failures happened, if there are any and the time is known.
+    pub const fn failing_since(&self) -> Option<Timestamp> {
+        if self.consecutive_failures == 1 { self.last_failure_at } else { self.streak_start }
+    }
+
+    /// When the current revision of the spec was created, if that is known.
+    pub const fn spec_changed_at(&self) -> Option<Timestamp> {
+        if self.revision == 1 { Some(self.created_at) } else { self.edited_at }
+    }
+
     /// Whether a row of history is no heavier than a node writes one.
     pub fn is_bounded(&self) -> bool {
         let mut spec = alloc::vec::Vec::new();

@@ -91,8 +91,17 @@ fn troubles() {
         summary: "no worker handles type pdf".into(),
         error: String::new(),
         task_ids: vec!["report".into()],
+        tasks: Vec::new(),
     };
     golden("Trouble", &trouble);
+    let task = AffectedTask {
+        id: "report".into(),
+        name: "Nightly report".into(),
+        r#type: "pdf".into(),
+        queue: "mail".into(),
+        since: NINE,
+    };
+    golden("AffectedTask", &task);
     golden("ListTroublesRequest", &ListTroublesRequest {});
     let response = ListTroublesResponse { at: NINE, troubles: vec![trouble], capped: true };
     golden("ListTroublesResponse", &response);
@@ -106,6 +115,7 @@ fn errors() {
         r#type: "exec".into(),
         queue: "mail".into(),
         stale: true,
+        worker: String::new(),
     };
     golden("ListErrorsRequest", &request);
     let group = ErrorGroup {
@@ -115,6 +125,7 @@ fn errors() {
         last_at: NINE + 1_000_000,
         latest_execution: 41,
         task_ids: vec!["report".into()],
+        ..ErrorGroup::default()
     };
     golden("ErrorGroup", &group);
     let response =
@@ -132,6 +143,7 @@ fn audit() {
         page_size: Some(7),
         page_token: "00000011.a.1.2".into(),
         stale: true,
+        act: String::new(),
     };
     golden("ListAuditRequest", &request);
     let entry = AuditEntry {
@@ -157,6 +169,7 @@ fn stats() {
         step: Some(21_600_000),
         by: vec![StatsBy::Status.into(), StatsBy::Queue.into()],
         stale: true,
+        queue: String::new(),
     };
     golden("GetStatsRequest", &request);
     let row = Stats {
@@ -167,6 +180,7 @@ fn stats() {
         wait_s: 0.25,
         run_s: 12.5,
         run_s_max: 9.125,
+        ..Stats::default()
     };
     golden("Stats", &row);
     let all = Stats { status: None, queue: None, ..row.clone() };

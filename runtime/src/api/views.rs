@@ -36,6 +36,7 @@ pub fn accepted(id: String, accepted: &Accepted) -> v1::SubmitTaskResponse {
 
 /// A task.
 pub fn task(view: TaskView) -> v1::Task {
+    let (failing_since, spec_changed_at) = (view.failing_since(), view.spec_changed_at());
     let last_run = view.last_run.map(|last| latest_run(&view.id, last, view.finished_at));
     let schedule = match (view.recurrence, view.at) {
         (Some(recurrence), _) => Schedule::Recurring(Box::new(recurrence)),
@@ -60,6 +61,8 @@ pub fn task(view: TaskView) -> v1::Task {
         last_success_at: micros(view.last_success_at),
         last_failure_at: micros(view.last_failure_at),
         consecutive_failures: view.consecutive_failures,
+        failing_since: micros(failing_since),
+        spec_changed_at: micros(spec_changed_at),
         runs_count: view.runs_count,
         revision: view.revision,
         incarnation: view.serial,
@@ -171,6 +174,7 @@ pub fn run(task_id: &str, view: RunView) -> v1::Run {
         execution_id: view.token.map(|token| token.0),
         started_at: micros(view.started_at),
         finished_at: micros(view.finished_at),
+        ..v1::Run::default()
     }
 }
 
@@ -186,7 +190,6 @@ pub fn execution(task_id: &str, view: AttemptView) -> v1::Execution {
         status: execution_status(view.outcome).into(),
         output: view.output,
         error: shown(view.error),
-        progress: None,
         exit_code: view.exit_code.filter(|code| *code >= 0),
         signal: view.exit_code.filter(|code| *code < 0).map(i32::saturating_abs),
         scheduled_for: view.scheduled_for.as_micros(),
@@ -195,6 +198,7 @@ pub fn execution(task_id: &str, view: AttemptView) -> v1::Execution {
         // as matters.
         started_at: micros(view.started_at.or(untold.then_some(view.opened_at))),
         finished_at: micros(view.finished_at),
+        ..v1::Execution::default()
     }
 }
 
@@ -211,6 +215,8 @@ pub fn worker(view: WorkerView) -> v1::Worker {
         draining: view.draining,
         connected: view.connected,
         silent: millis(view.silent_ms),
+        used_slots: view.used_slots,
+        unresponsive: view.unresponsive,
     }
 }
 
@@ -234,6 +240,7 @@ pub fn queue(view: QueueView) -> v1::Queue {
         running: view.running,
         rate: view.rate.map(|rate| rate.to_string()),
         per_key: view.per_key,
+        ..v1::Queue::default()
     }
 }
 
@@ -247,6 +254,7 @@ pub fn cluster(view: ClusterView) -> v1::Cluster {
         spare,
         // The door's affair.
         closed: false,
+        caller_role: None,
         cluster_id: view.cluster.map_or_else(String::new, |id| format!("{:016x}", id.0)),
         node_id: view.node.0,
         leader: view.leader.map(|id| id.0),
@@ -287,6 +295,7 @@ fn node(view: NodeView) -> v1::Node {
         diverged: view.diverged,
         level_from: view.levels.map(|levels| levels.from),
         level_to: view.levels.map(|levels| levels.to),
+        silent: view.silent_ms.map(millis),
     }
 }
 

@@ -75,7 +75,8 @@ impl Home<'_> {
         } else if let Some(v1::GetStatusResponse { id, last_run, .. }) = answer.downcast_mut() {
             self.name(id);
             self.each(last_run.as_mut_slice());
-        } else if let Some(v1::WaitTaskResponse { task, .. }) = answer.downcast_mut() {
+        } else if let Some(v1::WaitTaskResponse { task, execution, .. }) = answer.downcast_mut() {
+            self.each(execution.as_mut_slice());
             self.each(task.as_mut_slice());
         } else if let Some(v1::ListTasksResponse { tasks, .. }) = answer.downcast_mut() {
             self.each(tasks);
@@ -89,8 +90,9 @@ impl Home<'_> {
             self.name(task_id);
         } else if let Some(v1::ListRunsResponse { runs, .. }) = answer.downcast_mut() {
             self.each(runs);
-        } else if let Some(v1::Execution { task_id, .. }) = answer.downcast_mut() {
-            self.name(task_id);
+        } else if let Some(v1::Execution { task_id, task_name, queue, .. }) = answer.downcast_mut()
+        {
+            [task_id, task_name, queue].into_iter().for_each(|name| self.name(name));
         } else if let Some(v1::ListExecutionsResponse { executions, .. }) = answer.downcast_mut() {
             self.each(executions);
         } else if let Some(v1::Queue { name, .. }) = answer.downcast_mut() {

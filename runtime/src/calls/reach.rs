@@ -12,6 +12,17 @@ use crate::api::Fault;
 #[cfg(not(madsim))]
 use crate::door;
 
+/// Whether the caller's token covers tasks of this queue and type.
+#[cfg(not(madsim))]
+pub(super) fn may_see(queue: &str, kind: &str) -> bool {
+    door::confined().is_none_or(|holder| holder.pass.sees(queue, kind))
+}
+
+#[cfg(madsim)]
+pub(super) const fn may_see(_: &str, _: &str) -> bool {
+    true
+}
+
 #[cfg(not(madsim))]
 impl Calls {
     /// What a node has learnt together with the end of a token is not for its holder.
@@ -91,7 +102,7 @@ impl Calls {
         match (filter.kind, door::confined()) {
             (Some(_), Some(holder)) => Err(door::outside(
                 &holder,
-                "executions cannot be filtered by type, so specify a task",
+                "it is restricted to task types, so it can list only the executions of one task",
             )),
             _ => Ok(filter.queue),
         }

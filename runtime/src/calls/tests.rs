@@ -57,6 +57,8 @@ pub(super) fn task(status: TaskStatus) -> TaskView {
         last_success_at: None,
         last_failure_at: None,
         consecutive_failures: 0,
+        streak_start: None,
+        edited_at: None,
         revision: 1,
         created_at: at,
         updated_at: at,
@@ -178,7 +180,7 @@ impl HistoryRead for Moving {
         self.now(Vec::new(), Vec::new())
     }
 
-    fn kinds(&self, _: Vec<Box<str>>) -> Rows<'_, Vec<(Box<str>, Box<str>)>> {
+    fn labels(&self, _: Vec<Box<str>>) -> Rows<'_, Vec<crate::ports::TaskLabel>> {
         self.now(Vec::new(), Vec::new())
     }
 

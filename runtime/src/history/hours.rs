@@ -1,7 +1,7 @@
-//! What a batch adds to `dtask_hours`: how much ended, by hour, status and queue.
+//! The statistics that a batch adds to `dtask_hours` and `dtask_minutes`, by time, status and queue.
 //!
-//! Each ended attempt and each skipped run passes here exactly once, since it comes in one batch and
-//! the cursor lets each batch in once. Tasks that are written again (P9.3) bring neither.
+//! Each finished attempt and each skipped run is counted exactly once, because it is in one batch and
+//! the cursor admits each batch once. Tasks that are written again (P9.3) bring neither.
 
 use std::collections::BTreeMap;
 
@@ -10,64 +10,113 @@ use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
 use super::words::{OUTCOMES, STATUSES, word};
+use crate::ports::MINUTES_KEPT;
 
-/// An hour, in microseconds.
-const HOUR: i64 = 3_600_000_000;
+/// A table of statistics.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Buckets {
+    pub(super) name: &'static str,
+    /// The length of a bucket.
+    micros: i64,
+}
 
-/// What ended alike within an hour. It counts for the hour in which it began, as lists of executions
-/// show it; a skipped run for that of its fire time.
+pub(super) const HOURS: Buckets = Buckets { name: "dtask_hours", micros: 3_600_000_000 };
+pub(super) const MINUTES: Buckets = Buckets { name: "dtask_minutes", micros: 60_000_000 };
+
+/// The columns of both tables.
+const COLUMNS: &str = "at, status, queue, count, wait, run, run_max, first_attempts, first_wait";
+
+impl Buckets {
+    /// The statement that adds `rows` to the table. `greatest` is the database's name for that function.
+    pub(super) fn upsert(self, rows: &str, greatest: &str) -> String {
+        let sums = ["count", "wait", "run", "first_attempts", "first_wait"];
+        let sums = sums.map(|column| format!("{column} = old.{column} + excluded.{column}"));
+        format!(
+            "INSERT INTO {} AS old ({COLUMNS}) {rows} ON CONFLICT (at, status, queue) \
+             DO UPDATE SET {}, run_max = {greatest}(old.run_max, excluded.run_max)",
+            self.name,
+            sums.join(", ")
+        )
+    }
+
+    /// The beginning of the bucket that contains `at`.
+    fn start(self, at: Timestamp) -> Timestamp {
+        let micros = at.as_micros();
+        Timestamp::from_micros(micros.saturating_sub(micros.rem_euclid(self.micros)))
+    }
+}
+
+/// The primary key of a row. An attempt counts at the time when it was assigned, as lists of executions
+/// show it, and a skipped run at its fire time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Alike<'b> {
+pub(super) struct Key<'b> {
     pub(super) at: Timestamp,
     pub(super) status: &'static str,
     pub(super) queue: &'b str,
 }
 
-/// How many, and their times in milliseconds.
+/// Counts, and times in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sums {
     pub(super) count: i64,
-    /// From due to the first attempt.
+    /// The attempts that `wait` covers.
+    pub(super) first_attempts: i64,
+    /// From the due time to the first attempt.
     pub(super) wait: i64,
     pub(super) run: i64,
     pub(super) run_max: i64,
 }
 
-/// Of one attempt: thirty days. Workers and callers may name any moment, and a sum that overflows in SQL
-/// would fail its batch for ever.
+impl Sums {
+    fn add(&mut self, other: Self) {
+        self.count += other.count;
+        self.first_attempts += other.first_attempts;
+        self.wait = self.wait.saturating_add(other.wait);
+        self.run = self.run.saturating_add(other.run);
+        self.run_max = self.run_max.max(other.run_max);
+    }
+}
+
+/// One attempt counts for at most 30 days. Workers and clients can report any time, and a sum that
+/// overflows in SQL would fail its batch forever.
 const COUNTED_MS_MAX: u128 = 30 * 86_400_000;
 
-/// What the batch adds.
-pub(super) fn of(batch: &HistoryBatch) -> BTreeMap<Alike<'_>, Sums> {
-    let mut hours: BTreeMap<Alike<'_>, Sums> = BTreeMap::new();
+/// The rows that a batch adds to each table.
+pub(super) struct Additions<'b> {
+    pub(super) minutes: BTreeMap<Key<'b>, Sums>,
+    pub(super) hours: BTreeMap<Key<'b>, Sums>,
+    /// Minutes before this time have expired.
+    pub(super) expired: Timestamp,
+}
+
+/// Returns `None` if the batch adds nothing.
+pub(super) fn of(batch: &HistoryBatch) -> Option<Additions<'_>> {
+    let mut minutes: BTreeMap<Key<'_>, Sums> = BTreeMap::new();
     let millis =
         |from: Timestamp, to: Timestamp| to.since(from).as_millis().min(COUNTED_MS_MAX) as i64;
     let repeated = batch.repeated_runs();
     for row in batch.attempts.iter().filter(|row| row.view.outcome.is_some()) {
         let view = &row.view;
         let status = word(&OUTCOMES, &view.outcome);
-        let key = Alike { at: hour(view.opened_at), status, queue: &row.queue };
-        let sums = hours.entry(key).or_default();
-        sums.count += 1;
-        if view.attempt == 1 && !repeated.contains(&(&*row.task_id, row.run)) {
-            sums.wait = sums.wait.saturating_add(millis(view.scheduled_for, view.opened_at));
-        }
+        let key = Key { at: MINUTES.start(view.opened_at), status, queue: &row.queue };
+        let is_first = view.attempt == 1 && !repeated.contains(&(&*row.task_id, row.run));
+        let wait = if is_first { millis(view.scheduled_for, view.opened_at) } else { 0 };
         let run = view
             .finished_at
             .map_or(0, |end| millis(view.started_at.unwrap_or(view.opened_at), end));
-        sums.run = sums.run.saturating_add(run);
-        sums.run_max = sums.run_max.max(run);
+        let sums = Sums { count: 1, first_attempts: is_first.into(), wait, run, run_max: run };
+        minutes.entry(key).or_default().add(sums);
     }
     for row in batch.runs.iter().filter(|row| row.view.status == TaskStatus::Skipped) {
         let status = word(&STATUSES, &row.view.status);
-        let key = Alike { at: hour(row.view.scheduled_for), status, queue: &row.queue };
-        hours.entry(key).or_default().count += 1;
+        let key = Key { at: MINUTES.start(row.view.scheduled_for), status, queue: &row.queue };
+        minutes.entry(key).or_default().count += 1;
     }
-    hours
-}
-
-/// The beginning of the hour in which a moment lies.
-fn hour(moment: Timestamp) -> Timestamp {
-    let micros = moment.as_micros();
-    Timestamp::from_micros(micros.saturating_sub(micros.rem_euclid(HOUR)))
+    let mut hours: BTreeMap<Key<'_>, Sums> = BTreeMap::new();
+    for (key, sums) in &minutes {
+        hours.entry(Key { at: HOURS.start(key.at), ..*key }).or_default().add(*sums);
+    }
+    let expired = minutes.last_key_value()?.0.at.plus_micros(-(MINUTES_KEPT.as_micros() as i64));
+    minutes.retain(|key, _| key.at >= expired);
+    Some(Additions { minutes, hours, expired })
 }

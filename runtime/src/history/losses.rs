@@ -1,20 +1,11 @@
 //! Queries for rejected rows that no later row has replaced, as SQL that both databases understand.
 
 use super::queries::signed;
-use super::spans::Words;
 use super::sql::{Sql, Value};
 use crate::ports::LossQuery;
 
 /// Rows returned by one query, newest first. Equal to the largest page of a list.
 const LOSSES_MAX: usize = 1_000;
-
-/// Returns a row if `dtask_rejected` exists. A leader of an older release does not create it.
-pub(super) fn has_table(words: Words) -> Sql {
-    Sql::new(match words {
-        Words::InIndexes => "SELECT 1 WHERE to_regclass('dtask_rejected') IS NOT NULL",
-        Words::InSpans => "SELECT 1 FROM sqlite_master WHERE name = 'dtask_rejected'",
-    })
-}
 
 /// The rows that `query` asks for.
 pub(super) fn losses(query: &LossQuery) -> Sql {

@@ -31,6 +31,7 @@ const POSTGRES_FILES: &[File] = files!("postgres":
     "0010_retain"
     "0011_payloads_of_runs"
     "0012_rejected_rows"
+    "0013_minutes"
 );
 
 const SQLITE_FILES: &[File] = files!("sqlite":
@@ -51,6 +52,7 @@ const SQLITE_FILES: &[File] = files!("sqlite":
     "0015_retain"
     "0016_payloads_of_runs"
     "0017_rejected_rows"
+    "0018_minutes"
 );
 
 /// PostgreSQL's tables.

@@ -32,6 +32,10 @@ pub(super) struct More {
     conditions: Option<Stored>,
     #[serde(skip_serializing_if = "Option::is_none")]
     paused: Option<Paused>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) failing_since: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) spec_changed_at: Option<i64>,
     #[serde(skip_serializing_if = "str::is_empty")]
     traceparent: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -104,6 +108,8 @@ impl More {
                 // PostgreSQL's JSON has no such character.
                 note: pause.note.replace('\0', "\u{fffd}"),
             }),
+            failing_since: task.streak_start.map(Timestamp::as_micros),
+            spec_changed_at: task.edited_at.map(Timestamp::as_micros),
             traceparent: task.trace.parent().into(),
             tracestate: task.trace.state().into(),
         }
@@ -171,7 +177,10 @@ impl More {
 
 /// Whether there is nothing to write: [`write()`] would give `None`.
 pub(super) fn is_plain(task: &TaskView) -> bool {
-    if task.paused.is_some() || !task.trace.is_empty() {
+    if task.paused.is_some()
+        || !task.trace.is_empty()
+        || task.streak_start.or(task.edited_at).is_some()
+    {
         return false;
     }
     let profile = &task.profile;

@@ -1,6 +1,7 @@
 //! Questions over all tasks, as SQL that both databases understand.
 
-use super::queries::{signed, union};
+use super::hours::{HOURS, MINUTES};
+use super::queries::{of_queue, signed, union};
 use super::sql::{Sql, Value};
 use super::tables::RUNS;
 use super::words::{STATUSES, word};
@@ -61,7 +62,8 @@ pub(super) fn acts(query: &ActQuery) -> Sql {
     if let Some(to) = query.to {
         sql.push(" AND at < ").bind(Value::Time(to));
     }
-    for (column, word) in [("actor", &query.actor), ("target", &query.target)] {
+    for (column, word) in [("actor", &query.actor), ("target", &query.target), ("act", &query.act)]
+    {
         if let Some(word) = word {
             sql.push(format_args!(" AND {column} = ")).text(word.clone());
         }
@@ -74,9 +76,9 @@ pub(super) fn acts(query: &ActQuery) -> Sql {
     sql
 }
 
-/// The types of some tasks.
-pub(super) fn kinds(task_ids: &[Box<str>]) -> Sql {
-    let mut sql = Sql::new("SELECT id, type FROM tasks WHERE id IN (");
+/// The labels of at least one task.
+pub(super) fn labels(task_ids: &[Box<str>]) -> Sql {
+    let mut sql = Sql::new("SELECT id, incarnation, name, type, queue FROM tasks WHERE id IN (");
     for (number, task_id) in task_ids.iter().enumerate() {
         sql.push(if number == 0 { "" } else { ", " }).text(task_id.clone());
     }
@@ -84,8 +86,9 @@ pub(super) fn kinds(task_ids: &[Box<str>]) -> Sql {
     sql
 }
 
-/// How much ended, hour by hour. Sums are cast, since PostgreSQL's are wider than their columns.
-pub(super) fn hours(query: &HourQuery) -> Sql {
+/// Statistics by hour or by minute. Sums are cast, since PostgreSQL's are wider than their columns.
+/// `is_migrated` says whether the database counts first attempts.
+pub(super) fn hours(query: &HourQuery, is_migrated: bool) -> Sql {
     let mut by = String::from("at");
     for (column, _) in
         [("status", query.by_status), ("queue", query.by_queue)].iter().filter(|it| it.1)
@@ -97,8 +100,16 @@ pub(super) fn hours(query: &HourQuery) -> Sql {
     for column in ["count", "wait", "run"] {
         sql.push(format_args!(", CAST(sum({column}) AS bigint) AS {column}"));
     }
-    sql.push(", max(run_max) AS run_max FROM dtask_hours WHERE at >= ");
+    for column in ["first_attempts", "first_wait"] {
+        let value = if is_migrated { column } else { "0" };
+        sql.push(format_args!(", CAST(sum({value}) AS bigint) AS {column}"));
+    }
+    let table = if query.by_minute { MINUTES.name } else { HOURS.name };
+    sql.push(format_args!(", max(run_max) AS run_max FROM {table} WHERE at >= "));
     sql.bind(Value::Time(query.from)).push(" AND at < ").bind(Value::Time(query.to));
+    if let Some(queue) = &query.queue {
+        of_queue(&mut sql, queue);
+    }
     sql.push(format_args!(" GROUP BY {by} ORDER BY {by} LIMIT {}", query.limit));
     sql
 }

@@ -26,6 +26,14 @@ pub(super) fn claim() -> Sql {
     Sql::new("SELECT cluster_id, epoch FROM dtask_cursor WHERE one = 1")
 }
 
+/// Returns a row if the table exists. A leader of an older release does not create the newest ones.
+pub(super) fn has_table(name: &'static str, words: Words) -> Sql {
+    Sql::new(match words {
+        Words::InIndexes => format!("SELECT 1 WHERE to_regclass('{name}') IS NOT NULL"),
+        Words::InSpans => format!("SELECT 1 FROM sqlite_master WHERE name = '{name}'"),
+    })
+}
+
 /// The newest incarnation of a task that was not deleted.
 pub(super) fn task(id: &str) -> Sql {
     let mut sql = Sql::new(format!("SELECT {TASKS} FROM tasks WHERE NOT deleted AND id = "));
@@ -97,6 +105,12 @@ pub(super) fn runs(query: RunQuery) -> Sql {
         sql.push(format_args!(" AND (incarnation, run) {beyond} ("));
         sql.bind(Value::Number(signed(incarnation)));
         sql.push(", ").bind(Value::Number(run.0.into())).push(")");
+    }
+    if let Some(from) = query.from {
+        sql.push(" AND scheduled_for >= ").bind(Value::Time(from));
+    }
+    if let Some(to) = query.to {
+        sql.push(" AND scheduled_for < ").bind(Value::Time(to));
     }
     let order = format_args!(" ORDER BY incarnation {direction}, run {direction} LIMIT ");
     sql.push(order).push(query.limit);
@@ -245,7 +259,7 @@ fn is_one_queue(word: &&str) -> bool {
 
 /// Rows of a queue, or of all of a namespace. Both databases compare queues byte by byte, and `0` follows
 /// the slash.
-fn of_queue(sql: &mut Sql, word: &str) {
+pub(super) fn of_queue(sql: &mut Sql, word: &str) {
     match namespace::stem(word) {
         Some(stem) => {
             let end = format!("{}0", &stem[..stem.len() - 1]);
@@ -280,6 +294,15 @@ pub(super) fn execution_page(query: &ExecutionQuery, words: Words) -> Sql {
     })
 }
 
+/// The id of the last execution of a page. There is no row unless the page is full.
+pub(super) fn page_end(query: &ExecutionQuery, words: Words) -> Sql {
+    let mut sql = execution_page(query, words);
+    let last = if query.newest_first { "min" } else { "max" };
+    sql.text.insert_str(0, &format!("SELECT {last}(id) AS id FROM ("));
+    sql.push(format_args!(") AS page HAVING count(*) = {}", query.limit));
+    sql
+}
+
 /// The executions of one arm, in the page's order.
 fn executions_of(sql: &mut Sql, query: &ExecutionQuery, words: Words, status: Option<&str>) {
     let (worker, queue) = (query.worker.as_deref(), query.queue.as_deref());
@@ -309,6 +332,12 @@ fn executions_of(sql: &mut Sql, query: &ExecutionQuery, words: Words, status: Op
     }
     if let Some(run) = query.run {
         sql.push(" AND run = ").bind(Value::Number(run.0.into()));
+    }
+    if let Some(kind) = &query.kind {
+        // A scalar subquery is one lookup for each row. PostgreSQL may answer a join or EXISTS by
+        // reading every task of the type.
+        sql.push(" AND (SELECT t.type FROM tasks t WHERE t.id = execution_logs.task_id");
+        sql.push(" AND t.incarnation = execution_logs.incarnation) = ").text(kind.clone());
     }
     let (_, direction) = sense(query.newest_first);
     rows.order(sql, direction, &format!("id {direction}"));

@@ -14,6 +14,7 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
+use super::hours::MINUTES;
 use super::rows::Columns;
 use super::spans::Words;
 use super::sql::Sql;
@@ -21,7 +22,7 @@ use super::{claim, losses, overviews, queries, rows};
 use crate::door;
 use crate::ports::{
     ActQuery, ActedRow, BadRunQuery, Changes, ExecutionQuery, Found, HistoryAway, HistoryRead,
-    HourQuery, HourRow, Loss, LossQuery, Rows, RunQuery, TaskQuery,
+    HourQuery, HourRow, Loss, LossQuery, Rows, RunQuery, StoredTask, TaskLabel, TaskQuery,
 };
 
 /// Between two looks at the cursor.
@@ -32,8 +33,12 @@ const COVERS_POLL_MAX: Duration = Duration::from_millis(100);
 /// How long a question waits for others of its token: while the database is away each of them takes seconds.
 const TURN_MAX: Duration = Duration::from_secs(3);
 
+/// The rows of one query.
+pub(super) type Table = Vec<Box<dyn Columns + Send>>;
 /// The rows that a question found.
-pub(super) type Answer = sqlx::Result<Vec<Box<dyn Columns + Send>>>;
+pub(super) type Answer = sqlx::Result<Table>;
+/// The rows of each of several queries.
+pub(super) type Tables = sqlx::Result<Vec<Table>>;
 
 /// What a database must do for a reader.
 pub trait Source: fmt::Debug + Clone + Send + Sync + 'static {
@@ -42,6 +47,17 @@ pub trait Source: fmt::Debug + Clone + Send + Sync + 'static {
 
     /// Answers a question.
     fn ask(&self, question: Sql) -> impl Future<Output = Answer> + Send;
+
+    /// Runs queries one after the other.
+    fn ask_each(&self, queries: Vec<Sql>) -> impl Future<Output = Tables> + Send {
+        async move {
+            let mut tables = Vec::with_capacity(queries.len());
+            for query in queries {
+                tables.push(self.ask(query).await?);
+            }
+            Ok(tables)
+        }
+    }
 
     /// Where the writer stands.
     fn through(&self) -> impl Future<Output = sqlx::Result<i64>> + Send;
@@ -59,6 +75,8 @@ pub struct Reader<S> {
     runtime: Option<Runtime>,
     /// The table `dtask_rejected` is known to exist.
     has_rejected: AtomicBool,
+    /// The table `dtask_minutes` is known to exist.
+    has_minutes: AtomicBool,
 }
 
 impl<S: Source> Reader<S> {
@@ -76,7 +94,8 @@ impl<S: Source> Reader<S> {
             let _inside = runtime.enter();
             source()
         };
-        Ok(Self { source, runtime: Some(runtime), has_rejected: AtomicBool::new(false) })
+        let (has_rejected, has_minutes) = Default::default();
+        Ok(Self { source, runtime: Some(runtime), has_rejected, has_minutes })
     }
 
     /// Runs a read on the reader's own threads.
@@ -87,13 +106,13 @@ impl<S: Source> Reader<S> {
     }
 
     /// Not generic, so that the way to a database is compiled once and not for each question.
-    fn ask(&self, question: Sql, is_wanted: Weak<()>, hear: Box<dyn FnOnce(Answer) + Send>) {
+    fn ask(&self, queries: Vec<Sql>, is_wanted: Weak<()>, hear: Box<dyn FnOnce(Tables) + Send>) {
         let source = self.source.clone();
         let tab = door::tab();
         self.on_own_threads(Box::pin(async move {
             let turn = OptionFuture::from(tab.as_ref().map(|tab| tab.share.turn_at_history()));
             match tokio::time::timeout(TURN_MAX, turn).await {
-                Ok(_turn) if is_wanted.strong_count() > 0 => hear(source.ask(question).await),
+                Ok(_turn) if is_wanted.strong_count() > 0 => hear(source.ask_each(queries).await),
                 Ok(_) => {}
                 Err(_) => hear(Err(sqlx::Error::PoolTimedOut)),
             }
@@ -106,14 +125,26 @@ impl<S: Source> Reader<S> {
         question: Sql,
         decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send + 'static,
     ) -> Rows<'static, Vec<T>> {
+        self.several(vec![question], move |tables| {
+            tables.iter().flatten().map(|row| decode(&**row)).collect()
+        })
+    }
+
+    /// Runs queries in order and decodes their rows. Handing work to another thread costs more than
+    /// a lookup by key, so the queries are handed over together.
+    fn several<T: Send + 'static>(
+        &self,
+        queries: Vec<Sql>,
+        decode: impl FnOnce(Vec<Table>) -> sqlx::Result<T> + Send + 'static,
+    ) -> Rows<'static, T> {
         let source = self.source.clone();
         let (tell, told) = oneshot::channel();
         let wanted = Arc::new(());
         self.ask(
-            question,
+            queries,
             Arc::downgrade(&wanted),
             Box::new(move |answer| {
-                let rows = answer.and_then(|rows| rows.iter().map(|row| decode(&**row)).collect());
+                let rows = answer.and_then(decode);
                 let _gone = tell.send(rows.map_err(|error| HistoryAway(source.say(&error))));
             }),
         );
@@ -123,14 +154,19 @@ impl<S: Source> Reader<S> {
         })
     }
 
-    /// Whether `dtask_rejected` exists. It does not until a leader has migrated the database.
-    async fn has_rejected(&self) -> Result<bool, HistoryAway> {
-        if !self.has_rejected.load(Ordering::Relaxed)
-            && self.first(losses::has_table(S::WORDS), |_| Ok(())).await?.is_some()
+    /// Whether a table exists, which `known` then remembers. A new table does not exist until a leader
+    /// has migrated the database.
+    async fn has_table(&self, name: &'static str, known: &AtomicBool) -> Result<bool, HistoryAway> {
+        if !known.load(Ordering::Relaxed)
+            && self.first(queries::has_table(name, S::WORDS), |_| Ok(())).await?.is_some()
         {
-            self.has_rejected.store(true, Ordering::Relaxed);
+            known.store(true, Ordering::Relaxed);
         }
-        Ok(self.has_rejected.load(Ordering::Relaxed))
+        Ok(known.load(Ordering::Relaxed))
+    }
+
+    async fn has_rejected(&self) -> Result<bool, HistoryAway> {
+        self.has_table("dtask_rejected", &self.has_rejected).await
     }
 
     fn first<T: Send + 'static>(
@@ -186,6 +222,30 @@ impl<S: Source> HistoryRead for Reader<S> {
         self.first(queries::task(id), rows::task)
     }
 
+    fn stored_task<'a>(&'a self, id: &'a str, with_execution: bool) -> Rows<'a, StoredTask> {
+        Box::pin(async move {
+            let with_losses = self.has_rejected().await?;
+            let of_task = LossQuery::OfTask { id: id.into(), run: None };
+            let wanted = [
+                with_losses.then(|| losses::losses(&of_task)),
+                Some(queries::task(id)),
+                with_execution.then(|| queries::latest_execution(id, None)),
+            ];
+            let decode = move |tables: Vec<Table>| -> sqlx::Result<StoredTask> {
+                let mut tables = tables.into_iter();
+                let mut next = || tables.next().unwrap_or_default();
+                let losses = if with_losses { next() } else { Table::new() };
+                let losses = losses.iter().map(|row| rows::loss(&**row));
+                Ok(StoredTask {
+                    losses: losses.collect::<sqlx::Result<_>>()?,
+                    task: next().first().map(|row| rows::task(&**row)).transpose()?,
+                    execution: next().first().map(|row| rows::attempt(&**row)).transpose()?,
+                })
+            };
+            self.several(wanted.into_iter().flatten().collect(), decode).await
+        })
+    }
+
     fn is_before_gap<'a>(&'a self, id: &'a str) -> Rows<'a, bool> {
         Box::pin(async move {
             let gap = queries::gap_behind(id, self.has_rejected().await?);
@@ -236,8 +296,11 @@ impl<S: Source> HistoryRead for Reader<S> {
         self.all(overviews::bad_runs(&query), rows::run)
     }
 
-    fn kinds(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<(Box<str>, Box<str>)>> {
-        self.all(overviews::kinds(&task_ids), rows::kind)
+    fn labels(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<TaskLabel>> {
+        if task_ids.is_empty() {
+            return Box::pin(async { Ok(Vec::new()) });
+        }
+        self.all(overviews::labels(&task_ids), rows::label)
     }
 
     fn acts(&self, query: ActQuery) -> Rows<'_, Vec<ActedRow>> {
@@ -245,11 +308,24 @@ impl<S: Source> HistoryRead for Reader<S> {
     }
 
     fn hours(&self, query: HourQuery) -> Rows<'_, Vec<HourRow>> {
-        self.all(overviews::hours(&query), move |row| rows::hour(row, &query))
+        Box::pin(async move {
+            let is_migrated = self.has_table(MINUTES.name, &self.has_minutes).await?;
+            if query.by_minute && !is_migrated {
+                let why =
+                    "it has no statistics by minute until an upgraded node has been the leader";
+                return Err(HistoryAway(why.into()));
+            }
+            self.all(overviews::hours(&query, is_migrated), move |row| rows::hour(row, &query))
+                .await
+        })
     }
 
     fn executions(&self, query: ExecutionQuery) -> Rows<'_, Vec<AttemptRow>> {
         self.all(queries::execution_page(&query, S::WORDS), rows::attempt_brief)
+    }
+
+    fn page_end(&self, query: ExecutionQuery) -> Rows<'_, Option<Token>> {
+        self.first(queries::page_end(&query, S::WORDS), rows::token)
     }
 
     fn opened(&self, from: Token) -> Rows<'_, Option<(Token, Timestamp)>> {

@@ -12,7 +12,7 @@ use sqlx::{Error, Result};
 
 use super::more::More;
 use super::words::{CAUSES, OUTCOMES, STATUSES, WAITS, value};
-use crate::ports::{ActedRow, Changes, HourQuery, HourRow, Loss, Lost};
+use crate::ports::{ActedRow, Changes, HourQuery, HourRow, Loss, Lost, TaskLabel};
 
 /// A row as its columns: what differs between databases. Every column may be NULL here; a value
 /// that must be there is asked for with `there`.
@@ -53,6 +53,8 @@ pub(super) fn task_brief(row: &dyn Columns) -> Result<TaskView> {
         last_success_at: row.time("last_success_at")?,
         last_failure_at: row.time("last_failure_at")?,
         consecutive_failures: number(row, "consecutive_failures")?,
+        streak_start: more.failing_since.map(Timestamp::from_micros),
+        edited_at: more.spec_changed_at.map(Timestamp::from_micros),
         revision: number(row, "revision")?,
         created_at: time(row, "created_at")?,
         updated_at: time(row, "updated_at")?,
@@ -155,9 +157,20 @@ pub(super) fn found(row: &dyn Columns) -> Result<(Box<str>, TaskView)> {
     Ok((text(row, "found")?, task_brief(row)?))
 }
 
-/// A task's id and its type.
-pub(super) fn kind(row: &dyn Columns) -> Result<(Box<str>, Box<str>)> {
-    Ok((text(row, "id")?, text(row, "type")?))
+/// The id of an execution.
+pub(super) fn token(row: &dyn Columns) -> Result<Token> {
+    number(row, "id").map(Token)
+}
+
+/// The label in a row of `tasks`.
+pub(super) fn label(row: &dyn Columns) -> Result<TaskLabel> {
+    Ok(TaskLabel {
+        id: text(row, "id")?,
+        incarnation: number(row, "incarnation")?,
+        name: text(row, "name")?,
+        kind: text(row, "type")?,
+        queue: text(row, "queue")?,
+    })
 }
 
 /// A row of `dtask_rejected`.
@@ -181,6 +194,8 @@ pub(super) fn hour(row: &dyn Columns, query: &HourQuery) -> Result<HourRow> {
         wait_ms: number(row, "wait")?,
         run_ms: number(row, "run")?,
         run_max_ms: number(row, "run_max")?,
+        first_attempts: number(row, "first_attempts")?,
+        first_wait_ms: number(row, "first_wait")?,
     })
 }
 

@@ -190,9 +190,9 @@ impl Survivor {
 
     /// Rows behind an id that are newer than the change `after`, and behind which id it goes on.
     async fn tasks(&self, id: &str, after: u64) -> Result<(Vec<TaskRow>, Option<Box<str>>)> {
-        let mut end = Sql::new("SELECT id, type FROM tasks WHERE id > ");
+        let mut end = Sql::new("SELECT id, incarnation, name, type, queue FROM tasks WHERE id > ");
         end.text(id).push(format_args!(" ORDER BY id LIMIT 1 OFFSET {WINDOW}"));
-        let end = self.ask(end, rows::kind).await?.pop().map(|(id, _)| id);
+        let end = self.ask(end, rows::label).await?.pop().map(|label| label.id);
         let mut page = Sql::new(format!("SELECT {TASKS} FROM tasks WHERE id > "));
         page.text(id).push(" AND change > ").bind(Value::Number(signed(after)));
         if let Some(end) = &end {

@@ -147,8 +147,12 @@ pub(crate) async fn what_was_stored_is_read_back_whole<B: Backend>() {
     assert_eq!(reader.execution(Token(1)).await, Ok(Some(attempt(1))));
     assert_eq!(reader.execution(Token(2)).await, Ok(None));
     for newest_first in [false, true] {
-        let query =
-            RunQuery { task_id: "task-000001".into(), newest_first, limit: 10, after: None };
+        let query = RunQuery {
+            task_id: "task-000001".into(),
+            newest_first,
+            limit: 10,
+            ..RunQuery::default()
+        };
         let brief = RunRow { payload: OwnPayload::Unrecorded, ..run.clone() };
         assert_eq!(reader.runs(query).await, Ok(vec![brief]));
     }

@@ -38,8 +38,7 @@ pub(crate) async fn what_a_deleted_task_did_is_not_shown_of_the_next_with_its_id
     let reader = db.reader();
     let seen = || async {
         let task_id = old.view.id.clone();
-        let query =
-            RunQuery { task_id: task_id.clone(), newest_first: false, after: None, limit: 10 };
+        let query = RunQuery { task_id: task_id.clone(), limit: 10, ..RunQuery::default() };
         let runs = reader.runs(query).await.expect("readable");
         let task_id = Some(task_id);
         let query = ExecutionQuery { task_id, limit: 10, ..ExecutionQuery::default() };

@@ -324,12 +324,7 @@ fn pages() -> Vec<(Page, &'static str)> {
         (Page::Task("x".into()), "tasks_pkey"),
         (Page::Found("task-00012".into()), "tasks_by_name"),
         (
-            Page::Runs(RunQuery {
-                newest_first: false,
-                task_id: "x".into(),
-                after: None,
-                limit: 51,
-            }),
+            Page::Runs(RunQuery { task_id: "x".into(), limit: 51, ..RunQuery::default() }),
             "runs_pkey",
         ),
         (Page::LatestRuns(vec!["x".into(), "y".into()], 20), "runs_pkey"),

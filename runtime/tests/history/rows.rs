@@ -70,6 +70,8 @@ pub(crate) fn one_shot(number: u64) -> TaskRow {
             last_success_at: Some(created_at),
             last_failure_at: None,
             consecutive_failures: 0,
+            streak_start: None,
+            edited_at: None,
             revision: 1,
             created_at,
             updated_at: created_at,

@@ -23,6 +23,7 @@ use super::levels::Level;
 use super::members::Members;
 use super::promises::Promises;
 use super::standing::{Round, s34_nothing_else_changes, s35_nobody_loses_a_task_to_another_s_wish};
+use super::times::Times;
 use super::{Verdict, Violation, hold};
 
 /// The entries that one node wrote, by its `Persist` effects.
@@ -111,6 +112,7 @@ pub struct Chain {
     formed: bool,
     changes: Changes,
     failures: RecentFailures,
+    times: Times,
     ledger: Ledger,
     /// Index of the entry that created each serial.
     created: BTreeMap<u64, u64>,
@@ -155,6 +157,7 @@ impl Chain {
             formed: false,
             changes: Changes::default(),
             failures: RecentFailures::default(),
+            times: Times::default(),
             ledger: Ledger::keeping_ended_ids(ended_ids_max),
             created: BTreeMap::new(),
             departed: Departed::default(),
@@ -238,7 +241,7 @@ impl Chain {
         let stored = self.state.stored();
         let trims = trims(data);
         self.departed.before(&self.state, &trims);
-        let newest = self.state.changes();
+        let (newest, level) = (self.state.changes(), self.state.level());
         let result = self.state.apply(index, data, &mut self.changes);
         self.departed.after(stored, &self.state, &trims);
         hold!("S24", result.is_ok(), "entry {index} is refused: {:?}", result.err());
@@ -265,6 +268,12 @@ impl Chain {
             if let (Command::Update(update), Applied::Done) = (&command, answer) {
                 let id = self.ledger.id_of(update.target.serial.0);
                 promises.s8_created_was_invoked(&id, update.payload)?;
+            }
+            if let Command::Again { past, .. }
+            | Command::Revive { past, .. }
+            | Command::DeletePast { past, .. } = &command
+            {
+                self.times.forget(past.serial.0);
             }
             let meaning = self.ledger.take(entry, &command, answer)?;
             if let (Meaning::Rerun { .. }, Command::Again { past, .. }) = (meaning, &command) {
@@ -295,6 +304,13 @@ impl Chain {
             let task = self.ledger.record(serial).and_then(|it| self.state.find(&it.id));
             if let Some(view) = task.and_then(|task| self.state.task_brief(task)) {
                 meanings.push(self.ledger.s27_a_reason_is_true(&view)?);
+            }
+        }
+        let edited = touched.tasks.iter().filter_map(|serial| self.ledger.record(*serial));
+        let edited = edited.filter_map(|record| self.state.find(&record.id));
+        for task in edited.chain(self.changes.finished.iter().map(|run| run.task)) {
+            if let Some(view) = self.state.task_brief(task) {
+                self.times.s64_times_are_the_task_s_own(&view, self.state.at(), level)?;
             }
         }
         back.into_iter().try_for_each(|(id, serial)| self.s13_a_task_comes_back_whole(id, serial))

@@ -20,6 +20,7 @@ pub mod offers;
 pub mod promises;
 pub mod settled;
 pub mod standing;
+pub mod times;
 pub mod timetable;
 pub mod told;
 pub mod wire;

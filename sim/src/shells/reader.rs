@@ -8,7 +8,7 @@ use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use dtask_runtime::ports::{
     BadRunQuery, ExecutionQuery, Found, HistoryAway, HistoryRead, HourQuery, HourRow, Occasion,
-    Rows, RunQuery, TaskQuery,
+    Rows, RunQuery, TaskLabel, TaskQuery,
 };
 use futures_util::future::{BoxFuture, FutureExt as _};
 
@@ -166,10 +166,9 @@ impl HistoryRead for SimReader {
         })
     }
 
-    fn kinds(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<(Box<str>, Box<str>)>> {
+    fn labels(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<TaskLabel>> {
         self.read(move |db| {
-            let of =
-                |id: Box<str>| db.task(&id).map(|row| (id.clone(), row.view.profile.kind.clone()));
+            let of = |id: Box<str>| db.task(&id).map(|row| TaskLabel::from(&row.view));
             task_ids.into_iter().filter_map(of).collect()
         })
     }

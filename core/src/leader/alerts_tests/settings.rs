@@ -34,6 +34,7 @@ impl Rig {
             match_index: None,
             behind: false,
             alive: Some(alive),
+            silent_ms: None,
             clock_offset_ms: None,
             levels: None,
             diverged: false,

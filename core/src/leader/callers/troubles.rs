@@ -7,7 +7,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::ask::{FailingType, RecentFailures, Reply, Trouble, TroubleKind, pattern};
+use crate::ask::{AffectedTask, FailingType, RecentFailures, Reply, Trouble, TroubleKind, pattern};
 use crate::leader::Leader;
 use crate::leader::workers::sessions::Session;
 use crate::spec::text::quoted;
@@ -39,7 +39,7 @@ const SKIPPED_MIN: u32 = 3;
 struct Group {
     since: Timestamp,
     count: u64,
-    tasks: Vec<Box<str>>,
+    tasks: Vec<AffectedTask>,
 }
 
 impl Group {
@@ -47,11 +47,11 @@ impl Group {
         Self { since: Timestamp::MAX, count: 0, tasks: Vec::new() }
     }
 
-    fn add(&mut self, since: Timestamp, id: &str) {
+    fn add(&mut self, state: &State, since: Timestamp, id: &str) {
         self.since = self.since.min(since);
         self.count += 1;
         if self.tasks.len() < NAMED_MAX {
-            self.tasks.push(id.into());
+            self.tasks.push(AffectedTask::find(state, id, since));
         }
     }
 
@@ -65,7 +65,7 @@ impl Group {
         let Self { since, count, tasks } = self;
         let text = match (count, tasks.first()) {
             (0, _) | (_, None) => return None,
-            (1, Some(id)) => one(id),
+            (1, Some(task)) => one(&task.id),
             (_, Some(_)) => many(count),
         };
         Some(Trouble { tasks, ..text.trouble(kind, since, count) })
@@ -162,9 +162,10 @@ impl Leader {
         };
         let free = |run: &ReadyRun| !state.is_key_full(run.key);
         let named = state.ready(class.class).filter(free).take(NAMED_MAX);
-        let mut tasks: Vec<Box<str>> =
-            named.filter_map(|run| state.id_of(run.target)).map(Into::into).collect();
-        tasks.dedup();
+        let task =
+            |run: ReadyRun| Some(AffectedTask::find(state, state.id_of(run.target)?, run.since));
+        let mut tasks: Vec<AffectedTask> = named.filter_map(task).collect();
+        tasks.dedup_by(|later, first| later.id == first.id);
         Trouble { tasks, ..text.trouble(trouble, since, class.len as u64) }
     }
 
@@ -214,7 +215,7 @@ fn failing(state: &State) -> Vec<Trouble> {
         let (group, _, _) = groups
             .entry(pattern(error))
             .or_insert_with(|| (Group::new(), schedule.failures, error.into()));
-        group.add(schedule.since, schedule.id);
+        group.add(state, schedule.since, schedule.id);
     }
     let told = groups.into_values().filter_map(|(group, failures, error)| {
         let why = because(&error);
@@ -250,13 +251,14 @@ fn failing_type(failing: &FailingType<'_>) -> Trouble {
         because(error)
     );
     let advice = format!(
-        "see the latest failure with `dtask task get {task}`, or all errors with `dtask errors \
+        "see the latest failure with `dtask task get {}`, or all errors with `dtask errors \
          --queue {} --type {}`",
+        task.id,
         quoted(queue),
         quoted(kind)
     );
     let trouble = Text::new(summary, advice).trouble(TroubleKind::Failing, since, count);
-    Trouble { error: stored_text::display(error).into(), tasks: [task.into()].into(), ..trouble }
+    Trouble { error: stored_text::display(error).into(), tasks: [task.clone()].into(), ..trouble }
 }
 
 /// Schedules whose latest fire time was skipped by `misfire` or `catch_up`.
@@ -264,7 +266,7 @@ fn missed(now: Now, state: &State) -> Option<Trouble> {
     let mut group = Group::new();
     for (id, run) in state.missed(LOOK_MAX) {
         if run.finished_at.is_some_and(|at| now.wall.since(at) <= MISSED_FOR) {
-            group.add(run.scheduled_for, id);
+            group.add(state, run.scheduled_for, id);
         }
     }
     let since = group.since;
@@ -295,9 +297,9 @@ fn busy(state: &State) -> Vec<Trouble> {
     let (mut overrunning, mut skipping) = (Group::new(), Group::new());
     for schedule in state.busy().take(LOOK_MAX) {
         if schedule.skips && schedule.later >= SKIPPED_MIN {
-            skipping.add(schedule.since, schedule.id);
+            skipping.add(state, schedule.since, schedule.id);
         } else if schedule.running {
-            overrunning.add(schedule.since, schedule.id);
+            overrunning.add(state, schedule.since, schedule.id);
         }
     }
     let advice = "lengthen the interval or set a --timeout";
@@ -357,7 +359,7 @@ fn paused(now: Now, state: &State) -> (Vec<Trouble>, bool) {
     let (tasks, more) = state.paused_tasks(LOOK_MAX);
     let (mut group, mut why) = (Group::new(), String::new());
     for (id, pause) in tasks.into_iter().filter(|(_, pause)| old(pause)) {
-        group.add(pause.since, id);
+        group.add(state, pause.since, id);
         why = note(pause);
     }
     troubles.extend(group.told(
@@ -420,10 +422,11 @@ mod tests {
         let late = told(11);
         let [stuck] = &late[..] else { panic!("{late:?}") };
         assert_eq!((stuck.kind, stuck.since, stuck.count), (TroubleKind::NoWorker, at(0).wall, 1));
-        assert_eq!(stuck.tasks, ["stuck".into()]);
+        let [task] = &stuck.tasks[..] else { panic!("{stuck:?}") };
+        assert_eq!([&*task.id, &*task.name, &*task.kind], ["stuck", "stuck", "exec"]);
         assert!(stuck.advice.contains("--allow-exec"), "{}", stuck.advice);
         let forgotten = told(86_401).pop().expect("both");
-        assert_eq!((forgotten.kind, &*forgotten.tasks[0]), (TroubleKind::Paused, "paused"));
+        assert_eq!((forgotten.kind, &*forgotten.tasks[0].id), (TroubleKind::Paused, "paused"));
         assert!(forgotten.summary.contains("holidays"), "{}", forgotten.summary);
     }
 

@@ -65,6 +65,11 @@ pub struct Load {
 }
 
 impl Load {
+    /// The slots that its open attempts occupy.
+    const fn used_slots(&self) -> u32 {
+        self.running.saturating_add(self.more)
+    }
+
     /// It has no attempt, and none on its way.
     pub const fn is_idle(&self) -> bool {
         self.running == 0 && self.promised == 0
@@ -360,11 +365,13 @@ impl Sessions {
                 instance: hello.instance.0,
                 slots: hello.slots,
                 running: self.load(hello.instance).running,
+                used_slots: self.load(hello.instance).used_slots(),
                 kinds: within(share, &hello.kinds),
                 queues: within(share, &hello.queues),
                 labels: within(share, &hello.labels),
                 draining: hello.draining,
                 connected,
+                unresponsive: connected && now.since(heard) >= SILENCE_MAX,
                 silent_ms: u64::try_from(now.since(heard).as_millis()).unwrap_or(u64::MAX),
             })
             .collect();

@@ -8,6 +8,7 @@ use super::EntryProfiles;
 use super::again::check_own;
 use crate::id::RunNumber;
 use crate::limits;
+use crate::member::SECOND;
 use crate::spec::Recurrence;
 use crate::state::apply::Changes;
 use crate::state::rows::extras::{Extras, Kept};
@@ -196,7 +197,10 @@ impl State {
             record.priority = update.priority;
         }
         self.set_profile(slot, profile);
-        self.extras_mut(slot).first_spec.get_or_insert(first);
+        let edited_at = (self.meta.level >= SECOND).then_some(self.meta.at);
+        let extras = self.extras_mut(slot);
+        extras.first_spec.get_or_insert(first);
+        extras.edited_at = edited_at;
     }
 
     /// Gives a touched record that has not ended another body.

@@ -2,6 +2,7 @@
 //! leave memory.
 
 use crate::id::{InstanceId, RecordRef, RunNumber, Token};
+use crate::member::SECOND;
 use crate::state::State;
 use crate::state::apply::{Changes, Finished};
 use crate::state::index::ready::ClassId;
@@ -154,9 +155,12 @@ impl State {
             _ if run.cause == RunCause::Backfill => {}
             TaskStatus::Succeeded => {
                 schedule.last_success_at = Some(at);
-                schedule.failures = 0;
+                (schedule.failures, schedule.streak_start) = (0, None);
             }
             TaskStatus::Failed => {
+                if schedule.failures == 1 && self.meta.level >= SECOND {
+                    schedule.streak_start = schedule.last_failure_at;
+                }
                 schedule.last_failure_at = Some(at);
                 schedule.failures = schedule.failures.saturating_add(1);
             }

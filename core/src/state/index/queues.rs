@@ -86,7 +86,7 @@ impl Queues {
     }
 
     /// Its classes.
-    pub(super) fn classes(&self, queue: QueueId) -> impl Iterator<Item = ClassId> + '_ {
+    pub(crate) fn classes(&self, queue: QueueId) -> impl Iterator<Item = ClassId> + '_ {
         self.at(queue).into_iter().flat_map(|held| held.kinds.values().copied())
     }
 

@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
-use crate::spec::Rate;
+use crate::spec::{Needs, Rate, steps};
 use crate::state::State;
 use crate::state::index::keys::KeyId;
 use crate::state::index::queues::{Queue, QueueId, Valve};
@@ -16,8 +16,11 @@ use crate::state::view::{PauseView, TaskStatus, TaskView, WaitCode, WaitView};
 use crate::stored_text;
 use crate::time::Timestamp;
 
+/// The kinds of work that describe a queue with no ready runs. Each is compared with every worker.
+const IDLE_WORK_MAX: usize = 100;
+
 /// A queue as it stands.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueView {
     /// Its name; empty for the whole cluster.
     pub name: Box<str>,
@@ -39,6 +42,17 @@ pub struct QueueView {
     pub held: Option<WaitCode>,
     /// What they are, by type.
     pub types: Vec<TypeView>,
+    /// What its ready runs require of a worker or, if none is ready, what its other tasks require.
+    pub work: Vec<WorkView>,
+}
+
+/// What some tasks of a queue require of a worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WorkView {
+    /// The task type.
+    pub kind: Box<str>,
+    /// The labels and slots.
+    pub needs: Needs,
 }
 
 /// Runs of one type that wait in a queue for a worker.
@@ -227,8 +241,19 @@ impl State {
             ready: types.iter().map(|of_type| of_type.ready).sum(),
             behind: behind.copied().unwrap_or(0),
             held: self.explain_queue(name, self.meta.at).map(|wait| wait.code),
+            work: self.work_in(name, !types.is_empty()),
             types,
         }
+    }
+
+    fn work_in(&self, queue: &str, only_ready: bool) -> Vec<WorkView> {
+        let queues = &self.classes.queues;
+        let classes = queues.find(queue).into_iter().flat_map(|queue| queues.classes(queue));
+        let classes = classes.filter_map(|class| self.classes.at(class));
+        // The leader runs a workflow itself, and its steps are tasks of their own.
+        let classes = classes.filter(|it| *it.kind != *steps::KIND && (it.len > 0 || !only_ready));
+        let work = classes.map(|it| WorkView { kind: it.kind.clone(), needs: it.needs.clone() });
+        work.take(if only_ready { usize::MAX } else { IDLE_WORK_MAX }).collect()
     }
 
     fn open_in(&self, queue: &str) -> u32 {

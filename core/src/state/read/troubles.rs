@@ -18,7 +18,7 @@ pub struct FailingSchedule<'a> {
     pub id: &'a str,
     /// How often, in a row.
     pub failures: u32,
-    /// Of a single failure, when; else since when nothing has succeeded.
+    /// When the first of these failures happened or, if that is unknown, the latest success.
     pub since: Timestamp,
     /// How the latest run ended.
     pub last_run: Option<&'a RunView>,
@@ -102,7 +102,7 @@ impl State {
             let (record, schedule) = (self.slab.at(slot)?, self.schedules.at(slot)?);
             let since = match schedule.failures {
                 1 => schedule.last_failure_at,
-                _ => schedule.last_success_at,
+                _ => schedule.streak_start.or(schedule.last_success_at),
             };
             (!record.is_done()).then(|| FailingSchedule {
                 id: record.body.id(),

@@ -129,6 +129,8 @@ pub(crate) fn read_record(from: &mut Cursor<'_>) -> Result<RecordRow, DecodeErro
 /// Beside the number of kept payloads, which is small: what only tasks have that met others.
 const ROW_SINCE: u16 = 0x8000;
 const ASKED: u16 = 0x4000;
+/// The time of the latest edit follows. Level 2.
+const EDITED_AT: u16 = 0x2000;
 
 fn put_extras(out: &mut Vec<u8>, extras: &Extras) {
     out.put_option(extras.paused.as_ref(), put_pause);
@@ -136,7 +138,8 @@ fn put_extras(out: &mut Vec<u8>, extras: &Extras) {
     out.put_option(extras.first_spec, Vec::put_u64);
     let since = if extras.row_since.is_some() { ROW_SINCE } else { 0 };
     let asked = if extras.asked { ASKED } else { 0 };
-    out.put_u16(extras.kept.len() as u16 | since | asked);
+    let edited = if extras.edited_at.is_some() { EDITED_AT } else { 0 };
+    out.put_u16(extras.kept.len() as u16 | since | asked | edited);
     for kept in &extras.kept {
         out.put_u128(kept.hash);
         out.put_u16(kept.runs.len() as u16);
@@ -144,8 +147,8 @@ fn put_extras(out: &mut Vec<u8>, extras: &Extras) {
             out.put_u32(*run);
         }
     }
-    if let Some(since) = extras.row_since {
-        out.put_time(since);
+    for at in [extras.row_since, extras.edited_at].into_iter().flatten() {
+        out.put_time(at);
     }
 }
 
@@ -153,7 +156,7 @@ fn read_extras(from: &mut Cursor<'_>) -> Result<Extras, DecodeError> {
     let (paused, changes) = (from.option(read_pause)?, from.u32()?);
     let first_spec = from.option(Cursor::u64)?;
     let marked = from.u16()?;
-    let kept = (0..marked & !(ROW_SINCE | ASKED)).map(|_| {
+    let kept = (0..marked & !(ROW_SINCE | ASKED | EDITED_AT)).map(|_| {
         let hash = from.u128()?;
         let runs = (0..from.u16()?).map(|_| from.u32()).collect::<Result<Vec<_>, _>>()?;
         if runs.is_empty() {
@@ -164,7 +167,9 @@ fn read_extras(from: &mut Cursor<'_>) -> Result<Extras, DecodeError> {
     });
     let kept = kept.collect::<Result<_, _>>()?;
     let row_since = if marked & ROW_SINCE != 0 { Some(from.time()?) } else { None };
-    Ok(Extras { paused, changes, first_spec, kept, row_since, asked: marked & ASKED != 0 })
+    let edited_at = if marked & EDITED_AT != 0 { Some(from.time()?) } else { None };
+    let asked = marked & ASKED != 0;
+    Ok(Extras { paused, changes, edited_at, first_spec, kept, row_since, asked })
 }
 
 fn put_pause(out: &mut Vec<u8>, pause: &PauseView) {
@@ -198,10 +203,14 @@ pub(crate) fn read_queue_pause(
 /// Flags in a schedule's first byte for the fields of [`Notified`]. Level 2.
 const NOTIFIED_MISSED: u8 = 0x40;
 const NOTIFIED_OVERLAP: u8 = 0x80;
+/// The start of the failure streak follows the number of failures. Level 2.
+const STREAK_START: u8 = 0x20;
 
 fn put_schedule(out: &mut Vec<u8>, schedule: &Series) {
     let Notified { missed, overlap } = schedule.notified;
-    let flags = (u8::from(missed) * NOTIFIED_MISSED) | (u8::from(overlap) * NOTIFIED_OVERLAP);
+    let flags = (u8::from(missed) * NOTIFIED_MISSED)
+        | (u8::from(overlap) * NOTIFIED_OVERLAP)
+        | (u8::from(schedule.streak_start.is_some()) * STREAK_START);
     out.put_u8(
         flags
             | match (&schedule.recurrence, schedule.hand) {
@@ -221,6 +230,9 @@ fn put_schedule(out: &mut Vec<u8>, schedule: &Series) {
     out.put_option(schedule.last_success_at, Vec::put_time);
     out.put_option(schedule.last_failure_at, Vec::put_time);
     out.put_u32(schedule.failures);
+    if let Some(start) = schedule.streak_start {
+        out.put_time(start);
+    }
     out.put_option(schedule.last_run.as_ref(), put_run);
     if is_detailed(schedule) {
         out.put_u32(schedule.counted);
@@ -280,7 +292,7 @@ pub(crate) fn read_run(from: &mut Cursor<'_>) -> Result<RunView, DecodeError> {
 
 fn read_schedule(from: &mut Cursor<'_>) -> Result<Series, DecodeError> {
     let first = from.u8()?;
-    let kind = first & !(NOTIFIED_MISSED | NOTIFIED_OVERLAP);
+    let kind = first & !(NOTIFIED_MISSED | NOTIFIED_OVERLAP | STREAK_START);
     if kind > 2 {
         return Err(DecodeError::Tag("a schedule", kind));
     }
@@ -295,6 +307,7 @@ fn read_schedule(from: &mut Cursor<'_>) -> Result<Series, DecodeError> {
     schedule.last_success_at = from.option(Cursor::time)?;
     schedule.last_failure_at = from.option(Cursor::time)?;
     schedule.failures = from.u32()?;
+    schedule.streak_start = if first & STREAK_START != 0 { Some(from.time()?) } else { None };
     schedule.last_run = from.option(read_run)?;
     if is_detailed(&schedule) {
         (schedule.counted, schedule.rests) = (from.u32()?, from.flag()?);

@@ -18,6 +18,8 @@ pub(crate) struct Extras {
     pub(crate) paused: Option<PauseView>,
     /// How often a task that runs once was changed; a schedule counts for itself.
     pub(crate) changes: u32,
+    /// When the spec was last edited. Never set at level 1.
+    pub(crate) edited_at: Option<Timestamp>,
     /// The hash of the spec that it was accepted with, once it has another: a submit whose answer was
     /// lost comes again with that one (P8.2).
     pub(crate) first_spec: Option<u64>,

@@ -27,6 +27,8 @@ pub(crate) struct Series {
     pub(crate) last_failure_at: Option<Timestamp>,
     /// Failures since the latest success.
     pub(crate) failures: u32,
+    /// When the first of 2 or more such failures happened. Never set at level 1.
+    pub(crate) streak_start: Option<Timestamp>,
     /// The latest run that has ended, as it ended.
     pub(crate) last_run: Option<RunView>,
     /// Runs of fire times, where that many end it.
@@ -107,6 +109,7 @@ impl Series {
             last_success_at: None,
             last_failure_at: None,
             failures: 0,
+            streak_start: None,
             last_run: None,
             counted: 0,
             rests: false,

@@ -271,9 +271,13 @@ fn queue_table(queues: &[v1::Queue]) -> String {
             0 => queue.ready.to_string(),
             behind => format!("{} (+{behind} blocked by the per-key limit)", queue.ready),
         };
-        [queue.name.clone(), running, rate, per_key, ready, types, paused]
+        let workers = match queue.worker_count {
+            Some(0) => "none".to_owned(),
+            Some(_) | None => crate::show::attempts::first_few(&queue.workers),
+        };
+        [queue.name.clone(), running, rate, per_key, ready, types, workers, paused]
     });
-    table(["QUEUE", "RUNNING", "RATE", "PER KEY", "READY", "TYPES", "PAUSED"], rows)
+    table(["QUEUE", "RUNNING", "RATE", "PER KEY", "READY", "TYPES", "WORKERS", "PAUSED"], rows)
 }
 
 /// Workers.
@@ -281,6 +285,7 @@ fn worker_table(workers: &[v1::Worker]) -> String {
     let rows = workers.iter().map(|worker| {
         let state = match (worker.connected, worker.draining) {
             (false, _) => "silent",
+            (true, _) if worker.unresponsive => "unresponsive",
             (true, true) => "draining",
             (true, false) => "connected",
         };
@@ -288,12 +293,17 @@ fn worker_table(workers: &[v1::Worker]) -> String {
         [
             worker.name.clone(),
             state.to_owned(),
-            format!("{}/{}", worker.running, worker.slots),
+            match worker.used_slots > worker.running {
+                true => {
+                    format!("{}/{} ({} running)", worker.used_slots, worker.slots, worker.running)
+                }
+                false => format!("{}/{}", worker.running, worker.slots),
+            },
             worker.types.join(","),
             if worker.queues.is_empty() { "all".to_owned() } else { worker.queues.join(",") },
             labels.join(","),
             duration::format(worker.silent),
         ]
     });
-    table(["WORKER", "STATE", "RUNNING", "TYPES", "QUEUES", "LABELS", "LAST SEEN"], rows)
+    table(["WORKER", "STATE", "SLOTS", "TYPES", "QUEUES", "LABELS", "LAST SEEN"], rows)
 }

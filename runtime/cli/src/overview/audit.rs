@@ -6,7 +6,7 @@ use dtask_proto::v1;
 
 use crate::calls::Calls;
 use crate::fail::Failure;
-use crate::show::out::{Out, table};
+use crate::show::out::{self, Out, table};
 use crate::show::tables;
 use crate::task::runs;
 
@@ -25,6 +25,10 @@ pub(crate) struct AuditArgs {
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
     #[arg(help_heading = "Filters")]
     actor: String,
+    /// Show only this kind of action, such as update, pause or limit_queue
+    #[arg(long, value_name = "ACTION", default_value = "", hide_default_value = true)]
+    #[arg(help_heading = "Filters")]
+    action: String,
     /// Show only actions at or after this time, such as 2026-03-01T09:00:00Z or -12h
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     #[arg(help_heading = "Filters")]
@@ -56,6 +60,7 @@ impl AuditArgs {
             from: runs::moment("from", self.from.as_ref())?,
             to: runs::moment("to", self.to.as_ref())?,
             actor: self.actor.clone(),
+            act: self.action.clone(),
             target: self.target.clone(),
             page_size: Some(self.page_size),
             page_token: self.page_token.clone(),
@@ -71,6 +76,9 @@ impl AuditArgs {
             });
             table(["AT", "ACTOR", "ACTION", "TARGET", "DETAIL"], rows)
         })?;
+        if out.is_table() && list.entries.is_empty() {
+            out::note("note: no entries; only a cluster with a cluster key keeps an audit log");
+        }
         runs::rest(out, list.partial, &list.next_page_token);
         Ok(())
     }

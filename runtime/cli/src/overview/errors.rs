@@ -9,17 +9,15 @@ use dtask_runtime::api::when;
 use crate::calls::Calls;
 use crate::fail::Failure;
 use crate::show::out::{self, Out, table};
-use crate::show::times;
+use crate::show::{attempts, times};
 use crate::task::runs;
-
-/// Tasks that a row names.
-const NAMED_MAX: usize = 3;
 
 /// `dtask errors`
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  dtask errors\n  dtask errors --from -12h --queue reports\n\n\
-    Errors that differ only in numbers and ids are grouped together, and only the newest 1,000 \
-    failed attempts are examined. EXECUTION is the id of the group's most recent attempt.")]
+    Errors that differ only in numbers, ids, times, addresses and paths are grouped together, and \
+    only the newest 1,000 failed attempts are examined. EXECUTION is the id of the group's most \
+    recent attempt.")]
 pub(crate) struct ErrorsArgs {
     /// Include only attempts started at or after this time, such as 2026-03-01T09:00:00Z or -12h
     #[arg(long, value_name = "TIME", default_value = "-24h", allow_hyphen_values = true)]
@@ -33,6 +31,9 @@ pub(crate) struct ErrorsArgs {
     /// Include only tasks in this queue
     #[arg(long, default_value = "", hide_default_value = true)]
     queue: String,
+    /// Include only attempts on this worker
+    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
+    worker: String,
     /// Read from the contacted node without consulting the leader; results may be out of date
     #[arg(long)]
     stale: bool,
@@ -49,6 +50,7 @@ impl ErrorsArgs {
             to: runs::moment("to", self.to.as_ref())?,
             r#type: self.r#type.clone(),
             queue: self.queue.clone(),
+            worker: self.worker.clone(),
             stale: self.stale,
         };
         let list = calls
@@ -57,7 +59,7 @@ impl ErrorsArgs {
         out.show(&list, |list| errors(&list.errors, when::now()))?;
         if out.is_table() && list.more {
             out::note(&format!(
-                "note: only the newest {} failed attempts were examined; use --to to see older ones",
+                "note: only the newest {} failed attempts are shown; use --to to search older ones",
                 list.looked_at
             ));
         }
@@ -68,18 +70,20 @@ impl ErrorsArgs {
 
 fn errors(errors: &[v1::ErrorGroup], now: Timestamp) -> String {
     let rows = errors.iter().map(|error| {
-        let mut named = error.task_ids.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>();
-        if error.task_ids.len() > NAMED_MAX {
-            named.push("…".to_owned());
-        }
         [
             error.count.to_string(),
             error.error.clone(),
             times::distance(now, error.first_at),
             times::distance(now, error.last_at),
             error.latest_execution.to_string(),
-            named.join(" "),
+            attempts::first_few(&error.types),
+            attempts::first_few(&error.queues),
+            attempts::first_few(&error.workers),
+            attempts::tasks(&error.task_ids, &error.tasks),
         ]
     });
-    table(["COUNT", "ERROR", "FIRST", "LAST", "EXECUTION", "TASKS"], rows)
+    table(
+        ["COUNT", "ERROR", "FIRST", "LAST", "EXECUTION", "TYPES", "QUEUES", "WORKERS", "TASKS"],
+        rows,
+    )
 }

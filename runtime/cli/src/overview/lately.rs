@@ -7,7 +7,7 @@ use dtask_proto::v1::{self, TaskStatus};
 use crate::calls::Calls;
 use crate::fail::Failure;
 use crate::show::out::{Out, table};
-use crate::show::tables;
+use crate::show::{attempts, tables};
 use crate::task::{options, runs};
 
 /// `dtask runs`
@@ -71,7 +71,7 @@ impl RunsArgs {
         let list = calls
             .call(Repeat::Read, async |mut to| to.overview.list_bad_runs(request.clone()).await)
             .await?;
-        out.show(&list, |list| shown(&list.runs))?;
+        out.show(&list, |list| labelled(&list.runs))?;
         runs::rest(out, list.partial, &list.next_page_token);
         Ok(())
     }
@@ -91,18 +91,36 @@ impl RunsArgs {
     }
 }
 
+const HEADER: [&str; 8] =
+    ["TASK", "RUN", "CAUSE", "SCHEDULED FOR", "STATUS", "TOOK", "EXECUTION", "REASON"];
+
 fn shown<'a>(runs: impl IntoIterator<Item = &'a v1::Run>) -> String {
-    let rows = runs.into_iter().map(|run| {
-        [
-            run.task_id.clone(),
-            run.run.to_string(),
-            tables::name::<v1::RunCause>(run.cause),
-            tables::when(Some(run.scheduled_for)),
-            tables::name::<TaskStatus>(run.status),
-            tables::took(run.started_at, run.finished_at),
-            run.execution_id.map(|id| id.to_string()).unwrap_or_default(),
-            run.reason.clone(),
-        ]
+    table(HEADER, runs.into_iter().map(row))
+}
+
+/// The same table, with the name, type and queue of each task.
+fn labelled(runs: &[v1::Run]) -> String {
+    let rows = runs.iter().map(|run| {
+        let name = attempts::own_name(&run.task_id, run.task_name());
+        with_labels(row(run), [name, run.r#type().to_owned(), run.queue().to_owned()])
     });
-    table(["TASK", "RUN", "CAUSE", "SCHEDULED FOR", "STATUS", "TOOK", "EXECUTION", "REASON"], rows)
+    table(with_labels(HEADER, ["NAME", "TYPE", "QUEUE"]), rows)
+}
+
+fn with_labels<T>(row: [T; 8], [name, kind, queue]: [T; 3]) -> [T; 11] {
+    let [task, run, cause, due, status, took, execution, reason] = row;
+    [task, name, kind, queue, run, cause, due, status, took, execution, reason]
+}
+
+fn row(run: &v1::Run) -> [String; 8] {
+    [
+        run.task_id.clone(),
+        run.run.to_string(),
+        tables::name::<v1::RunCause>(run.cause),
+        tables::when(Some(run.scheduled_for)),
+        tables::name::<TaskStatus>(run.status),
+        tables::took(run.started_at, run.finished_at),
+        run.execution_id.map(|id| id.to_string()).unwrap_or_default(),
+        run.reason.clone(),
+    ]
 }

@@ -1,4 +1,4 @@
-//! `dtask stats`: how much ended, hour by hour.
+//! `dtask stats`: counts, waits and durations over time.
 
 use clap::Args;
 use dtask_core::client::Repeat;
@@ -15,23 +15,29 @@ use crate::task::{options, runs};
 /// `dtask stats`
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  dtask stats\n  \
-    dtask stats --from -7d --step 24h --by status,queue\n\n\
+    dtask stats --from -7d --step 24h --by status,queue\n  \
+    dtask stats --from -1h --step 1m --queue mail\n\n\
     COUNT is the number of finished attempts and skipped runs. WAITED is the average time from the \
     fire time to the first attempt. RAN is the average duration of an attempt, and LONGEST is the \
     maximum.")]
 pub(crate) struct StatsArgs {
-    /// Start of the period, such as 2026-03-01T09:00:00Z or -12h; rounded down to the hour
+    /// Start of the period, such as 2026-03-01T09:00:00Z or -12h; rounded down to the hour, or to
+    /// the minute if --step is not a whole number of hours
     #[arg(long, value_name = "TIME", default_value = "-24h", allow_hyphen_values = true)]
     from: String,
     /// End of the period (same format as --from) [default: now]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     to: Option<String>,
-    /// Interval covered by each row, in whole hours; intervals are counted from midnight UTC
+    /// Interval covered by each row, counted from midnight UTC: whole hours, or whole minutes within
+    /// the last 48 hours
     #[arg(long, value_name = "DURATION", default_value = "1h")]
     step: String,
     /// Group each interval by these fields, separated by commas: status, queue
     #[arg(long, value_name = "FIELD", value_delimiter = ',', default_value = "status")]
     by: Vec<String>,
+    /// Count only this queue
+    #[arg(long, default_value = "", hide_default_value = true)]
+    queue: String,
     /// Read from the contacted node without consulting the leader; results may be out of date
     #[arg(long)]
     stale: bool,
@@ -49,6 +55,7 @@ impl StatsArgs {
             from: runs::moment("from", Some(&self.from))?,
             to: runs::moment("to", self.to.as_ref())?,
             step: Some(step),
+            queue: self.queue.clone(),
             by: by.collect::<Result<_, _>>()?,
             stale: self.stale,
         };
@@ -66,15 +73,15 @@ impl StatsArgs {
 
 fn shown(rows: &[v1::Stats]) -> String {
     let rows = rows.iter().map(|row| {
-        let each = |seconds: f64| duration::format((seconds * 1_000.0 / row.count as f64) as i64);
+        let time = |seconds: f64| duration::format((seconds * 1_000.0) as i64);
         [
             tables::when(Some(row.at)),
             row.status.clone().unwrap_or_default(),
             row.queue.clone().unwrap_or_default(),
             row.count.to_string(),
-            each(row.wait_s),
-            each(row.run_s),
-            duration::format((row.run_s_max * 1_000.0) as i64),
+            row.wait_mean_s.map(time).unwrap_or_default(),
+            time(row.run_s / row.count as f64),
+            time(row.run_s_max),
         ]
     });
     table(["FROM", "STATUS", "QUEUE", "COUNT", "WAITED", "RAN", "LONGEST"], rows)

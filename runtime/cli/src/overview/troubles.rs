@@ -8,10 +8,7 @@ use dtask_proto::v1;
 use crate::calls::Calls;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out, table};
-use crate::show::{tables, times};
-
-/// Tasks that a row names.
-const NAMED_MAX: usize = 3;
+use crate::show::{attempts, tables, times};
 
 /// `dtask troubles`
 #[derive(Args, Debug)]
@@ -49,16 +46,12 @@ impl TroublesArgs {
 
 fn troubles(troubles: &[v1::Trouble], now: Timestamp) -> String {
     let rows = troubles.iter().map(|trouble| {
-        let more = trouble.task_ids.len().saturating_sub(NAMED_MAX);
-        let mut named = trouble.task_ids.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>();
-        if more > 0 {
-            named.push("…".to_owned());
-        }
+        let is_known = trouble.since != now.as_micros();
         [
             tables::name::<v1::TroubleKind>(trouble.kind),
-            times::distance(now, trouble.since),
+            if is_known { times::distance(now, trouble.since) } else { "unknown".to_owned() },
             trouble.count.to_string(),
-            named.join(" "),
+            attempts::tasks(&trouble.task_ids, &trouble.tasks),
             trouble.message.clone(),
         ]
     });

@@ -79,8 +79,9 @@ pub(crate) struct DevArgs {
     /// Allow listening on non-loopback addresses without TLS or authentication
     #[arg(long, help_heading = "Network")]
     insecure: bool,
-    /// For the SDK test kits: freeze the clock at this time and advance it through standard input
-    #[arg(long, value_name = "TIME", hide = true)]
+    /// Stop the clock at this time. Each line on standard input, such as 90s, advances it, and
+    /// the process exits when standard input closes. The SDKs' test kits use this option
+    #[arg(long, value_name = "TIME")]
     clock: Option<String>,
 }
 

@@ -1,5 +1,6 @@
 //! What commands print.
 
+pub(super) mod attempts;
 mod others;
 pub(super) mod out;
 pub(super) mod pitfalls;

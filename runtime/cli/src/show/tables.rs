@@ -6,8 +6,8 @@ use dtask_core::spec::cron::explain;
 use dtask_core::time::Timestamp;
 use dtask_proto::json::{duration, moment, names};
 use dtask_proto::v1::{self, ExecutionStatus, Role, RunCause, TaskStatus};
-use dtask_runtime::api::why;
 
+use super::attempts::own_name;
 use super::out::{counted, facts, table};
 use super::{others, times};
 use crate::task::update::Edited;
@@ -17,7 +17,7 @@ pub(crate) fn tasks(tasks: &[v1::Task], now: Timestamp) -> String {
     let rows = tasks.iter().map(|task| {
         [
             task.id.clone(),
-            if task.name == task.id { String::new() } else { task.name.clone() },
+            own_name(&task.id, &task.name),
             task.r#type.clone(),
             name::<TaskStatus>(task.status),
             schedule(task),
@@ -112,9 +112,11 @@ pub(crate) fn task(task: &v1::Task) -> String {
             "failures in a row",
             Some(task.consecutive_failures).filter(|n| *n > 0).map(|n| n.to_string()),
         ),
+        ("failing since", task.failing_since.map(|at| when(Some(at)))),
         ("next run", task.next_run_at.map(|at| when(Some(at)))),
         ("revision", Some(task.revision.to_string())),
         ("created", Some(when(Some(task.created_at)))),
+        ("edited", task.spec_changed_at.filter(|_| task.revision > 1).map(|at| when(Some(at)))),
         ("updated", Some(when(Some(task.updated_at)))),
         ("finished", task.finished_at.map(|at| when(Some(at)))),
     ];
@@ -270,32 +272,17 @@ pub(crate) fn runs(runs: &[v1::Run], zone: &str) -> String {
     )
 }
 
-/// Attempts.
-pub(crate) fn executions(executions: &[v1::Execution]) -> String {
-    let rows = executions.iter().map(|execution| {
-        [
-            execution.id.to_string(),
-            execution.task_id.clone(),
-            format!("{}/{}", execution.run, execution.attempt),
-            execution.worker_id.clone(),
-            name::<ExecutionStatus>(execution.status),
-            execution.exit_code.map(|code| code.to_string()).unwrap_or_default(),
-            when(execution.started_at),
-            took(execution.started_at, execution.finished_at),
-            why(execution),
-        ]
-    });
-    table(
-        ["ID", "TASK", "RUN/ATTEMPT", "WORKER", "STATUS", "EXIT", "STARTED", "TOOK", "ERROR"],
-        rows,
-    )
-}
-
 /// One attempt.
 pub(crate) fn execution(execution: &v1::Execution) -> String {
     facts([
         ("id", Some(execution.id.to_string())),
         ("task", Some(execution.task_id.clone())),
+        (
+            "name",
+            Some(own_name(&execution.task_id, &execution.task_name)).filter(|it| !it.is_empty()),
+        ),
+        ("type", Some(execution.r#type.clone()).filter(|text| !text.is_empty())),
+        ("queue", Some(execution.queue.clone()).filter(|text| !text.is_empty())),
         ("run", Some(execution.run.to_string())),
         ("attempt", Some(execution.attempt.to_string())),
         ("worker", Some(execution.worker_id.clone())),

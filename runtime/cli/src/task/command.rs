@@ -4,7 +4,7 @@ use clap::Subcommand;
 
 use super::ListArgs;
 use super::many::ManyArgs;
-use super::runs::PageArgs;
+use super::runs::{DueArgs, PageArgs};
 use super::steps::StepsArgs;
 use super::update::UpdateArgs;
 
@@ -25,10 +25,14 @@ pub(crate) enum TaskCommand {
     },
     /// List a task's runs, newest first, including skipped ones
     #[command(after_help = "Examples:
-  dtask task runs report")]
+  dtask task runs report
+  dtask task runs report --from -7d")]
     Runs {
         /// Task id
         id: String,
+        /// The time range
+        #[command(flatten)]
+        due: DueArgs,
         /// Which part of the list
         #[command(flatten)]
         page: PageArgs,
@@ -51,6 +55,9 @@ pub(crate) enum TaskCommand {
         page: PageArgs,
     },
     /// Print the log output of an attempt
+    ///
+    /// For a workflow, prints the status of each step and then the output of its steps. If more
+    /// than 20 steps ran, only failed steps are included.
     #[command(after_help = "Examples:
   dtask task logs -f report
   dtask task logs report --run 3 --attempt 1")]

@@ -76,14 +76,15 @@ impl TaskCommand {
                 out.show(&task, |task| tables::task(task) + &progress)
             }
             Self::Steps(args) => args.run(calls, out).await,
-            Self::Runs { id, page } => runs::runs(calls, out, id, page).await,
+            Self::Runs { id, due, page } => runs::runs(calls, out, id, due, page).await,
             Self::Executions { id, run, page } => {
                 runs::executions(calls, out, id, *run, page).await
             }
             Self::Logs { id, follow, run, attempt } => {
                 let which =
                     Which { run: *run, execution: execution(calls, id, *run, *attempt).await? };
-                logs::print(calls, out, id, which, *follow).await
+                logs::print(calls, out, id, which, *follow).await?;
+                steps::print_logs(calls, out, id, *run).await
             }
             Self::Wait { id, run, timeout } => {
                 let timeout = options::span("timeout", timeout.as_ref())?;

@@ -11,7 +11,7 @@ use super::options;
 use crate::calls::Calls;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
-use crate::show::tables;
+use crate::show::{attempts, tables};
 
 /// Which part of a long list.
 #[derive(Args, Clone, Debug)]
@@ -46,6 +46,7 @@ pub(crate) struct PageArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   dtask executions --status failed,timed_out,lost --from -12h
+  dtask executions --type resize --queue images
   dtask executions --worker w1 --from 2026-01-05T00:00:00Z -o json")]
 pub(crate) struct ExecutionsArgs {
     /// Only attempts in these statuses, comma-separated: running, succeeded, failed, timed_out,
@@ -55,6 +56,9 @@ pub(crate) struct ExecutionsArgs {
     /// Only attempts on this worker
     #[arg(long, value_name = "NAME", help_heading = "Filters")]
     worker: Option<String>,
+    /// Only attempts of tasks of this type. One page examines at most 100,000 attempts
+    #[arg(long, value_name = "TYPE", help_heading = "Filters")]
+    r#type: Option<String>,
     /// Only attempts in this queue
     #[arg(long, help_heading = "Filters")]
     queue: Option<String>,
@@ -67,6 +71,17 @@ pub(crate) struct ExecutionsArgs {
     /// Which part of the list
     #[command(flatten)]
     page: PageArgs,
+}
+
+/// The time range of `dtask task runs`.
+#[derive(Args, Debug)]
+pub(crate) struct DueArgs {
+    /// Only runs due at or after this time, such as 2026-03-01T09:00:00Z or -12h
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, help_heading = "Filters")]
+    from: Option<String>,
+    /// Only runs due before this time
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, help_heading = "Filters")]
+    to: Option<String>,
 }
 
 impl PageArgs {
@@ -122,6 +137,7 @@ impl ExecutionsArgs {
             status,
             worker: self.worker.clone().unwrap_or_default(),
             queue: self.queue.clone().unwrap_or_default(),
+            r#type: self.r#type.clone().unwrap_or_default(),
             from: moment("from", self.from.as_ref())?,
             to: moment("to", self.to.as_ref())?,
             ..v1::ListExecutionsRequest::default()
@@ -163,7 +179,7 @@ async fn list(
     let list = calls
         .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
         .await?;
-    out.show(&list, |list| tables::executions(&list.executions))?;
+    out.show(&list, |list| attempts::executions(&list.executions))?;
     rest(out, list.partial, &list.next_page_token);
     let of_all_runs = !request.task_id.is_empty() && request.run.is_none();
     if out.is_table() && of_all_runs && page.reaches_back(&list.next_page_token) {
@@ -196,6 +212,7 @@ pub(crate) async fn runs(
     calls: &Calls,
     out: &Out,
     id: &str,
+    due: &DueArgs,
     page: &PageArgs,
 ) -> Result<(), Failure> {
     let request = v1::ListRunsRequest {
@@ -204,13 +221,16 @@ pub(crate) async fn runs(
         page_size: Some(page.page_size),
         page_token: page.page_token.clone(),
         stale: page.stale,
+        from: moment("from", due.from.as_ref())?,
+        to: moment("to", due.to.as_ref())?,
     };
     let list =
         calls.call(Repeat::Read, async |mut to| to.tasks.list_runs(request.clone()).await).await?;
     let zone = if out.is_table() { zone(calls, id).await? } else { String::new() };
     out.show(&list, |list| tables::runs(&list.runs, &zone))?;
     rest(out, list.partial, &list.next_page_token);
-    if out.is_table() && page.reaches_back(&list.next_page_token) {
+    let is_filtered = request.from.or(request.to).is_some();
+    if out.is_table() && !is_filtered && page.reaches_back(&list.next_page_token) {
         say_what_is_gone(&list);
     }
     Ok(())

@@ -1,16 +1,23 @@
-//! `dtask task steps`: how the steps of a run stand.
+//! The steps of a workflow run: their statuses (`dtask task steps`) and their output.
+
+use std::time::Duration;
 
 use clap::Args;
 use dtask_core::client::Repeat;
 use dtask_proto::v1;
 
+use super::logs::{self, Which};
 use crate::calls::Calls;
-use crate::fail::Failure;
+use crate::fail::{Failure, code};
 use crate::show::out::{self, Out, table};
 use crate::show::tables::name;
 
 /// Steps before it that a row names.
 const AFTER_MAX: usize = 4;
+/// Steps whose output `dtask task logs` prints.
+const LOGS_MAX: usize = 20;
+/// How long `dtask task logs` waits to learn whether a task is a workflow.
+const GRAPH_MAX: Duration = Duration::from_secs(5);
 
 /// `dtask task steps`
 #[derive(Args, Debug)]
@@ -39,6 +46,45 @@ impl StepsArgs {
         }
         Ok(())
     }
+}
+
+/// Prints the output of a workflow run's steps, each under a heading. Does nothing for other tasks, or
+/// for JSON and YAML, which consist of the chunks of one attempt.
+///
+/// # Errors
+/// The output of a step cannot be read.
+pub(crate) async fn print_logs(
+    calls: &Calls,
+    out: &Out,
+    id: &str,
+    run: Option<u32>,
+) -> Result<(), Failure> {
+    if !out.is_table() {
+        return Ok(());
+    }
+    let request = v1::GetGraphRequest { id: id.to_owned(), run };
+    let graph = calls.call(Repeat::Read, async |mut to| to.tasks.get_graph(request.clone()).await);
+    let Ok(Ok(graph)) = tokio::time::timeout(GRAPH_MAX, graph).await else { return Ok(()) };
+    let mut steps: Vec<_> = graph.steps.iter().filter(|step| !step.task_id.is_empty()).collect();
+    if steps.len() > LOGS_MAX {
+        steps.retain(|step| step.status() == v1::TaskStatus::Failed);
+        steps.truncate(LOGS_MAX);
+        out::note(&format!(
+            "note: showing the output of at most {LOGS_MAX} failed steps; for another step, pass \
+             its task id to `dtask task logs`"
+        ));
+    }
+    for step in steps {
+        let status = name::<v1::TaskStatus>(step.status);
+        out::raw(out::tame(&format!("\n==> {} ({status}) <==\n", step.task_id)).as_bytes())?;
+        let which = Which { run: None, execution: step.execution_id };
+        match logs::print(calls, out, &step.task_id, which, false).await {
+            // The step has had no attempt, or its retention has expired.
+            Err(gone) if gone.code == code::NOT_FOUND => {}
+            printed => printed?,
+        }
+    }
+    Ok(())
 }
 
 fn row(step: &v1::StepState) -> [String; 5] {

@@ -91,6 +91,7 @@ mod tests {
             match_index: Some(has),
             behind: false,
             alive: Some(true),
+            silent_ms: None,
             clock_offset_ms: None,
             levels: None,
             diverged: false,

@@ -3,6 +3,7 @@
 pub(super) mod backup;
 mod members;
 mod queues;
+mod served;
 mod settings;
 #[cfg(not(madsim))]
 mod tokens;

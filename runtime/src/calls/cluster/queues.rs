@@ -8,6 +8,7 @@ use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::queue_service_client::QueueServiceClient;
 
+use super::served::with_workers;
 use crate::api::edit::check_note;
 use crate::api::limits::limits;
 use crate::api::spec::wrong_fields;
@@ -26,14 +27,14 @@ impl Calls {
             Ok(Reply::Queues(queues)) => {
                 // The one without a name is the cluster, which says so itself.
                 let queues = queues.into_iter().filter(|queue| !queue.name.is_empty());
-                let mut queues: Vec<v1::Queue> = queues.map(views::queue).collect();
-                // Only the leader knows who serves them; without one the rest is told all the same.
-                if !request.stale
-                    && let Ok(known) = self.workers(Call::default()).await
-                {
-                    note_workers(&mut queues, &known.workers);
-                }
-                Ok(v1::ListQueuesResponse { queues })
+                // Only the leader knows the workers. Without one, the queues are listed without them.
+                let known =
+                    if request.stale { None } else { self.workers(Call::default()).await.ok() };
+                let queues = queues.map(|queue| match &known {
+                    Some(known) => with_workers(queue, &known.workers),
+                    None => views::queue(queue),
+                });
+                Ok(v1::ListQueuesResponse { queues: queues.collect() })
             }
             Ok(reply) => Err(odd(&reply)),
             Err(No::Refused(fault)) => Err(fault),
@@ -163,22 +164,6 @@ impl Calls {
         match self.put(call, question).await? {
             Reply::Queues(mut queues) if queues.len() == 1 => Ok(views::queue(queues.remove(0))),
             reply => Err(odd(&reply).into()),
-        }
-    }
-}
-
-/// Tells of each type that stands in a queue who serves it there.
-fn note_workers(queues: &mut [v1::Queue], workers: &[v1::Worker]) {
-    for queue in queues {
-        for of_type in &mut queue.types {
-            let serving = workers.iter().filter(|worker| {
-                let all = namespace::covers(&worker.queues, &queue.name);
-                let takes = worker.connected && !worker.draining;
-                takes && all && worker.types.contains(&of_type.r#type)
-            });
-            let free = serving.clone().map(|worker| worker.slots.saturating_sub(worker.running));
-            of_type.free_slots = Some(free.sum());
-            of_type.workers = u32::try_from(serving.count()).ok();
         }
     }
 }

@@ -32,7 +32,12 @@ impl Calls {
                 let list = |channel| async move {
                     client(channel).list_workers(marked(v1::ListWorkersRequest {})).await
                 };
-                self.leaders.call_over(&address, Kind::Read, list).await
+                let mut list = self.leaders.call_over(&address, Kind::Read, list).await?;
+                // A leader of an earlier release does not report the slots.
+                for worker in &mut list.workers {
+                    worker.used_slots = worker.used_slots.max(worker.running);
+                }
+                Ok(list)
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Who did what.
 
+use dtask_core::state::Verb;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
@@ -15,6 +16,12 @@ impl Calls {
         mut request: v1::ListAuditRequest,
     ) -> Result<v1::ListAuditResponse, Fault> {
         let limit = page::size(request.page_size)?;
+        let known = Verb::ALL.map(|(name, _)| name);
+        if !request.act.is_empty() && !known.contains(&&*request.act) {
+            let shown: String = request.act.chars().take(32).collect();
+            let hint = format!("use one of {}", known.join(", "));
+            return Err(Fault::invalid("act", format!("{shown:?} is not an action"), hint));
+        }
         let token = std::mem::take(&mut request.page_token);
         // Not part of the fingerprint: "twelve hours ago" is another moment on each page.
         let (from, to) = (request.from.take(), request.to.take());
@@ -30,6 +37,7 @@ impl Calls {
             to: to.map(Timestamp::from_micros),
             actor: given(&request.actor),
             target: given(&request.target),
+            act: given(&request.act),
             after,
             limit: limit + 1,
         };

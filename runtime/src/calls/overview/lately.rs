@@ -135,8 +135,19 @@ impl Calls {
                 run: row.view.run,
             })
         });
+        let ids = rows.iter().map(|row| &*row.task_id).collect();
+        let labels = self.labels(history, ids, &mut partial).await;
+        let runs = rows.into_iter().map(|row| {
+            let label = labels.of(&row.task_id, row.incarnation);
+            v1::Run {
+                task_name: label.map(|it| it.name.to_string()),
+                r#type: label.map(|it| it.kind.to_string()),
+                queue: label.map(|it| it.queue.to_string()),
+                ..views::run(&row.task_id, row.view)
+            }
+        });
         Ok(v1::ListBadRunsResponse {
-            runs: rows.into_iter().map(|row| views::run(&row.task_id, row.view)).collect(),
+            runs: runs.collect(),
             next_page_token: next.map_or_else(String::new, |place| place.token(fingerprint)),
             partial,
         })

@@ -108,8 +108,8 @@ impl Calls {
         queues.retain(|queue| !queue.name.is_empty());
         let connected = workers.iter().filter(|worker| worker.connected);
         reading.slots = Some(connected.fold((0, 0), |(taken, free), worker| {
-            let idle = worker.slots.saturating_sub(worker.running);
-            (taken + u64::from(worker.running), free + u64::from(idle))
+            let idle = worker.slots.saturating_sub(worker.used_slots);
+            (taken + u64::from(worker.used_slots), free + u64::from(idle))
         }));
         reading.waiting = waiting(&queues, &workers);
         reading.queues = largest(queues.iter().map(|queue| (&*queue.name, queue.ready)));
@@ -252,6 +252,7 @@ mod tests {
             ready: types.iter().map(|(_, ready)| ready).sum(),
             behind: u64::from(name == "shop") * 17,
             held,
+            work: Vec::new(),
             types: types
                 .iter()
                 .map(|&(kind, ready)| TypeView { kind: kind.into(), ready, since: Timestamp::MAX })
@@ -262,6 +263,8 @@ mod tests {
             instance: 1,
             slots: 1,
             running: 1,
+            used_slots: 1,
+            unresponsive: false,
             kinds: vec![kind.into()],
             queues: queues.iter().map(|&queue| queue.into()).collect(),
             labels: Vec::new(),

@@ -47,9 +47,9 @@ impl Calls {
             "{silent}, so no new runs can start and task problems cannot be listed; run `dtask \
              cluster status` to see which nodes are up"
         );
-        let trouble = trouble(v1::TroubleKind::Node, when::now().as_micros(), 1, message);
-        let told = v1::ListTroublesResponse { troubles: vec![trouble], ..Default::default() };
-        self.with_nodes(told).await
+        let mut told = self.with_nodes(v1::ListTroublesResponse::default()).await?;
+        told.troubles.insert(0, trouble(v1::TroubleKind::Node, told.at, 1, message));
+        Ok(told)
     }
 
     /// Adds what is wrong with nodes and the history database, as this node knows it.
@@ -66,31 +66,42 @@ impl Calls {
 /// What is wrong with a cluster at a moment.
 fn of_nodes(cluster: &v1::Cluster, at: i64) -> Vec<v1::Trouble> {
     let mut troubles = Vec::new();
-    let mut add = |kind, message| troubles.push(trouble(kind, at, 1, message));
+    let mut add = |kind, since, message| troubles.push(trouble(kind, since, 1, message));
+    let mut reports: Vec<&String> = cluster.troubles.iter().collect();
     for node in &cluster.nodes {
         let id = node.id;
+        let last_heard = at.saturating_sub(node.silent.unwrap_or(0).saturating_mul(1_000));
+        // Connection errors begin with this prefix (see `Troubles::heal`).
+        let place = format!("node {id} at {}: ", node.grpc);
+        let errors = reports.extract_if(.., |report| report.starts_with(&place));
+        let errors: Vec<&str> = errors.map(|report| &report[place.len()..]).collect();
         if node.alive == Some(false) {
+            let cause =
+                if errors.is_empty() { String::new() } else { format!(" ({})", errors.join("; ")) };
             let message = format!(
-                "node {id} at {} is not responding; restart it or check its network",
+                "node {id} at {} is not responding{cause}; restart it or check its network",
                 node.grpc
             );
-            add(v1::TroubleKind::Node, message);
+            add(v1::TroubleKind::Node, last_heard, message);
+        } else if !errors.is_empty() {
+            let since = if node.alive.is_none() { last_heard } else { at };
+            add(v1::TroubleKind::Node, since, format!("{place}{}", errors.join("; ")));
         }
         if let Some(off) = node.clock_offset_ms.filter(|off| off.unsigned_abs() > CLOCK_OFF_MAX) {
             let message =
                 format!("the clock of node {id} is off by {off:+} ms; synchronize it with NTP");
-            add(v1::TroubleKind::Clock, message);
+            add(v1::TroubleKind::Clock, at, message);
         }
         if node.diverged {
             let message = format!(
                 "node {id} stopped serving requests because its state differs from the majority's; \
                  save a copy of its data directory, then restart it"
             );
-            add(v1::TroubleKind::Diverged, message);
+            add(v1::TroubleKind::Diverged, at, message);
         }
     }
-    for said in &cluster.troubles {
-        add(v1::TroubleKind::Node, said.clone());
+    for report in reports {
+        add(v1::TroubleKind::Node, at, report.clone());
     }
     if let Some(why) = behind(cluster) {
         let since = at.saturating_sub(cluster.history_age.saturating_mul(1_000));
@@ -109,10 +120,18 @@ fn shown(told: Trouble) -> v1::Trouble {
         TroubleKind::Skipping => v1::TroubleKind::Skipping,
         TroubleKind::Paused => v1::TroubleKind::Paused,
     };
-    let task_ids = told.tasks.into_iter().map(Into::into).collect();
+    let task_ids = told.tasks.iter().map(|task| task.id.to_string()).collect();
+    let tasks = told.tasks.into_iter().map(|task| v1::AffectedTask {
+        id: task.id.into(),
+        name: task.name.into(),
+        r#type: task.kind.into(),
+        queue: task.queue.into(),
+        since: task.since.as_micros(),
+    });
     v1::Trouble {
         message: format!("{}; {}", told.summary, told.advice),
         task_ids,
+        tasks: tasks.collect(),
         error: told.error,
         ..trouble(kind, told.since.as_micros(), told.count, told.summary)
     }
@@ -126,6 +145,19 @@ fn trouble(kind: v1::TroubleKind, since: i64, count: u64, message: String) -> v1
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dead_node_is_one_trouble_since_it_was_last_heard() {
+        let (alive, silent) = (Some(false), Some(40_000));
+        let dead = v1::Node { id: 2, grpc: "b:7100".into(), alive, silent, ..v1::Node::default() };
+        let troubles = ["node 2 at b:7100: connection refused", "the disk is slow"];
+        let troubles = troubles.map(String::from).to_vec();
+        let cluster = v1::Cluster { nodes: vec![dead], troubles, ..v1::Cluster::default() };
+        let found = of_nodes(&cluster, 100_000_000);
+        let [node, disk] = &found[..] else { panic!("{found:?}") };
+        assert!(node.message.contains("is not responding (connection refused)"), "{node:?}");
+        assert_eq!((node.since, disk.since), (60_000_000, 100_000_000));
+    }
 
     #[test]
     fn what_is_wrong_with_nodes_is_told_with_a_remedy() {

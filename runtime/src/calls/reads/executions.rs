@@ -11,19 +11,14 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 
+use super::labels::Labels;
 use super::runs::{Live, in_order, is_meant};
+use super::search::{Found, Span, within};
 use super::stored::Losses;
-use crate::api::{Fault, Reason, views};
+use crate::api::{Fault, Reason};
 use crate::calls::page::{LOOKUPS_AT_ONCE, Place, Weight, cut};
 use crate::calls::{Calls, names, page};
-use crate::ports::{ExecutionQuery, HistoryAway, HistoryRead, LossQuery};
-
-/// From when to when executions were opened; the end is not part of it.
-#[derive(Clone, Copy)]
-pub(in crate::calls) struct Span {
-    pub(in crate::calls) from: Option<Timestamp>,
-    pub(in crate::calls) to: Option<Timestamp>,
-}
+use crate::ports::{ExecutionQuery, LossQuery, TaskLabel};
 
 impl Calls {
     /// A page of executions, of one task or of all.
@@ -61,10 +56,16 @@ impl Calls {
             None if self.history.is_none() => return Err(Fault::no_history()),
             None => None,
         };
+        let own_label = live.as_ref().map(|live| TaskLabel::from(&live.task));
+        if let Some(label) = &own_label
+            && query.kind.take().is_some_and(|kind| kind != label.kind)
+        {
+            return Ok(v1::ListExecutionsResponse::default());
+        }
         let (history, mut partial) = self.readable(request.stale).await?;
-        let mut stored = match history {
+        let Found { rows: mut stored, stopped_at } = match history {
             Some(history) => self.rows(within(history, &query, span).await, &mut partial),
-            None => Vec::new(),
+            None => Found::default(),
         };
         stored.retain(|row| is_meant(row.incarnation, only, live.as_ref()));
         let running = stored.iter().filter(|row| row.view.outcome.is_none());
@@ -90,16 +91,25 @@ impl Calls {
         let place = |row: &AttemptRow| Place::Execution(row.view.token);
         let (mut rows, mut next) =
             cut(rows.into_iter().map(|(_, row)| row).collect(), limit, place);
+        next = next.or(stopped_at.map(Place::Execution));
         rows.retain(|row| {
             !losses.has_execution(row.view.token) || in_memory.contains(&row.view.token)
         });
         let mut places: Vec<Place> = rows.iter().rev().map(place).collect();
+        let labels = match (own_label, history) {
+            (None, Some(history)) => {
+                let ids = rows.iter().map(|row| &*row.task_id).collect();
+                self.labels(history, ids, &mut partial).await
+            }
+            (own, _) => own.into_iter().collect::<Labels>(),
+        };
         let lookups: Vec<_> = rows.into_iter().map(|row| self.listed(row, full)).collect();
         let mut lookups = stream::iter(lookups).buffered(LOOKUPS_AT_ONCE);
         let (mut executions, mut weight) = (Vec::with_capacity(places.len()), Weight::default());
-        while let Some(execution) = lookups.next().await {
+        while let Some(row) = lookups.next().await {
             let here = places.pop();
-            let Some(execution) = execution? else { continue };
+            let Some(row) = row? else { continue };
+            let execution = labels.execution(row);
             let heavy = weight.add(&execution);
             executions.push(execution);
             if heavy && !places.is_empty() {
@@ -120,53 +130,18 @@ impl Calls {
     }
 
     /// A listed attempt, with its output if `full`. `None` if the database rejected its last row.
-    async fn listed(&self, row: AttemptRow, full: bool) -> Result<Option<v1::Execution>, Fault> {
-        let AttemptRow { task_id, view, .. } = row;
+    async fn listed(&self, row: AttemptRow, full: bool) -> Result<Option<AttemptRow>, Fault> {
         // An attempt of no worker has a result while it runs: how its steps stand.
-        if !full || view.outcome.is_none() && !view.worker.is_empty() {
-            return Ok(Some(views::execution(&task_id, view)));
+        if !full || row.view.outcome.is_none() && !row.view.worker.is_empty() {
+            return Ok(Some(row));
         }
-        match self.whole_attempt(&task_id, view.token).await {
-            Ok(whole) => Ok(Some(views::execution(&task_id, whole.unwrap_or(view)))),
+        match self.whole_attempt(&row.task_id, row.view.token).await {
+            Ok(Some(view)) => Ok(Some(AttemptRow { view, ..row })),
+            Ok(None) => Ok(Some(row)),
             Err(fault) if fault.is(Reason::HistoryGap) => Ok(None),
             Err(fault) => Err(fault),
         }
     }
-}
-
-/// The rows of a query that were opened within a span.
-pub(in crate::calls) async fn within(
-    history: &dyn HistoryRead,
-    query: &ExecutionQuery,
-    span: Span,
-) -> Result<Vec<AttemptRow>, HistoryAway> {
-    let first = token_at(history, span.from).await?;
-    let end = token_at(history, span.to).await?;
-    let last_before = first.map(|first| Token(first.0.saturating_sub(1)));
-    let after = query.after.max(last_before);
-    let before = query.before.into_iter().chain(end).min();
-    history.executions(ExecutionQuery { after, before, ..query.clone() }).await
-}
-
-/// The first execution that was opened at this moment or later: tokens rise with time, so halving
-/// finds it in some thirty reads of one row.
-async fn token_at(
-    history: &dyn HistoryRead,
-    at: Option<Timestamp>,
-) -> Result<Option<Token>, HistoryAway> {
-    let Some(at) = at else { return Ok(None) };
-    let newest = ExecutionQuery { newest_first: true, limit: 1, ..ExecutionQuery::default() };
-    let newest = history.executions(newest).await?;
-    // Whatever stands before `low` is too early, and nothing from `high` on is.
-    let (mut low, mut high) = (0, newest.first().map_or(0, |row| row.view.token.0 + 1));
-    while low < high {
-        let middle = low + (high - low) / 2;
-        match history.opened(Token(middle)).await? {
-            Some((token, opened)) if opened < at => low = token.0 + 1,
-            Some(_) | None => high = middle,
-        }
-    }
-    Ok(Some(Token(low)))
 }
 
 /// Stored rows and live attempts by token; the live one is newer.
@@ -193,19 +168,21 @@ fn merge(
             && span.to.is_none_or(|to| view.opened_at < to)
             && (whole || reached(view.token))
             && query.run.is_none_or(|run| view.run == run)
-            && namespace::covers(query.queue.as_slice(), &live.task.profile.queue)
             && query.worker.as_deref().is_none_or(|worker| *view.worker == *worker)
             && (query.outcomes.is_empty() || query.outcomes.contains(&view.outcome))
     };
     let serial = live.task.serial;
     for view in live.attempts {
-        if fits(&view) {
+        // The task may have moved to another queue since this attempt, and the stored row knows.
+        let queue =
+            rows.get(&view.token).map_or(&live.task.profile.queue, |row| &row.queue).clone();
+        if fits(&view) && namespace::covers(query.queue.as_slice(), &queue) {
             let row = AttemptRow {
                 number: 0,
                 task_id: live.task.id.clone(),
                 incarnation: serial,
                 run: view.run,
-                queue: live.task.profile.queue.clone(),
+                queue,
                 view,
             };
             rows.insert(row.view.token, row);
@@ -235,6 +212,7 @@ fn execution_query(
         outcomes: outcomes.collect::<Result<_, _>>()?,
         worker: given(&request.worker),
         queue: given(&request.queue),
+        kind: given(&request.r#type),
         run: request.run.map(RunNumber),
         newest_first,
         after,

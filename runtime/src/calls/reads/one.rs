@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use dtask_core::ask::{Rejection, Reply, Request};
-use dtask_core::id::{RunNumber, Token};
+use dtask_core::ask::{Reply, Request};
+use dtask_core::id::Token;
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::{AttemptView, TaskView};
 use dtask_proto::v1;
 use tonic::Code;
 
+use super::labels::Labels;
 use super::stored::rejected;
 use crate::api::{Fault, Reason, behind, views};
-use crate::calls::forward::{Kind, Tasks, marked};
 use crate::calls::{Call, Calls, No, names, odd};
 use crate::ports::{HistoryRead, LossQuery};
 
@@ -19,8 +19,6 @@ use crate::ports::{HistoryRead, LossQuery};
 pub(in crate::calls) const LEVEL_MAX: Duration = Duration::from_secs(2);
 /// How long a stale read waits for the cursor of a database that seems to be behind.
 const STALE_LEVEL_MAX: Duration = Duration::from_millis(200);
-/// How long a wait lasts whose caller names no end: below what proxies cut off.
-const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 /// How long the leader is waited for when it only adds a reason.
 pub(super) const REASON_MAX: Duration = Duration::from_secs(1);
 /// How far this node may lag and still be ready.
@@ -122,8 +120,14 @@ impl Calls {
     ) -> Result<v1::Execution, Fault> {
         let row = self.attempt(Token(request.id), request.stale).await?;
         self.may_look_into(&row).await?;
-        let mut execution = views::execution(&row.task_id, row.view);
-        self.add_progress(&row.task_id, std::slice::from_mut(&mut execution), request.stale).await;
+        let task_id = row.task_id.clone();
+        let labels = match self.own_history().await? {
+            Some(history) => history.labels(vec![task_id.clone()]).await,
+            None => Ok(Vec::new()),
+        };
+        let labels: Labels = labels.map_err(|away| self.away(&away))?.into_iter().collect();
+        let mut execution = labels.execution(row);
+        self.add_progress(&task_id, std::slice::from_mut(&mut execution), request.stale).await;
         Ok(execution)
     }
 
@@ -196,52 +200,6 @@ impl Calls {
         }
     }
 
-    /// Waits until a task's latest run, or a certain one, has ended.
-    pub async fn wait_task(
-        &self,
-        call: Call,
-        mut request: v1::WaitTaskRequest,
-    ) -> Result<v1::WaitTaskResponse, Fault> {
-        names::lengthen(&mut [&mut request.id]);
-        let timeout = request.timeout.map_or(WAIT_DEFAULT, |millis| {
-            Duration::from_millis(u64::try_from(millis).unwrap_or(0))
-        });
-        self.may_look_at(&request.id).await?;
-        self.has_run(&request.id, request.run, false).await?;
-        let id: Box<str> = request.id.as_str().into();
-        let question = Request::Wait { id: id.clone(), run: request.run.map(RunNumber) };
-        let waited = tokio::time::timeout(timeout, self.put(call, question)).await;
-        if let Some(tab) = crate::door::tab() {
-            // Thousands may be told at once, each with a megabyte.
-            tab.share.pace(1).await;
-        }
-        match waited {
-            Ok(Ok(Reply::Task(view))) => {
-                Ok(v1::WaitTaskResponse { done: true, task: Some(views::task(*view)) })
-            }
-            Ok(Ok(Reply::NotLive { .. })) => {
-                let view = self.stored(&id).await?;
-                // It has ended, and its row does not say how.
-                if !view.status.is_terminal() {
-                    return Err(Rejection::InGap.into());
-                }
-                Ok(v1::WaitTaskResponse { done: true, task: Some(views::task(view)) })
-            }
-            Ok(Ok(reply)) => Err(odd(&reply)),
-            Ok(Err(No::Refused(fault))) => Err(fault),
-            Ok(Err(No::AskLeader(address))) => {
-                let wait =
-                    |mut client: Tasks| async move { client.wait_task(marked(request)).await };
-                self.leaders.call(&address, Kind::Read, wait).await
-            }
-            Err(_) => {
-                let task = v1::GetTaskRequest { id: id.into(), stale: false };
-                let task = self.task(task).await?;
-                Ok(v1::WaitTaskResponse { done: false, task: Some(task) })
-            }
-        }
-    }
-
     /// What somebody is told who came to the wrong one of this node's two ports. `wanted` picks the
     /// address that was meant.
     pub async fn other_port(&self, wanted: impl Fn(v1::Node) -> String) -> String {
@@ -262,6 +220,7 @@ impl Calls {
                 #[cfg(not(madsim))]
                 {
                     cluster.closed = self.status().door().locks().is_some();
+                    cluster.caller_role = crate::door::caller_role().map(|role| role.name().into());
                 }
                 // P9.5: without a database what has ended stays for a while, and waits for nothing.
                 if self.history.is_none() {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dtask_core::ask::{Reply, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::state::view::{AttemptView, RunView, TaskView};
+use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
 use super::stored::{Losses, rejected};
@@ -31,6 +32,13 @@ impl Calls {
         let newest_first = page::newest_first(&request.order_by, "run", false)?;
         let token = std::mem::take(&mut request.page_token);
         request.page_size = None;
+        // A relative time differs on each page, so the range is not part of the fingerprint.
+        let [from, to] =
+            [request.from.take(), request.to.take()].map(|at| at.map(Timestamp::from_micros));
+        let in_range = |run: &RunView| {
+            from.is_none_or(|from| run.scheduled_for >= from)
+                && to.is_none_or(|to| run.scheduled_for < to)
+        };
         let fingerprint = page::fingerprint(&request);
         let after = match Place::read(&token, fingerprint)? {
             Some(Place::Run(incarnation, run)) => Some((incarnation, run)),
@@ -39,7 +47,8 @@ impl Calls {
         let only = self.may_look_at(&request.task_id).await?;
         let task_id: Box<str> = request.task_id.as_str().into();
         let live = self.live(&task_id, request.stale).await?;
-        let query = RunQuery { task_id: task_id.clone(), newest_first, after, limit: limit + 1 };
+        let query =
+            RunQuery { task_id: task_id.clone(), newest_first, after, from, to, limit: limit + 1 };
         let (history, mut partial) = self.readable(request.stale).await?;
         let mut stored = match history {
             Some(history) => self.rows(history.runs(query).await, &mut partial),
@@ -57,7 +66,7 @@ impl Calls {
         }
         if live.is_none() && stored.is_empty() && after.is_none() {
             // A one-shot has no row of its own in `runs`: the task tells its only run.
-            let only = self.only_run(&task_id).await?;
+            let only = self.only_run(&task_id).await?.filter(in_range);
             let runs = only.map(|run| views::run(&task_id, run)).into_iter().collect();
             return Ok(v1::ListRunsResponse { runs, next_page_token: String::new(), partial });
         }
@@ -69,7 +78,7 @@ impl Calls {
         for (serial, run) in live.iter().flat_map(Live::only_runs) {
             let key = (serial, run.run);
             let here = whole || last.is_some_and(|last| !beyond(key, last));
-            if here && after.is_none_or(|after| beyond(key, after)) {
+            if here && in_range(&run) && after.is_none_or(|after| beyond(key, after)) {
                 rows.insert(key, run);
             }
         }
@@ -105,7 +114,13 @@ impl Calls {
             losses.check_task()?;
         }
         let read = async |newest_first, after| {
-            let query = RunQuery { task_id: task_id.into(), newest_first, after, limit: 1 };
+            let query = RunQuery {
+                task_id: task_id.into(),
+                newest_first,
+                after,
+                limit: 1,
+                ..RunQuery::default()
+            };
             let rows = history.runs(query).await.map_err(|away| self.away(&away))?;
             Ok::<_, Fault>(rows.into_iter().next())
         };
@@ -166,15 +181,15 @@ impl Calls {
     }
 
     /// What was read; nothing, and that it is partial, of a database that has gone away.
-    pub(in crate::calls) fn rows<T>(
+    pub(in crate::calls) fn rows<T: Default>(
         &self,
-        read: Result<Vec<T>, HistoryAway>,
+        read: Result<T, HistoryAway>,
         partial: &mut bool,
-    ) -> Vec<T> {
+    ) -> T {
         read.unwrap_or_else(|away| {
             self.away(&away);
             *partial = true;
-            Vec::new()
+            T::default()
         })
     }
 

@@ -1,37 +1,47 @@
-//! Writes the sums of `dtask_hours` (see `history::hours`).
+//! Writes `dtask_hours` and `dtask_minutes` (see `history::hours`).
+
+use std::sync::LazyLock;
 
 use dtask_core::state::outbox::HistoryBatch;
 use sqlx::Result;
 
 use super::columns::Moment;
 use super::connection::Connection;
-use crate::history::hours;
-use crate::history::hours::Sums;
+use crate::history::hours::{self, HOURS, MINUTES, Sums};
 
-/// Raises the sums of the hours in which the batch's rows lie.
-pub(super) async fn raise(db: &mut Connection, batch: &HistoryBatch) -> Result<()> {
-    let hours = hours::of(batch);
-    if hours.is_empty() {
-        return Ok(());
-    }
-    let at: Vec<Moment> = hours.keys().map(|hour| Moment(hour.at)).collect();
-    let status: Vec<&str> = hours.keys().map(|hour| hour.status).collect();
-    let queue: Vec<&str> = hours.keys().map(|hour| hour.queue).collect();
-    let sums = |pick: fn(&Sums) -> i64| hours.values().map(pick).collect::<Vec<i64>>();
-    let statement = sqlx::query(
-        "INSERT INTO dtask_hours (at, status, queue, count, wait, run, run_max) \
-         SELECT * FROM unnest($1::timestamptz[], $2::text[], $3::text[], $4::bigint[], \
-         $5::bigint[], $6::bigint[], $7::bigint[]) ON CONFLICT (at, status, queue) DO UPDATE SET \
-         count = dtask_hours.count + excluded.count, wait = dtask_hours.wait + excluded.wait, \
-         run = dtask_hours.run + excluded.run, \
-         run_max = greatest(dtask_hours.run_max, excluded.run_max)",
+/// One statement for both tables, so that they cost one round trip.
+static RAISE: LazyLock<String> = LazyLock::new(|| {
+    let rows =
+        "SELECT at, status, queue, count, wait, run, run_max, first_attempts, wait FROM added";
+    format!(
+        "WITH added AS (SELECT * FROM unnest($1::boolean[], $2::timestamptz[], $3::text[], \
+         $4::text[], $5::bigint[], $6::bigint[], $7::bigint[], $8::bigint[], $9::bigint[]) \
+         AS t (is_hour, at, status, queue, count, wait, run, run_max, first_attempts)), \
+         expired AS (DELETE FROM dtask_minutes WHERE at < $10), hours AS ({}) {}",
+        HOURS.upsert(&format!("{rows} WHERE is_hour"), "greatest"),
+        MINUTES.upsert(&format!("{rows} WHERE NOT is_hour"), "greatest")
     )
-    .bind(at)
-    .bind(status)
-    .bind(queue)
-    .bind(sums(|sums| sums.count))
-    .bind(sums(|sums| sums.wait))
-    .bind(sums(|sums| sums.run))
-    .bind(sums(|sums| sums.run_max));
+});
+
+/// Adds a batch to the statistics, and deletes the minutes that have expired.
+pub(super) async fn raise(db: &mut Connection, batch: &HistoryBatch) -> Result<()> {
+    let Some(added) = hours::of(batch) else { return Ok(()) };
+    let rows: Vec<_> = added.hours.iter().chain(&added.minutes).collect();
+    let is_hour: Vec<bool> = (0..rows.len()).map(|row| row < added.hours.len()).collect();
+    let at: Vec<Moment> = rows.iter().map(|(key, _)| Moment(key.at)).collect();
+    let status: Vec<&str> = rows.iter().map(|(key, _)| key.status).collect();
+    let queue: Vec<&str> = rows.iter().map(|(key, _)| key.queue).collect();
+    let sums = |pick: fn(&Sums) -> i64| rows.iter().map(|(_, it)| pick(it)).collect::<Vec<i64>>();
+    let statement = sqlx::query(RAISE.as_str())
+        .bind(is_hour)
+        .bind(at)
+        .bind(status)
+        .bind(queue)
+        .bind(sums(|sums| sums.count))
+        .bind(sums(|sums| sums.wait))
+        .bind(sums(|sums| sums.run))
+        .bind(sums(|sums| sums.run_max))
+        .bind(sums(|sums| sums.first_attempts))
+        .bind(Moment(added.expired));
     db.execute(statement).await.map(drop)
 }

@@ -83,7 +83,7 @@ impl PostgresReader {
             Page::Executions(query) => queries::execution_page(&query, Questions::WORDS),
             Page::Execution(token) => queries::execution(token),
             Page::Opened(token) => queries::opened(token),
-            Page::Hours(query) => overviews::hours(&query),
+            Page::Hours(query) => overviews::hours(&query, true),
         };
         question.text.insert_str(0, "EXPLAIN (ANALYZE, BUFFERS) ");
         let line = |row: &dyn Columns| Ok(row.text("QUERY PLAN")?.unwrap_or_default().to_owned());

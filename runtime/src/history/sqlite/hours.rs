@@ -1,23 +1,30 @@
-//! Writes the sums of `dtask_hours` (see `history::hours`).
+//! Writes `dtask_hours` and `dtask_minutes` (see `history::hours`).
+
+use std::sync::LazyLock;
 
 use dtask_core::state::outbox::HistoryBatch;
 use rusqlite::Connection;
 
 use super::row::Row;
-use crate::history::hours;
+use crate::history::hours::{self, HOURS, MINUTES};
 use crate::history::tables::Values as _;
 
-/// Raises the sums of the hours in which the batch's rows lie.
+const VALUES: &str = "VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)";
+static UPSERT_HOUR: LazyLock<String> = LazyLock::new(|| HOURS.upsert(VALUES, "max"));
+static UPSERT_MINUTE: LazyLock<String> = LazyLock::new(|| MINUTES.upsert(VALUES, "max"));
+
+/// Adds a batch to the statistics, and deletes the minutes that have expired.
 pub(super) fn raise(db: &Connection, batch: &HistoryBatch) -> rusqlite::Result<()> {
-    let sql = "INSERT INTO dtask_hours (at, status, queue, count, wait, run, run_max) \
-               VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT (at, status, queue) DO UPDATE SET \
-               count = count + excluded.count, wait = wait + excluded.wait, \
-               run = run + excluded.run, run_max = max(run_max, excluded.run_max)";
-    let mut row = Row::new(db, sql)?;
-    for (hour, sums) in hours::of(batch) {
-        row.time(hour.at).text(hour.status).text(hour.queue);
-        row.signed(sums.count).signed(sums.wait).signed(sums.run).signed(sums.run_max);
-        row.store()?;
+    let Some(added) = hours::of(batch) else { return Ok(()) };
+    for (sql, rows) in [(&UPSERT_HOUR, added.hours), (&UPSERT_MINUTE, added.minutes)] {
+        let mut row = Row::new(db, sql)?;
+        for (key, sums) in rows {
+            row.time(key.at).text(key.status).text(key.queue);
+            row.signed(sums.count).signed(sums.wait).signed(sums.run).signed(sums.run_max);
+            row.signed(sums.first_attempts).signed(sums.wait);
+            row.store()?;
+        }
     }
-    Ok(())
+    let mut delete = db.prepare_cached("DELETE FROM dtask_minutes WHERE at < ?1")?;
+    delete.execute([added.expired.as_micros()]).map(drop)
 }

@@ -3,6 +3,7 @@
 
 mod file;
 mod hours;
+mod query;
 mod reader;
 mod row;
 mod spans;

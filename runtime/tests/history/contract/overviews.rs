@@ -109,7 +109,8 @@ pub(crate) async fn latest_runs_of_several_tasks_are_read_at_once<B: Backend>() 
 /// What the sums say, over all hours.
 async fn sums(reader: &impl HistoryRead, by_queue: bool) -> Vec<HourRow> {
     let (from, to) = (Timestamp::from_micros(0), Timestamp::MAX);
-    let query = HourQuery { from, to, by_status: true, by_queue, limit: 1_000 };
+    let query =
+        HourQuery { from, to, by_status: true, by_queue, limit: 1_000, ..HourQuery::default() };
     reader.hours(query).await.expect("readable")
 }
 

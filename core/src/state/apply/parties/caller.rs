@@ -45,9 +45,13 @@ impl State {
             return Applied::Refused(refusal);
         }
         let act = self.act_of(by, command);
+        let before = self.values_edited_by(command);
         let answer = self.apply_command(command, table, newest, changes);
         let done = !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. });
-        if let Some(act) = act.filter(|_| done) {
+        if let Some(mut act) = act.filter(|_| done) {
+            if let Some((before, after)) = before.zip(self.values_edited_by(command)) {
+                act.detail = before.difference(&after).into();
+            }
             let number = self.outbox.push(Change::Act);
             let row = self.digest.row(kind::ACT, |out| put_act(out, number, &act));
             self.digest.add(row);

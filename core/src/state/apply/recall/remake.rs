@@ -48,8 +48,9 @@ impl State {
         self.check_room().map_err(|_| FULL)?;
         let profile = self.retain_profile_of(view)?;
         let name = if view.name == view.id { "" } else { &view.name };
-        // The database may be newer than the backup, whose level cannot store a trace context.
-        let trace = if self.meta.level >= SECOND { view.trace.as_stored() } else { "" };
+        // The database may be newer than the backup, whose level cannot store these values.
+        let is_second = self.meta.level >= SECOND;
+        let trace = if is_second { view.trace.as_stored() } else { "" };
         let own = plan.runs.first().filter(|_| plan.schedule.is_none());
         let due = view.at.or(own.map(|run| run.view.scheduled_for));
         let timed = if view.at.is_some() { flag::HAS_AT } else { 0 };
@@ -74,7 +75,11 @@ impl State {
         self.ids.enter(hash, slot);
         self.live_tasks += 1;
         match &plan.schedule {
-            Some(schedule) => self.add_schedule(slot, view.serial, (**schedule).clone()),
+            Some(schedule) => {
+                let mut schedule = (**schedule).clone();
+                schedule.streak_start = view.streak_start.filter(|_| is_second);
+                self.add_schedule(slot, view.serial, schedule);
+            }
             None => self.extras_mut(slot).changes = view.revision.saturating_sub(1),
         }
         // Upholds S9: the id is this creation's, and the submit that made it may come again.
@@ -85,6 +90,7 @@ impl State {
             Some(own) if view.revision > 1 => self.extras_mut(slot).first_spec = Some(own.spec),
             Some(_) | None => {}
         }
+        self.extras_mut(slot).edited_at = view.edited_at.filter(|_| is_second);
         self.extras_mut(slot).paused.clone_from(&view.paused);
         self.schedules.stand(slot, view.serial, view.paused.is_some());
         // It has met the others of its key, and is left.

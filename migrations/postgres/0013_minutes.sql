@@ -1,0 +1,57 @@
+-- Statistics by minute, and the number of first attempts, from which the mean wait follows.
+
+-- `first_wait` is the total wait, in milliseconds, of the `first_attempts` attempts. Earlier
+-- releases raise `wait` but neither of these columns, so the mean stays right in a rolling upgrade.
+ALTER TABLE dtask_hours ADD COLUMN first_attempts bigint NOT NULL DEFAULT 0;
+ALTER TABLE dtask_hours ADD COLUMN first_wait bigint NOT NULL DEFAULT 0;
+
+-- Like dtask_hours, with one row for each minute. The writer deletes rows after 48 hours.
+CREATE TABLE dtask_minutes (
+    at timestamptz NOT NULL,
+    status text COLLATE "C" NOT NULL,
+    queue text COLLATE "C" NOT NULL,
+    count bigint NOT NULL,
+    wait bigint NOT NULL,
+    run bigint NOT NULL,
+    run_max bigint NOT NULL,
+    first_attempts bigint NOT NULL,
+    first_wait bigint NOT NULL,
+    PRIMARY KEY (at, status, queue)
+);
+
+-- Count the latest 250,000 existing attempts. The limit keeps the migration short.
+INSERT INTO dtask_minutes
+SELECT at, status, queue, count(*), sum(is_first * wait), sum(run), max(run), sum(is_first),
+       sum(is_first * wait)
+FROM (
+    SELECT date_trunc('minute', opened_at AT TIME ZONE 'UTC') AT TIME ZONE 'UTC' AS at, status,
+           queue,
+           least(greatest(floor(extract(epoch FROM opened_at - scheduled_for) * 1000), 0),
+               2592000000)::bigint AS wait,
+           least(greatest(floor(extract(epoch FROM finished_at - coalesce(started_at, opened_at))
+               * 1000), 0), 2592000000)::bigint AS run,
+           (attempt = 1 AND coalesce((
+               SELECT r.cause NOT IN ('backfill', 'retry') FROM runs r
+               WHERE r.task_id = e.task_id AND r.incarnation = e.incarnation AND r.run = e.run),
+               true))::integer AS is_first
+    FROM execution_logs e WHERE status <> 'running' ORDER BY id DESC LIMIT 250000
+) AS attempts GROUP BY 1, 2, 3;
+
+UPDATE dtask_hours SET first_attempts = m.first_attempts, first_wait = m.first_wait
+FROM (
+    SELECT date_trunc('hour', at AT TIME ZONE 'UTC') AT TIME ZONE 'UTC' AS at, status, queue,
+           sum(first_attempts) AS first_attempts, sum(first_wait) AS first_wait
+    FROM dtask_minutes GROUP BY 1, 2, 3
+) AS m
+WHERE dtask_hours.at = m.at AND dtask_hours.status = m.status AND dtask_hours.queue = m.queue;
+
+INSERT INTO dtask_minutes
+SELECT date_trunc('minute', scheduled_for AT TIME ZONE 'UTC') AT TIME ZONE 'UTC', 'skipped',
+       coalesce(tasks.queue, ''), count(*), 0, 0, 0, 0, 0
+FROM (
+    SELECT task_id, scheduled_for FROM runs WHERE status = 'skipped'
+    ORDER BY scheduled_for DESC LIMIT 250000
+) AS skipped LEFT JOIN tasks ON tasks.id = skipped.task_id
+GROUP BY 1, 2, 3;
+
+DELETE FROM dtask_minutes WHERE at < (SELECT max(at) FROM dtask_minutes) - interval '48 hours';

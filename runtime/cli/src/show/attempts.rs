@@ -1,0 +1,71 @@
+//! The table of attempts, and how lists name the tasks that they mention.
+
+use dtask_proto::v1::{self, ExecutionStatus};
+use dtask_runtime::api::why;
+
+use super::out::table;
+use super::tables::{name, took, when};
+
+/// Items that one cell lists.
+const LISTED_MAX: usize = 3;
+
+/// Attempts.
+pub(crate) fn executions(executions: &[v1::Execution]) -> String {
+    let rows = executions.iter().map(|execution| {
+        [
+            execution.id.to_string(),
+            execution.task_id.clone(),
+            own_name(&execution.task_id, &execution.task_name),
+            execution.r#type.clone(),
+            execution.queue.clone(),
+            format!("{}/{}", execution.run, execution.attempt),
+            execution.worker_id.clone(),
+            name::<ExecutionStatus>(execution.status),
+            execution.exit_code.map(|code| code.to_string()).unwrap_or_default(),
+            when(execution.started_at),
+            took(execution.started_at, execution.finished_at),
+            why(execution),
+        ]
+    });
+    table(
+        [
+            "ID",
+            "TASK",
+            "NAME",
+            "TYPE",
+            "QUEUE",
+            "RUN/ATTEMPT",
+            "WORKER",
+            "STATUS",
+            "EXIT",
+            "STARTED",
+            "TOOK",
+            "ERROR",
+        ],
+        rows,
+    )
+}
+
+/// A task's display name, or nothing if it only repeats the id.
+pub(crate) fn own_name(id: &str, name: &str) -> String {
+    if name == id { String::new() } else { name.to_owned() }
+}
+
+/// The first few tasks, each as `ID` or `ID (NAME)`. An older node sends only the `ids`.
+pub(crate) fn tasks(ids: &[String], tasks: &[v1::AffectedTask]) -> String {
+    let named = ids.iter().map(|id| {
+        let task = tasks.iter().find(|task| task.id == *id && task.name != *id);
+        match task.filter(|task| !task.name.is_empty()) {
+            Some(task) => format!("{id} ({})", task.name),
+            None => id.clone(),
+        }
+    });
+    first_few(&named.collect::<Vec<_>>())
+}
+
+/// The first few items of a list, and an ellipsis if there are more.
+pub(crate) fn first_few(items: &[String]) -> String {
+    let more = (items.len() > LISTED_MAX).then_some("…");
+    let listed = items.iter().take(LISTED_MAX).map(String::as_str).chain(more);
+    listed.collect::<Vec<_>>().join(" ")
+}
