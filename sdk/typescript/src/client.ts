@@ -4,9 +4,12 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { clusterOf, type Connect } from './access.js';
 import { Calls, type CallOptions } from './calls.js';
 import { DTaskError, TaskFailed, WaitTimeout } from './errors.js';
+import { finalSteps } from './final-steps.js';
+import { inputError } from './input.js';
 import { toBytes, type Json } from './json.js';
 import { readLog, type LogOptions } from './logs.js';
-import { declareSchedule } from './schedules.js';
+import { checkMiddleware, submit, withRegistered, type Middleware } from './middleware.js';
+import { declareSchedule, ignore } from './schedules.js';
 import { specOf, type Policies, type When } from './spec.js';
 import type { Steps } from './steps.js';
 import type { Task } from './task.js';
@@ -14,7 +17,7 @@ import { micros, millis, optional, type Duration, type Moment } from './times.js
 import { executionInfo, runInfo, stepInfo, taskInfo, valueOf } from './views.js';
 import type { Execution, RunInfo, StepInfo, TaskInfo, TaskStatus } from './views.js';
 import type { Draft } from './wire/message.js';
-import { TaskService as service, type ListTasksRequest } from './wire/schema.js';
+import { TaskService as service, type ListTasksRequest, type TaskSpec } from './wire/schema.js';
 
 /** One answer waits this long at most; then it is asked again. */
 const WAIT_MAX = 30_000;
@@ -22,7 +25,18 @@ const WAIT_MAX = 30_000;
 const HISTORY_TRIES = 10;
 const HISTORY_PAUSE = 300;
 
-export interface SubmitOptions extends Policies, CallOptions {
+export interface ClientOptions extends Connect {
+  /** Wraps each submit, inside the middleware of `use`. The first entry is the outermost. */
+  middleware?: Middleware[];
+}
+
+/** W3C trace context, which is stored with a task and passed to each of its attempts. */
+export interface TraceContext {
+  traceparent?: string | undefined;
+  tracestate?: string | undefined;
+}
+
+export interface SubmitOptions extends Policies, TraceContext, CallOptions {
   /** Names the task for good: the same id with the same input is accepted once. */
   id?: string;
   /** Not before this moment. */
@@ -31,6 +45,7 @@ export interface SubmitOptions extends Policies, CallOptions {
   in?: Duration;
 }
 export type ScheduleOptions = Policies & CallOptions;
+export type BatchOptions = ScheduleOptions & TraceContext;
 
 export interface ResultOptions extends CallOptions {
   /** A certain run; the latest one unless told. */
@@ -76,44 +91,76 @@ export class Submitted<Output = unknown> {
   result(options?: ResultOptions): Promise<Output> {
     return this.#client.result<Output>(this.id, options);
   }
+
+  /** Waits for a workflow's end and returns the result of its final step. See `Client.lastResult`. */
+  lastResult<Last = unknown>(options?: ResultOptions): Promise<Last> {
+    return this.#client.lastResult<Last>(this.id, options);
+  }
 }
 
 /** A task type: by its function, or by its name where the function is not at hand. Or steps, without input. */
-type TypeOf<Input, Output> = Task<Input, Output> | string | Pick<Steps, 'steps'>;
+type TypeOf<Input, Output> =
+  Task<Input, Output, never> | string | (Pick<Steps, 'steps'> & Partial<Pick<Steps, 'checks'>>);
 
 export class Client {
   readonly #calls: Calls;
+  readonly #middleware: readonly Middleware[];
 
-  constructor(connect: Connect = {}) {
-    this.#calls = new Calls(clusterOf(connect));
+  constructor(options: ClientOptions = {}) {
+    this.#calls = new Calls(clusterOf(options));
+    this.#middleware = checkMiddleware(options.middleware);
   }
 
   /** Has a task run: now, or as the options say. It is on the disks of a majority when this resolves. */
   async submit<Input, Output>(
     type: TypeOf<Input, Output>,
     input: Input,
-    { id, at, in: delay, signal, ...policies }: SubmitOptions = {},
+    given: SubmitOptions = {},
   ): Promise<Submitted<Json<Output>>> {
-    const when = at !== undefined ? { at } : delay !== undefined ? { in: delay } : undefined;
-    const spec = draft(type, input, policies, when);
     // The request's id becomes the task's when that has none; so a repeat is recognised.
-    const ask = { task: { ...spec, id }, requestId: id === undefined ? randomUUID() : undefined };
-    return new Submitted(this, await this.#calls.ask(service.submitTask, ask, { signal }));
+    const generatedId = randomUUID();
+    const request = { type: nameOf(type), inputs: [input], options: withDefaults(type, given), generatedId };
+    return submit(withRegistered(this.#middleware), request, async (options) => {
+      const { id, at, in: delay, signal, traceparent, tracestate, ...policies } = options;
+      const when = at !== undefined ? { at } : delay !== undefined ? { in: delay } : undefined;
+      const task = Object.assign(draft(type, input, policies, when), { id, traceparent, tracestate });
+      const error = hasSchema(type) && (await refusal(type, input, task));
+      if (error) throw error;
+      // With the delay itself, the cluster recognizes a repeat although its start time is later.
+      const ask = {
+        task,
+        requestId: id === undefined ? generatedId : undefined,
+        delay: at === undefined ? optional(millis, delay) : undefined,
+      };
+      return new Submitted<Json<Output>>(this, await this.#calls.ask(service.submitTask, ask, { signal }));
+    });
   }
 
   /** Submits one task for each input, up to 10,000 at once. Each is accepted or refused by itself, in order. */
   async submitMany<Input, Output>(
     type: TypeOf<Input, Output>,
     inputs: Input[],
-    { signal, ...policies }: ScheduleOptions = {},
+    given: BatchOptions = {},
   ): Promise<(Submitted<Json<Output>> | DTaskError)[]> {
-    const tasks = inputs.map((input) => draft(type, input, policies));
-    const ask = { tasks, requestId: randomUUID() };
-    const { results } = await this.#calls.ask(service.submitTasks, ask, { signal });
-    return results.map(({ accepted, error }) => {
-      if (accepted) return new Submitted(this, accepted);
-      const { reason = 'INTERNAL', detail = '', errors, retryAfter } = error ?? {};
-      return new DTaskError(reason as DTaskError['reason'], detail, errors, retryAfter);
+    const requestId = randomUUID();
+    const request = { type: nameOf(type), inputs, options: withDefaults(type, given) };
+    return submit(withRegistered(this.#middleware), request, async (options) => {
+      const { signal, traceparent, tracestate, ...policies } = options;
+      const specs = inputs.map((it) => Object.assign(draft(type, it, policies), { traceparent, tracestate }));
+      const errors = hasSchema(type)
+        ? await Promise.all(specs.map((it, at) => refusal(type, inputs[at]!, it)))
+        : [];
+      const tasks = specs.filter((_, at) => !errors[at]);
+      if (tasks.length === 0 && specs.length > 0) return errors as DTaskError[];
+      const { results } = await this.#calls.ask(service.submitTasks, { tasks, requestId }, { signal });
+      let answered = 0;
+      return specs.map((_, at) => {
+        if (errors[at]) return errors[at];
+        const { accepted, error } = results[answered++] ?? {};
+        if (accepted) return new Submitted<Json<Output>>(this, accepted);
+        const { reason = 'INTERNAL', detail = '', errors: fields, retryAfter } = error ?? {};
+        return new DTaskError(reason as DTaskError['reason'], detail, fields, retryAfter);
+      });
     });
   }
 
@@ -128,14 +175,16 @@ export class Client {
     input: Input,
     { signal, ...policies }: ScheduleOptions = {},
   ): Promise<Submitted<Json<Output>>> {
-    const task = { ...draft(type, input, policies, when), id };
+    const task = { ...draft(type, input, withDefaults(type, policies), when), id };
+    const error = await refusal(type, input, task);
+    if (error) throw error;
     return new Submitted(this, { id, created: await declareSchedule(this.#calls, task, { signal }) });
   }
 
   /** Waits for a run's end: what the function returned, or `TaskFailed`. */
   async result<Output = unknown>(id: string, options: ResultOptions = {}): Promise<Output> {
     const { signal } = options;
-    const [{ status, reason, run }, isBroadcast] = await this.#ended(id, options);
+    const [{ status, reason, run }, isBroadcast, output] = await this.#ended(id, options, true);
     if (status !== 'succeeded') {
       throw new TaskFailed(id, run, status as TaskFailed['status'], reason);
     }
@@ -145,14 +194,42 @@ export class Client {
         `task ${id} succeeded, but it is a broadcast and has one result per worker; ${advice}`,
       );
     }
+    // Older nodes do not return the output with the wait.
+    if (output) return valueOf(output) as Output;
     const ask = { taskId: id, run, orderBy: 'id desc', pageSize: 1, view: 'full' as const };
-    for (let tries = 0; tries < HISTORY_TRIES; tries++) {
-      const { executions } = await this.#calls.ask(service.listExecutions, ask, { signal });
-      if (executions[0]) return valueOf(executions[0].output) as Output;
-      await sleep(HISTORY_PAUSE);
-    }
-    const detail = `task ${id} succeeded, but its result cannot be read from the history database; try again later`;
-    throw new DTaskError('HISTORY_UNAVAILABLE', detail);
+    const read = async () => (await this.#calls.ask(service.listExecutions, ask, { signal })).executions[0];
+    return (await outputOf(id, read)) as Output;
+  }
+
+  /**
+   * Waits for a workflow's end and returns the result of its final step, or an object by step name if it has
+   * several. A final step is one that no other step depends on, leaving out cleanup steps. One that did not
+   * succeed has the result `undefined`. For a task without steps, this is the same as `result`.
+   */
+  async lastResult<Output = unknown>(id: string, options: ResultOptions = {}): Promise<Output> {
+    const { signal } = options;
+    const [{ status, reason, run }] = await this.#ended(id, options);
+    if (status !== 'succeeded') throw new TaskFailed(id, run, status as TaskFailed['status'], reason);
+    const task = await this.#calls.ask(service.getTask, { id }, { signal });
+    if (task.steps.length === 0) return this.result<Output>(id, { run, signal });
+    const graph = await this.#calls.ask(service.getGraph, { id, run }, { signal });
+    const results = await Promise.all(
+      finalSteps(graph.steps, task.steps).map(async ({ name, status, executionId }) => {
+        const read = () => this.#succeeded(executionId, { signal });
+        return [name, status === 'succeeded' ? await outputOf(id, read) : undefined] as const;
+      }),
+    );
+    return (results.length === 1 ? results[0]![1] : Object.fromEntries(results)) as Output;
+  }
+
+  /** An execution that has succeeded, or `undefined` while the node cannot read that yet. */
+  async #succeeded(
+    id: number | undefined,
+    options: CallOptions,
+  ): Promise<{ output: Uint8Array } | undefined> {
+    if (id === undefined) return undefined;
+    const execution = await this.#calls.ask(service.getExecution, { id }, options).catch(ignore('NOT_FOUND'));
+    return execution?.status === 'succeeded' ? execution : undefined;
   }
 
   /** Waits for a run's end, however it ends. */
@@ -164,14 +241,17 @@ export class Client {
   async #ended(
     id: string,
     { run, timeout, signal }: ResultOptions,
-  ): Promise<[run: RunInfo, isBroadcast: boolean]> {
+    includeExecution = false,
+  ): Promise<[run: RunInfo, isBroadcast: boolean, output?: Uint8Array | undefined]> {
     const until = timeout === undefined ? Infinity : performance.now() + millis(timeout);
     for (;;) {
       const wait = Math.max(0, Math.min(WAIT_MAX, until - performance.now()));
-      const ask = { id, run, timeout: Math.ceil(wait) };
-      const { done, task } = await this.#calls.ask(service.waitTask, ask, { signal, wait });
+      const ask = { id, run, timeout: Math.ceil(wait), includeExecution };
+      const { done, task, execution } = await this.#calls.ask(service.waitTask, ask, { signal, wait });
       if (done && task?.lastRun) {
-        if (run === undefined || task.lastRun.run === run) return [runInfo(task.lastRun), task.broadcast];
+        if (run === undefined || task.lastRun.run === run) {
+          return [runInfo(task.lastRun), task.broadcast, execution?.output];
+        }
         for await (const it of this.runs(id, { signal })) if (it.run === run) return [it, task.broadcast];
       }
       if (done) throw new TaskFailed(id, run ?? 0, 'cancelled', 'the task never ran');
@@ -301,7 +381,47 @@ export function sharedClient(): Client {
 function draft<Input, Output>(type: TypeOf<Input, Output>, input: Input, policies: Policies, when?: When) {
   if (typeof type === 'string') return specOf(type, input, policies, when);
   if ('steps' in type) return { ...specOf('steps', input, policies, when), steps: type.steps };
-  return specOf(type.type, input, { ...type.policies, ...policies }, when);
+  return specOf(type.type, input, policies, when);
+}
+
+function nameOf<Input, Output>(type: TypeOf<Input, Output>): string {
+  return typeof type === 'string' ? type : 'steps' in type ? 'steps' : type.type;
+}
+
+function withDefaults<Input, Output, Options extends Policies>(
+  type: TypeOf<Input, Output>,
+  options: Options,
+): Options {
+  return typeof type === 'string' || 'steps' in type ? options : { ...type.policies, ...options };
+}
+
+function hasSchema<Input, Output>(type: TypeOf<Input, Output>): boolean {
+  return typeof type !== 'string' && ('steps' in type || type.schema !== undefined);
+}
+
+/** The error for an input that does not fit the schema of its task, or of a step. */
+async function refusal<Input, Output>(
+  type: TypeOf<Input, Output>,
+  input: Input,
+  { payload }: Draft<TaskSpec>,
+): Promise<DTaskError | undefined> {
+  if (typeof type === 'string') return undefined;
+  if ('steps' in type) return (await Promise.all(type.checks?.map((check) => check()) ?? [])).find(Boolean);
+  return type.schema && inputError(type.type, type.schema, input, payload!);
+}
+
+/** The result of the execution that `read` finds. It is called again while the execution is missing. */
+async function outputOf(
+  id: string,
+  read: () => Promise<{ output: Uint8Array } | undefined>,
+): Promise<unknown> {
+  for (let tries = 0; tries < HISTORY_TRIES; tries++) {
+    const execution = await read();
+    if (execution) return valueOf(execution.output);
+    await sleep(HISTORY_PAUSE);
+  }
+  const detail = `task ${id} succeeded, but its result cannot be read from the history database; try again later`;
+  throw new DTaskError('HISTORY_UNAVAILABLE', detail);
 }
 
 async function* pages<Item>(

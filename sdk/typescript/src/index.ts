@@ -1,11 +1,21 @@
 // Tasks as plain functions, run by DTask.
 export type { Access, Connect } from './access.js';
 export { Client, Submitted } from './client.js';
-export type { Filter, ResultOptions, ScheduleOptions, SubmitOptions } from './client.js';
+export type {
+  BatchOptions,
+  ClientOptions,
+  Filter,
+  ResultOptions,
+  ScheduleOptions,
+  SubmitOptions,
+  TraceContext,
+} from './client.js';
 export { Again, DTaskError, Fail, TaskFailed, WaitTimeout } from './errors.js';
 export type { FieldError, Reason } from './errors.js';
 export type { Json } from './json.js';
 export type { LogOptions } from './logs.js';
+export { use } from './middleware.js';
+export type { Middleware, Submission, SubmitResult } from './middleware.js';
 export type { Policies, StepPolicies, When } from './spec.js';
 export { steps } from './steps.js';
 export type { StepOptions, Steps } from './steps.js';

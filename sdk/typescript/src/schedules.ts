@@ -65,7 +65,7 @@ function terminal(detail: string, advice: string): DTaskError {
 }
 
 /** A rejection handler that turns refusals with these reasons into `undefined`. */
-function ignore(...reasons: Reason[]): (error: unknown) => undefined {
+export function ignore(...reasons: Reason[]): (error: unknown) => undefined {
   return (error) => {
     if (error instanceof DTaskError && reasons.includes(error.reason)) return undefined;
     throw error;

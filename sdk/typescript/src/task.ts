@@ -1,6 +1,8 @@
 // A task type as a function: whoever has it can run it, submit it and schedule it.
+import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { Client, ScheduleOptions, SubmitOptions, Submitted } from './client.js';
 import { sharedClient } from './client.js';
+import { checkSchema } from './input.js';
 import type { Json } from './json.js';
 import type { Policies, When } from './spec.js';
 
@@ -8,6 +10,14 @@ import type { Policies, When } from './spec.js';
 export interface Context {
   taskId: string;
   taskName: string;
+  /** The task type, which selected this handler. */
+  type: string;
+  queue: string;
+  /** The task's tags. A workflow step has those of its workflow. */
+  tags: Record<string, string>;
+  /** The W3C trace context that was stored with the task; empty if there is none. */
+  traceparent: string;
+  tracestate: string;
   /** Which run of the task, from 1. */
   run: number;
   /** Which attempt of the run, from 1. */
@@ -49,7 +59,9 @@ export interface Upstream {
 export class Stopped extends Error {
   override readonly name = 'Stopped';
 
-  constructor(readonly reason: 'cancelled' | 'timed out' | 'lease lost' | 'worker stops') {
+  constructor(
+    readonly reason: 'cancelled' | 'timed out' | 'lease lost' | 'worker stops' | 'unhandled error',
+  ) {
     super(`stopped: ${reason}`);
   }
 }
@@ -67,15 +79,20 @@ export interface TaskOptions extends Policies {
 export interface Runnable {
   readonly type: string;
   readonly run: Run<any, unknown>;
+  readonly schema?: StandardSchemaV1 | undefined;
 }
 
-/** A task type and its function. */
-export class Task<Input, Output> {
+/** A task type and its function. Callers pass `Input`, and a schema converts it to the handler's `Parsed`. */
+export class Task<Input, Output, Parsed = Input> {
+  /** Exists only as a type, so that a caller cannot pass less than `Input`. */
+  declare readonly '~accepts'?: (input: Input) => void;
+
   constructor(
     readonly type: string,
-    readonly run: Run<Input, Output>,
+    readonly run: Run<Parsed, Output>,
     readonly policies: Policies,
     readonly client: Client | undefined,
+    readonly schema?: StandardSchemaV1 | undefined,
   ) {}
 
   /** Has the cluster run it: now, or as the options say. */
@@ -94,11 +111,26 @@ export class Task<Input, Output> {
   }
 }
 
+/**
+ * Makes a function a task type whose input is validated at submit and in the worker. Callers pass the
+ * schema's input type, and the handler gets its output type.
+ */
+export function task<Schema extends StandardSchemaV1, Output = void>(
+  type: string,
+  run: Run<StandardSchemaV1.InferOutput<Schema>, Output>,
+  options: TaskOptions & { schema: Schema },
+): Task<StandardSchemaV1.InferInput<Schema>, Output, StandardSchemaV1.InferOutput<Schema>>;
 /** Makes a function a task type. Workers that know it run it; whoever has it can submit it. */
 export function task<Input = void, Output = void>(
   type: string,
   run: Run<Input, Output>,
-  { client, ...policies }: TaskOptions = {},
-): Task<Input, Output> {
-  return new Task(type, run, policies, client);
+  options?: TaskOptions,
+): Task<Input, Output>;
+export function task(
+  type: string,
+  run: Run<unknown, unknown>,
+  { client, schema, ...policies }: TaskOptions & { schema?: StandardSchemaV1 } = {},
+): Task<unknown, unknown> {
+  checkSchema(type, schema);
+  return new Task(type, run, policies, client, schema);
 }

@@ -3,12 +3,15 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { TaskFailed } from '../errors.js';
 import { toBytes, type Json } from '../json.js';
+import { checkMiddleware, type Middleware } from '../middleware.js';
 import type { Task } from '../task.js';
 import { millis, type Duration } from '../times.js';
 import { valueOf } from '../views.js';
 import type { AttemptOutcome } from '../wire/schema.js';
 import { Attempt, AttemptContext, type Halt } from '../worker/attempt.js';
+import { Capture, type CaptureOptions } from '../worker/capture.js';
 import { invoke } from '../worker/invoke.js';
+import { Scope } from '../worker/scope.js';
 import { STOP_GRACE } from '../worker/timings.js';
 
 /** Every attempt has a higher one, as in a cluster. */
@@ -16,8 +19,16 @@ let token = 0;
 /** A test must end. */
 const AGAINS_MAX = 1_000;
 
-export interface RunOptions {
+export interface RunOptions extends CaptureOptions {
   taskId?: string;
+  /** Default: the task's. */
+  queue?: string;
+  /** Default: the task's. */
+  tags?: Record<string, string>;
+  traceparent?: string;
+  tracestate?: string;
+  /** Wraps each attempt, inside the middleware of `use`. */
+  middleware?: Middleware[];
   /** Default: the task's. */
   timeout?: Duration;
   /** Aborted, it cancels the task. */
@@ -55,8 +66,8 @@ export interface Attempted<Output> {
 }
 
 /** One attempt. A function that does not end 5 s after it is asked to rejects: it would cost a worker's process. */
-export async function attempt<Input, Output>(
-  task: Task<Input, Output>,
+export async function attempt<Input, Output, Parsed = Input>(
+  task: Task<Input, Output, Parsed>,
   input: Input,
   options: AttemptOptions = {},
 ): Promise<Attempted<Output>> {
@@ -77,10 +88,10 @@ export async function attempt<Input, Output>(
     scheduledForUs: scheduledFor.getTime() * 1_000,
     runTimeoutMs: timeout,
     step: '',
-    queue: '',
-    tags: {},
-    traceparent: '',
-    tracestate: '',
+    queue: options.queue ?? task.policies.queue ?? '',
+    tags: { ...(options.tags ?? task.policies.tags) },
+    traceparent: options.traceparent ?? '',
+    tracestate: options.tracestate ?? '',
     timezone: options.timezone ?? '',
     saved: toBytes(options.saved),
     upstreams: toBytes(Object.fromEntries(before)),
@@ -102,9 +113,12 @@ export async function attempt<Input, Output>(
       () => {},
     );
   });
+  const capture = new Capture(options);
   try {
+    capture.open();
     const context = new AttemptContext(tried);
-    const ending = invoke(task, assignment.payload, context);
+    const scope = new Scope(capture, tried, () => {}, console.error);
+    const ending = invoke(task, context, scope, checkMiddleware(options.middleware));
     const { outcome, output, error, notRetryable, tail, againAfterMs } = tried.report(
       await Promise.race([ending, late]),
     );
@@ -118,14 +132,15 @@ export async function attempt<Input, Output>(
       againAfter: againAfterMs,
     };
   } finally {
+    capture.close();
     done.abort();
     late.catch(() => {});
   }
 }
 
 /** A whole run: attempts until one succeeds or no further one would be made. Then `TaskFailed`. */
-export async function run<Input, Output>(
-  task: Task<Input, Output>,
+export async function run<Input, Output, Parsed = Input>(
+  task: Task<Input, Output, Parsed>,
   input: Input,
   { retries = task.policies.retries ?? 3, taskId = 'test', ...options }: RunOptions = {},
 ): Promise<Json<Output>> {

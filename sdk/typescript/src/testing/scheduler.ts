@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { Middleware } from '../middleware.js';
 import type { Runnable } from '../task.js';
 import { date, micros, millis, type Duration, type Moment } from '../times.js';
 import { Worker } from '../worker/worker.js';
@@ -22,6 +23,8 @@ export interface SchedulerOptions {
   clock?: Moment;
   /** These are run by a worker in this process. */
   tasks?: Runnable[];
+  /** The middleware of that worker. */
+  middleware?: Middleware[];
 }
 
 export interface Scheduler {
@@ -41,6 +44,7 @@ export async function startScheduler({
   nodes = 1,
   clock,
   tasks,
+  middleware = [],
 }: SchedulerOptions = {}): Promise<Scheduler> {
   const program = binary ?? (process.env['DTASK_BIN'] || 'dtask');
   const dir = await mkdtemp(join(tmpdir(), 'dtask-test-'));
@@ -80,7 +84,7 @@ export async function startScheduler({
     failed.catch(() => {});
     const [servers, page] = [found.map(({ grpc }) => grpc), found[0]!.http];
     if (tasks) {
-      worker = new Worker({ servers, tasks, drainTimeout: '1s' });
+      worker = new Worker({ servers, tasks, middleware, drainTimeout: '1s' });
       await Promise.race([connected(page), worker.run(), failed]);
     }
     clearTimeout(timer);

@@ -9,6 +9,7 @@ import type { AttemptAssignment, AttemptOutcome, AttemptReport } from '../wire/s
 import type { Ending } from './invoke.js';
 import { Notes } from './notes.js';
 import { Output } from './output.js';
+import type { Scope } from './scope.js';
 import { ERROR_MAX, RESULT_MAX, STOP_GRACE, type Fence } from './timings.js';
 
 /** Why an attempt is stopped, by the outcome that it then has. */
@@ -27,6 +28,8 @@ export class Attempt {
   readonly output = new Output();
   readonly notes = new Notes();
   readonly startedAtUs = Date.now() * 1_000;
+  /** Set when the handler starts. */
+  scope: Scope | undefined;
   readonly #timeoutAt: number;
   #stop: { halt: Halt; killAt: number } | undefined;
   #abort: AbortController | undefined;
@@ -54,6 +57,14 @@ export class Attempt {
       if (this.#stop) this.#abort.abort(new Stopped(SAID[this.#stop.halt]));
     }
     return this.#abort.signal;
+  }
+
+  /** Aborts the signal, without a deadline for the handler. Its listeners run as code of this attempt. */
+  abort(reason: Stopped['reason']): void {
+    if (this.signal.aborted) return;
+    const abort = () => this.#abort?.abort(new Stopped(reason));
+    if (this.scope) this.scope.run(abort);
+    else abort();
   }
 
   /** When time alone asks for something next. */
@@ -85,7 +96,7 @@ export class Attempt {
   stop(halt: Halt, killAt: number): void {
     if (!this.#stop) {
       this.#stop = { halt, killAt };
-      this.#abort?.abort(new Stopped(SAID[halt]));
+      if (this.#abort) this.abort(SAID[halt]);
       return;
     }
     this.#stop.killAt = Math.min(this.#stop.killAt, killAt);
@@ -148,6 +159,21 @@ export class AttemptContext implements Context {
   }
   get taskName(): string {
     return this.#attempt.assignment.taskName;
+  }
+  get type(): string {
+    return this.#attempt.assignment.kind;
+  }
+  get queue(): string {
+    return this.#attempt.assignment.queue || 'default';
+  }
+  get tags(): Record<string, string> {
+    return this.#attempt.assignment.tags;
+  }
+  get traceparent(): string {
+    return this.#attempt.assignment.traceparent;
+  }
+  get tracestate(): string {
+    return this.#attempt.assignment.tracestate;
   }
   get run(): number {
     return this.#attempt.assignment.run;

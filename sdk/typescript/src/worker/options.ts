@@ -1,10 +1,12 @@
 // What a worker is told at its start. What the program leaves out comes from the variables of `dtask work`.
 import { hostname } from 'node:os';
 import type { Connect } from '../access.js';
+import type { Middleware } from '../middleware.js';
 import type { Runnable } from '../task.js';
 import { millis, type Duration } from '../times.js';
+import type { CaptureOptions } from './capture.js';
 
-export interface WorkerOptions extends Connect {
+export interface WorkerOptions extends Connect, CaptureOptions {
   /** The tasks whose functions it runs. */
   tasks: Runnable[];
   /** What executions show. Default: `DTASK_NAME`, else the host's name. */
@@ -13,7 +15,7 @@ export interface WorkerOptions extends Connect {
   slots?: number;
   /** Queues that it serves. Default: `DTASK_QUEUE`, else all. */
   queues?: string[];
-  /** "k=v", for people. Default: `DTASK_LABEL`. */
+  /** "k=v" pairs that a task's `require` and `prefer` match. Default: `DTASK_LABEL`. */
   labels?: string[];
   /** For how long its silence is borne, 15 s to an hour. Default: `DTASK_LEASE`, else 90 s. */
   lease?: Duration;
@@ -21,6 +23,8 @@ export interface WorkerOptions extends Connect {
   drainTimeout?: Duration;
   /** Gets the worker's log messages, including each failed attempt with its stack. Default: they go to stderr. */
   notify?: (line: string) => void;
+  /** Wraps each attempt, inside the middleware of `use`. The first entry is the outermost. */
+  middleware?: Middleware[];
 }
 
 export interface Settings {

@@ -4,15 +4,18 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { clusterOf } from '../access.js';
+import { checkMiddleware, type Middleware } from '../middleware.js';
 import type { Runnable } from '../task.js';
 import type { AttemptAssignment, AttemptOutcome, LeaderToWorker, WorkerHello } from '../wire/schema.js';
 import type { Draft } from '../wire/message.js';
 import { AttemptContext, type Attempt } from './attempt.js';
 import { Attempts } from './attempts.js';
+import { Capture } from './capture.js';
 import { now } from './clock.js';
 import { invoke } from './invoke.js';
 import { Link, type Speaker } from './link.js';
 import { settingsOf, type Settings, type WorkerOptions } from './options.js';
+import { Scope } from './scope.js';
 import { FAREWELL_WAIT, LOOK_EVERY, OUTPUT_PERIOD, REPORTS_MAX, STOP_GRACE, fenceOf } from './timings.js';
 import { Watchdog } from './watchdog.js';
 
@@ -47,6 +50,8 @@ export class Worker {
   readonly #attempts: Attempts;
   readonly #link: Link;
   readonly #watchdog: Watchdog;
+  readonly #middleware: readonly Middleware[];
+  readonly #capture: Capture;
   /** This life of the process. */
   readonly #instance = 1 + randomBytes(6).readUIntBE(0, 6);
   /** The newest heartbeat's number. */
@@ -61,6 +66,8 @@ export class Worker {
   constructor(options: WorkerOptions) {
     const cluster = clusterOf(options);
     this.#settings = settingsOf(options);
+    this.#middleware = checkMiddleware(options.middleware);
+    this.#capture = new Capture(options);
     this.#tasks = new Map(options.tasks.map((task) => [task.type, task]));
     if (this.#tasks.size < options.tasks.length)
       throw new TypeError('two entries in `tasks` have the same type; give each a unique type');
@@ -102,6 +109,7 @@ export class Worker {
       this.#beginDrain(now() + this.#settings.drainTimeout);
     };
     process.on('SIGTERM', signalled).on('SIGINT', signalled);
+    this.#capture.open();
     try {
       await this.#watchdog.start();
       const refused = await this.#link.run();
@@ -117,6 +125,7 @@ export class Worker {
         );
       this.#watchdog.settle();
     } finally {
+      this.#capture.close();
       clearTimeout(this.#timer);
       process.off('SIGTERM', signalled).off('SIGINT', signalled);
       // A signal ends a process, also one in which something else runs; unless the program sees to that itself.
@@ -183,12 +192,12 @@ export class Worker {
 
   async #start(attempt: Attempt): Promise<void> {
     this.#lookBy(attempt.due(this.#attempts.fence));
-    const { kind, payload } = attempt.assignment;
     const written = () => {
       if (attempt.output.isFollowed) setTimeout(() => this.#sendOutput(attempt), OUTPUT_PERIOD);
     };
     const context = new AttemptContext(attempt, written, () => this.#sendSave(attempt));
-    const ending = await invoke(this.#tasks.get(kind)!, payload, context);
+    const scope = new Scope(this.#capture, attempt, written, this.#settings.notify);
+    const ending = await invoke(this.#tasks.get(attempt.assignment.kind)!, context, scope, this.#middleware);
     attempt.returned(now());
     this.#sendOutput(attempt);
     if (attempt.output.isFollowed) {
