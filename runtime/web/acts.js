@@ -128,23 +128,6 @@ export const restOfCluster = () => {
   return { ...both, skip };
 };
 
-/** @param {string} name @param {number} [concurrency] @returns {Act} */
-export const limit = (name, concurrency) => ({
-  title: concurrency
-    ? `Limit queue ${name} to ${count(concurrency, 'concurrent run')}?`
-    : `Remove the concurrency limit of queue ${name}?`,
-  button: concurrency ? 'Set limit' : 'Remove limit',
-  wish: {
-    method: 'POST',
-    path: `/v1/queues/${part(name)}/limit`,
-    body: { concurrency: concurrency ?? null },
-  },
-  command: ['queue', 'limit', name, '--concurrency', String(concurrency ?? 'none')],
-  done: concurrency
-    ? `Set the concurrency limit of queue ${name} to ${concurrency}`
-    : `Removed the concurrency limit of queue ${name}`,
-});
-
 /** @param {string} name @returns {Act} */
 export const drain = (name) => ({
   title: `Drain worker ${name}?`,

@@ -37,6 +37,7 @@ import { always } from './troubles.js';
  * @property {(at: At) => number | undefined} [every]
  * @property {(at: At) => string | undefined} [zone]  the zone of what is shown
  * @property {(at: At) => string[] | null} [command]  the same in a terminal
+ * @property {(at: At) => string} [request]  the equivalent API request, if it is not `/v1` and the page's URL
  */
 
 /** Addresses and the modules that show them. A word with a colon stands for any. */
@@ -51,8 +52,10 @@ const PAGES = /** @type {const} */ ([
   ['/errors', 'errors'],
   ['/fires', 'fires'],
   ['/queues', 'queues'],
+  ['/queues/:name', 'queue'],
   ['/workers', 'workers'],
   ['/cluster', 'cluster'],
+  ['/audit', 'audit'],
   ['/new', 'edit'],
 ]);
 

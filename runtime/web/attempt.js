@@ -26,7 +26,7 @@ export function course(row, at) {
       ${svg`<rect class="waited" width=${waited} height="6"/><rect class="ran ${row.status}" x=${waited} width=${Math.max(0.5, 100 - waited)} height="6"/>`}
     </svg>
     <p>
-      <span class="muted">waited</span> ${span(begun - due)}
+      <span class="muted">${row.attempt > 1 ? 'waited and retried for' : 'waited'}</span> ${span(begun - due)}
       <span class="muted">· ${row.finished_at ? 'ran' : 'running for'}</span>
       ${span(end - begun)}
     </p>
@@ -65,10 +65,10 @@ export const facts = (row, at) =>
           </div>`
         : nothing
     }
-    <div>
+    <div ?hidden=${!row.worker_id}>
       <dt>Worker</dt>
       <dd>
-        <a href="/executions?worker=${encodeURIComponent(row.worker_id)}"
+        <a class="quiet" href="/executions?worker=${encodeURIComponent(row.worker_id)}"
           ><bdi>${plain(row.worker_id)}</bdi></a
         >
       </dd>
@@ -106,15 +106,16 @@ export const attempts = (rows, chosen, at) =>
     </tbody>
   </table>`;
 
-/** What it printed, and what it gave back. @param {any} row */
-export const log = (row) =>
+/** What it printed, and what it gave back. @param {any} row @param {unknown} [above]  shown above the lines */
+export const log = (row, title = 'Log', above = nothing) =>
   html`<section class="log">
       <header>
-        <h2>Log</h2>
+        <h2>${title}</h2>
         <a class="button" download="execution-${row.id}.log" href="/v1/executions/${row.id}/logs?follow=false"
           >Download</a
         >
       </header>
+      ${above}
       <div data-log="/v1/executions/${row.id}/logs"></div>
     </section>
     ${

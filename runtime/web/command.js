@@ -4,7 +4,7 @@ import { curl, dtask } from './copy.js';
 /** @param {import('./app.js').Page} page @param {import('./app.js').At} at */
 export function command(page, at) {
   const words = page.command?.(at);
-  const call = curl({ method: 'GET', path: `/v1${at.path}${at.search}` });
+  const call = curl({ method: 'GET', path: page.request?.(at) ?? `/v1${at.path}${at.search}` });
   return { words: words ? dtask(words, at.got.cluster) : null, call };
 }
 

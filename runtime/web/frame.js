@@ -14,12 +14,14 @@ import { failing, troubles } from './troubles.js';
 /** Addresses of the menu, the letter behind `g`, and which paths count as being there. */
 export const MENU = /** @type {const} */ ([
   ['/', 'Overview', 'n'],
-  ['/tasks?recurring=true&order_by=next_run_at', 'Tasks', 't'],
+  ['/tasks', 'Tasks', 't'],
   ['/executions?from=-12h', 'Executions', 'e'],
+  ['/errors?from=-24h', 'Errors', 'r'],
   ['/fires', 'Upcoming', 'u'],
   ['/queues', 'Queues', 'q'],
   ['/workers', 'Workers', 'w'],
   ['/cluster', 'Cluster', 'c'],
+  ['/audit', 'Audit', 'a'],
 ]);
 
 const tell = (/** @type {string} */ what) => () => dispatchEvent(new CustomEvent('frame', { detail: what }));

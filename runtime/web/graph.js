@@ -1,12 +1,12 @@
-// The steps of a run: drawn in columns by depth, and the same as a table, which keyboards and readers use.
+// Draws the steps of a workflow in columns by depth. Keyboards and screen readers use `timeline.js` instead.
 import { html, nothing, svg } from './vendor/lit-html/lit-html.js';
-import { form, said, standing } from './shape.js';
+import { form, said } from './shape.js';
 import { line, part } from './text.js';
 
 /** @typedef {import('./schema.js').StepState} Step */
 
-const WIDTH = 150;
-const COLUMN = 200;
+const WIDTH = 170;
+const COLUMN = 220;
 const ROW = 40;
 /** More lines than this are a grey wall; the table still names them. */
 const EDGES_MAX = 2000;
@@ -27,7 +27,7 @@ export function layout(steps) {
 }
 
 /** @param {Step} step */
-const address = ({ task_id: id, execution_id: execution }) =>
+export const address = ({ task_id: id, execution_id: execution }) =>
   id ? `/tasks/${part(id)}` : execution ? `/executions/${execution}` : nothing;
 
 /** A line that passes a column goes between its rows. @param {{x: number, y: number}} from @param {typeof from} to */
@@ -37,13 +37,6 @@ function edge(from, to) {
   const down = to.y - from.y;
   return `M${from.x + WIDTH} ${from.y + 14}${far ? `${bend(20)}h${far - 50}${bend(down - 20)}` : bend(down)}`;
 }
-
-/** @type {Record<string, string>} */
-const REASONS = {
-  upstream: 'an upstream step did not succeed',
-  not_needed: 'not needed because no upstream step failed',
-  taken_over: 'result reused from an earlier run',
-};
 
 /** @param {Step[]} steps */
 export function graph(steps) {
@@ -55,31 +48,13 @@ export function graph(steps) {
     return svg`<a class=${step.status} href=${address(step)} tabindex="-1" transform="translate(${x} ${y})"
       data-says="${step.name}: ${said(step.status ?? '')}"><rect x=".5" y=".5" width=${WIDTH - 1} height="27" rx="4"/>
       <g class="shape ${step.status}" transform="translate(8 7)">${form(step.status ?? '')}</g>
-      <text x="28" y="19">${line(step.name, 14)}</text></a>`;
+      <text x="28" y="19">${line(step.name, 16)}</text></a>`;
   };
-  return html`${
-      edges.length
-        ? html`<div class="graph" tabindex="0" role="group" aria-label="Steps">
-            <svg width=${most('x') + WIDTH} height=${most('y') + 36} aria-hidden="true">
-              <path d=${edges.length > EDGES_MAX ? '' : edges.join('')} />
-              ${steps.map(node)}
-            </svg>
-          </div>`
-        : nothing
-    }
-    <table class="steps" aria-label="Steps">
-      <tbody>
-        ${steps.map(
-          (step) =>
-            html`<tr>
-              <td><a href=${address(step)}>${line(step.name)}</a></td>
-              <td>${standing(step.status ?? '')}</td>
-              <td class="subject muted">
-                ${step.after.length ? `after ${line(step.after.join(', '))}` : nothing}
-              </td>
-              <td class="grow reason">${line(REASONS[step.reason] ?? step.reason) || nothing}</td>
-            </tr>`,
-        )}
-      </tbody>
-    </table>`;
+  if (!edges.length) return nothing;
+  return html`<div class="graph" tabindex="0" role="group" aria-label="Steps">
+    <svg width=${most('x') + WIDTH} height=${most('y') + 36} aria-hidden="true">
+      <path d=${edges.length > EDGES_MAX ? '' : edges.join('')} />
+      ${steps.map(node)}
+    </svg>
+  </div>`;
 }

@@ -9,7 +9,10 @@ import { part, query } from './text.js';
 
 const HELP = [
   ['/', 'Find a task or an execution'],
-  ['g then n t e u q w c', 'Go to Overview, Tasks, Executions, Upcoming, Queues, Workers or Cluster'],
+  [
+    'g then n t e r u q w c a',
+    'Go to Overview, Tasks, Executions, Errors, Upcoming, Queues, Workers, Cluster or Audit',
+  ],
   ['j k', 'Next or previous row'],
   ['Enter', 'Open the focused row'],
   ['x', 'Select the focused row'],

@@ -1,5 +1,6 @@
 // Small pieces that several pages are made of.
 import { html, nothing } from './vendor/lit-html/lit-html.js';
+import { labels } from './identity.js';
 import { shape } from './shape.js';
 import { count, line, part, plain } from './text.js';
 import { away, moment, span } from './time.js';
@@ -20,10 +21,13 @@ export function when(value, at, how = {}) {
 export const between = (from, to, at) =>
   from ? span((to ? Date.parse(to) : at.now) - Date.parse(from)) : nothing;
 
-/** A task by its id, with its name where that says more. @param {{id: string, name?: string}} task */
-export const taskLink = ({ id, name }) =>
-  html`<a class="name" href="/tasks/${part(id)}"><bdi>${plain(id)}</bdi></a
-    >${name && name !== id ? html` <bdi class="muted">${line(name, 80)}</bdi>` : nothing}`;
+/** A link to a task's page. @param {{id: string, name?: string, type?: string}} task */
+export function taskLink(task) {
+  const [first, second] = labels(task);
+  return html`<a class="name" href="/tasks/${part(task.id)}" data-says=${plain(task.id)}
+      ><bdi>${line(first, 128)}</bdi></a
+    >${second ? html` <bdi class="muted">${line(second, 80)}</bdi>` : nothing}`;
+}
 
 /** @param {string} id @param {number} run */
 export const runPath = (id, run) => `/tasks/${part(id)}/runs/${run}`;
@@ -85,7 +89,7 @@ export function filters(at, silent = []) {
 }
 
 /** The ways to the rows before and after. @param {At} at @param {string | undefined} next */
-export function pages(at, next) {
+export function pages(at, next, label = 'Next page') {
   const link = (/** @type {string | null} */ token) => {
     const query = new URLSearchParams(at.query);
     if (token) query.set('page_token', token);
@@ -97,7 +101,7 @@ export function pages(at, next) {
   if (!first && !next) return nothing;
   return html`<nav class="pages" aria-label="Pagination">
     ${first ? html`<a href=${link(null)}>First page</a>` : nothing}
-    ${next ? html`<a rel="next" href=${link(next)}>Next page</a>` : nothing}
+    ${next ? html`<a rel="next" href=${link(next)}>${label}</a>` : nothing}
   </nav>`;
 }
 
@@ -131,6 +135,19 @@ export const unserved = (at) =>
       (/** @type {any} */ { message }) =>
         html`<p class="notice">${shape('late', false)} ${coded(message)}</p>`,
     );
+
+/** A table's header. A name that starts with `>` is right-aligned, and one with `?` is hidden. @param {string[]} names */
+export const columns = (names) =>
+  html`<thead>
+    <tr>
+      ${names.map(
+        (name) =>
+          html`<th scope="col" class=${name[0] === '>' ? 'right' : ''}>
+            <span class=${name[0] === '?' ? 'unseen' : ''}>${name.replace(/^[>?]/, '')}</span>
+          </th>`,
+      )}
+    </tr>
+  </thead>`;
 
 /** A headline with its actions. @param {unknown} title @param {unknown} [beside] */
 export const head = (title, beside = nothing) =>

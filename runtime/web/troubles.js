@@ -32,7 +32,7 @@ export function troubles(got) {
     task_ids: [],
   }));
   for (const task of got.failing?.tasks ?? []) {
-    const since = task.last_failure_at ?? task.last_run?.finished_at;
+    const since = task.failing_since ?? null;
     rows.push({
       kind: 'failing',
       since,

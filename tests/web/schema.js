@@ -1,6 +1,6 @@
-// Generates `runtime/web/schema.d.ts`, the API's response types, from the schema in `proto/`. Only `graph.js`
-// imports these types. Other modules treat responses as `any`, so the type check does not find a misspelled
-// field there. The file is regenerated before each check and is not committed.
+// Generates `runtime/web/schema.d.ts`, the API's response types, from the schema in `proto/`. Code that
+// annotates a response with one of them gets its field names checked; responses are otherwise `any`. The file
+// is regenerated before each check and is not committed.
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 
 const FOLDER = new URL('../../proto/dtask/v1/', import.meta.url);
@@ -38,7 +38,7 @@ function message(name, body) {
   const rows = fields.map(([, rule = '', kind, field]) => {
     const map = kind.startsWith('map');
     const type = map
-      ? 'Record<string, string>'
+      ? `Record<string, ${kind.includes('Runs') ? 'Run[]' : 'string'}>`
       : (KINDS[kind] ?? (/^[us]?int|^double|^float/.test(kind) ? 'number' : kind));
     // A message that is absent is null, too.
     const absent = rule === 'optional ' || (/^[A-Z]/.test(type) && !rule && !map);

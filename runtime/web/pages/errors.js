@@ -2,30 +2,55 @@
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { act } from '../bulk.js';
 import { options } from '../command.js';
-import { filters, head, nothingHere, partial, tabs, taskLink, when } from '../parts.js';
-import { count, line, number, plain, query } from '../text.js';
+import { filterBar, SUGGESTIONS, withQuery, workFields } from '../filters.js';
+import { queueLink } from '../identity.js';
+import { columns, head, nothingHere, partial, tabs, taskLink, when } from '../parts.js';
+import { count, line, number, query } from '../text.js';
 
 /** @typedef {import('../app.js').At} At */
 
 /** @type {[string, string][]} */
 const RANGES = [
-  ['/errors?from=-1h', '1 h'],
-  ['/errors?from=-24h', '24 h'],
-  ['/errors?from=-7d', '7 d'],
+  ['-1h', '1 h'],
+  ['-24h', '24 h'],
+  ['-7d', '7 d'],
 ];
+const EXAMPLES = 2;
 
-/** @param {any} row @param {At} at */
-const group = (row, at) =>
+/** The URL's filters, with the default time range. @param {At} at */
+const filtersOf = (at) => ({
+  ...(at.query.has('to') ? {} : { from: '-24h' }),
+  ...Object.fromEntries(at.query),
+});
+
+/** @template T @param {T[]} values @param {(value: T) => unknown} show */
+const some = (values, show) =>
+  html`${values.slice(0, EXAMPLES).map((value) => html`<div>${show(value)}</div>`)}
+  ${values.length > EXAMPLES ? html`<div class="muted">and others</div>` : nothing}`;
+
+/** @param {import('../schema.js').ErrorGroup} row @param {number} total @param {At} at */
+const group = (row, total, at) =>
   html`<tr>
-    <td class="number right">${number(row.count)} ×</td>
+    <td class="number right">
+      <b>${number(row.count)} ×</b>
+      <meter max=${total} .value=${row.count} aria-label="Share of the failures"></meter>
+    </td>
     <td class="grow">
-      <a class="name whole" href="/executions/${row.latest_execution}">${line(row.error, 400)}</a>
+      <a class="name whole" href="/executions/${row.latest_execution}"
+        >${line(row.error, 400) || 'no error message'}</a
+      >
       <div class="muted">
-        ${row.task_ids.slice(0, 5).map((/** @type {string} */ id) => html`${taskLink({ id })} `)}${row.task_ids.length > 5 ? `and ${number(row.task_ids.length - 5)} more` : nothing}
+        ${(row.tasks ?? []).slice(0, EXAMPLES).map((task) => html`<span class="example">${taskLink(task)}</span> `)}${row.task_ids.length > EXAMPLES ? 'and others' : nothing}
       </div>
     </td>
-    <td class="moment" data-name="first seen">${when(row.first_at, at)}</td>
-    <td class="moment" data-name="last seen">${when(row.last_at, at)}</td>
+    <td>
+      ${some(row.types ?? [], (type) => html`<a class="quiet" href=${withQuery(at, { type })}><bdi>${line(type)}</bdi></a>`)}
+    </td>
+    <td>${some(row.queues ?? [], queueLink)}</td>
+    <td class="moment">
+      <div><span class="muted">last</span> ${when(row.last_at, at)}</div>
+      <div><span class="muted">first</span> ${when(row.first_at, at)}</div>
+    </td>
     <td class="acts">
       <a class="button" href="/executions/${row.latest_execution}">Log</a>
       <button @click=${() => act(at, 'retry', row.task_ids)}>Retry</button>
@@ -36,44 +61,51 @@ const group = (row, at) =>
 export default {
   title: () => 'Errors',
   calls: (at) => ({
-    main: `/v1/errors${at.search || query({ from: '-24h' })}`,
+    main: `/v1/errors${query(filtersOf(at))}`,
+    ...SUGGESTIONS,
   }),
   view(at) {
     const { errors = [], looked_at: looked = 0, more = false } = at.got.main ?? {};
-    return html`${head('Errors', html`<a href="/executions${query({ status: 'failed,timed_out,lost', from: at.query.get('from') ?? '-24h' })}">View failed executions</a>`)}
-      ${tabs(RANGES, at.path + (at.search || '?from=-24h'), 'Time range')}
-      <div class="bar">${filters(at, ['from'])}</div>
+    const filters = filtersOf(at);
+    const known = RANGES.some(([from]) => from === filters.from);
+    const ranges = tabs(
+      RANGES.map(([from, name]) => [withQuery(at, { from, to: null }), name]),
+      withQuery(at, { from: filters.from ?? null }),
+      'Time range',
+    );
+    /** @type {import('../schema.js').ErrorGroup[]} */
+    const groups = errors;
+    const values = groups.map((row) => ({
+      type: row.types?.[0],
+      queue: row.queues?.[0],
+      worker_id: row.workers?.[0],
+    }));
+    return html`${head('Errors', ranges)}
+      <div class="bar">
+        ${filterBar(at, workFields(at, values), known ? ['from'] : [])}
+        <a href="/executions${query({ ...filters, status: 'failed,timed_out,lost' })}"
+          >View failed executions</a
+        >
+      </div>
       ${partial(at.got.main)}
       ${
         errors.length
-          ? html`<p class="muted">
-                ${more ? `The latest ${count(looked, 'failure')}, grouped by error. Older failures are not included.` : `${count(looked, 'failure')}, grouped by error.`}
+          ? html`<p class="hint">
+                ${more ? `The latest ${count(looked, 'failed attempt')}, grouped by error. Older failures are not included.` : `${count(looked, 'failed attempt')}, grouped by error.`}
               </p>
               <table class="list errors">
                 <caption class="unseen">
                   Errors
                 </caption>
-                <thead>
-                  <tr>
-                    <th scope="col" class="right">Count</th>
-                    <th scope="col">Error</th>
-                    <th scope="col">First seen</th>
-                    <th scope="col">Last seen</th>
-                    <th scope="col"><span class="unseen">Actions</span></th>
-                  </tr>
-                </thead>
+                ${columns(['>Count', 'Error and affected tasks', 'Type', 'Queue', 'Seen', '?Actions'])}
                 <tbody>
-                  ${errors.map((/** @type {any} */ row) => group(row, at))}
+                  ${groups.map((row) => group(row, looked, at))}
                 </tbody>
               </table>`
           : !at.got.main
             ? nothing
-            : nothingHere(
-                html`No
-                failures${at.query.get('type') ? html` of type ${plain(at.query.get('type'))}` : nothing} in
-                this time range.`,
-              )
+            : nothingHere('No failures match this time range and these filters.')
       }`;
   },
-  command: (at) => ['errors', ...options(at.query, ['from', 'to', 'type', 'queue'])],
+  command: (at) => ['errors', ...options(at.query, ['from', 'to', 'type', 'queue', 'worker'])],
 };

@@ -2,6 +2,7 @@
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { cancel, retry } from '../acts.js';
 import { attempts, course, facts, live, log } from '../attempt.js';
+import { queueLink, taskOf } from '../identity.js';
 import { head, runPath, taskLink } from '../parts.js';
 import { shape } from '../shape.js';
 import { part, plain, query } from '../text.js';
@@ -28,7 +29,9 @@ export default {
     return html` ${head(html`${shape(row.status)} Execution <span class="number">${row.id}</span>`, html`<div class="acts"><button @click=${() => at.act(act)}>${row.status === 'running' ? 'Cancel' : 'Retry'}</button></div>`)}
       <p>
         Attempt ${row.attempt}${others.length > 1 ? ` of ${Math.max(others.length, row.attempt)}` : ''} in
-        <a href=${runPath(row.task_id, row.run)}>run ${row.run}</a> of ${taskLink({ id: row.task_id })}
+        <a href=${runPath(row.task_id, row.run)}>run ${row.run}</a> of ${taskLink(taskOf(row))}
+        ${row.type ? html`· type <bdi>${plain(row.type)}</bdi>` : nothing}
+        ${row.queue ? html`· queue ${queueLink(row.queue)}` : nothing}
       </p>
       ${course(row, at)} ${row.error ? html`<p class="error">${plain(row.error)}</p>` : nothing}
       ${others.length > 1 ? attempts(others, row.id, at) : nothing} ${log(row)}${facts(row, at)}`;

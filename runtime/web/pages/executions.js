@@ -1,10 +1,12 @@
 // What ran, and what did not: by hour, then what failed or was skipped with its reason, then all of it.
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
-import { bars } from '../bars.js';
+import { attemptsChart, statsCall } from '../activity.js';
 import { options } from '../command.js';
+import { filterBar, SUGGESTIONS, workFields } from '../filters.js';
+import { queueLink, taskOf } from '../identity.js';
 import {
   between,
-  filters,
+  columns,
   head,
   newer,
   nothingHere,
@@ -18,7 +20,7 @@ import {
 import { shape, standing } from '../shape.js';
 import { steady } from '../steady.js';
 import { count, line, number, plain, query } from '../text.js';
-import { clock, day, filter, letters, span } from '../time.js';
+import { clock, day, filter, letters } from '../time.js';
 
 /** @typedef {import('../app.js').At} At */
 
@@ -38,7 +40,9 @@ const RANGES = [
   ['-24h', '24 h'],
   ['-7d', '7 d'],
 ];
-const FIRST = 20;
+const ERROR_FILTERS = ['from', 'to', 'type', 'queue', 'worker'];
+const FIRST = 8;
+const SKIPPED_MAX = 200;
 
 /** The same address with other fields. @param {At} at @param {Record<string, string | null>} fields */
 function address(at, fields) {
@@ -73,27 +77,35 @@ function choice(at) {
   </div>`;
 }
 
-/** @param {any} row @param {At} at */
+/** @param {import('../schema.js').Execution} row @param {At} at */
 const rowOf = (row, at) =>
   html`<tr>
     <td>
-      <a class="name" href="/executions/${row.id}">${standing(row.status)}</a>
+      <a class="name" href="/executions/${row.id}">${standing(row.status ?? '')}</a>
     </td>
-    <td class="subject">${taskLink({ id: row.task_id })}</td>
-    <td class="muted">
-      <a href=${runPath(row.task_id, row.run)}>run ${number(row.run)}</a
-      >${row.attempt > 1 ? `, attempt ${row.attempt}` : ''}
+    <td class="subject">
+      <div>${taskLink(taskOf(row))}</div>
+      ${row.error ? html`<a class="reason below" href="/executions/${row.id}">${line(row.error)}</a>` : nothing}
+    </td>
+    <td class="muted"><bdi>${line(row.type)}</bdi></td>
+    <td data-name="in">${queueLink(row.queue)}</td>
+    <td data-name="on">
+      ${row.worker_id ? html`<a class="quiet" href=${address(at, { worker: row.worker_id })}><bdi>${plain(row.worker_id)}</bdi></a>` : nothing}
+    </td>
+    <td class="right">
+      <a
+        class="quiet"
+        href=${runPath(row.task_id, row.run)}
+        aria-label="Run ${row.run}, attempt ${row.attempt}"
+        >${number(row.run)} / ${number(row.attempt)}</a
+      >
     </td>
     <td class="moment">${when(row.started_at ?? row.opened_at, at)}</td>
     <td class="number right" data-name="waited">
-      ${span(Date.parse(row.started_at ?? row.opened_at) - Date.parse(row.scheduled_for))}
+      ${row.attempt > 1 ? nothing : between(row.scheduled_for, row.started_at ?? row.opened_at, at)}
     </td>
     <td class="number right" data-name="ran">
       ${between(row.started_at ?? row.opened_at, row.finished_at, at)}
-    </td>
-    <td class="muted"><bdi>${plain(row.worker_id)}</bdi></td>
-    <td class="grow">
-      ${row.error ? html`<a class="reason" href="/executions/${row.id}">${line(row.error, 120)}</a>` : nothing}
     </td>
   </tr>`;
 
@@ -103,22 +115,42 @@ const skipped = ([run, ...others], at) =>
     <td>
       <a class="name" href=${runPath(run.task_id, run.run)}>${standing(run.status)}</a>
     </td>
-    <td class="subject">${taskLink({ id: run.task_id })}</td>
-    <td class="muted">run ${number(run.run)}</td>
+    <td class="subject">
+      <div>${taskLink(taskOf(run))}</div>
+      <span class="reason below"
+        >${line(run.reason, 120)}${others.length ? ` (and ${count(others.length, 'earlier run')})` : ''}</span
+      >
+    </td>
+    <td class="muted"><bdi>${line(run.type)}</bdi></td>
+    <td data-name="in">${queueLink(run.queue)}</td>
+    <td></td>
+    <td class="right">${number(run.run)}</td>
     <td class="moment">${when(run.scheduled_for, at)}</td>
     <td></td>
     <td></td>
-    <td></td>
-    <td class="grow reason">
-      ${line(run.reason, 120)}${others.length ? ` (and ${count(others.length, 'earlier run')})` : ''}
-    </td>
   </tr>`;
 
-const HEAD = html`<thead>
-  <tr>
-    ${['Status', 'Task', 'Run', 'Started', 'Wait time', 'Duration', 'Worker', 'Error'].map((name) => html`<th scope="col" class=${name === 'Wait time' || name === 'Duration' ? 'right' : ''}>${name}</th>`)}
-  </tr>
-</thead>`;
+const HEAD = columns([
+  'Status',
+  'Task',
+  'Type',
+  'Queue',
+  'Worker',
+  '>Run / attempt',
+  'Started',
+  '>Wait',
+  '>Duration',
+]);
+
+/** The chart's range and queue. The statistics have no other filter, so these hide the chart. @param {At} at */
+const scope = ({ query: filters }) =>
+  ['type', 'worker', 'task_id'].some((name) => filters.has(name))
+    ? undefined
+    : {
+        from: filters.get('from') ?? '-24h',
+        to: filters.get('to'),
+        queue: filters.get('queue') ?? undefined,
+      };
 
 /** What went wrong comes first, unless a filter says what is wanted. @param {At} at */
 function wrongs(at) {
@@ -155,7 +187,7 @@ function wrongs(at) {
         ${rows.map((row) => row.view)}
       </tbody>
     </table>
-    ${more ? html`<p><a href=${address(at, { status: 'failed,timed_out,lost' })}>View all failures</a> · <a href="/errors${query({ from: at.query.get('from'), to: at.query.get('to') })}">Group by error</a></p>` : nothing}
+    ${more ? html`<p><a href=${address(at, { status: 'failed,timed_out,lost' })}>View all failures</a> · <a href="/errors${query(Object.fromEntries([...at.query].filter(([name]) => ERROR_FILTERS.includes(name))))}">Group by error</a></p>` : nothing}
   </section>`;
 }
 
@@ -165,31 +197,39 @@ export default {
   calls(at) {
     const [from, to] = [at.query.get('from') ?? '-24h', at.query.get('to')];
     const plainList = at.query.has('status') || at.query.has('page_token');
+    const chart = scope(at);
     const order = at.query.has('order_by') ? '' : `${at.search ? '&' : '?'}order_by=id+desc`;
     return {
       main: `/v1/executions${at.search}${order}`,
-      stats: `/v1/stats${query({ from, to, step: '1h', by: 'status' })}`,
+      stats: chart && statsCall(at, chart),
       failed:
         !plainList &&
         `/v1/executions${query({ ...Object.fromEntries(at.query), status: 'failed,timed_out,lost', order_by: 'id desc', page_size: FIRST })}`,
       skipped:
         !plainList &&
-        !at.query.has('worker') &&
+        !!chart &&
         !at.query.has('queue') &&
-        `/v1/runs${query({ status: 'skipped', from, to, page_size: 10 * FIRST })}`,
+        `/v1/runs${query({ status: 'skipped', from, to, page_size: SKIPPED_MAX })}`,
+      ...SUGGESTIONS,
     };
   },
   view(at) {
     const list = steady(at, 'rows', at.got.main?.executions, (/** @type {any} */ row) => String(row.id));
-    const { from, to } = range(at);
+    const chart = scope(at);
     const status = at.query.get('status') ?? '';
-    return html`${head('Executions', choice(at))} ${bars(at.got.stats, from, to, at)} ${wrongs(at)}
-      ${tabs(
-        STATUSES.map(([value, name]) => [address(at, { status: value }), name]),
-        address(at, { status }),
-        'Status',
-      )}
-      <div class="bar">${filters(at, ['status', 'from', 'to'])}${newer(list)}</div>
+    const next = at.got.main?.next_page_token;
+    const failures = wrongs(at);
+    return html`${head('Executions', choice(at))}
+      <div class="bar">
+        ${tabs(
+          STATUSES.map(([value, name]) => [address(at, { status: value }), name]),
+          address(at, { status }),
+          'Status',
+        )}
+        ${filterBar(at, workFields(at, list.rows), ['from', 'to', ...(STATUSES.some(([value]) => value === status) ? ['status'] : [])])}
+      </div>
+      ${chart ? attemptsChart(at, chart) : nothing} ${failures}
+      <div class="bar">${failures === nothing ? nothing : html`<h2>All executions</h2>`}${newer(list)}</div>
       ${partial(at.got.main)}
       ${
         list.rows.length
@@ -202,9 +242,13 @@ export default {
                 ${list.rows.map((row) => rowOf(row, at))}
               </tbody>
             </table>`
-          : nothingHere('No executions match this time range and these filters.')
+          : nothingHere(
+              next
+                ? 'None of the attempts that were searched so far match these filters.'
+                : 'No executions match this time range and these filters.',
+            )
       }
-      ${pages(at, at.got.main?.next_page_token)}`;
+      ${pages(at, next, list.rows.length ? undefined : 'Search older executions')}`;
   },
-  command: (at) => ['executions', ...options(at.query, ['status', 'worker', 'queue', 'from', 'to'])],
+  command: (at) => ['executions', ...options(at.query, ['status', 'type', 'worker', 'queue', 'from', 'to'])],
 };

@@ -3,10 +3,13 @@ import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { cancel, remove, restOfTask, retry, trigger } from '../acts.js';
 import { attempts, course, facts, live, log } from '../attempt.js';
 import { fireList } from '../fires.js';
+import { labels } from '../identity.js';
 import { head, runPath, taskLink, when } from '../parts.js';
-import { explained, rule } from '../rule.js';
+import { explained } from '../rule.js';
+import { runChart, runsCall, runTable } from '../runs.js';
 import { shape } from '../shape.js';
-import { sentence, strip } from '../strip.js';
+import { sentence } from '../strip.js';
+import { revision, summary } from '../summary.js';
 import { count, isSaid, line, part, plain, query, table } from '../text.js';
 import { away, moment } from '../time.js';
 
@@ -20,13 +23,26 @@ const hasSteps = (task) => task?.type === 'steps' || task?.broadcast;
 /** The id of the task that a step belongs to. @param {any} task */
 const whole = (task) => task.id.match(/^(.+)~\d+~/)?.[1];
 
+/** Requests for the runs of a workflow's steps, which the API returns for 100 tasks at a time. @param {At} at */
+function stepCalls(at) {
+  /** @type {import('../schema.js').Graph | undefined} */
+  const graph = at.got.graph;
+  const ids = (graph?.steps ?? []).map((step) => step.task_id).filter(Boolean);
+  /** @type {Record<string, string>} */
+  const calls = {};
+  for (let i = 0; i < ids.length; i += 100)
+    calls[`steps${i}`] = `/v1/runs${query({ task_id: ids.slice(i, i + 100).join(','), latest: 1 })}`;
+  return calls;
+}
+
 /** Their drawing comes when the first one is shown. @param {At} at */
 function steps(at) {
-  at.ui.coming ??= import('../graph.js').then(({ graph }) => {
-    at.ui.graph = graph;
+  at.ui.coming ??= import('../workflow.js').then(({ workflow }) => {
+    at.ui.workflow = workflow;
     at.draw();
   });
-  return at.got.graph && at.ui.graph?.(at.got.graph.steps);
+  const runs = Object.keys(stepCalls(at)).map((name) => at.got[name]);
+  return at.got.graph && at.ui.workflow?.(at.got.graph, runs, at);
 }
 
 /** The run that the address names, or the latest that tells something. @param {At} at */
@@ -69,6 +85,7 @@ function waits(task, at) {
 function stands(task, at) {
   const fails = task.consecutive_failures;
   const next = task.next_run_at && !task.paused;
+  const since = fails > 1 && task.failing_since ? html` since ${when(task.failing_since, at)}` : nothing;
   const words = task.paused
     ? html`${shape('paused', false)} Paused since
         ${when(task.paused.since, at)}${task.paused.note ? html`: <bdi>${plain(task.paused.note)}</bdi>` : nothing}
@@ -77,7 +94,7 @@ function stands(task, at) {
         </button>`
     : fails
       ? html`${shape('failed', false)}
-        ${fails === 1 ? 'The last run failed' : `Failed ${count(fails, 'time')} in a row`}.`
+        ${fails === 1 ? 'The last run failed' : `Failed ${count(fails, 'time')} in a row`}${since}.`
       : waits(task, at);
   const soon =
     next && (fails || !task.wait || task.wait.code === 'not_due')
@@ -121,7 +138,7 @@ function runPart(task, run, at) {
     </header>
     ${
       last
-        ? html`${course(last, at)}${last.error ? html`<p class="error">${plain(last.error)}</p>` : nothing}
+        ? html`${hasSteps(task) ? nothing : course(last, at)}${last.error ? html`<p class="error">${plain(last.error)}</p>` : nothing}
           ${hasSteps(task) ? nothing : html`${rows.length > 1 ? attempts(rows, last.id, at) : nothing}${log(last)}${facts(last, at)}`}`
         : run.attempts && !at.got.executions
           ? nothing
@@ -151,6 +168,11 @@ const STANDING = new Set([
   'name',
   'created_at',
   'updated_at',
+  'failing_since',
+  'spec_changed_at',
+  'tags',
+  'traceparent',
+  'tracestate',
 ]);
 
 /** @param {any} task @param {At} at */
@@ -165,7 +187,7 @@ function definition(task, at) {
   return html`<details class="definition">
     <summary>
       Definition
-      <span class="muted">revision ${task.revision}, ${when(task.updated_at, at)}</span>
+      <span class="muted">${revision(task, at)}</span>
     </summary>
     ${payload && payload !== 'null' ? html`<pre class="lines" tabindex="0">${plain(payload)}</pre>` : nothing}
     <dl class="facts">
@@ -182,9 +204,12 @@ function definition(task, at) {
   </details>`;
 }
 
+/** The only run of a one-off task needs no table. @param {At} at */
+const hasHistory = ({ got }) => got.runs?.runs.length > (got.main?.cron_expr || got.main?.every ? 0 : 1);
+
 /** @type {import('../app.js').Page} */
 export default {
-  title: (at) => plain(at.params.id),
+  title: (at) => plain(labels(at.got.main ?? at.params)[0]),
   zone: (at) => (at.got.main?.cron_expr ? at.got.main.timezone : undefined),
   every: (at) => (chosen(at)?.status === 'running' ? 1000 : undefined),
   calls(at) {
@@ -206,6 +231,8 @@ export default {
       graph: hasSteps(at.got.main) && (!run || run.attempts) && `${place}/graph${query({ run: run?.run })}`,
       fires: at.got.main?.next_run_at && `/v1/fires${query({ task_id: at.params.id, page_size: 5 })}`,
       ...explained(at.got.main && [at.got.main]),
+      history: hasHistory(at) && runsCall(at),
+      ...stepCalls(at),
     };
   },
   view(at) {
@@ -213,23 +240,23 @@ export default {
     if (!task) return nothing;
     const run = chosen(at);
     const fires = at.got.fires?.fires ?? [];
-    return html` ${head(html`<bdi>${plain(task.id)}</bdi> ${task.name !== task.id ? html`<bdi class="muted">${line(task.name, 100)}</bdi>` : nothing}`, acts(task, at))}
-      <p class="rule">
-        ${whole(task) ? html`Step of workflow ${taskLink({ id: whole(task) })}` : rule(task, at, true)}
-      </p>
-      ${stands(task, at)}
-      ${at.got.runs?.runs.length > 1 ? strip(at.got.runs.runs, at, { chosen: run?.run, large: true }) : nothing}
-      ${run ? runPart(task, run, at) : html`<p class="muted">This task has not run yet.</p>`}
-      ${hasSteps(task) && (!run || run.attempts) ? steps(at) : nothing}
-      ${
-        fires.length
-          ? html`<section class="upcoming">
-              <h2>Upcoming runs</h2>
-              ${fireList(fires, at)}
-            </section>`
-          : nothing
-      }
-      ${at.blank ? nothing : definition(task, at)}`;
+    const [title, subtitle] = labels(task);
+    return html` ${head(html`<bdi>${plain(title)}</bdi> <bdi class="muted">${line(subtitle, 100)}</bdi>`, acts(task, at))}
+    ${whole(task) ? html`<p>Step of workflow ${taskLink({ id: whole(task) })}</p>` : nothing}
+    ${stands(task, at)} ${summary(task, at)}
+    ${at.got.runs?.runs.length > 1 ? runChart(at.got.runs.runs, at, run?.run) : nothing}
+    ${run ? runPart(task, run, at) : html`<p class="muted">This task has not run yet.</p>`}
+    ${hasSteps(task) && (!run || run.attempts) ? steps(at) : nothing}
+    ${runTable(at.got.history, at, run?.run)}
+    ${
+      fires.length
+        ? html`<section class="upcoming">
+            <h2>Upcoming runs</h2>
+            ${fireList(fires, at)}
+          </section>`
+        : nothing
+    }
+    ${at.blank ? nothing : definition(task, at)}`;
   },
   command: (at) =>
     at.params.run ? ['task', 'logs', at.params.id, '--run', at.params.run] : ['task', 'get', at.params.id],

@@ -2,8 +2,10 @@
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { box, bulk } from '../bulk.js';
 import { options } from '../command.js';
+import { filterBar, SUGGESTIONS, withQuery, workFields } from '../filters.js';
+import { queueLink } from '../identity.js';
 import {
-  filters,
+  columns,
   head,
   newer,
   nothingHere,
@@ -22,17 +24,32 @@ import { line, query } from '../text.js';
 
 /** @typedef {import('../app.js').At} At */
 
-const RECURRING = '/tasks?recurring=true&order_by=next_run_at';
-/** @type {[string, string][]} */
+/** Each tab's name, its parameters and what it lists. @type {[string, Record<string, string>, unknown][]} */
 const TABS = [
-  [RECURRING, 'Schedules'],
-  ['/tasks', 'All'],
-  ['/tasks?failing=true', 'Failing schedules'],
-  ['/tasks?status=waiting', 'Waiting'],
-  ['/tasks?status=ready', 'Ready'],
-  ['/tasks?status=running', 'Running'],
-  ['/tasks?status=failed', 'Failed'],
+  ['All', {}, 'One-off tasks and schedules, newest first.'],
+  ['Waiting', { status: 'waiting' }, 'Tasks that wait for their start time, a retry or another task.'],
+  ['Ready', { status: 'ready' }, 'Tasks that are due and have not been assigned to a worker yet.'],
+  [
+    'Running',
+    { status: 'running' },
+    html`Tasks that are running. To filter by worker, use
+      <a href="/executions?status=running">running executions</a>.`,
+  ],
+  ['Succeeded', { status: 'succeeded' }, 'Tasks that have finished successfully.'],
+  [
+    'Failed',
+    { status: 'failed' },
+    'Tasks that have failed and have no retries left (dead letters). They run again only if you retry them.',
+  ],
+  ['Schedules', { recurring: 'true', order_by: 'next_run_at' }, 'Recurring tasks that have not ended.'],
+  [
+    'Failing schedules',
+    { failing: 'true' },
+    'Schedules that have failed since their last success. They still fire, and a successful run clears them.',
+  ],
 ];
+/** The parameters that select a tab. Other filters are kept when the tab changes. */
+const VIEW = { status: null, recurring: null, failing: null, order_by: null };
 const OPTIONS = ['status', 'type', 'queue', 'name', 'prefix', 'owner', 'tag', 'failing', 'recurring'];
 
 /** Lists of schedules show their history; others when each task ran. @param {At} at */
@@ -60,7 +77,8 @@ function schedule(task, at) {
           : when(task.next_run_at, at)
       }
     </td>
-    <td class="muted"><bdi>${line(task.queue)}</bdi></td>
+    <td class="muted"><bdi>${line(task.type)}</bdi></td>
+    <td>${queueLink(task.queue)}</td>
   </tr>`;
 }
 
@@ -79,24 +97,57 @@ function single(task, at) {
     <td class="box">${box(at, task.id)}</td>
     <td>${standing(task.status)}</td>
     <td class="subject">${taskLink(task)}</td>
-    <td class="muted"><bdi>${line(task.type)}</bdi></td>
+    <td class="kind muted"><bdi>${line(task.type)}</bdi></td>
+    <td class="kind" data-name="in">${queueLink(task.queue)}</td>
     <td class="grow">
-      ${why ? html`<a class="reason" href=${runPath(task.id, run?.run ?? 1)}>${line(why, 120)}</a>` : nothing}
+      ${why ? html`<a class="reason" href=${runPath(task.id, run?.run ?? 1)}>${line(why)}</a>` : nothing}
     </td>
+    <td class="number right kind" data-name="attempts">${run?.attempts || nothing}</td>
     <td class="moment">${when(moment, at)}</td>
-    <td class="muted"><bdi>${line(task.queue)}</bdi></td>
   </tr>`;
 }
 
 const heads = {
-  schedule: ['', '', 'Task', 'Schedule', 'Recent runs', 'Last run', 'Next run', 'Queue'],
-  single: ['', 'Status', 'Task', 'Type', 'Reason', 'Time', 'Queue'],
+  schedule: [
+    '?Select',
+    '?Status',
+    'Task',
+    'Schedule',
+    'Recent runs',
+    'Last run',
+    'Next run',
+    'Type',
+    'Queue',
+  ],
+  single: ['?Select', 'Status', 'Task', 'Type', 'Queue', 'Error or wait reason', '>Attempts', 'Time'],
 };
+
+/** @param {At} at */
+const tabOf = (at) =>
+  TABS.find(([, fields]) =>
+    ['status', 'recurring', 'failing'].every((name) => at.query.getAll(name).join() === (fields[name] ?? '')),
+  );
+
+/** @param {At} at @param {import('../schema.js').Task[]} rows */
+const fields = (at, rows) => [
+  ...workFields(at, rows).filter(({ name }) => name !== 'worker'),
+  {
+    name: 'name',
+    label: 'Name',
+    values: rows.filter((task) => task.name !== task.id).map((task) => task.name),
+  },
+  {
+    name: 'tag',
+    label: 'Tag',
+    example: 'name=value',
+    values: rows.flatMap((task) => Object.entries(task.tags).map((pair) => pair.join('='))),
+  },
+];
 
 /** @param {At} at */
 function empty(at) {
   const asked = [...at.query.keys()].filter((name) => !['order_by', 'page_size'].includes(name));
-  if (at.query.has('failing')) return nothingHere('No failing schedules.');
+  if (at.query.has('failing') && asked.length === 1) return nothingHere('No failing schedules.');
   if (at.query.has('recurring') && asked.length === 1) {
     return nothingHere(
       'No schedules. To create one:',
@@ -121,6 +172,7 @@ export default {
         `/v1/tasks${at.search}${at.search ? '&' : '?'}consistency=linearizable`,
       strips: ids.length && `/v1/runs${query({ task_id: ids.join(','), latest: 20 })}`,
       ...explained(tasks),
+      ...SUGGESTIONS,
     };
   },
   view(at) {
@@ -136,10 +188,19 @@ export default {
       kind === 'schedule'
         ? [...list.rows].sort((a, b) => Number(!!a.paused) - Number(!!b.paused))
         : list.rows;
-    const here = TABS.find(([href]) => href === at.path + at.search)?.[0] ?? '';
+    const tab = tabOf(at);
+    const url = (/** @type {Record<string, string>} */ view) =>
+      withQuery(at, { ...VIEW, ...view, prefix: null });
     return html` ${head('Tasks', html`<a class="button" href="/new">New task</a>`)}
-      ${tabs(TABS, here, 'Task views')}
-      <div class="bar">${here ? nothing : filters(at)}${newer(list)}${rows.length ? bulk(at) : nothing}</div>
+      ${tabs(
+        TABS.map(([name, view]) => [url(view), name]),
+        tab ? url(tab[1]) : '',
+        'Task views',
+      )}
+      ${tab && !at.query.has('prefix') ? html`<p class="hint">${tab[2]}</p>` : nothing}
+      <div class="bar">
+        ${filterBar(at, fields(at, rows), tab ? Object.keys(VIEW) : [])}${newer(list)}${rows.length ? bulk(at) : nothing}
+      </div>
       ${partial(at.got.main)}
       ${
         rows.length
@@ -147,11 +208,7 @@ export default {
               <caption class="unseen">
                 Tasks
               </caption>
-              <thead>
-                <tr>
-                  ${heads[kind].map((name) => html`<th scope="col">${name || html`<span class="unseen">Status</span>`}</th>`)}
-                </tr>
-              </thead>
+              ${columns(heads[kind])}
               <tbody>
                 ${rows.map((task) => (kind === 'schedule' ? schedule(task, at) : single(task, at)))}
               </tbody>

@@ -32,7 +32,7 @@ pub(super) fn served(name: &str) -> Option<String> {
             format!("{EAGER}\n'use strict';\n{link}{modules}need('app.js');\n")
         }
         "rest.js" => joined(REST),
-        "app.css" => bare(name),
+        "app.css" => bare(name) + &bare("charts.css"),
         _ if SERVED.contains(&name) => read(name).into_owned(),
         _ => return None,
     })
@@ -75,12 +75,12 @@ files! {
         "api.js"
         "app.js"
         "attempt.js"
-        "bars.js"
         "command.js"
         "copy.js"
         "ends.js"
         "fires.js"
         "frame.js"
+        "identity.js"
         "keys.js"
         "log.js"
         "login.js"
@@ -89,19 +89,27 @@ files! {
         "parts.js"
         "poll.js"
         "rule.js"
+        "runs.js"
         "say.js"
         "shape.js"
         "strip.js"
+        "summary.js"
         "text.js"
         "time.js"
         "troubles.js"
         "vendor/lit-html/lit-html.js"
     ]
     rest [
+        "activity.js"
         "bulk.js"
+        "chart.js"
+        "chartarea.js"
         "dialog.js"
+        "filters.js"
         "graph.js"
         "heat.js"
+        "limits.js"
+        "pages/audit.js"
         "pages/cluster.js"
         "pages/edit.js"
         "pages/errors.js"
@@ -109,14 +117,21 @@ files! {
         "pages/executions.js"
         "pages/fires.js"
         "pages/missing.js"
+        "pages/queue.js"
         "pages/queues.js"
         "pages/tasks.js"
         "pages/workers.js"
+        "queue.js"
+        "scales.js"
+        "series.js"
         "spec.js"
         "steady.js"
+        "timeline.js"
+        "workflow.js"
     ]
     others [
         "app.css"
+        "charts.css"
         "icon-failing.svg"
         "icon.svg"
         "index.html"

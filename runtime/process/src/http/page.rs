@@ -18,7 +18,7 @@ use super::files::{INDEX, SERVED, served};
 use super::input::Path;
 
 /// Addresses that people see. What stands there is the page's own affair.
-const ADDRESSES: [&str; 13] = [
+const ADDRESSES: [&str; 15] = [
     "/",
     "/tasks",
     "/tasks/{id}",
@@ -29,8 +29,10 @@ const ADDRESSES: [&str; 13] = [
     "/errors",
     "/fires",
     "/queues",
+    "/queues/{name}",
     "/workers",
     "/cluster",
+    "/audit",
     "/new",
 ];
 
@@ -130,7 +132,7 @@ mod tests {
     use dtask_runtime::host::status::NodeStatus;
 
     /// Everything, as it is sent: more than this is another kind of page.
-    const ALL_BYTES_MAX: usize = 72 * 1024;
+    const ALL_BYTES_MAX: usize = 76 * 1024;
     /// What the first page and a task's need.
     const FIRST_BYTES_MAX: usize = 40 * 1024;
 

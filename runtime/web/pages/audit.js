@@ -1,0 +1,110 @@
+// The audit log: which access token changed which task, queue or token, and when.
+import { html, nothing } from '../vendor/lit-html/lit-html.js';
+import { options } from '../command.js';
+import { filterBar, withQuery } from '../filters.js';
+import { queueLink } from '../identity.js';
+import { columns, head, newer, nothingHere, pages, partial, tabs, taskLink, when } from '../parts.js';
+import { steady } from '../steady.js';
+import { plain } from '../text.js';
+
+/** @typedef {import('../app.js').At} At */
+/** @typedef {import('../schema.js').AuditEntry} Entry */
+
+const TASK_ACTIONS = 'submit update pause resume cancel trigger retry backfill delete'.split(' ');
+const QUEUE_ACTIONS = ['pause_queue', 'resume_queue', 'limit_queue'];
+const OTHER_ACTIONS = ['pause_cluster', 'resume_cluster', 'create_token', 'revoke_token'];
+const RANGES = [
+  ['-24h', '24 h'],
+  ['-7d', '7 d'],
+  ['-30d', '30 d'],
+  ['', 'All'],
+];
+
+/** @param {Entry} entry */
+function target({ act, target: name }) {
+  if (QUEUE_ACTIONS.includes(act)) return queueLink(name);
+  if (TASK_ACTIONS.includes(act) && act !== 'delete') return taskLink({ id: name });
+  return html`<bdi>${plain(name)}</bdi>`;
+}
+
+/** @param {Entry} entry @param {At} at */
+const row = (entry, at) =>
+  html`<tr>
+    <td class="moment">${when(entry.at, at)}</td>
+    <td>
+      <a class="quiet" href=${withQuery(at, { actor: entry.actor })}
+        ><bdi>${entry.actor === 'key' ? 'cluster key' : plain(entry.actor)}</bdi></a
+      >
+    </td>
+    <td>${plain(entry.act.replaceAll('_', ' '))}</td>
+    <td class="subject">${target(entry)}</td>
+    <td class="grow whole reason"><bdi>${plain(entry.detail)}</bdi></td>
+  </tr>`;
+
+const UNAUTHENTICATED = html`<div class="empty panel">
+  <h2>This cluster has no audit log</h2>
+  <p>
+    The audit log records which access token changed a task, a queue or another token. This cluster runs
+    without authentication, so it cannot identify its clients and records nothing.
+  </p>
+  <p>To enable authentication, create a cluster key, stop all nodes and start them with the key:</p>
+  <pre class="lines" tabindex="0">
+${'dtask cluster key cluster.key\ndtask serve --cluster-key cluster.key …'}</pre>
+  <p>
+    Then give each person and service its own token with <code>dtask token create NAME --role operate</code>.
+  </p>
+</div>`;
+
+/** @param {At} at @param {Entry[]} entries */
+const fields = (at, entries) =>
+  filterBar(
+    at,
+    [
+      { name: 'actor', label: 'Token', values: entries.map((entry) => entry.actor) },
+      { name: 'act', label: 'Action', values: [...TASK_ACTIONS, ...QUEUE_ACTIONS, ...OTHER_ACTIONS] },
+      { name: 'target', label: 'Target', values: entries.map((entry) => entry.target) },
+    ],
+    RANGES.some(([from]) => from === at.query.get('from')) ? ['from'] : [],
+  );
+
+/** @type {import('../app.js').Page} */
+export default {
+  title: () => 'Audit log',
+  calls: (at) => ({ main: `/v1/audit${at.search}` }),
+  view(at) {
+    /** @type {{main?: import('../schema.js').ListAuditResponse, cluster?: import('../schema.js').Cluster}} */
+    const { main, cluster } = at.got;
+    if (!main) return head('Audit log');
+    const open = cluster?.closed === false;
+    if (open && !main.entries.length) return html`${head('Audit log')}${UNAUTHENTICATED}`;
+    const list = steady(at, 'rows', main.entries, (entry) => JSON.stringify(entry));
+    const ranges = tabs(
+      RANGES.map(([from, name]) => [withQuery(at, { from }), name]),
+      withQuery(at, {}),
+      'Time range',
+    );
+    return html`${head('Audit log', ranges)}
+      <p class="hint">
+        Changes to tasks, queues and access tokens, newest first. Submits of one-off tasks are not recorded.
+      </p>
+      ${open ? html`<p class="notice">Authentication is off, so new changes are not recorded.</p>` : nothing}
+      <div class="bar">${fields(at, main.entries)}${newer(list)}</div>
+      ${partial(main)}
+      ${
+        list.rows.length
+          ? html`<table class="list audit" aria-label="Audit log">
+              ${columns(['Time', 'Token', 'Action', 'Target', 'Details'])}
+              <tbody>
+                ${list.rows.map((entry) => row(entry, at))}
+              </tbody>
+            </table>`
+          : nothingHere(at.search ? 'No changes match these filters.' : 'No changes have been recorded yet.')
+      }
+      ${pages(at, main.next_page_token)}`;
+  },
+  command(at) {
+    const [action, name] = [at.query.get('act'), at.query.get('target')];
+    const filters = options(at.query, ['actor', 'from', 'to']);
+    return ['audit', ...(name ? [name] : []), ...filters, ...(action ? ['--action', action] : [])];
+  },
+};

@@ -1,0 +1,61 @@
+// Task labels, filter URLs and the arithmetic of the run table and the workflow timeline.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+
+// lit-html needs a document when it loads.
+Object.assign(globalThis, { document: { createComment: () => ({}), createTreeWalker: () => ({}) } });
+const WEB = '../../runtime/web';
+const { withQuery } = await import(`${WEB}/filters.js`);
+const { labels } = await import(`${WEB}/identity.js`);
+const { hasWait } = await import(`${WEB}/runs.js`);
+const { intervals, ticks } = await import(`${WEB}/timeline.js`);
+
+const UUID = '01a2b3b9-5fb6-7761-a2a0-4632a3b5e946';
+
+test('a generated ID follows the name or type, and a chosen ID comes first', () => {
+  const cases = [
+    [{ id: UUID, name: 'refund', type: 'charge' }, ['refund', '…a3b5e946']],
+    [{ id: UUID, name: UUID, type: 'charge' }, ['charge', '…a3b5e946']],
+    [{ id: UUID }, ['…a3b5e946', '']],
+    [{ id: `${UUID}:17`, type: 'charge' }, ['charge', '…a3b5e946:17']],
+    [{ id: `shop/${UUID}`, name: UUID, type: 'charge' }, ['charge', 'shop/…a3b5e946']],
+    [{ id: `${UUID}~9~load`, name: `${UUID}~load`, type: 'exec' }, ['…a3b5e946~9~load', '']],
+    [{ id: 'backup', name: 'Database backup', type: 'exec' }, ['backup', 'Database backup']],
+    [{ id: 'backup', name: 'backup', type: 'exec' }, ['backup', '']],
+  ];
+  for (const [task, expected] of cases) assert.deepEqual(labels(task), expected);
+});
+
+test('changing a filter keeps the others and returns to the first page', () => {
+  const at = { path: '/tasks', search: '?tag=a=1,b=2&queue=mail&page_token=x' };
+  assert.equal(withQuery(at, { type: 'a&b', queue: '' }), '/tasks?tag=a%3D1&tag=b%3D2&type=a%26b');
+  assert.equal(withQuery(at, { tag: null, queue: null }), '/tasks');
+});
+
+test('a run has a wait only if its fire time and its start belong together', () => {
+  const run = { cause: 'schedule', attempts: 1, started_at: '2026-03-17T12:00:00Z' };
+  assert.ok(hasWait(run));
+  for (const change of [{ cause: 'retry' }, { cause: 'backfill' }, { attempts: 2 }, { started_at: null }])
+    assert.ok(!hasWait({ ...run, ...change }), JSON.stringify(change));
+});
+
+test('timeline intervals count from the first due step and extend to now while unfinished', () => {
+  const time = (ms) => (ms === undefined ? null : new Date(ms).toISOString());
+  const run = (due, start, end) => ({
+    scheduled_for: time(due),
+    started_at: time(start),
+    finished_at: time(end),
+  });
+  assert.deepEqual(intervals([run(1000, 1200, 2000), run(2000, 2500), run(2000), undefined], 5000), [
+    { due: 0, start: 200, end: 1000 },
+    { due: 1000, start: 1500, end: 4000 },
+    { due: 1000, start: 4000, end: 4000 },
+    undefined,
+  ]);
+});
+
+test('a timeline has 1 to 6 round ticks', () => {
+  assert.deepEqual(ticks(2100), [0, 500, 1000, 1500, 2000]);
+  for (let length = 1; length < 1e11; length *= 3)
+    assert.ok(ticks(length).length >= 1 && ticks(length).length <= 6, `${length} ms`);
+});
