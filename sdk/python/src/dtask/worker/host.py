@@ -74,6 +74,8 @@ class Host:
         self._seq = 0
         self._followed: dict[int, Attempt] = {}
         self._saves: list[w.WorkerSave] = []
+        self._announce = False
+        """Started frames leave once a tick, so that most short attempts send only their report."""
         # A shutdown on its way.
         self.draining = self._heir
         self._interrupt_at = NEVER
@@ -110,7 +112,6 @@ class Host:
 
     def begin(self, attempt: Attempt) -> bool:
         """Called by the pool when a waiting attempt gets a child."""
-        self._wake()
         return self._attempts.begin(lease.now(), time.time_ns() // 1000, attempt)
 
     def die(self, attempt: Attempt) -> None:
@@ -240,7 +241,8 @@ class Host:
             refusal = (_DEAD if self._heir else _LEAVING) if self.draining else None
             for assignment in frame.open.assignments:
                 attempts.open(now, now_us, assignment, session.answered, self._seq + 1, refusal)
-            session.wake()
+            if attempts.unsent:
+                session.wake()
         elif kind == "acknowledged":
             attempts.acknowledged([(span.first, span.last) for span in frame.acknowledged.ranges])
         elif kind == "renewed" and frame.renewed.dismissed:
@@ -288,7 +290,8 @@ class Host:
         if self.draining and not self._heard and not self._marker:
             yield w.WorkerToLeader(session=session.id, draining=w.WorkerDraining())
             self._marker, beat = self._seq + 1, True
-        if attempts.started:
+        if self._announce:
+            self._announce = False
             fresh = [one for one in attempts.started if one.token in attempts.running]
             attempts.started = []
             if fresh:
@@ -346,7 +349,8 @@ class Host:
                 self.die(next(iter(self._attempts.running.values())))
             if self._session is not None:
                 self._saves += self._attempts.take_saves(now)
-            if self._followed or self._saves:
+            self._announce = bool(self._attempts.started)
+            if self._followed or self._saves or self._announce:
                 self._wake()
             if self._guard.told and now > told_at + 1:
                 told_at = now

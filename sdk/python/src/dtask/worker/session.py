@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import grpc
 
 from dtask.access import Access
+from dtask.nodes import _TLS_REQUIRED
 from dtask.v1 import worker_pb2 as w
 from dtask.worker import lease
 from dtask.worker.uplink import Uplink
@@ -105,6 +106,8 @@ class Session:
         except grpc.RpcError as error:
             if isinstance(error, grpc.aio.AioRpcError) and error.code() in _UNWELCOME:
                 raise Refused(error.details()) from None
+            if isinstance(error, grpc.aio.AioRpcError) and _TLS_REQUIRED in (error.details() or ""):
+                raise Refused(f"{self.server} requires authentication; set DTASK_ACCESS or pass --access FILE") from None
             raise Parted(_why(error)) from None
         except (asyncio.TimeoutError, asyncio.InvalidStateError) as error:
             raise Parted(_why(error)) from None

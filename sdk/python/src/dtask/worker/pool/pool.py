@@ -25,14 +25,15 @@ TICK = 0.05
 INTERRUPT_BEFORE_KILL = 1.0
 # The time that a recycled child has for its `atexit` functions.
 EXIT_WAIT = 10.0
-# An attempt that has waited so long for a child is requeued. The leader allows 5 s on top of a task's timeout.
+# An attempt that has waited this long for a child, plus 1% of its timeout, is requeued. The leader counts the timeout
+# from the assignment and allows only 5 s on top of it, so a longer wait would take time away from the handler.
 WAIT_MAX = 4.0
 RESTART_DELAY = 1.0
 # The pool gives up when replacements have failed to start for so long.
 FAILING_MAX = 5.0
 # A replacement may take this long to import the app, or 5 times as long as the first children if that is more.
 START_WAIT = 60.0
-CRASH_LOG_LINES = 20
+CRASH_LOG_LINES = 50
 
 
 class Owner(Protocol):
@@ -111,7 +112,8 @@ class Pool:
             if self._assign(self._idle.pop(), attempt):
                 return
         attempt.waiting = True
-        self._waiting[attempt] = lease.now() + WAIT_MAX
+        timeout = attempt.assignment.run_timeout_ms / 1000 or NEVER
+        self._waiting[attempt] = lease.now() + min(WAIT_MAX + timeout / 100, START_WAIT)
 
     def ask(self, attempt: Attempt) -> None:
         if attempt in self._waiting:

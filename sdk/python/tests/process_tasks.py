@@ -1,0 +1,103 @@
+"""Tasks for test_processes.py. Run as a script, this is a worker whose app is in the main script."""
+
+import atexit
+import ctypes
+import logging
+import multiprocessing
+import os
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import dtask
+
+app = dtask.App()
+ballast: list[bytes] = []
+
+if os.path.exists("broken") and __name__ != "__main__":
+    raise ImportError("broken on purpose")
+while os.path.exists("slow"):
+    time.sleep(0.05)
+
+
+@app.execution_middleware
+async def note_process(context: dtask.Context, call_next: Callable[[], Awaitable[Any]]) -> Any:
+    try:
+        return await call_next()
+    finally:
+        context.log("middleware in", os.getpid())
+
+
+@app.task()
+def pid(megabytes: int = 0, flush_to: str = "") -> int:
+    ballast.append(b"x" * (megabytes << 20))
+    if flush_to:
+        atexit.register(Path(flush_to).touch)
+    return os.getpid()
+
+
+@app.task()
+async def worker_pid() -> int:
+    return os.getpid()
+
+
+@app.task()
+def hang(pids: str) -> None:
+    """Starts a subprocess that ignores SIGTERM, and blocks in a read."""
+    process = subprocess.Popen(["sh", "-c", "trap '' TERM; exec sleep 600"])
+    Path(pids).write_text(f"{os.getpid()} {process.pid}\n")
+    reader, _writer = socket.socketpair()
+    reader.recv(1)
+
+
+@app.task()
+def wait_for(file: str, context: dtask.Context) -> str:
+    while not os.path.exists(file):
+        context.sleep(0.05)
+    return "survived"
+
+
+@app.task()
+def crash(context: dtask.Context) -> Any:
+    """Dies in two ways, and then returns what it saved just before."""
+    if context.attempt == 3:
+        return context.saved
+    context.save([*(context.saved or []), context.attempt])
+    if context.attempt == 1:
+        os._exit(3)
+    os.kill(os.getpid(), 9)
+
+
+@app.task()
+def talk(context: dtask.Context) -> None:
+    print("print")
+    ctypes.CDLL(None).puts(b"C")
+    logging.getLogger("shop").warning("logging")
+    subprocess.run(["sh", "-c", "echo subprocess >&2"], check=True)
+    context.log("context")
+    print("stderr", file=sys.stderr)
+
+
+@app.task()
+def echo(text: str) -> str:
+    return text
+
+
+@app.task()
+def fan_out(queue: str) -> list[int]:
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        numbers = pool.map(abs, [-1, -2])
+    # Leaving the block terminates the pool with SIGTERM, which has to work although this process ignores that signal.
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        pool.apply_async(time.sleep, [600])
+    return [*numbers, worker_pid.options(queue=queue).submit().result(30)]
+
+
+if __name__ == "__main__":
+    if os.environ.get("LATE_MIDDLEWARE"):
+        app.execution_middleware(note_process)
+    sys.exit(dtask.worker.worker.run(dtask.Worker(app)))
