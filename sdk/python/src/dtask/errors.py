@@ -20,7 +20,7 @@ class Again(Exception):
 
 
 class Cancelled(BaseException):
-    """Raised in a handler that runs in a thread and is to end: by `Context.check`, and at last by the worker."""
+    """Raised in a regular function that must stop: by `Context.check`, and at last by the worker."""
 
 
 @dataclass(frozen=True)
