@@ -151,7 +151,7 @@ impl TaskService for Node {
     ) -> Reply<v1::WaitTaskResponse> {
         let task = self.task(&request.into_inner().id)?;
         let done = self.script().end.is_some();
-        Ok(Response::new(v1::WaitTaskResponse { done, task: Some(task) }))
+        Ok(Response::new(v1::WaitTaskResponse { done, task: Some(task), ..Default::default() }))
     }
 
     async fn trigger_task(&self, request: Request<v1::TriggerTaskRequest>) -> Reply<v1::Task> {

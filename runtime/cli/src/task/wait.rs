@@ -46,6 +46,7 @@ pub(crate) async fn until_done(
             id: id.to_owned(),
             run,
             timeout: Some(i64::try_from(left.as_millis()).unwrap_or(i64::MAX)),
+            ..Default::default()
         };
         let answer = calls
             .call_that_waits(left, Repeat::Read, async |mut to| {
@@ -53,7 +54,7 @@ pub(crate) async fn until_done(
             })
             .await?;
         match answer {
-            v1::WaitTaskResponse { done: true, task: Some(task) } => {
+            v1::WaitTaskResponse { done: true, task: Some(task), .. } => {
                 return Ok(Ended { task, run });
             }
             v1::WaitTaskResponse { task, .. } => {

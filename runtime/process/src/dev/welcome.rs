@@ -60,9 +60,10 @@ async fn submit(server: &str, runs: bool) -> Result<Option<String>, Status> {
 
 async fn result(client: &mut TaskServiceClient<Channel>) -> Result<String, Status> {
     loop {
-        let wait = v1::WaitTaskRequest { id: ID.to_owned(), run: None, timeout: Some(5_000) };
+        let wait =
+            v1::WaitTaskRequest { id: ID.to_owned(), timeout: Some(5_000), ..Default::default() };
         match client.wait_task(wait).await.map(tonic::Response::into_inner) {
-            Ok(v1::WaitTaskResponse { done: true, task: Some(task) }) => {
+            Ok(v1::WaitTaskResponse { done: true, task: Some(task), .. }) => {
                 if task.status() == v1::TaskStatus::Succeeded {
                     break;
                 }

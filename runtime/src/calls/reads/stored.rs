@@ -4,12 +4,12 @@
 //! node's memory, which [`Calls::history`] checks, and if it did not reject the row in question.
 
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::state::view::TaskView;
+use dtask_core::state::view::{AttemptView, TaskView};
 use tonic::Code;
 
 use crate::api::{Fault, Reason};
 use crate::calls::Calls;
-use crate::ports::{HistoryRead, Loss, LossQuery, Lost};
+use crate::ports::{HistoryRead, Loss, LossQuery, Lost, StoredTask};
 
 /// The rejected rows of one task.
 #[derive(Debug, Default)]
@@ -19,16 +19,29 @@ impl Calls {
     /// A task that is not in memory. A task leaves memory only once it is stored, so a task that an
     /// up-to-date database neither has nor rejected does not exist (P8.6).
     pub(in crate::calls) async fn stored(&self, id: &str) -> Result<TaskView, Fault> {
+        Ok(self.stored_task(id, false).await?.0)
+    }
+
+    /// Like [`Self::stored`], and with the task's latest attempt if `with_execution`. The attempt is
+    /// omitted if the database rejected any row of the task, because a later one may be missing.
+    pub(in crate::calls) async fn stored_task(
+        &self,
+        id: &str,
+        with_execution: bool,
+    ) -> Result<(TaskView, Option<AttemptView>), Fault> {
         let missing = || Fault::not_found("task", id);
         let Some(history) = self.history().await? else { return Err(missing()) };
-        // Losses first: a row that replaces a rejected one in between is then seen by the second read.
-        let losses = self.losses(history, id, None).await?;
+        let StoredTask { losses, task, execution } =
+            history.stored_task(id, with_execution).await.map_err(|away| self.away(&away))?;
+        let losses = Losses(losses);
         if losses.is_deleted() {
             return Err(missing());
         }
         losses.check_task()?;
-        let view = history.task(id).await.map_err(|away| self.away(&away))?.ok_or_else(missing)?;
-        self.shown(&view).map(|()| view)
+        let view = task.ok_or_else(missing)?;
+        self.shown(&view)?;
+        let execution = execution.filter(|row| losses.is_empty() && row.incarnation == view.serial);
+        Ok((view, execution.map(|row| row.view)))
     }
 
     /// The rejected rows of a task, or of the task and one of its runs.

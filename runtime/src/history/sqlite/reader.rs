@@ -1,35 +1,43 @@
 //! Reads of the history file.
 
+use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use dtask_core::time::Timestamp;
-use sqlx::sqlite::{SqliteArguments, SqlitePool, SqlitePoolOptions, SqliteRow};
-use sqlx::{Arguments as _, AssertSqlSafe, Error, Result, Row as _};
+use rusqlite::Connection;
+use sqlx::{Error, Result};
+use tokio::sync::Semaphore;
 
 use super::file::FileId;
-use super::options;
+use super::query;
 use crate::history::queries;
-use crate::history::reader::{Answer, Reader, Source};
-use crate::history::rows::Columns;
+use crate::history::reader::{Answer, Reader, Source, Tables};
 use crate::history::spans::Words;
-use crate::history::sql::{Sql, Value};
+use crate::history::sql::Sql;
 
 /// Connections, and so questions answered side by side; further ones wait.
-const CONNECTIONS_MAX: u32 = 4;
+const CONNECTIONS_MAX: usize = 4;
 /// How long a question waits for a connection.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads one SQLite file.
 pub type SqliteReader = Reader<Questions>;
 
-/// The reader's connections.
+/// The reader's connection pool. The pool of sqlx is not used, because it makes 3 round trips to a
+/// connection's thread for each query.
 #[derive(Clone, Debug)]
 pub struct Questions {
     path: Arc<Path>,
-    /// The file that lay at the path when the connections were new, and they.
-    open: Arc<Mutex<(Option<FileId>, SqlitePool)>>,
+    permits: Arc<Semaphore>,
+    idle: Arc<Mutex<Vec<Idle>>>,
+}
+
+/// An unused connection, and the file that was at the path just before it was opened.
+#[derive(Debug)]
+struct Idle {
+    file: Option<FileId>,
+    connection: Connection,
 }
 
 impl SqliteReader {
@@ -37,30 +45,48 @@ impl SqliteReader {
     ///
     /// # Errors
     /// The operating system refuses a thread.
-    pub fn new(path: &Path) -> std::io::Result<Self> {
-        Self::of(|| {
-            let open = (FileId::at(path), connections(path));
-            Questions { path: path.into(), open: Arc::new(Mutex::new(open)) }
-        })
+    pub fn new(path: &Path) -> io::Result<Self> {
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        Self::of(|| Questions { path: path.into(), permits, idle: Arc::default() })
     }
 }
 
-fn connections(path: &Path) -> SqlitePool {
-    SqlitePoolOptions::new()
-        .max_connections(CONNECTIONS_MAX)
-        .acquire_timeout(ACQUIRE_TIMEOUT)
-        .connect_lazy_with(options(path).read_only(true))
-}
-
 impl Questions {
-    /// Connections to the file that is there now: SQLite reads a deleted one for ever.
-    fn connections(&self) -> SqlitePool {
+    /// Calls `read` with a connection, on a thread that may block.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let permit = tokio::time::timeout(ACQUIRE_TIMEOUT, self.permits.clone().acquire_owned());
+        let permit =
+            permit.await.map_err(|_| Error::PoolTimedOut)?.map_err(|_| Error::PoolClosed)?;
+        let pool = self.clone();
+        let job = tokio::task::spawn_blocking(move || -> rusqlite::Result<T> {
+            let _permit = permit;
+            let taken = pool.take()?;
+            let found = read(&taken.connection)?;
+            pool.idle().push(taken);
+            Ok(found)
+        });
+        let found = job.await.map_err(|_| Error::WorkerCrashed)?;
+        found.map_err(|error| Error::Io(io::Error::other(error)))
+    }
+
+    /// A connection to the file that is at the path now. SQLite would keep reading a deleted file.
+    fn take(&self) -> rusqlite::Result<Idle> {
         let file = FileId::at(&self.path);
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if open.0 != file {
-            *open = (file, connections(&self.path));
+        let mut idle = self.idle();
+        idle.retain(|it| it.file == file);
+        let reused = idle.pop();
+        drop(idle);
+        match reused {
+            Some(reused) => Ok(reused),
+            None => Ok(Idle { file, connection: query::connect(&self.path)? }),
         }
-        open.1.clone()
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<Idle>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -68,50 +94,23 @@ impl Source for Questions {
     const WORDS: Words = Words::InSpans;
 
     async fn ask(&self, question: Sql) -> Answer {
-        let Sql { text, values } = question;
-        let mut arguments = SqliteArguments::default();
-        for value in values {
-            match value {
-                Value::Text(text) => arguments.add(text),
-                Value::Number(number) => arguments.add(number),
-                Value::Time(at) => arguments.add(at.as_micros()),
-            }
-            .map_err(Error::Encode)?;
-        }
-        let query = sqlx::query_with(AssertSqlSafe(text), arguments);
-        let rows = query.fetch_all(&self.connections()).await?;
-        Ok(rows.into_iter().map(|row| Box::new(row) as _).collect())
+        self.read(move |connection| query::run(connection, &question)).await
+    }
+
+    async fn ask_each(&self, queries: Vec<Sql>) -> Tables {
+        self.read(move |connection| queries.iter().map(|it| query::run(connection, it)).collect())
+            .await
     }
 
     async fn through(&self) -> Result<i64> {
-        sqlx::query_scalar(queries::THROUGH).fetch_one(&self.connections()).await
+        self.read(|connection| {
+            connection.prepare_cached(queries::THROUGH)?.query_row([], |row| row.get(0))
+        })
+        .await
     }
 
     fn say(&self, error: &Error) -> String {
-        error.to_string()
-    }
-}
-
-impl Columns for SqliteRow {
-    fn text(&self, column: &str) -> Result<Option<&str>> {
-        self.try_get(column)
-    }
-
-    fn number(&self, column: &str) -> Result<Option<i64>> {
-        self.try_get(column)
-    }
-
-    fn flag(&self, column: &str) -> Result<bool> {
-        self.try_get(column)
-    }
-
-    fn bytes(&self, column: &str) -> Result<Vec<u8>> {
-        self.try_get(column)
-    }
-
-    fn time(&self, column: &str) -> Result<Option<Timestamp>> {
-        let micros: Option<i64> = self.try_get(column)?;
-        Ok(micros.map(Timestamp::from_micros))
+        if let Error::Io(cause) = error { cause.to_string() } else { error.to_string() }
     }
 }
 
@@ -121,7 +120,9 @@ mod tests {
     use dtask_core::id::{RunNumber, Token};
     use dtask_core::spec::AttemptOutcome;
     use dtask_core::state::view::TaskStatus;
+    use dtask_core::time::Timestamp;
     use sqlx::sqlite::SqliteConnection;
+    use sqlx::{AssertSqlSafe, Row as _};
 
     use super::*;
     use crate::history::overviews::{bad_runs, latest_runs};

@@ -21,7 +21,8 @@ pub(super) async fn stored(cluster: &Nodes) {
 }
 
 pub(super) async fn ended(cluster: &Nodes, client: &mut Tasks, id: &str) -> v1::Task {
-    let wait = v1::WaitTaskRequest { id: id.to_owned(), run: None, timeout: Some(60_000) };
+    let wait =
+        v1::WaitTaskRequest { id: id.to_owned(), timeout: Some(60_000), ..Default::default() };
     let waited = answered(async || client.wait_task(wait.clone()).await).await;
     let waited = waited.expect("it is known");
     assert!(waited.done, "{waited:?}");

@@ -37,7 +37,12 @@ async fn result(cluster: &Nodes, client: &mut Tasks, id: &str, run: u32) -> (i64
         (task.runs_count >= run).then_some(())
     };
     cluster.until("the run exists", exists).await;
-    let wait = v1::WaitTaskRequest { id: id.into(), run: Some(run), timeout: Some(60_000) };
+    let wait = v1::WaitTaskRequest {
+        id: id.into(),
+        run: Some(run),
+        timeout: Some(60_000),
+        ..Default::default()
+    };
     assert!(client.wait_task(wait).await.expect("it exists").into_inner().done);
     stored(cluster).await;
     let list =

@@ -19,7 +19,8 @@ async fn run(client: &mut Tasks, id: &str) -> v1::Task {
 }
 
 async fn ended(client: &mut Tasks, id: &str) -> v1::Task {
-    let wait = v1::WaitTaskRequest { id: id.to_owned(), run: None, timeout: Some(60_000) };
+    let wait =
+        v1::WaitTaskRequest { id: id.to_owned(), timeout: Some(60_000), ..Default::default() };
     let waited = answered(async || client.wait_task(wait.clone()).await).await;
     waited.expect("it is known").task.expect("a task")
 }
