@@ -29,6 +29,8 @@ SCALE_STEP = 4
 POLL = 0.01
 ALIVE = "/grpc.health.v1.Health/Check"
 BACKOFF_MIN, BACKOFF_MAX = 0.05, 1.0
+# A secured node closes a connection without TLS with INADEQUATE_SECURITY. gRPC reports that code only in its text.
+_TLS_REQUIRED = "GOAWAY received; Error code: 12;"
 _LOST = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
 
 
@@ -37,6 +39,7 @@ class Nodes:
 
     def __init__(self, access: Access, transport: Transport, patience: float) -> None:
         self._servers = access.servers
+        self._has_one_address = len(set(access.servers)) == 1
         self._transport = transport
         self._patience = patience
         self._current = 0
@@ -72,6 +75,9 @@ class Nodes:
                 wait = min(wait * 2, BACKOFF_MAX)
 
     async def _ask(self, server: str, method: str, request: Any, answer: Any, until: float, scale: int) -> Any:
+        if self._has_one_address:
+            # No other node could take over, so nothing needs to watch the call.
+            return await self._transport.call(server, method, request, answer, _timeout(until))
         call = self._begin(server, method, request, answer, until)
         self._in_flight[call] = (server, request)
         try:
@@ -90,8 +96,6 @@ class Nodes:
     async def _successor(self, server: str, call: Call, until: float, scale: int) -> str | None:
         """Returns a node that answers, if `server` stays silent. Any response counts, including NOT_SERVING."""
         others = [other for other in dict.fromkeys(self._servers) if other != server]
-        if not others:
-            return None
         own = self._begin(server, ALIVE, b"", None, until)
         checks: dict[str, Call] = {}
 
@@ -118,7 +122,7 @@ class Nodes:
                 check.cancel()
 
     def _begin(self, server: str, method: str, request: Any, answer: Any, until: float) -> Call:
-        return self._transport.begin(server, method, request, answer, max(until - time.monotonic(), 0.001))
+        return self._transport.begin(server, method, request, answer, _timeout(until))
 
     async def stream(self, method: str, request: Any, answer: Any) -> AsyncIterator[Any]:
         """Reads a stream. When its node is lost another one gets `request` as it is then: the reader keeps in it where
@@ -148,6 +152,10 @@ class Silent(grpc.RpcError):  # type: ignore[misc]
         self.successor = successor
 
 
+def _timeout(until: float) -> float:
+    return max(until - time.monotonic(), 0.001)
+
+
 def _may_repeat(refused: DTaskError) -> bool:
     if refused.reason == "OUTCOME_UNKNOWN":
         # Without a time to try again a repeat is told the same.
@@ -166,6 +174,11 @@ def explain(error: Any, server: str) -> DTaskError:
     code, detail = error.code(), error.details() or ""
     if code is grpc.StatusCode.DEADLINE_EXCEEDED:
         return refusal("OUTCOME_UNKNOWN", f"the request to {server} timed out")
+    if code in _LOST and _TLS_REQUIRED in detail:
+        return refusal(
+            "UNAUTHENTICATED",
+            f"{server} requires authentication; set DTASK_ACCESS, or pass access=, to a file from `dtask token create`",
+        )
     if code in _LOST:
         return refusal("OUTCOME_UNKNOWN" if _was_sent(detail) else "UNAVAILABLE", f"{server}: {detail}", retry_after=0.0)
     if code is grpc.StatusCode.UNAUTHENTICATED:

@@ -38,6 +38,9 @@ class Transport(Protocol):
     """Carries calls to nodes."""
 
     def begin(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Call: ...
+    async def call(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Any:
+        """Returns the response or raises grpc.RpcError. Cheaper than `begin`, for which gRPC starts a thread."""
+
     def stream(self, server: str, method: str, request: Any, answer: Any) -> AsyncIterator[Any]: ...
     async def sleep(self, seconds: float) -> None: ...
 
@@ -65,11 +68,25 @@ class _Channels:
     def __init__(self, access: Access, library: Any) -> None:
         self.access, self._library = access, library
         self.open: dict[str, Any] = {}
+        self._methods: dict[tuple[Any, str], Any] = {}
 
     def to(self, server: str) -> Any:
         if server not in self.open:
             self.open[server] = self.access.channel(server, self._library)
         return self.open[server]
+
+    def unary(self, server: str, method: str, answer: Any) -> Any:
+        """The callable for a unary method of a node."""
+        channel = self.to(server)
+        if (found := self._methods.get((channel, method))) is None:
+            found = channel.unary_unary(method, _serialized, answer and answer.FromString)
+            self._methods[channel, method] = found
+        return found
+
+    def pop(self) -> Any:
+        """Removes a channel, which the caller must close."""
+        self._methods.clear()
+        return self.open.popitem()[1]
 
 
 class BlockingTransport:
@@ -79,8 +96,11 @@ class BlockingTransport:
         self._channels = _Channels(access, grpc)
 
     def begin(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Call:
-        call = self._channels.to(server).unary_unary(method, _serialized, answer and answer.FromString)
+        call = self._channels.unary(server, method, answer)
         return _BlockingCall(call.future(request, timeout, self._channels.access.metadata))
+
+    async def call(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Any:
+        return self._channels.unary(server, method, answer)(request, timeout, self._channels.access.metadata)
 
     async def stream(self, server: str, method: str, request: Any, answer: Any) -> AsyncIterator[Any]:
         call = self._channels.to(server).unary_stream(method, _serialized, answer.FromString)
@@ -96,7 +116,7 @@ class BlockingTransport:
 
     def close(self) -> None:
         while self._channels.open:
-            self._channels.open.popitem()[1].close()
+            self._channels.pop().close()
 
 
 class _BlockingCall:
@@ -126,8 +146,12 @@ class AsyncTransport:
         self._channels = _Channels(access, grpc.aio)
 
     def begin(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Call:
-        call = self._channels.to(server).unary_unary(method, _serialized, answer and answer.FromString)
+        call = self._channels.unary(server, method, answer)
         return _AsyncCall(call(request, timeout=timeout, metadata=self._channels.access.metadata))
+
+    async def call(self, server: str, method: str, request: Any, answer: Any, timeout: float) -> Any:
+        call = self._channels.unary(server, method, answer)
+        return await call(request, timeout=timeout, metadata=self._channels.access.metadata)
 
     async def stream(self, server: str, method: str, request: Any, answer: Any) -> AsyncIterator[Any]:
         call = self._channels.to(server).unary_stream(method, _serialized, answer.FromString)
@@ -143,7 +167,7 @@ class AsyncTransport:
 
     async def close(self) -> None:
         while self._channels.open:
-            await self._channels.open.popitem()[1].close()
+            await self._channels.pop().close()
 
 
 class _AsyncCall:

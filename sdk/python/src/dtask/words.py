@@ -6,14 +6,15 @@ import builtins
 import codecs
 import time
 import uuid
-from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator
-from datetime import datetime, timedelta, timezone
+from collections.abc import AsyncIterator, Coroutine, Generator, Iterable, Iterator, Sequence
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from google.protobuf.message import Message
 
-from dtask import schedules, values
+from dtask import graph, schedules, submitting, values
 from dtask.errors import TaskCancelled, TaskFailed, refusal
+from dtask.middleware import Middleware
 from dtask.model import STATUS_NUMBERS, Run, Status, Step, Task
 from dtask.nodes import Nodes
 from dtask.spec import Call, Options, R, ScheduleOptions
@@ -44,7 +45,7 @@ class Submitted(Generic[R]):
         """Blocks until the task has ended. TaskFailed when it did not succeed, TimeoutError when the time is up."""
         return self._words.block(self._words.result(self, timeout))
 
-    def __await__(self) -> Iterator[Any]:
+    def __await__(self) -> Generator[Any, None, R]:
         return self._words.result(self).__await__()
 
     def read(self, output: bytes) -> R:
@@ -58,6 +59,8 @@ class Words:
     """All calls, as coroutines."""
 
     _nodes: Nodes
+    _middleware: Sequence[Middleware[Sequence[submitting.Submission]]] = ()
+    _blocking = False
 
     def block(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine to its end, where that can be done without an event loop."""
@@ -77,12 +80,9 @@ class Words:
 
         When this returns it is on the disks of a majority. The same `id` with the same task is accepted once.
         """
-        if delay is not None:
-            at = datetime.now(timezone.utc) + timedelta(seconds=seconds(delay))
-        request = w.SubmitTaskRequest(task=task.spec(id or "", at=at, **options))
-        if not id:
-            # It becomes the task's id, and makes a repeat harmless.
-            request.request_id = str(uuid.uuid4())
+        return await submitting.one(self, task, {"id": id, "at": at, "delay": delay, **options})
+
+    async def _send(self, task: Call[R], request: w.SubmitTaskRequest) -> Submitted[R]:
         answer = await self._call("SubmitTask", request, w.SubmitTaskResponse)
         return Submitted(self, answer.id, answer.created, task)
 
@@ -90,12 +90,19 @@ class Words:
         """Submits many tasks to run now, thousands a call. Raises the first refusal; tasks before it are accepted."""
         submitted: builtins.list[Submitted[R]] = []
         for batch in _batches(tasks):
-            request = w.SubmitTasksRequest(tasks=[task.spec("") for task in batch], request_id=str(uuid.uuid4()))
-            answer = await self._call("SubmitTasks", request, w.SubmitTasksResponse)
-            for task, result in zip(batch, answer.results):
-                if result.HasField("error"):
-                    raise refusal(result.error.reason, result.error.detail)
-                submitted.append(Submitted(self, result.accepted.id, result.accepted.created, task))
+            submitted += await submitting.many(self, batch)
+        return submitted
+
+    async def _send_batch(
+        self, batch: builtins.list[Call[R]], specs: builtins.list[t.TaskSpec]
+    ) -> builtins.list[Submitted[R]]:
+        request = w.SubmitTasksRequest(tasks=specs, request_id=str(uuid.uuid4()))
+        answer = await self._call("SubmitTasks", request, w.SubmitTasksResponse)
+        submitted: builtins.list[Submitted[R]] = []
+        for task, result in zip(batch, answer.results):
+            if result.HasField("error"):
+                raise refusal(result.error.reason, result.error.detail)
+            submitted.append(Submitted(self, result.accepted.id, result.accepted.created, task))
         return submitted
 
     async def schedule(
@@ -118,14 +125,19 @@ class Words:
 
     async def result(self, task: Submitted[R], timeout: Duration | None = None) -> R:
         """Waits for a task's end and returns what its function did."""
-        ended = await self.wait(task.id, timeout)
+        answer = await self._wait(w.WaitTaskRequest(id=task.id, include_execution=not task._call.steps), timeout)
+        ended = Task.of(answer.task)
         run = ended.last_run
         if ended.status == "succeeded" and run is not None:
+            if task._call.steps:
+                return await graph.result(self, task.id, run.number, task._call)  # type: ignore[no-any-return]
             if ended.message.broadcast:
                 raise TypeError(
                     f"task {task.id} succeeded, but it is a broadcast and has one result per worker; "
                     "use client.wait(id), then client.steps(id) and client.output(step.execution)"
                 )
+            if answer.HasField("execution"):
+                return task.read(answer.execution.output)
             request = w.ListExecutionsRequest(
                 task_id=task.id, run=run.number, order_by="id desc", page_size=1, view=t.VIEW_FULL
             )
@@ -137,15 +149,19 @@ class Words:
 
     async def wait(self, id: str, timeout: Duration | None = None, *, run: int | None = None) -> Task:
         """Waits until the latest run of a task, or a certain one, has ended. TimeoutError when the time is up."""
+        return Task.of((await self._wait(w.WaitTaskRequest(id=id, run=run), timeout)).task)
+
+    async def _wait(self, request: w.WaitTaskRequest, timeout: Duration | None) -> w.WaitTaskResponse:
         until = time.monotonic() + (float("inf") if timeout is None else seconds(timeout))
         while True:
             left = min(max(until - time.monotonic(), 0.0), WAIT)
-            request = w.WaitTaskRequest(id=id, run=run, timeout=round(left * 1000))
+            request.timeout = round(left * 1000)
             answer = await self._call("WaitTask", request, w.WaitTaskResponse, takes=left)
             if answer.done:
-                return Task.of(answer.task)
+                return answer
             if time.monotonic() >= until:
-                raise TimeoutError(f"timed out waiting for task {id}; its status is {Task.of(answer.task).status}")
+                status = Task.of(answer.task).status
+                raise TimeoutError(f"timed out waiting for task {request.id}; its status is {status}")
 
     async def get(self, id: str) -> Task:
         """One task. NotFound when there is none of that id."""
