@@ -53,8 +53,9 @@ class Scheduler:
         with open(self.log, "ab") as log:
             self._process = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=log, stderr=log, cwd=self._folder)
         until = time.monotonic() + START_SECONDS
-        with Client(self.address, patience=0.2) as client:
-            while True:
+        patience = 0.2
+        while True:
+            with Client(self.address, patience=patience) as client:
                 try:
                     next(client.list(page_size=1), None)
                     return self
@@ -63,6 +64,8 @@ class Scheduler:
                         said = self.log.read_text()
                         self.close()
                         raise RuntimeError(f"the scheduler did not start: {error}\n{said}") from None
+                    # On a busy machine, a scheduler that has started may need longer to answer.
+                    patience = min(1.5 * patience, 2)
                     time.sleep(0.05)
 
     @contextmanager
