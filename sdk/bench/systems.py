@@ -1,0 +1,73 @@
+"""The command lines of the systems under comparison."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from processes import free_ports
+
+
+@dataclass(frozen=True)
+class Server:
+    command: list[str]
+    port: int
+    env: dict[str, str]
+    """Tells the worker and the client where the server is."""
+
+
+@dataclass(frozen=True)
+class System:
+    title: str
+    server: Callable[[Path], Server]
+    worker: list[str]
+    """The concurrency is appended."""
+    client: list[str]
+    """The number of tasks is appended."""
+    peer: str | None = None
+    """The key of the system that this one is compared with."""
+
+
+def dtask(directory: Path) -> Server:
+    grpc, http = free_ports(2)
+    command = [os.environ["DTASK_BIN"], "dev", "--dir", str(directory / "data"), "--workers", "0"]
+    command += ["--grpc", f"127.0.0.1:{grpc}", "--http", f"127.0.0.1:{http}"]
+    return Server(command, grpc, {"DTASK_SERVER": f"127.0.0.1:{grpc}"})
+
+
+def redis(directory: Path) -> Server:
+    (port,) = free_ports(1)
+    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", str(directory)]
+    # Like DTask, Redis then replies only after an fsync. Snapshots would add work and no durability.
+    command += ["--appendonly", "yes", "--appendfsync", "always", "--save", ""]
+    return Server(command, port, {"REDIS_PORT": str(port)})
+
+
+def _dtask_python(title: str, option: str, peer: str) -> System:
+    worker = [sys.executable, "-m", "dtask", "work", "with_dtask:app", option]
+    return System(title, dtask, worker, [sys.executable, "-m", "with_dtask"], peer)
+
+
+def _celery(pool: str) -> System:
+    worker = [sys.executable, "-m", "celery", "--app", "with_celery", "worker", "--pool", pool]
+    # A single worker needs no messages between workers.
+    worker += ["--without-gossip", "--without-mingle", "--without-heartbeat", "--concurrency"]
+    return System(f"Celery, {pool}", redis, worker, [sys.executable, "-m", "with_celery"])
+
+
+def _node(title: str, server: Callable[[Path], Server], script: str, peer: str | None = None) -> System:
+    command = ["node", f"node/{script}"]
+    return System(title, server, [*command, "work"], [*command, "submit"], peer)
+
+
+SYSTEMS = {
+    "threads": _dtask_python("DTask Python, threads", "--slots", peer="celery-threads"),
+    "celery-threads": _celery("threads"),
+    "processes": _dtask_python("DTask Python, processes", "--processes", peer="celery-prefork"),
+    "celery-prefork": _celery("prefork"),
+    "typescript": _node("DTask TypeScript", dtask, "with_dtask.mjs", peer="bullmq"),
+    "bullmq": _node("BullMQ", redis, "with_bullmq.mjs"),
+}

@@ -1,0 +1,20 @@
+// BullMQ. Usage: `with_bullmq.mjs work CONCURRENCY` or `with_bullmq.mjs submit TASKS`.
+import { Queue, QueueEvents, Worker } from "bullmq";
+import { run } from "./workload.mjs";
+
+const [role, count] = process.argv.slice(2);
+const connection = { host: "127.0.0.1", port: Number(process.env.REDIS_PORT) };
+
+if (role === "work") {
+  const options = { connection, concurrency: Number(count), autorun: false };
+  await new Worker("bench", async (job) => job.data.number, options).run();
+} else {
+  const queue = new Queue("bench", { connection });
+  const events = new QueueEvents("bench", { connection });
+  await events.waitUntilReady();
+  await run(
+    Number(count),
+    (number) => queue.add("echo", { number }),
+    (job) => job.waitUntilFinished(events, 60_000),
+  );
+}

@@ -1,0 +1,16 @@
+// DTask's TypeScript SDK. Usage: `with_dtask.mjs work CONCURRENCY` or `with_dtask.mjs submit TASKS`.
+import { Worker, task } from "dtask";
+import { run } from "./workload.mjs";
+
+const [role, count] = process.argv.slice(2);
+const echo = task("echo", async (/** @type {{ number: number }} */ { number }) => number);
+
+if (role === "work") {
+  await new Worker({ tasks: [echo], slots: Number(count) }).run();
+} else {
+  await run(
+    Number(count),
+    (number) => echo.submit({ number }),
+    (accepted) => accepted.result({ timeout: "60s" }),
+  );
+}
