@@ -203,6 +203,7 @@ impl Node {
                     grpc.into()
                 },
                 http: http.into(),
+                silent_ms: self.vitals.silence(self.now, id).map(|it| it.as_millis() as u64),
                 role: match (leads, own) {
                     (true, _) => Role::Leader,
                     (false, true) => standing.role,
@@ -214,7 +215,6 @@ impl Node {
                 match_index: peer.map(|peer| peer.match_index),
                 behind: !own && peer.is_some_and(|peer| self.lag.is_behind(peer.match_index)),
                 alive: if own { Some(true) } else { peer.map(|peer| peer.alive || answers) },
-                silent_ms: self.vitals.silence(self.now, id).map(|it| it.as_millis() as u64),
                 clock_offset_ms: if own { Some(0) } else { self.vitals.ahead(self.now, id) }
                     .map(|ahead| (ahead - median) / 1_000),
                 levels: self.state.member(id).map(|member| member.levels),
