@@ -2,7 +2,16 @@
 import { html, nothing } from './vendor/lit-html/lit-html.js';
 import { sparkline, timeChart } from './chart.js';
 import { COUNT, DAY, DURATION, HOUR, MINUTE, PERCENT, rate } from './scales.js';
-import { attempts, bucketing, failureRate, meanDuration, meanWait, resolution, total } from './series.js';
+import {
+  attempts,
+  bucketing,
+  coarsen,
+  failureRate,
+  meanDuration,
+  meanWait,
+  resolution,
+  total,
+} from './series.js';
 import { count, number, part, plain, query } from './text.js';
 import { filter, span } from './time.js';
 
@@ -19,6 +28,8 @@ import { filter, span } from './time.js';
 export const FAILED = 'failed,timed_out,lost';
 /** The overview lists this many of the busiest queues. */
 const QUEUES_MAX = 8;
+/** More bars than this would be too thin to see in a sparkline. */
+const TREND_BUCKETS_MAX = 25;
 /** @type {Record<number, string>} */
 const SIZE_NAMES = { [MINUTE]: 'minute', [HOUR]: 'hour', [DAY]: 'day' };
 
@@ -194,10 +205,11 @@ export const TREND_HEADINGS = ['Throughput', 'Mean wait', 'Failure rate'].map(
 export function trendCells(data, queue) {
   const buckets = data?.of(queue) ?? [];
   const { throughput, wait, failures } = figures(buckets, data?.now ?? 0);
+  const trend = coarsen(buckets, TREND_BUCKETS_MAX);
   /** @param {string} value @param {Omit<Parameters<typeof sparkline>[0], 'buckets'>} chart */
   const cell = (value, chart) =>
     html`<td class="trend" data-name=${chart.axis}>
-      <div>${sparkline({ ...chart, buckets })}<span>${value}</span></div>
+      <div>${sparkline({ ...chart, buckets: trend })}<span>${value}</span></div>
     </td>`;
   return [
     cell(throughput, { axis: 'Throughput', kind: 'bars', unit: COUNT, series: OUTCOMES }),

@@ -26,8 +26,6 @@ import { clock, day, letters } from './time.js';
  */
 
 const HEIGHT = 140;
-/** A bar of a value above 0 is at least this high, so that a single failure is visible. */
-const BAR_MIN = 2;
 
 /** Such as "Tue 17 Mar 14:00–15:00 CET". @param {{from: number, to: number}} bucket @param {At} at */
 export function period({ from, to }, at) {
@@ -64,7 +62,8 @@ function bars(series, buckets, top, height) {
     return series.map((each) => {
       const value = valueOf(each, bucket);
       if (!value) return nothing;
-      const size = Math.max(BAR_MIN, (height * value) / top);
+      // The minimum keeps a single failure visible among many successes.
+      const size = Math.max(height === HEIGHT ? 2 : 1, (height * value) / top);
       y -= size;
       return svg`<rect class="${each.tone} ${bucket.state}" x=${percent(x(bucket.from) + 0.1 * width)} y=${y} width=${percent(0.8 * width)} height=${size}/>`;
     });

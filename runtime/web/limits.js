@@ -123,7 +123,7 @@ export function editLimits(queue, at) {
     </div>`;
   function draw() {
     const change = limitChange(queue, form);
-    const valid = change.changed && !Object.keys(change.errors).length;
+    const valid = change.changed && !Object.keys({ ...change.errors, ...errors }).length;
     render(
       html`<form @submit=${onSubmit}>
         <h2 id="limits-title">Limits of queue <bdi>${plain(queue.name)}</bdi></h2>

@@ -75,7 +75,7 @@ export const isAvailable = (worker) => worker.connected && !worker.draining && !
 
 /**
  * The workers of a queue. With `matched`, the leader has checked them against the types, labels and slots
- * of the queue's tasks. If the queue has no tasks, its workers are only known to listen to it.
+ * of the queue's tasks. The workers of an idle queue may only be known to listen to it.
  * @param {At} at @param {string} name
  * @returns {{matched: boolean, names: string[], total: number} | undefined}  undefined without a leader
  */
@@ -126,8 +126,7 @@ export const limitTexts = ({ concurrency, rate, per_key: perKey }) =>
 export function workerNames(queue, at, most) {
   const workers = workersOf(at, queue.name);
   if (!workers) return html`<span class="muted">Unknown</span>`;
-  if (!workers.matched)
-    return html`<span class="muted">No tasks; ${count(workers.total, 'worker')} listening</span>`;
+  if (!workers.matched) return html`<span class="muted">${count(workers.total, 'worker')} listening</span>`;
   if (!workers.total) return html`<span class="bad">No matching worker</span>`;
   const names = workers.names.slice(0, most);
   const others = workers.total - names.length;

@@ -88,7 +88,9 @@ const RATE_UNITS = /** @type {const} */ ([
 /** A count per time in the smallest unit in which it is at least 1, such as 2.5/min. @param {number} count @param {number} ms */
 export function rate(count, ms) {
   if (!count || ms <= 0) return '0/min';
-  const [name, size] = RATE_UNITS.find(([, each]) => count * each >= ms) ?? RATE_UNITS[3];
+  // A period below a day is not extrapolated to a day.
+  const units = RATE_UNITS.slice(0, ms < DAY ? 3 : 4);
+  const [name, size] = units.find(([, each]) => count * each >= ms) ?? units[units.length - 1];
   const value = (count * size) / ms;
   return `${value < 10 ? Number(value.toPrecision(2)) : number(Math.round(value))}/${name}`;
 }

@@ -130,6 +130,17 @@ export function total(buckets, now) {
   return sums;
 }
 
+/** Merges neighbors until at most `most` buckets remain. @param {Bucket[]} buckets @param {number} most @returns {Bucket[]} */
+export function coarsen(buckets, most) {
+  const size = Math.ceil(buckets.length / most);
+  return Array.from({ length: size && Math.ceil(buckets.length / size) }, (_, i) => {
+    const group = buckets.slice(i * size, (i + 1) * size);
+    const [{ from, state }, { to }] = [group[0], group[group.length - 1]];
+    const isWhole = group.length === size && group.every((bucket) => bucket.state === state);
+    return { ...total(group, to), from, to, state: isWhole || state === 'unknown' ? state : 'partial' };
+  });
+}
+
 /** @param {Sums} sums */
 export const attempts = (sums) => sums.succeeded + sums.failed + sums.stopped;
 

@@ -10,7 +10,7 @@ const { formOf, limitChange } = await import('../../runtime/web/limits.js');
 const { listensTo, workersOf } = await import('../../runtime/web/queue.js');
 const { colorScale, COUNT, DAY, DURATION, HOUR, MINUTE, PERCENT, rate, timeTicks } =
   await import('../../runtime/web/scales.js');
-const { attempts, bucketing, failureRate, meanDuration, meanWait, resolution, total } =
+const { attempts, bucketing, coarsen, failureRate, meanDuration, meanWait, resolution, total } =
   await import('../../runtime/web/series.js');
 
 const time = (/** @type {string} */ text) => Date.parse(`2026-${text}Z`);
@@ -74,6 +74,7 @@ test('a rate uses the smallest unit in which it is at least 1', () => {
   assert.equal(rate(20, MINUTE), '20/min');
   assert.equal(rate(36, DAY), '1.5/h');
   assert.equal(rate(1, 10 * DAY), '0.1/d');
+  assert.equal(rate(1, 2 * HOUR), '0.5/h');
   assert.equal(rate(0, HOUR), '0/min');
 });
 
@@ -140,6 +141,16 @@ test('means are weighted, and retries and skipped runs do not dilute them', () =
   assert.equal(rate(attempts(sums), sums.elapsed), '8/min');
   assert.deepEqual([meanWait(sums), meanDuration(sums), sums.longest], [3000, 1000, 7000]);
   assert.equal(failureRate(sums), 3 / 8);
+});
+
+test('merged buckets keep their sums, and are partial if they lack a part', () => {
+  const rows = ['00', '01', '04'].map((minute) => row(`03-17T11:${minute}`, 'failed', 2));
+  const merged = (/** @type {boolean} */ partial) =>
+    coarsen(bucketsOf('03-17T11:00', '03-17T11:07', { rows, partial }), 3).map(
+      (it) => `${it.failed} ${it.state}`,
+    );
+  assert.deepEqual(merged(false), ['4 complete', '2 complete', '0 partial']);
+  assert.deepEqual(merged(true), ['4 complete', '2 partial', '0 unknown']);
 });
 
 test('requests use minutes only for the last 48 hours, and a limited range', () => {

@@ -77,7 +77,7 @@ function sentence(at) {
 
 /** @param {number} others */
 const andMore = (others) =>
-  others > 0 ? html` <span class="muted">and ${number(others)} more</span>` : nothing;
+  others > 0 ? html` <span class="muted">(+${number(others)} more)</span>` : nothing;
 
 /** @param {Trouble} trouble @param {At} at */
 function troubleRow(trouble, at) {
@@ -89,9 +89,11 @@ function troubleRow(trouble, at) {
   const start = one && task ? task.since : trouble.since;
   const since = start === at.got.troubles?.at ? null : start;
   const [form] = KINDS[trouble.kind] ?? ['trouble'];
+  // Failing one-off tasks come with one sample id, failing schedules with all of theirs.
+  const sample = trouble.kind === 'failing' && !one && trouble.task_ids.length === 1;
+  const ofType = `/errors${query({ from: '-1h', type: task?.type, queue: task?.queue })}`;
   const list = {
-    // Failing one-off tasks come with one sample id, failing schedules with all of theirs.
-    failing: trouble.task_ids.length === 1 ? '/errors' : '/tasks?failing=true',
+    failing: sample ? ofType : '/tasks?failing=true',
     skipping: '/tasks?recurring=true',
     no_worker: '/queues',
     late: '/queues',
@@ -104,9 +106,11 @@ function troubleRow(trouble, at) {
       ${
         one
           ? taskLink(task ?? { id })
-          : id
-            ? html`${taskLink(task ?? { id })}${andMore(trouble.count - 1)}`
-            : html`<a class="name" href="/cluster">cluster</a>`
+          : sample && task?.type
+            ? html`<a class="name" href=${ofType}><bdi>${line(task.type)}</bdi></a>`
+            : id
+              ? html`${taskLink(task ?? { id })}${andMore(trouble.count - 1)}`
+              : html`<a class="name" href="/cluster">cluster</a>`
       }
     </td>
     <td class="grow" colspan=${of?.length ? 1 : 2}>
@@ -185,7 +189,7 @@ function running(at) {
     </h2>
     ${
       rows.length
-        ? html`<table>
+        ? html`<table class="running-now">
             <caption class="unseen">
               Running
             </caption>
@@ -196,10 +200,11 @@ function running(at) {
                     <td class="number">${between(row.started_at ?? row.opened_at, null, at)}</td>
                     <td class="grow">
                       ${taskLink({ id: row.task_id, name: row.task_name, type: row.type })}
+                      <small
+                        ><bdi>${line(row.type)}</bdi> in ${queueLink(row.queue)} on
+                        <bdi>${line(row.worker_id)}</bdi></small
+                      >
                     </td>
-                    <td class="muted"><bdi>${line(row.type, 24)}</bdi></td>
-                    <td>${queueLink(row.queue)}</td>
-                    <td class="muted"><bdi>${line(row.worker_id)}</bdi></td>
                     <td class="acts">
                       <a class="button" href="/executions/${row.id}">Log</a
                       ><button @click=${() => at.act(cancel(row.task_id, row.run))}>Cancel</button>
@@ -240,6 +245,15 @@ function next(at) {
   </section>`;
 }
 
+/** The only task with an error, or else the types of its tasks. @param {import('../schema.js').ErrorGroup} group */
+function affected({ tasks, task_ids: ids, types }) {
+  if (ids.length === 1 || !types.length)
+    return html`${taskLink(tasks[0] ?? { id: ids[0] })}${ids.length > 1 ? ' and others' : ''}`;
+  const href = `/errors${query({ from: '-24h', type: types[0] })}`;
+  return html`<a class="name" href=${href}><bdi>${line(types[0])}</bdi></a
+    >${andMore(types.length - 1)}`;
+}
+
 /** @param {At} at */
 function errors(at) {
   const { errors: rows = [], looked_at: looked = 0, more = false } = at.got.errors ?? {};
@@ -261,9 +275,7 @@ function errors(at) {
               <td class="grow">
                 <a class="name reason" href="/executions/${row.latest_execution}">${line(row.error, 160)}</a>
               </td>
-              <td class="number">
-                ${taskLink(row.tasks[0] ?? { id: row.task_ids[0] })}${row.task_ids.length > 1 ? html` <span class="muted">and others</span>` : nothing}
-              </td>
+              <td class="number">${affected(row)}</td>
               <td>${queueLink(row.queues[0])}${andMore(row.queues.length - 1)}</td>
               <td class="away right">${away(row.last_at, at.now)}</td>
             </tr>`,

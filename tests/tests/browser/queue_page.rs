@@ -1,6 +1,7 @@
 //! The queue pages of the web UI in a real browser, on a secured node with one worker.
 
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::browser::Browser;
@@ -23,7 +24,8 @@ impl Fixture {
         browser.look(1280, "light")?;
         let mut this = Self { cluster: Cluster::new(1)?, browser };
         let key = this.path("cluster.key");
-        ensure!(Command::new(binary("dtask")).args(["cluster", "key", &key]).status()?.success());
+        let created = Command::new(binary("dtask")).args(["cluster", "key", &key]).output()?;
+        ensure!(created.status.success(), "cannot create a cluster key: {created:?}");
         this.cluster.place(1).words = vec!["--cluster-key".into(), key];
         this.cluster.start_all()?;
         for role in ["read", "operate", "worker --type exec --type effect"] {
@@ -120,6 +122,11 @@ fn list_shows_matching_workers_and_limits(fixture: &Fixture) -> Result<()> {
     fixture.dtask("queue pause held")?;
     fixture.dtask("submit --queue held -- true")?;
     fixture.dtask("queue limit mail --concurrency 5 --rate 600/1m")?;
+    fixture.cluster.until("4 finished attempts", Duration::from_secs(30), |_| {
+        let stats: Value = serde_json::from_str(&fixture.dtask("--output json stats")?)?;
+        let rows = stats["rows"].as_array().context("no rows")?;
+        Ok((rows.iter().filter_map(|row| row["count"].as_u64()).sum::<u64>() == 4).then_some(()))
+    })?;
     fixture.open("/queues?from=-1h")?;
     let row = |name: &str| format!("tr:has(a[href^='/queues/{name}'])");
     fixture.shows(&row("mail"), "25% 5 at once rate 600/1m 1 per key")?;
@@ -175,7 +182,7 @@ fn read_token_cannot_edit(fixture: &Fixture) -> Result<()> {
     fixture.fill("concurrency", &format!("9{ENTER}"))?;
     fixture.shows("dialog .refusal", "operate")?;
     fixture.ensure_limits(&json!([7, "20/1m", null]))?;
-    fixture.browser.click("dialog button", "Cancel")?;
+    fixture.open("/queues/mail")?;
     fixture.shows("main", "Changing a queue requires the operate role")?;
     let buttons =
         fixture.browser.run("return document.querySelectorAll('main .acts button').length")?;
