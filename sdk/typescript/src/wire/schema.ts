@@ -116,16 +116,14 @@ export function message<T>(name: string): Message<T> {
 }
 
 function service<Methods>(name: string): Methods {
-  const methods = root
-    .lookupService(`dtask.v1.${name}`)
-    .methodsArray.map((it) => [
-      it.name.charAt(0).toLowerCase() + it.name.slice(1),
-      {
-        path: `/dtask.v1.${name}/${it.name}`,
-        ask: message(it.requestType),
-        answer: message(it.responseType),
-      },
-    ]);
+  const methods = root.lookupService(`dtask.v1.${name}`).methodsArray.map((it) => [
+    it.name.charAt(0).toLowerCase() + it.name.slice(1),
+    {
+      path: `/dtask.v1.${name}/${it.name}`,
+      ask: message(it.requestType),
+      answer: message(it.responseType),
+    },
+  ]);
   return Object.fromEntries(methods);
 }
 
