@@ -17,7 +17,12 @@ import { micros, millis, optional, type Duration, type Moment } from './times.js
 import { executionInfo, runInfo, stepInfo, taskInfo, valueOf } from './views.js';
 import type { Execution, RunInfo, StepInfo, TaskInfo, TaskStatus } from './views.js';
 import type { Draft } from './wire/message.js';
-import { TaskService as service, type ListTasksRequest, type TaskSpec } from './wire/schema.js';
+import {
+  TaskService as service,
+  type ListTasksRequest,
+  type StepState,
+  type TaskSpec,
+} from './wire/schema.js';
 
 /** One answer waits this long at most; then it is asked again. */
 const WAIT_MAX = 30_000;
@@ -214,21 +219,24 @@ export class Client {
     if (task.steps.length === 0) return this.result<Output>(id, { run, signal });
     const graph = await this.#calls.ask(service.getGraph, { id, run }, { signal });
     const results = await Promise.all(
-      finalSteps(graph.steps, task.steps).map(async ({ name, status, executionId }) => {
-        const read = () => this.#succeeded(executionId, { signal });
-        return [name, status === 'succeeded' ? await outputOf(id, read) : undefined] as const;
+      finalSteps(graph.steps, task.steps).map(async (step) => {
+        const read = () => this.#succeeded(step, { signal });
+        return [step.name, step.status === 'succeeded' ? await outputOf(id, read) : undefined] as const;
       }),
     );
     return (results.length === 1 ? results[0]![1] : Object.fromEntries(results)) as Output;
   }
 
-  /** An execution that has succeeded, or `undefined` while the node cannot read that yet. */
+  /** The execution with which a step succeeded, or `undefined` while the node cannot read that yet. */
   async #succeeded(
-    id: number | undefined,
+    { taskId, executionId }: StepState,
     options: CallOptions,
   ): Promise<{ output: Uint8Array } | undefined> {
-    if (id === undefined) return undefined;
-    const execution = await this.#calls.ask(service.getExecution, { id }, options).catch(ignore('NOT_FOUND'));
+    // Listing also works without a history database, but a step that a retry reused has no task.
+    const ask = { taskId, orderBy: 'id desc', pageSize: 1, view: 'full' as const };
+    const execution = taskId
+      ? (await this.#calls.ask(service.listExecutions, ask, options)).executions[0]
+      : await this.#calls.ask(service.getExecution, { id: executionId }, options).catch(ignore('NOT_FOUND'));
     return execution?.status === 'succeeded' ? execution : undefined;
   }
 
