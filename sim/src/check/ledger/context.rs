@@ -14,7 +14,10 @@ impl Ledger {
     ) -> Verdict {
         let id = &run.id;
         let (queue, expected) = (given.queue_name(), &run.profile.queue);
-        let is_own_queue = expected.rsplit('/').next() == Some(queue);
+        let is_own_queue = match id.split_once('/') {
+            Some((namespace, _)) => **expected == format!("{namespace}/{queue}"),
+            None => **expected == *queue,
+        };
         hold!("S63", is_own_queue, "{id} is given the queue {queue}, but waited in {expected}");
         let whole = run.flow.of.map_or(run, |workflow| &self.records[&workflow]);
         let (tags, expected) = (&given.tags, &whole.profile.about.tags);
