@@ -1,16 +1,16 @@
-//! An attempt, as its function sees it.
+//! The context that a handler receives for its attempt.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
 use dtask_core::limits::SAVED_BYTES_MAX;
-use dtask_core::time::Timestamp;
 use dtask_process::work::TaskHandle;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::task::read;
+use crate::time::system_time;
 use crate::{CancellationToken, Failure};
 
 /// Gives a handler information about its attempt, and lets it log, report progress and save
@@ -31,6 +31,35 @@ impl Context {
     /// Returns the id of the task that this attempt belongs to.
     pub fn task_id(&self) -> &str {
         &self.handle.assignment.task_id
+    }
+
+    /// Returns the task type, which selected the handler.
+    pub fn task_type(&self) -> &str {
+        &self.handle.assignment.kind
+    }
+
+    /// Returns the queue in which the task waited.
+    pub fn queue(&self) -> &str {
+        self.handle.assignment.queue_name()
+    }
+
+    /// Returns the task's tags by name. A workflow step has the tags of its workflow.
+    pub fn tags(&self) -> BTreeMap<&str, &str> {
+        self.handle.assignment.tags.iter().map(|(name, value)| (&**name, &**value)).collect()
+    }
+
+    /// Returns the W3C `traceparent` that the task was submitted with, if any.
+    pub fn traceparent(&self) -> Option<&str> {
+        Some(self.handle.assignment.trace.parent()).filter(|header| !header.is_empty())
+    }
+
+    /// Returns the W3C `tracestate` that the task was submitted with, if any.
+    pub fn tracestate(&self) -> Option<&str> {
+        Some(self.handle.assignment.trace.state()).filter(|header| !header.is_empty())
+    }
+
+    pub(crate) fn payload(&self) -> &[u8] {
+        &self.handle.assignment.payload
     }
 
     /// Returns the number of the run within its task, starting at 1.
@@ -163,11 +192,6 @@ fn output_among(upstreams: &[u8], name: &str) -> Result<Option<String>, String> 
         ));
     };
     Ok(Some(output.to_owned()))
-}
-
-pub(crate) fn system_time(moment: Timestamp) -> SystemTime {
-    let epoch = Timestamp::from_micros(0);
-    SystemTime::UNIX_EPOCH + moment.since(epoch) - epoch.since(moment)
 }
 
 #[cfg(test)]

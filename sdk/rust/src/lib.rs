@@ -3,21 +3,35 @@
 #![doc = include_str!("../README.md")]
 #![warn(missing_docs)]
 
+mod call;
 mod client;
 mod context;
 mod environment;
 mod error;
+mod info;
+mod items;
 mod line;
+pub mod middleware;
+mod new_task;
+pub mod options;
 mod schedule;
 mod task;
+#[cfg(feature = "opentelemetry")]
+mod telemetry;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod time;
 mod worker;
+mod workflow;
 
-pub use client::{Client, Submitted};
+pub use call::Call;
+pub use client::{Accepted, Client, Filter, Submitted};
 pub use context::Context;
-pub use error::{Error, Failure};
-pub use task::{Call, Task};
+pub use error::{Error, ErrorKind, Failure, InvalidField};
+pub use info::{PauseInfo, RunInfo, Status, StepInfo, TaskInfo, WaitInfo};
+pub use items::Items;
+pub use task::Task;
 pub use tokio_util::sync::CancellationToken;
 pub use worker::Worker;
+pub use workflow::Workflow;

@@ -1,5 +1,6 @@
-//! The way to the cluster: the command line's own, which finds a node, repeats what may be repeated,
-//! and tells "nothing was done" from "unknown". It lives on one thread, so it gets one.
+//! Sends requests with the CLI's client, which finds a node, resends requests where that is safe
+//! and reports whether a failed request had an effect. It is single-threaded, so it has its own
+//! thread.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -55,17 +56,37 @@ impl Line {
         repeat: Repeat,
         ask: impl AsyncFn(Services) -> Result<Response<T>, Status> + Send + 'static,
     ) -> Result<T, Error> {
+        self.on_thread(async move |calls| {
+            let said = Cell::new(None);
+            let ask = async |to| ask(to).await.inspect_err(|it| said.set(Fault::from_status(it)));
+            let ended = calls.call_that_waits(wait, repeat, ask).await;
+            ended.map_err(|failure| error(&failure, said.take()))
+        })
+        .await
+    }
+
+    /// Handles the error that ended a stream. Succeeds if the caller should open the stream again.
+    pub(crate) async fn broken(&self, status: Status) -> Result<(), Error> {
+        self.on_thread(async move |calls| {
+            let verdict = calls.broken(&status).await;
+            verdict.map_err(|failure| error(&failure, Fault::from_status(&status)))
+        })
+        .await
+    }
+
+    /// Runs `work` on the client's thread. Dropping the returned future cancels it.
+    async fn on_thread<T: Send + 'static>(
+        &self,
+        work: impl AsyncFnOnce(Rc<Calls>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
         let (mut tell, answer) = oneshot::channel();
         let begin = move |calls: Rc<Calls>| {
             spawn_local(async move {
-                let said = Cell::new(None);
-                let ask =
-                    async |to| ask(to).await.inspect_err(|it| said.set(Fault::from_status(it)));
                 let ended = tokio::select! {
-                    ended = calls.call_that_waits(wait, repeat, ask) => ended,
+                    ended = work(calls) => ended,
                     () = tell.closed() => return,
                 };
-                let _has_left = tell.send(ended.map_err(|failure| error(&failure, said.take())));
+                let _has_left = tell.send(ended);
             });
         };
         let _told_below = self.0.send(Box::new(begin)).await;

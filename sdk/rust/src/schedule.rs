@@ -21,7 +21,7 @@ pub(crate) async fn declare(client: &Client, spec: v1::TaskSpec) -> Result<(), E
         Err(error) if NOT_LIVE.contains(&error.reason()) => false,
         Err(error) => return Err(error),
     };
-    match client.create(spec.clone()).await {
+    match client.create(spec.clone(), None).await {
         Ok(accepted) if accepted.created => return Ok(()),
         // Without a history database, this status is all that the cluster remembers of an ended task.
         Ok(accepted) if !found => {
@@ -57,7 +57,7 @@ async fn update(client: &Client, spec: &v1::TaskSpec) -> Result<bool, Error> {
         .call(Repeat::SameId, async move |mut to| to.tasks.update_task(edit.clone()).await);
     let (task, refused) = match updated.await {
         Ok(task) => (task, false),
-        Err(error) if error.reason() == "TERMINAL" => (get(client, &spec.id).await?, true),
+        Err(error) if error.reason() == "TERMINAL" => (client.fetch(&spec.id).await?, true),
         Err(error) => return Err(error),
     };
     if task.cron_expr.is_none() && task.every.is_none() {
@@ -80,14 +80,6 @@ async fn update(client: &Client, spec: &v1::TaskSpec) -> Result<bool, Error> {
         return Err(cancelled(&spec.id));
     }
     Ok(!refused || same_fire_times(&task, spec))
-}
-
-async fn get(client: &Client, id: &str) -> Result<v1::Task, Error> {
-    let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-    client
-        .line
-        .call(Repeat::Read, async move |mut to| to.tasks.get_task(request.clone()).await)
-        .await
 }
 
 fn same_fire_times(task: &v1::Task, spec: &v1::TaskSpec) -> bool {

@@ -14,7 +14,7 @@ use dtask_process::work::{self, Drained, WorkError};
 use dtask_proto::v1;
 use tokio::task::JoinSet;
 
-use crate::context::system_time;
+use crate::time::system_time;
 use crate::{Client, Error, Worker};
 
 /// How often a new scheduler is asked whether its worker has come.
@@ -44,6 +44,8 @@ struct Home {
 impl Scheduler {
     /// Starts a scheduler and `worker`, and returns once the worker has connected.
     ///
+    /// The worker's middleware runs as it does in production.
+    ///
     /// `moment` is the initial time of the simulated clock, such as `2026-01-01T00:00:00Z`.
     ///
     /// # Errors
@@ -71,6 +73,8 @@ impl Scheduler {
     }
 
     /// Returns a client that is connected to this scheduler and uses its simulated clock.
+    ///
+    /// To test submit middleware, call [`Client::middleware`] on a clone.
     pub const fn client(&self) -> &Client {
         &self.client
     }
@@ -90,6 +94,11 @@ impl Scheduler {
     pub async fn advance(&self, span: Duration) -> Result<(), Error> {
         let there = self.calendar.go_to(self.calendar.now() + span).await;
         there.map_err(|_| Error::new("INTERNAL", "the test scheduler has stopped"))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn address(&self) -> String {
+        self.home.node.as_ref().map(|node| node.grpc.to_string()).unwrap_or_default()
     }
 
     async fn has_worker(&self) -> Result<bool, Error> {

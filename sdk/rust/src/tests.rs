@@ -1,4 +1,11 @@
-//! The crate as its users see it, against its own test kit.
+//! Tests the crate through its public API, against the scheduler of its test kit.
+
+mod middleware;
+mod operations;
+mod resends;
+#[cfg(feature = "opentelemetry-tests")]
+mod telemetry;
+mod workflows;
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};

@@ -1,20 +1,17 @@
-//! Typed functions on the worker that `dtask work` is made of.
+//! Runs typed handlers and their middleware on the worker of `dtask work`.
 
-use std::any::Any;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use dtask_core::limits;
-use dtask_process::work::{self, HandlerError, Handlers, TaskError, TaskHandle, WorkConfig};
+use dtask_process::work::{self, Handlers, TaskHandle, WorkConfig};
 use dtask_runtime::platform::{self, KillTimer};
-use futures_util::FutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::task::read;
+use crate::middleware::attempt::{Handler, Layer};
+use crate::middleware::{NextAttempt, Output};
 use crate::{Context, Error, Failure, Task, environment};
 
 /// As `dtask work`.
@@ -34,7 +31,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 #[must_use = "a worker does nothing until you call `run` or `run_until`"]
 pub struct Worker {
-    handlers: Result<Handlers, HandlerError>,
+    handlers: Vec<(&'static str, Handler)>,
+    middleware: Vec<Layer>,
     /// Each attempt holds it too: one that blocks outlives a worker that is dropped.
     kill_timer: Arc<OnceLock<Arc<KillTimer>>>,
     servers: Vec<String>,
@@ -47,7 +45,8 @@ impl Worker {
     /// Creates a worker without handlers. Add at least one with [`Worker::handle`].
     pub fn new() -> Self {
         Self {
-            handlers: Ok(Handlers::new()),
+            handlers: Vec::new(),
+            middleware: Vec::new(),
             kill_timer: Arc::default(),
             servers: Vec::new(),
             slots: None,
@@ -71,22 +70,33 @@ impl Worker {
         R: Serialize,
         F: Future<Output = Result<R, Failure>> + Send,
     {
-        let (function, timer) = (Arc::new(function), self.kill_timer.clone());
-        let untyped = move |handle: TaskHandle| {
-            let (function, timer) = (function.clone(), timer.clone());
-            let attempt = async move {
-                let _armed = timer;
-                let payload = read(&handle.assignment.payload)
-                    .map_err(|error| TaskError::retry(unfit("deserialize the payload", &error)))?;
-                let result = function(payload, Context::new(handle)).await.map_err(|it| it.0)?;
-                serde_json::to_vec(&result)
-                    .map(Bytes::from)
-                    .map_err(|error| TaskError::fatal(unfit("serialize the result", &error)))
-            };
-            let caught = AssertUnwindSafe(attempt).catch_unwind();
-            async { caught.await.unwrap_or_else(|panic| Err(panicked(&*panic))) }
-        };
-        self.handlers = self.handlers.and_then(|all| all.function(task.name, untyped));
+        self.handlers.push((task.name, Handler::new(function)));
+        self
+    }
+
+    /// Adds middleware that wraps each attempt of every handler. The first one added is outermost.
+    ///
+    /// The middleware calls [`NextAttempt::run`] to run the handler, and can inspect or replace the
+    /// outcome. It sees a handler's panic as a [`Failure`]. If the worker drops a handler that does
+    /// not stop in time, it also drops the middleware's future, so clean up in `Drop`.
+    ///
+    /// ```
+    /// let worker = dtask::Worker::new().middleware(async |context, next| {
+    ///     let outcome = next.run().await;
+    ///     if let Err(failure) = &outcome {
+    ///         eprintln!("{} of {:?}: {failure}", context.task_type(), context.tags());
+    ///     }
+    ///     outcome
+    /// });
+    /// ```
+    pub fn middleware<F>(
+        mut self,
+        middleware: impl Fn(Context, NextAttempt) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Output, Failure>> + Send + 'static,
+    {
+        self.middleware.push(Layer::new(middleware));
         self
     }
 
@@ -174,7 +184,20 @@ impl Worker {
 
     /// As it was told, without the environment.
     pub(crate) fn config(self, name: String) -> Result<WorkConfig, Error> {
-        let handlers = self.handlers.map_err(Error::setup)?;
+        let mut handlers = Handlers::new();
+        for (kind, handler) in self.handlers {
+            let handler = self.middleware.iter().rfold(handler, |inner, layer| layer.wrap(inner));
+            let timer = self.kill_timer.clone();
+            let untyped = move |handle: TaskHandle| {
+                let (handler, timer) = (handler.clone(), timer.clone());
+                async move {
+                    let _armed = timer;
+                    let outcome = handler.run(Context::new(handle)).await;
+                    outcome.map(|output| output.json).map_err(|failure| failure.error)
+                }
+            };
+            handlers = handlers.function(kind, untyped).map_err(Error::setup)?;
+        }
         if handlers.kinds().is_empty() {
             return Err(Error::setup("the worker has no handlers; register one with handle()"));
         }
@@ -196,16 +219,6 @@ impl Default for Worker {
     fn default() -> Self {
         Self::new()
     }
-}
-
-fn unfit(what: &str, error: &serde_json::Error) -> String {
-    format!("cannot {what}: {error}")
-}
-
-fn panicked(panic: &(dyn Any + Send)) -> TaskError {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("(no message)");
-    TaskError::retry(format!("the handler panicked: {text}"))
 }
 
 fn host_name() -> String {

@@ -1,0 +1,187 @@
+//! Changes existing tasks. Each request is safe to resend after a lost response.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use dtask_core::client::Repeat;
+use dtask_proto::v1;
+use serde::Serialize;
+
+use crate::options::Missed;
+use crate::{Client, Error, TaskInfo, task};
+
+impl Client {
+    /// Starts a run now, without changing the task's schedule, and returns the task.
+    ///
+    /// A one-off task that is still waiting runs early instead of getting a second run.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist.
+    pub async fn trigger(&self, id: &str) -> Result<TaskInfo, Error> {
+        self.send_trigger(id, Bytes::new()).await
+    }
+
+    /// Starts a run now with a payload for this run only, and returns the task.
+    ///
+    /// # Errors
+    /// `JSON_INVALID` if the payload cannot be serialized, and the errors of [`Client::trigger`].
+    pub async fn trigger_with(
+        &self,
+        id: &str,
+        payload: &impl Serialize,
+    ) -> Result<TaskInfo, Error> {
+        self.send_trigger(id, task::write(payload)?).await
+    }
+
+    /// Repeats a finished run of a task with that run's payload. `None` selects the latest run.
+    ///
+    /// A workflow reuses the results of the steps that succeeded.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist, or `RUNNING` if the run has not finished.
+    pub async fn retry(&self, id: &str, run: Option<u32>) -> Result<(), Error> {
+        self.repeat_run(id, run, Bytes::new(), false).await
+    }
+
+    /// Repeats a finished run of a task with a different payload. `None` selects the latest run.
+    ///
+    /// # Errors
+    /// `JSON_INVALID` if the payload cannot be serialized, and the errors of [`Client::retry`].
+    pub async fn retry_with(
+        &self,
+        id: &str,
+        run: Option<u32>,
+        payload: &impl Serialize,
+    ) -> Result<(), Error> {
+        self.repeat_run(id, run, task::write(payload)?, false).await
+    }
+
+    /// Repeats a finished run of a workflow, including the steps that succeeded.
+    ///
+    /// # Errors
+    /// The same as for [`Client::retry`].
+    pub async fn retry_all_steps(&self, id: &str, run: Option<u32>) -> Result<(), Error> {
+        self.repeat_run(id, run, Bytes::new(), true).await
+    }
+
+    /// Cancels a one-off task or a whole schedule.
+    ///
+    /// Running handlers are asked to stop, but this method does not wait for them.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist, or `TERMINAL` if it has already succeeded or failed.
+    pub async fn cancel(&self, id: &str) -> Result<(), Error> {
+        self.send_cancel(id, None).await
+    }
+
+    /// Cancels one run of a schedule, which keeps firing.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task or run does not exist, or `TERMINAL` if the run has finished.
+    pub async fn cancel_run(&self, id: &str, run: u32) -> Result<(), Error> {
+        self.send_cancel(id, Some(run)).await
+    }
+
+    /// Pauses a task and returns it. `note` explains the pause and may be empty.
+    ///
+    /// A paused task does not fire, and its waiting runs do not start. Running attempts continue.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist, or `TERMINAL` if it has finished.
+    pub async fn pause(&self, id: &str, note: &str) -> Result<TaskInfo, Error> {
+        let request = v1::PauseTaskRequest { id: id.to_owned(), note: note.to_owned() };
+        let paused = self
+            .line
+            .call(Repeat::SameId, async move |mut to| to.tasks.pause_task(request.clone()).await);
+        paused.await.map(TaskInfo::new)
+    }
+
+    /// Resumes a paused task or a cancelled schedule, and returns it.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist, or `TERMINAL` if it has finished.
+    pub async fn resume(&self, id: &str, missed: Missed) -> Result<TaskInfo, Error> {
+        let missed = match missed {
+            Missed::Skip => v1::Missed::Skip,
+            Missed::Run => v1::Missed::Run,
+        };
+        let request = v1::ResumeTaskRequest { id: id.to_owned(), missed: missed.into() };
+        let resumed = self
+            .line
+            .call(Repeat::SameId, async move |mut to| to.tasks.resume_task(request.clone()).await);
+        resumed.await.map(TaskInfo::new)
+    }
+
+    /// Deletes a task. Its id can be reused immediately.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist, or `RUNNING` if it is running.
+    pub async fn delete(&self, id: &str) -> Result<(), Error> {
+        self.send_delete(id, false).await
+    }
+
+    /// Deletes a task, and first stops it if it is running.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist.
+    pub async fn cancel_and_delete(&self, id: &str) -> Result<(), Error> {
+        self.send_delete(id, true).await
+    }
+
+    async fn send_trigger(&self, id: &str, payload: Bytes) -> Result<TaskInfo, Error> {
+        let (id, request_id) = (id.to_owned(), request_id());
+        let request = v1::TriggerTaskRequest { id, request_id, payload, ..Default::default() };
+        let triggered = self.line.call(Repeat::SameId, async move |mut to| {
+            let request = v1::TriggerTaskRequest { retry: to.again, ..request.clone() };
+            to.tasks.trigger_task(request).await
+        });
+        triggered.await.map(TaskInfo::new)
+    }
+
+    async fn repeat_run(
+        &self,
+        id: &str,
+        run: Option<u32>,
+        payload: Bytes,
+        all_steps: bool,
+    ) -> Result<(), Error> {
+        let (id, request_id) = (id.to_owned(), request_id());
+        let request =
+            v1::RetryTaskRequest { id, run, request_id, payload, all_steps, retry: false };
+        let retried = self.line.call(Repeat::SameId, async move |mut to| {
+            to.tasks.retry_task(v1::RetryTaskRequest { retry: to.again, ..request.clone() }).await
+        });
+        retried.await.map(drop)
+    }
+
+    async fn send_cancel(&self, id: &str, run: Option<u32>) -> Result<(), Error> {
+        let (id, request_id) = (id.to_owned(), request_id());
+        let request = v1::CancelTaskRequest { id, run, request_id, retry: false };
+        let cancelled = self.line.call(Repeat::SameId, async move |mut to| {
+            to.tasks.cancel_task(v1::CancelTaskRequest { retry: to.again, ..request.clone() }).await
+        });
+        cancelled.await.map(drop)
+    }
+
+    async fn send_delete(&self, id: &str, cancel: bool) -> Result<(), Error> {
+        let request = v1::DeleteTaskRequest { id: id.to_owned(), cancel };
+        let was_resent = Arc::new(AtomicBool::new(false));
+        let flag = was_resent.clone();
+        let deleted = self.line.call(Repeat::SameId, async move |mut to| {
+            flag.store(to.again, Ordering::Relaxed);
+            to.tasks.delete_task(request.clone()).await
+        });
+        match deleted.await {
+            // The earlier request, whose response was lost, has deleted the task (P8.3).
+            Err(error) if error.reason() == "NOT_FOUND" && was_resent.load(Ordering::Relaxed) => {
+                Ok(())
+            }
+            result => result.map(drop),
+        }
+    }
+}
+
+fn request_id() -> String {
+    uuid::Uuid::now_v7().to_string()
+}

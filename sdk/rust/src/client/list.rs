@@ -1,0 +1,195 @@
+//! Lists tasks and runs, one page at a time.
+
+use std::time::SystemTime;
+
+use dtask_core::client::Repeat;
+use dtask_proto::v1;
+use futures_util::{TryStreamExt as _, stream};
+
+use crate::time::timestamp;
+use crate::{Client, Error, Items, RunInfo, Status, TaskInfo};
+
+const PAGE_SIZE: u32 = 200;
+
+/// Selects tasks for [`Client::list`]. A task must match all conditions.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct Filter(v1::ListTasksRequest);
+
+impl Filter {
+    /// Creates a filter that matches all tasks.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds a status. A task must have one of the statuses that you add.
+    pub fn status(mut self, status: Status) -> Self {
+        self.0.status.push(status.to_wire().into());
+        self
+    }
+
+    /// Selects tasks of this type.
+    pub fn task_type(self, task_type: &str) -> Self {
+        Self(v1::ListTasksRequest { r#type: task_type.to_owned(), ..self.0 })
+    }
+
+    /// Selects tasks in this queue.
+    pub fn queue(self, queue: &str) -> Self {
+        Self(v1::ListTasksRequest { queue: queue.to_owned(), ..self.0 })
+    }
+
+    /// Selects tasks with this display name.
+    pub fn name(self, name: &str) -> Self {
+        Self(v1::ListTasksRequest { name: name.to_owned(), ..self.0 })
+    }
+
+    /// Selects tasks with this owner.
+    pub fn owner(self, owner: &str) -> Self {
+        Self(v1::ListTasksRequest { owner: owner.to_owned(), ..self.0 })
+    }
+
+    /// Adds a tag. A task must have all tags that you add.
+    pub fn tag(mut self, name: &str, value: &str) -> Self {
+        self.0.tag.push(format!("{name}={value}"));
+        self
+    }
+
+    /// Selects tasks whose id or name starts with `prefix`, sorted by that id or name. You can
+    /// combine it only with [`Filter::recurring`] and [`Filter::failing`].
+    pub fn prefix(self, prefix: &str) -> Self {
+        Self(v1::ListTasksRequest { prefix: prefix.to_owned(), ..self.0 })
+    }
+
+    /// Selects schedules that have not ended, in no particular order.
+    pub fn recurring(self) -> Self {
+        Self(v1::ListTasksRequest { recurring: true, ..self.0 })
+    }
+
+    /// Selects schedules that have not ended and have failed since their last success.
+    pub fn failing(self) -> Self {
+        Self(v1::ListTasksRequest { failing: true, ..self.0 })
+    }
+
+    /// Selects tasks that were created at or after `time`.
+    pub fn created_after(self, time: SystemTime) -> Self {
+        Self(v1::ListTasksRequest { created_after: Some(timestamp(time).as_micros()), ..self.0 })
+    }
+
+    /// Selects tasks that were created before `time`.
+    pub fn created_before(self, time: SystemTime) -> Self {
+        Self(v1::ListTasksRequest { created_before: Some(timestamp(time).as_micros()), ..self.0 })
+    }
+
+    /// Sets how many tasks each request fetches, up to 1,000. The default is 200. This does not
+    /// limit the length of the list.
+    pub fn page_size(self, count: u32) -> Self {
+        Self(v1::ListTasksRequest { page_size: Some(count), ..self.0 })
+    }
+}
+
+impl Client {
+    /// Lists the tasks that match `filter`, newest first and without their payloads.
+    ///
+    /// If finished tasks may be missing because the history database is unavailable or behind, the
+    /// stream yields the tasks that are known, and then a `HISTORY_UNAVAILABLE` error.
+    pub fn list(&self, filter: Filter) -> Items<TaskInfo> {
+        let page_size = filter.0.page_size.or(Some(PAGE_SIZE));
+        let first = v1::ListTasksRequest { page_size, view: v1::View::Brief.into(), ..filter.0 };
+        let line = self.line.clone();
+        paginate(move |page_token| {
+            let (line, request) =
+                (line.clone(), v1::ListTasksRequest { page_token, ..first.clone() });
+            async move {
+                let page = line
+                    .call(Repeat::Read, async move |mut to| {
+                        to.tasks.list_tasks(request.clone()).await
+                    })
+                    .await?;
+                let items = page.tasks.into_iter().map(TaskInfo::without_payload).collect();
+                Ok(Page { items, next: page.next_page_token, partial: page.partial })
+            }
+        })
+    }
+
+    /// Lists the runs of a task, newest first and including skipped runs.
+    ///
+    /// The stream yields `NOT_FOUND` if the task does not exist. An incomplete list ends with an
+    /// error, as for [`Client::list`].
+    pub fn runs(&self, id: &str) -> Items<RunInfo> {
+        let first = v1::ListRunsRequest {
+            task_id: id.to_owned(),
+            page_size: Some(PAGE_SIZE),
+            order_by: "run desc".to_owned(),
+            ..Default::default()
+        };
+        let line = self.line.clone();
+        paginate(move |page_token| {
+            let (line, request) =
+                (line.clone(), v1::ListRunsRequest { page_token, ..first.clone() });
+            async move {
+                let page = line
+                    .call(Repeat::Read, async move |mut to| {
+                        to.tasks.list_runs(request.clone()).await
+                    })
+                    .await?;
+                let items = page.runs.into_iter().map(RunInfo::new).collect();
+                Ok(Page { items, next: page.next_page_token, partial: page.partial })
+            }
+        })
+    }
+}
+
+struct Page<T> {
+    items: Vec<T>,
+    /// The token of the next page, or empty after the last one.
+    next: String,
+    partial: bool,
+}
+
+/// Streams the items of all pages. `fetch` gets the page for a page token.
+fn paginate<T, F>(fetch: impl Fn(String) -> F + Send + 'static) -> Items<T>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<Page<T>, Error>> + Send + 'static,
+{
+    let pages = stream::try_unfold((Some(String::new()), false), move |(token, partial)| {
+        let page = token.map(&fetch);
+        async move {
+            let Some(page) = page else {
+                let message = "the list may be incomplete, because the history database is \
+                               unavailable, behind or missing records; run `dtask cluster status`";
+                return if partial {
+                    Err(Error::new("HISTORY_UNAVAILABLE", message))
+                } else {
+                    Ok(None)
+                };
+            };
+            let page = page.await?;
+            let next = Some(page.next).filter(|token| !token.is_empty());
+            let items = stream::iter(page.items.into_iter().map(Ok));
+            Ok(Some((items, (next, partial || page.partial))))
+        }
+    });
+    Items::new(pages.try_flatten())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn partial_page_is_reported_after_the_last_item() {
+        let mut items = paginate(async |token: String| {
+            Ok(match &*token {
+                "" => Page { items: vec![1], next: "empty".to_owned(), partial: true },
+                "empty" => Page { items: vec![], next: "last".to_owned(), partial: false },
+                _ => Page { items: vec![2], next: String::new(), partial: false },
+            })
+        });
+        let mut seen = Vec::new();
+        while let Some(item) = items.next().await {
+            seen.push(item.map_err(|error| error.reason().to_owned()));
+        }
+        assert_eq!(seen, [Ok(1), Ok(2), Err("HISTORY_UNAVAILABLE".to_owned())]);
+    }
+}

@@ -1,0 +1,199 @@
+//! Reads a task, its steps and its results, and waits for its runs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_core::client::Repeat;
+use dtask_proto::v1::{self, TaskStatus};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use crate::task::parse;
+use crate::{Client, Error, StepInfo, TaskInfo, workflow};
+
+/// How long one request waits for a run to finish before it is sent again.
+const WAIT: Duration = Duration::from_secs(20);
+/// How many results of steps are requested at once. Each can be 1 MiB.
+const OUTPUTS_AT_ONCE: usize = 16;
+
+impl Client {
+    /// Returns a task and its current status.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist.
+    pub async fn get(&self, id: &str) -> Result<TaskInfo, Error> {
+        self.fetch(id).await.map(TaskInfo::new)
+    }
+
+    /// Waits until a run has finished, successfully or not, and returns the task. `None` selects
+    /// the latest run.
+    ///
+    /// There is no timeout; use `tokio::time::timeout`. Dropping the future does not cancel the
+    /// task.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task or run does not exist.
+    pub async fn wait(&self, id: &str, run: Option<u32>) -> Result<TaskInfo, Error> {
+        Ok(TaskInfo::new(self.wait_for(id, run, false).await?.0))
+    }
+
+    /// Waits for the latest run of a task to finish, including retries, and returns its result.
+    ///
+    /// There is no timeout. Dropping the future stops the wait but does not cancel the task.
+    /// For a workflow, this returns the statuses of its steps; see [`Client::workflow_result`].
+    ///
+    /// # Errors
+    /// - `TASK_FAILED`, `TASK_CANCELLED` or `TASK_SKIPPED` if the run did not succeed.
+    /// - `JSON_INVALID` if the result cannot be deserialized as an `R`.
+    /// - `NOT_FOUND` if the task does not exist.
+    /// - `HISTORY_UNAVAILABLE` if the result cannot be read from the history database.
+    pub async fn result<R: DeserializeOwned>(&self, id: &str) -> Result<R, Error> {
+        let (task, attempt) = self.wait_for(id, None, true).await?;
+        let run = succeeded_run(&task)?;
+        let attempt = match attempt {
+            Some(attempt) => attempt,
+            // Nodes of earlier releases never include it.
+            None => self.last_attempt(id, Some(run)).await?,
+        };
+        parse(&attempt.output, format_args!("the result of task {id}"))
+    }
+
+    /// Waits for the latest run of a workflow to finish, and returns the result of its final step.
+    ///
+    /// The final steps are those on which no other step depends, leaving out cleanup steps: those
+    /// that run after a failed dependency. If there are several, the result is a map from step name
+    /// to result, which you can read as a struct. For a broadcast, it is a map by worker name.
+    ///
+    /// # Errors
+    /// `FIELD_INVALID` if the task is not a workflow, and the errors of [`Client::result`].
+    pub async fn workflow_result<R: DeserializeOwned>(&self, id: &str) -> Result<R, Error> {
+        let (task, _) = self.wait_for(id, None, false).await?;
+        let steps = self.steps(id, Some(succeeded_run(&task)?)).await?;
+        let finals = workflow::final_steps(steps, &task.steps);
+        let outputs = stream::iter(finals).map(|step| self.step_output(id, step));
+        let outputs: BTreeMap<_, _> =
+            outputs.buffer_unordered(OUTPUTS_AT_ONCE).try_collect().await?;
+        let json = match outputs.values().next() {
+            Some(only) if outputs.len() == 1 && !task.broadcast => only.get().into(),
+            Some(_) | None => {
+                serde_json::to_vec(&outputs).map_err(|error| Error::new("INTERNAL", error))?
+            }
+        };
+        parse(&json, format_args!("the result of workflow {id}"))
+    }
+
+    /// Returns the steps of a workflow run, each after the steps that it depends on. `None` selects
+    /// the latest run.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist, or `FIELD_INVALID` if it is not a workflow.
+    pub async fn steps(&self, id: &str, run: Option<u32>) -> Result<Vec<StepInfo>, Error> {
+        let request = v1::GetGraphRequest { id: id.to_owned(), run };
+        let graph = self
+            .line
+            .call(Repeat::Read, async move |mut to| to.tasks.get_graph(request.clone()).await);
+        Ok(graph.await?.steps.into_iter().map(StepInfo::new).collect())
+    }
+
+    /// Returns the result of one attempt, whose id is in [`RunInfo::execution`] or
+    /// [`StepInfo::execution`]. An attempt that has not succeeded has the result `null`.
+    ///
+    /// # Errors
+    /// - `NOT_FOUND` if the attempt does not exist.
+    /// - `JSON_INVALID` if its result cannot be deserialized as an `R`.
+    /// - `HISTORY_UNAVAILABLE` if the cluster has no history database or cannot reach it.
+    ///
+    /// [`RunInfo::execution`]: crate::RunInfo::execution
+    pub async fn output<R: DeserializeOwned>(&self, execution: u64) -> Result<R, Error> {
+        let output = self.raw_output(execution).await?;
+        parse(&output, format_args!("the result of execution {execution}"))
+    }
+
+    pub(crate) async fn fetch(&self, id: &str) -> Result<v1::Task, Error> {
+        let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
+        self.line
+            .call(Repeat::Read, async move |mut to| to.tasks.get_task(request.clone()).await)
+            .await
+    }
+
+    async fn step_output(
+        &self,
+        id: &str,
+        step: StepInfo,
+    ) -> Result<(String, Box<RawValue>), Error> {
+        let output = match (&step.task_id, step.execution) {
+            (_, None) => Bytes::new(),
+            // Unlike a lookup by execution id, this also works without a history database.
+            (Some(task_id), Some(_)) => self.last_attempt(task_id, None).await?.output,
+            // A retry has reused the step's earlier result.
+            (None, Some(execution)) => self.raw_output(execution).await?,
+        };
+        let json = parse(&output, format_args!("the result of step {} of {id}", step.name))?;
+        Ok((step.name, json))
+    }
+
+    async fn raw_output(&self, execution: u64) -> Result<Bytes, Error> {
+        let attempt = self.line.call(Repeat::Read, async move |mut to| {
+            to.tasks.get_execution(v1::GetExecutionRequest { id: execution, stale: false }).await
+        });
+        Ok(attempt.await?.output)
+    }
+
+    /// With `include_execution`, the node may also return the last attempt of a successful run.
+    async fn wait_for(
+        &self,
+        id: &str,
+        run: Option<u32>,
+        include_execution: bool,
+    ) -> Result<(v1::Task, Option<v1::Execution>), Error> {
+        let timeout = Some(WAIT.as_millis() as i64);
+        loop {
+            let request =
+                v1::WaitTaskRequest { id: id.to_owned(), run, timeout, include_execution };
+            let response = self.line.call_that_waits(WAIT, Repeat::Read, async move |mut to| {
+                to.tasks.wait_task(request.clone()).await
+            });
+            let response = response.await?;
+            if let Some(task) = response.task.filter(|_| response.done) {
+                return Ok((task, response.execution));
+            }
+        }
+    }
+
+    async fn last_attempt(&self, id: &str, run: Option<u32>) -> Result<v1::Execution, Error> {
+        let request = v1::ListExecutionsRequest {
+            task_id: id.to_owned(),
+            run,
+            order_by: "id desc".to_owned(),
+            page_size: Some(1),
+            view: v1::View::Full.into(),
+            ..Default::default()
+        };
+        let list = self.line.call(Repeat::Read, async move |mut to| {
+            to.tasks.list_executions(request.clone()).await
+        });
+        list.await?.executions.pop().ok_or_else(|| {
+            let said = format!(
+                "task {id} succeeded, but its result is not in the history database; \
+                 try again later"
+            );
+            Error::new("HISTORY_UNAVAILABLE", said)
+        })
+    }
+}
+
+/// Returns the number of the task's latest run, or an error if that run did not succeed.
+fn succeeded_run(task: &v1::Task) -> Result<u32, Error> {
+    let without_run = v1::Run { status: task.status, ..Default::default() };
+    let run = task.last_run.as_ref().unwrap_or(&without_run);
+    let (reason, outcome) = match run.status() {
+        TaskStatus::Succeeded => return Ok(run.run),
+        TaskStatus::Cancelled => ("TASK_CANCELLED", "was cancelled"),
+        TaskStatus::Skipped => ("TASK_SKIPPED", "was skipped"),
+        _ => ("TASK_FAILED", "failed"),
+    };
+    let why = if run.reason.is_empty() { String::new() } else { format!(": {}", run.reason) };
+    Err(Error::new(reason, format!("task {} {outcome}{why}", task.id)))
+}

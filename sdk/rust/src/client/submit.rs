@@ -1,0 +1,243 @@
+//! Submits and schedules tasks.
+
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use dtask_core::client::Repeat;
+use dtask_proto::v1;
+use prost::Message as _;
+use serde::de::DeserializeOwned;
+
+use crate::middleware::{NextSubmit, Submission};
+use crate::{Call, Client, Error, schedule};
+
+/// Limits of one request of a batch. They leave a margin below the cluster's limits.
+const REQUEST_TASKS_MAX: usize = 5_000;
+const REQUEST_BYTES_MAX: usize = 3 << 20;
+
+/// The cluster's acknowledgement of a submitted task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Accepted {
+    /// The task's id.
+    pub id: String,
+    /// False if the cluster had already accepted the same task with this id.
+    pub created: bool,
+}
+
+/// A handle to a task that the cluster has accepted, whose result has the type `R`.
+///
+/// Dropping the handle does not cancel the task.
+#[derive(Debug)]
+pub struct Submitted<R> {
+    client: Client,
+    accepted: Accepted,
+    has_steps: bool,
+    result: PhantomData<fn() -> R>,
+}
+
+impl Client {
+    /// Submits a task, and returns once a majority of the voting nodes have written it to disk.
+    ///
+    /// # Errors
+    /// - `FIELD_INVALID` if an option is unknown or has an invalid value.
+    /// - `JSON_INVALID` if the payload cannot be serialized, or `PAYLOAD_TOO_LARGE` if it exceeds 1
+    ///   MiB.
+    /// - `ID_CONFLICT` if a task with the same id but a different payload or options exists.
+    pub async fn submit<R>(&self, call: Call<R>) -> Result<Submitted<R>, Error> {
+        let submission = Submission::new(vec![call.task], false);
+        let accepted = self.through_middleware(submission).await?.swap_remove(0);
+        Ok(self.handle(accepted, call.has_steps))
+    }
+
+    /// Submits any number of tasks, thousands per request, and returns their handles in order.
+    ///
+    /// The batch is not atomic: the cluster accepts or rejects each task individually.
+    ///
+    /// # Errors
+    /// The error of the first task that was not accepted, as for [`Client::submit`]. **Other tasks
+    /// may have been accepted**; [`Error::batch`] has the outcome of each. If every call has an
+    /// id and none has a [`Call::delay`], it is safe to submit the whole batch again.
+    pub async fn submit_many<R>(
+        &self,
+        calls: impl IntoIterator<Item = Call<R>>,
+    ) -> Result<Vec<Submitted<R>>, Error> {
+        let (tasks, has_steps): (Vec<_>, Vec<_>) =
+            calls.into_iter().map(|call| (call.task, call.has_steps)).unzip();
+        if tasks.is_empty() {
+            return Ok(Vec::new());
+        }
+        let accepted = self.through_middleware(Submission::new(tasks, true)).await?;
+        Ok(accepted.into_iter().zip(has_steps).map(|(it, steps)| self.handle(it, steps)).collect())
+    }
+
+    /// Creates the schedule `id`, or updates it to match `call`.
+    ///
+    /// An unchanged schedule is left alone, so it is safe to call this whenever your application
+    /// starts, from any number of processes. A paused schedule stays paused.
+    ///
+    /// # Errors
+    /// - `FIELD_INVALID` if `call` has neither [`Call::cron`] nor [`Call::every`], or has an
+    ///   invalid option.
+    /// - `CRON_INVALID` or `TIMEZONE_UNKNOWN` if the arguments of [`Call::cron`] are invalid.
+    /// - `TERMINAL` if the schedule was cancelled, or has ended and `call` has different fire
+    ///   times.
+    pub async fn schedule<R>(&self, id: &str, call: Call<R>) -> Result<(), Error> {
+        let spec = call.id(id).task.into_spec(self.now())?;
+        if spec.cron_expr.is_empty() && spec.every.is_none() {
+            let remedy = "a schedule requires cron() or every(); use submit() for a one-off task";
+            return Err(Error::new("FIELD_INVALID", remedy));
+        }
+        schedule::declare(self, spec).await
+    }
+
+    /// Returns exactly one acknowledgement for each task.
+    async fn through_middleware(&self, submission: Submission) -> Result<Vec<Accepted>, Error> {
+        let expected = submission.tasks().len();
+        let accepted = NextSubmit::first(self.clone()).run(submission).await?;
+        if accepted.len() != expected {
+            return Err(Error::setup(format!(
+                "submit middleware returned {} results for {expected} tasks; return the result of \
+                 `next.run` or an error",
+                accepted.len()
+            )));
+        }
+        Ok(accepted)
+    }
+
+    /// Sends a submission that has passed all middleware.
+    pub(crate) async fn send(&self, submission: Submission) -> Result<Vec<Accepted>, Error> {
+        let (now, is_batch) = (self.now(), submission.is_batch());
+        let in_batch = |index: usize, error: Error| match is_batch {
+            true => error.within(format_args!("the task at index {index} of the batch")),
+            false => error,
+        };
+        let delay = submission.tasks.first().and_then(|task| task.delay);
+        let specs = submission.tasks.into_iter().enumerate();
+        let specs =
+            specs.map(|(index, task)| task.into_spec(now).map_err(|it| in_batch(index, it)));
+        let mut specs = specs.collect::<Result<Vec<_>, _>>()?;
+        if !is_batch && let Some(spec) = specs.pop() {
+            return Ok(vec![accepted(self.create(spec, delay).await?)]);
+        }
+        let mut results = Vec::with_capacity(specs.len());
+        for request in requests(specs) {
+            let count = request.len();
+            match self.create_many(request).await {
+                Ok(outcomes) => results.extend(outcomes),
+                Err(error) => {
+                    results.extend(std::iter::repeat_n(Err(error), count));
+                    break;
+                }
+            }
+        }
+        let failed =
+            results.iter().enumerate().find_map(|(index, it)| Some((index, it.as_ref().err()?)));
+        match failed {
+            Some((index, error)) => Err(in_batch(index, error.clone()).with_batch(results)),
+            None => results.into_iter().collect(),
+        }
+    }
+
+    /// `delay` is what `spec.at` was computed from. It lets the cluster recognize a repeated submit.
+    pub(crate) async fn create(
+        &self,
+        spec: v1::TaskSpec,
+        delay: Option<Duration>,
+    ) -> Result<v1::SubmitTaskResponse, Error> {
+        let delay = delay.map(|span| i64::try_from(span.as_millis()).unwrap_or(i64::MAX));
+        let created = self.line.call(Repeat::SameId, async move |mut to| {
+            let (task, retry) = (Some(Box::new(spec.clone())), to.again);
+            let request = v1::SubmitTaskRequest { task, retry, delay, ..Default::default() };
+            to.tasks.submit_task(request).await
+        });
+        created.await
+    }
+
+    async fn create_many(
+        &self,
+        tasks: Vec<v1::TaskSpec>,
+    ) -> Result<Vec<Result<Accepted, Error>>, Error> {
+        let response = self.line.call(Repeat::SameId, async move |mut to| {
+            let (tasks, retry) = (tasks.clone(), to.again);
+            let request = v1::SubmitTasksRequest { tasks, retry, ..Default::default() };
+            to.tasks.submit_tasks(request).await
+        });
+        let outcome = |result: v1::SubmitResult| match result.accepted {
+            Some(response) => Ok(accepted(response)),
+            None => Err(Error::refused(result.error.unwrap_or_default().into())),
+        };
+        Ok(response.await?.results.into_iter().map(outcome).collect())
+    }
+
+    fn handle<R>(&self, accepted: Accepted, has_steps: bool) -> Submitted<R> {
+        Submitted { client: self.clone(), accepted, has_steps, result: PhantomData }
+    }
+}
+
+impl<R> Submitted<R> {
+    /// Returns the task's id: the one given to [`Call::id`], or else a generated UUID.
+    pub fn id(&self) -> &str {
+        &self.accepted.id
+    }
+
+    /// Returns false if the cluster had already accepted the same task with this id. That includes
+    /// the case in which the client resent its request after losing the response.
+    pub const fn created(&self) -> bool {
+        self.accepted.created
+    }
+
+    /// Waits for the task to finish, including retries, and returns its result. For a
+    /// [`Workflow`](crate::Workflow) or a broadcast, that is its [`Client::workflow_result`].
+    ///
+    /// # Errors
+    /// The same as for [`Client::result`].
+    pub async fn result(&self) -> Result<R, Error>
+    where
+        R: DeserializeOwned,
+    {
+        if self.has_steps {
+            return self.client.workflow_result(self.id()).await;
+        }
+        self.client.result(self.id()).await
+    }
+}
+
+fn accepted(response: v1::SubmitTaskResponse) -> Accepted {
+    Accepted { id: response.id, created: response.created }
+}
+
+/// Splits a batch into requests that are within the limits.
+fn requests(specs: Vec<v1::TaskSpec>) -> Vec<Vec<v1::TaskSpec>> {
+    let (mut requests, mut bytes) = (Vec::<Vec<_>>::new(), 0);
+    for spec in specs {
+        let size = spec.encoded_len();
+        bytes += size;
+        match requests.last_mut() {
+            Some(last) if last.len() < REQUEST_TASKS_MAX && bytes <= REQUEST_BYTES_MAX => {
+                last.push(spec);
+            }
+            Some(_) | None => {
+                requests.push(vec![spec]);
+                bytes = size;
+            }
+        }
+    }
+    requests
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batch_is_split_by_count_and_by_size() {
+        let sizes = |count, bytes| {
+            let spec = v1::TaskSpec { payload: vec![0; bytes].into(), ..Default::default() };
+            requests(vec![spec; count]).iter().map(Vec::len).collect::<Vec<_>>()
+        };
+        assert_eq!(sizes(10_001, 1), [5_000, 5_000, 1]);
+        assert_eq!(sizes(5, 1 << 20), [2, 2, 1]);
+        assert_eq!(sizes(2, 4 << 20), [1, 1]);
+    }
+}

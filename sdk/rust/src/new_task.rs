@@ -1,0 +1,111 @@
+//! A task on its way from a `Call` through the submit middleware to a request.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_core::spec::task::defaults;
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+use dtask_runtime::api::json;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+use crate::{Error, Workflow};
+
+/// A task that is about to be submitted, which submit middleware can inspect and change.
+///
+/// Values are validated after all middleware has run.
+#[derive(Clone, Debug)]
+pub struct NewTask {
+    pub(crate) payload: Result<Bytes, Error>,
+    /// The fields of the task by their JSON names.
+    pub(crate) fields: Map<String, Value>,
+    pub(crate) delay: Option<Duration>,
+    pub(crate) workflow: Option<Workflow>,
+}
+
+impl NewTask {
+    /// Returns the task's id, which is a generated UUID unless the caller has set one.
+    pub fn id(&self) -> &str {
+        self.text("id").unwrap_or_default()
+    }
+
+    /// Returns the task type, which is `steps` for a workflow.
+    pub fn task_type(&self) -> &str {
+        self.text("type").unwrap_or("steps")
+    }
+
+    /// Returns the task's queue.
+    pub fn queue(&self) -> &str {
+        self.text("queue").unwrap_or(defaults::QUEUE)
+    }
+
+    /// Returns the value of a tag.
+    pub fn tag(&self, name: &str) -> Option<&str> {
+        self.fields.get("tags")?.get(name)?.as_str()
+    }
+
+    /// Returns the W3C `traceparent` that is stored with the task, if one is set.
+    pub fn traceparent(&self) -> Option<&str> {
+        self.text("traceparent")
+    }
+
+    /// Returns a task field by its JSON name, if it is set. See [`Call::option`](crate::Call::option).
+    pub fn option(&self, field: &str) -> Option<&Value> {
+        self.fields.get(field)
+    }
+
+    /// Adds a tag, or replaces its value.
+    ///
+    /// Tags are part of the task's definition. If the value differs between two submissions with
+    /// the same id, the second one fails with `ID_CONFLICT`.
+    pub fn set_tag(&mut self, name: &str, value: &str) {
+        self.insert("tags", name, value);
+    }
+
+    /// Sets a task field by its JSON name, such as `queue`, `priority` or `traceparent`.
+    pub fn set_option(&mut self, field: &str, value: impl Into<Value>) {
+        self.fields.insert(field.to_owned(), value.into());
+    }
+
+    /// Adds an entry to a field that is a map. A value of another type is left for validation.
+    pub(crate) fn insert(&mut self, field: &str, name: &str, value: &str) {
+        if let Value::Object(map) = self.fields.entry(field).or_insert_with(|| Map::new().into()) {
+            map.insert(name.to_owned(), value.into());
+        }
+    }
+
+    /// Appends to a field that is a list. A value of another type is left for validation.
+    pub(crate) fn push(&mut self, field: &str, value: &str) {
+        if let Value::Array(list) = self.fields.entry(field).or_insert(Value::Array(Vec::new())) {
+            list.push(value.into());
+        }
+    }
+
+    /// Generates an id if the task has none, so that a resent request is applied only once.
+    pub(crate) fn ensure_id(&mut self) {
+        if self.option("id").is_none_or(|id| id.is_null() || id == "") {
+            self.set_option("id", uuid::Uuid::now_v7().to_string());
+        }
+    }
+
+    pub(crate) fn into_spec(mut self, now: Timestamp) -> Result<v1::TaskSpec, Error> {
+        self.ensure_id();
+        let mut spec: v1::TaskSpec = read_fields(self.fields)?;
+        spec.payload = self.payload?;
+        spec.at = self.delay.map(|delay| (now + delay).as_micros()).or(spec.at);
+        if let Some(workflow) = self.workflow {
+            spec.steps = workflow.into_steps()?;
+        }
+        Ok(spec)
+    }
+
+    fn text(&self, field: &str) -> Option<&str> {
+        self.fields.get(field)?.as_str().filter(|text| !text.is_empty())
+    }
+}
+
+/// Reads a message from its JSON fields, with the validation of the HTTP API.
+pub(crate) fn read_fields<T: DeserializeOwned>(fields: Map<String, Value>) -> Result<T, Error> {
+    json::read(Value::Object(fields).to_string().as_bytes()).map_err(Error::refused)
+}
