@@ -45,18 +45,18 @@ const heard = (at, call) => at.got[call] || at.wrong[call];
 /** @param {At} at */
 function sentence(at) {
   const rows = troubles(at.got);
-  /** @type {Map<string, {count: number, reasons: number}>} */
+  /** @type {Map<string, {count: number, errors: Set<string>}>} */
   const sums = new Map();
-  for (const { kind, count } of rows) {
-    const sum = sums.get(kind) ?? { count: 0, reasons: 0 };
-    sums.set(kind, { count: sum.count + count, reasons: sum.reasons + 1 });
+  for (const { kind, count, error, message } of rows) {
+    const sum = sums.get(kind) ?? { count: 0, errors: new Set() };
+    sums.set(kind, { count: sum.count + count, errors: sum.errors.add(error || message) });
   }
   const said = [...sums].flatMap(([kind, sum]) => {
     const words = KINDS[kind];
     if (!words) return [];
     const why =
-      kind === 'failing' && sum.reasons > 1 && sum.reasons < sum.count
-        ? ` with ${sum.reasons} different errors`
+      kind === 'failing' && sum.errors.size > 1 && sum.errors.size < sum.count
+        ? ` with ${sum.errors.size} different errors`
         : '';
     return [`${number(sum.count)} ${words[sum.count === 1 ? 1 : 2]}${why}`];
   });
@@ -201,7 +201,7 @@ function running(at) {
                     <td class="grow">
                       ${taskLink({ id: row.task_id, name: row.task_name, type: row.type })}
                       <small
-                        ><bdi>${line(row.type)}</bdi> in ${queueLink(row.queue)} on
+                        ><bdi>${line(row.type)}</bdi> · queue ${queueLink(row.queue)} · worker
                         <bdi>${line(row.worker_id)}</bdi></small
                       >
                     </td>
