@@ -5,13 +5,17 @@
 
 #[path = "browser/anybody.rs"]
 mod anybody;
+#[path = "browser/queue_page.rs"]
+mod queue_page;
+#[path = "browser/queue_work.rs"]
+mod queue_work;
 
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::browser::Browser;
-use dtask_tests::cluster::{Cluster, binary};
+use dtask_tests::cluster::{Cluster, Place, binary};
 use dtask_tests::postgres::{Postgres, Stop};
 use dtask_tests::{http, root, story};
 use serde_json::{Value, json};
@@ -19,7 +23,7 @@ use serde_json::{Value, json};
 const WIDE: u32 = 1280;
 const NARROW: u32 = 390;
 /// One of each kind.
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 16] = [
     "/",
     "/tasks?recurring=true&order_by=next_run_at",
     "/tasks?page_size=20",
@@ -31,8 +35,10 @@ const PAGES: [&str; 14] = [
     "/errors?from=-24h",
     "/fires",
     "/queues",
+    "/queues/default",
     "/workers",
     "/cluster",
+    "/audit",
     "/new",
 ];
 
@@ -47,6 +53,9 @@ impl Office {
         let mut cluster = Cluster::new(3)?;
         cluster.start_all()?;
         cluster.start_worker("w1", 8)?;
+        let words = ["--queue=receipts", "--handler=mail.send=echo mailbox is full >&2; exit 1"];
+        let place = Place { words: words.map(str::to_owned).to_vec(), ..Place::default() };
+        cluster.start_worker_at("mailer", 1, place)?;
         cluster.leader()?;
         story::tell(&cluster)?;
         story::intrude(&cluster)?;
@@ -91,6 +100,9 @@ fn people_find_and_change_things() -> Result<()> {
         ("how soon data stands there", how_soon as fn(&Office) -> Result<()>),
         ("what fails, and why", what_fails),
         ("what ran, and what comes", before_and_after),
+        ("names and filters in lists", queue_work::lists),
+        ("the table of runs", queue_work::runs),
+        ("the timeline of a workflow", queue_work::timeline),
         ("why it does not run", why_not),
         ("all of these at once", all_of_these),
         ("steps, and how far an attempt is", steps),

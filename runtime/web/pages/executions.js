@@ -93,12 +93,7 @@ const rowOf = (row, at) =>
       ${row.worker_id ? html`<a class="quiet" href=${address(at, { worker: row.worker_id })}><bdi>${plain(row.worker_id)}</bdi></a>` : nothing}
     </td>
     <td class="right">
-      <a
-        class="quiet"
-        href=${runPath(row.task_id, row.run)}
-        aria-label="Run ${row.run}, attempt ${row.attempt}"
-        >${number(row.run)} / ${number(row.attempt)}</a
-      >
+      <a class="quiet" href=${runPath(row.task_id, row.run)}>${number(row.run)} / ${number(row.attempt)}</a>
     </td>
     <td class="moment">${when(row.started_at ?? row.opened_at, at)}</td>
     <td class="number right" data-name="waited">

@@ -1,5 +1,6 @@
-//! `dtask-screens`: writes each page of the web page as a picture, light and dark, wide and narrow, to
-//! `target/screens`, and one sheet of all of them. With `--picture` it renews the one in README.md.
+//! `dtask-screens`: saves a screenshot of each page of the web UI in `target/screens`, light and
+//! dark, wide and narrow, with an index of them. With `--picture` it renews the one in README.md.
+//! `tests/web/demo.js` runs the cluster and creates the data.
 
 #[cfg(not(madsim))]
 fn main() -> anyhow::Result<()> {
@@ -13,59 +14,76 @@ fn main() {}
 mod screens {
     use std::fmt::Write as _;
     use std::fs;
+    use std::io::{BufRead as _, BufReader};
+    use std::process::{Command, Stdio};
 
-    use anyhow::Result;
+    use anyhow::{Context as _, Result, ensure};
     use dtask_tests::browser::Browser;
-    use dtask_tests::cluster::Cluster;
-    use dtask_tests::{root, story};
+    use dtask_tests::cluster::binary;
+    use dtask_tests::process::free_port;
+    use dtask_tests::root;
 
     /// Every kind of page, by the name of its picture.
     const PAGES: &[(&str, &str)] = &[
         ("now", "/"),
-        ("schedules", "/tasks?recurring=true&order_by=next_run_at"),
         ("tasks", "/tasks"),
-        ("task", "/tasks/nightly-report"),
-        ("run", "/tasks/hostile/runs/1"),
-        ("steps", "/tasks/sales"),
-        ("edit", "/tasks/nightly-report/edit"),
+        ("failed", "/tasks?status=failed"),
+        ("schedules", "/tasks?recurring=true&order_by=next_run_at"),
+        ("task", "/tasks/refund-48213"),
+        ("schedule", "/tasks/reconcile-payouts"),
+        ("workflow", "/tasks/warehouse-etl"),
+        ("edit", "/tasks/backup/edit"),
         ("executions", "/executions?from=-12h"),
         ("errors", "/errors?from=-24h"),
         ("upcoming", "/fires"),
         ("queues", "/queues"),
+        ("queue", "/queues/billing"),
         ("workers", "/workers"),
         ("cluster", "/cluster"),
+        ("audit", "/audit"),
         ("new", "/new"),
         ("missing", "/tasks/nobody"),
     ];
     /// Longer pages are cut.
     const HEIGHT_MAX: u32 = 2400;
     /// The picture in README.md, and how much of the first page it has.
-    const PICTURE: (&str, u32, u32) = ("docs/page.webp", 1200, 604);
+    const PICTURE: (&str, u32, u32) = ("docs/page.webp", 1280, 820);
 
     pub(super) fn write() -> Result<()> {
-        let mut cluster = Cluster::new(3)?;
-        cluster.start_all()?;
-        cluster.start_worker("w1", 8)?;
-        cluster.start_worker("w2", 8)?;
-        cluster.leader()?;
-        story::tell(&cluster)?;
-        let folder = root().join("target/screens");
-        fs::create_dir_all(&folder)?;
+        let mut demo = Command::new("node")
+            .arg(root().join("tests/web/demo.js"))
+            .arg(binary("dtask"))
+            .args([free_port()?.to_string(), free_port()?.to_string()])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .context("cannot start node: install Node.js")?;
+        let output = demo.stdout.take().map(BufReader::new);
+        let url = output.and_then(|output| output.lines().next()?.ok());
+        let saved = url.context("demo.js did not start its cluster").and_then(|url| save(&url));
+        // Waiting closes the script's stdin, which stops the cluster.
+        ensure!(demo.wait()?.success(), "demo.js failed");
+        saved
+    }
+
+    fn save(url: &str) -> Result<()> {
         let browser = Browser::start("Europe/Paris")?;
         if std::env::args().any(|word| word == "--picture") {
             let (file, width, height) = PICTURE;
             browser.look(width, "light")?;
-            browser.open(&format!("http://127.0.0.1:{}/", cluster.http_port(1)))?;
+            browser.open(url)?;
+            browser.until("the charts", "return !!document.querySelector('figure svg')")?;
             fs::write(root().join(file), browser.picture(width, height, "webp")?)?;
             return Ok(());
         }
-        story::intrude(&cluster)?;
+        let folder = root().join("target/screens");
+        fs::create_dir_all(&folder)?;
         let mut sheet = "<!doctype html><title>DTask</title><body bgcolor=gray>".to_owned();
         for (name, path) in PAGES {
             write!(sheet, "<h2>{path}</h2>")?;
             for (width, theme) in [(1280, "light"), (1280, "dark"), (390, "light"), (390, "dark")] {
                 browser.look(width, theme)?;
-                browser.open(&format!("http://127.0.0.1:{}{path}", cluster.http_port(1)))?;
+                browser.open(&format!("{url}{path}"))?;
                 let file = format!("{name}-{width}-{theme}.png");
                 fs::write(folder.join(&file), browser.picture(width, HEIGHT_MAX, "png")?)?;
                 write!(sheet, "<img src={file} width={} align=top> ", width / 2)?;

@@ -3,6 +3,7 @@
 
 mod certificates;
 mod namespaces;
+mod queue_work;
 mod shares;
 mod socket;
 mod threats;
@@ -242,6 +243,10 @@ fn page(closed: &Closed) -> Result<()> {
     closed.line(&closed.with_key(), "--namespace shop submit effect --id far --in 1h")?;
     browser.open(&format!("https://127.0.0.1:{}/tasks/shop%2Ffar", closed.cluster.http_port(2)))?;
     browser.until("a team's task", "return document.body.textContent.includes('shop/default')")?;
+    let audit = format!("https://127.0.0.1:{}/audit?target=office", closed.cluster.http_port(2));
+    browser.open(&audit)?;
+    let entry = r"/cluster key\s+create token\s+office/.test(document.body.innerText)";
+    browser.until("the token's creation in the audit log", &format!("return {entry}"))?;
     Ok(())
 }
 
