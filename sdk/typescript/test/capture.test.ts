@@ -51,6 +51,7 @@ test('an unhandled error fails only its own attempt, after its handler has ended
     assert.rejects(result('deaf'), /unhandled rejection: .*a string/),
   ]);
   assert.match(await logOf('forgetful'), /careless-worker\.js/);
+  assert.doesNotMatch(await logOf('forgetful'), /scope\.js/);
   assert.match(await logOf('obedient'), /^unhandled error\n/);
   assert.match(await logOf('deaf'), /^returned\n/);
   await result('release');

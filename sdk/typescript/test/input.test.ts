@@ -59,7 +59,7 @@ test('a submit, a schedule and a step refuse an input that does not fit', async 
   });
   await assert.rejects(client.schedule('bad', { every: '1h' }, order, bad), PATH);
   await assert.rejects(client.submit(steps().add('first', order, bad), undefined, { id: 'bad' }), PATH);
-  await assert.rejects(client.get('bad'), { reason: 'NOT_FOUND' });
+  assert.equal((await client.submit(order, good, { id: 'bad' })).created, true);
 });
 
 test('a batch refuses only the inputs that do not fit', async () => {

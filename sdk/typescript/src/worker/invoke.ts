@@ -21,6 +21,10 @@ export interface Ending {
 }
 
 const NOTHING = Buffer.alloc(0);
+/** The modules between the worker and a handler. Their stack frames would only lengthen the log. */
+const PLUMBING = ['./invoke.js', './scope.js', './capture.js', '../middleware.js'].map(
+  (it) => new URL(it, import.meta.url).href,
+);
 
 export async function invoke(
   task: Runnable,
@@ -39,7 +43,7 @@ export async function invoke(
     if (scope.failure) throw scope.failure;
   } catch (error) {
     if (error instanceof Again) return { output: NOTHING, isFinal: false, againAfter: error.after };
-    const stack = error instanceof Error ? inspect(error) : undefined;
+    const stack = error instanceof Error ? stackOf(error) : undefined;
     context.log(stack ?? error);
     return { output: NOTHING, error: messageOf(error), stack, isFinal: error instanceof Fail };
   } finally {
@@ -58,6 +62,11 @@ function read(payload: Uint8Array): unknown {
   } catch (error) {
     throw new Error(`the payload is not valid JSON: ${String(error)}`);
   }
+}
+
+function stackOf(error: Error): string {
+  const frames = /\n +at .*:\d+:\d+\)?/g;
+  return inspect(error).replace(frames, (frame) => (PLUMBING.some((it) => frame.includes(it)) ? '' : frame));
 }
 
 function messageOf(error: unknown): string {
