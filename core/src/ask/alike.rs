@@ -20,10 +20,17 @@ const MASK: char = '#';
 pub fn pattern(error: &str) -> String {
     let line = error.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
     let mut pattern = Pattern::default();
+    let mut in_url = false;
     for token in line[..line.floor_char_boundary(LINE_BYTES_MAX)].split_inclusive(is_delimiter) {
         let bare = token.trim_end_matches(is_delimiter).trim_end_matches(['.', ':']);
-        pattern.token(bare);
-        pattern.literal(&token[bare.len()..]);
+        if !in_url {
+            pattern.token(bare);
+        }
+        // A URL continues after the `=` of a query parameter.
+        in_url = (in_url || bare.contains("://")) && token.ends_with('=');
+        if !in_url {
+            pattern.literal(&token[bare.len()..]);
+        }
     }
     pattern.text.chars().take(CHARS_MAX).collect()
 }

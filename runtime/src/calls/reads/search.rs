@@ -7,7 +7,7 @@ use dtask_core::time::Timestamp;
 use crate::ports::{ExecutionQuery, HistoryAway, HistoryRead};
 
 /// How many attempts each step of a search by type examines. A common type fills its page in the
-/// first step. The total of 100,000 limits one request to about half a second of database time.
+/// first step. The total of 100,000 limits the work of one request.
 const STEPS: [u32; 4] = [2_000, 8_000, 30_000, 60_000];
 
 /// From when to when executions were opened; the end is not part of it.
