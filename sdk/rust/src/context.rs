@@ -39,6 +39,9 @@ impl Context {
     }
 
     /// Returns the queue in which the task waited.
+    ///
+    /// A leader of an earlier release sends no queue, tags or trace context. The queue is then
+    /// reported as `default`.
     pub fn queue(&self) -> &str {
         self.handle.assignment.queue_name()
     }

@@ -50,7 +50,7 @@ impl NewTask {
         self.text("traceparent")
     }
 
-    /// Returns a task field by its JSON name, if it is set. See [`Call::option`](crate::Call::option).
+    /// Returns a task field by its JSON name, if it is set.
     pub fn option(&self, field: &str) -> Option<&Value> {
         self.fields.get(field)
     }

@@ -112,7 +112,8 @@ choices! {
 choices! {
     /// How a cron schedule handles the hour that is repeated when daylight saving time ends.
     DstFold {
-        /// `Both` if the minute or hour field starts with `*`, or else `First`. This is the default.
+        /// `Both` if the minute or hour field starts with `*`, or else `First`. This is the
+        /// default.
         Auto = "auto",
         /// Fires at the first occurrence of the time.
         First = "first",

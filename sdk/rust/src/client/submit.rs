@@ -139,7 +139,7 @@ impl Client {
         }
     }
 
-    /// `delay` is what `spec.at` was computed from. It lets the cluster recognize a repeated submit.
+    /// `spec.at` was computed from `delay`, which lets the cluster recognize a repeated submit.
     pub(crate) async fn create(
         &self,
         spec: v1::TaskSpec,
