@@ -73,6 +73,16 @@ def crash(context: dtask.Context) -> Any:
 
 
 @app.task()
+def abandon(context: dtask.Context) -> bool:
+    """Fails while its subprocess runs. The retry returns whether that process is still alive."""
+    if context.saved is None:
+        context.save(int(subprocess.check_output("sleep 100 >/dev/null & echo $!", shell=True)))
+        raise RuntimeError("failed")
+    stat = Path(f"/proc/{context.saved}/stat")
+    return stat.exists() and stat.read_text().split()[2] != "Z"
+
+
+@app.task()
 def talk(context: dtask.Context) -> None:
     print("print")
     ctypes.CDLL(None).puts(b"C")

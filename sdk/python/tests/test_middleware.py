@@ -1,6 +1,7 @@
 """Middleware, trace context and OpenTelemetry, with a real scheduler."""
 
 import asyncio
+import copy
 import json
 import subprocess
 import sys
@@ -260,3 +261,30 @@ def test_middleware_that_cannot_work_is_named() -> None:
         asyncio.run(submit())
     assert "suspends awaited something other than call_next()" in attempt(suspends, lambda: 1)
     assert "forgets returned a coroutine" in attempt(forgets, coroutine)
+
+
+def test_middleware_that_forgets_to_await_fails_the_attempt() -> None:
+    own = dtask.App()
+
+    @own.execution_middleware
+    async def forgetful(context: dtask.Context, call_next: Any) -> None:
+        call_next()
+
+    @own.task(retries=0)
+    def work() -> None: ...
+
+    assert "did not await call_next()" in run(work).error
+
+
+def test_submit_options_are_not_shared_between_submits() -> None:
+    call = describe.options(require={"gpu": "a100"}).call()  # type: ignore[call-arg]
+    dtask.Submission(call, {}).options["require"]["tenant"] = "acme"
+    assert copy.deepcopy(call).options["require"] == {"gpu": "a100"}
+
+
+def test_none_clears_a_delay_and_a_step_refuses_one() -> None:
+    later = unsteady.options(id="a", delay="1h")
+    assert later.options(priority=1).call().when == {"id": "a", "delay": "1h"}  # type: ignore[call-arg]
+    assert later.options(delay=None).call().when == {"id": "a"}  # type: ignore[call-arg]
+    with pytest.raises(TypeError, match="'delay' is not a step option"):
+        dtask.step("a", later.call())  # type: ignore[call-arg]

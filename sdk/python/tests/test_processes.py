@@ -107,6 +107,10 @@ def test_crash_fails_only_its_attempt_and_keeps_the_last_save(worker: Running) -
     assert "attempt 2) failed: the handler's process was killed by SIGKILL" in worker.log
 
 
+def test_subprocess_of_a_failed_attempt_is_dead_before_the_retry(worker: Running) -> None:
+    assert worker.submit("abandon", retries=1, retry_delay="10ms").result(60) is False
+
+
 def test_log_has_all_output_once_and_in_order(worker: Running) -> None:
     job = worker.submit("talk")
     job.result(60)

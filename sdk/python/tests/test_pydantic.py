@@ -24,6 +24,7 @@ from pydantic import (
     field_validator,
 )
 from pydantic.alias_generators import to_camel
+from pydantic.dataclasses import dataclass as pydantic_dataclass
 
 import dtask
 from dtask import values
@@ -155,3 +156,29 @@ def test_infinite_float_is_refused_as_it_is_outside_a_model() -> None:
 def test_optional_packages_are_not_imported() -> None:
     script = "import dtask.testing, sys; print({'pydantic', 'opentelemetry', 'django'} & sys.modules.keys())"
     assert subprocess.check_output([sys.executable, "-c", script], text=True) == "set()\n"
+
+
+def test_values_are_not_lost_to_exclusions_aliases_or_unions() -> None:
+    class Refund(BaseModel):
+        approved: bool = Field(default=False, exclude=True)
+
+    class Order(BaseModel):
+        refunds: list[Refund] = []
+
+    @pydantic_dataclass
+    class Page:
+        size: int = Field(alias="N", default=1)
+
+    @dataclass
+    class Note:
+        text: str
+
+    with pytest.raises(TypeError, match="Refund.approved has exclude=True"):
+        values.to_json(Order(refunds=[Refund(approved=True)]))
+    assert values.to_json(Order(refunds=[Refund()])) == b'{"refunds":[{}]}'
+    assert values.read(Page, json.loads(values.to_json(Page(N=5)))).size == 5
+    assert values.read(Order | Note, {"text": "a"}) == Note("a")
+    assert values.read(Order | dict[str, str], {"text": "a"}) == {"text": "a"}
+    assert values.read(Order | dict[str, Any], {"refunds": []}) == Order()
+    assert values.read(Order | int, {"added_later": 1}) == Order()
+    assert values.read(dict[Annotated[int, "id"], str], {"1": "a"}) == {1: "a"}

@@ -78,7 +78,7 @@ def arguments() -> argparse.Namespace:
     )
     schedules = commands.add_parser("schedules", help=declared_command.HELP)
     declared_command.add_arguments(schedules)
-    schedules.set_defaults(run=lambda told: declared_command.run(find(told.app), told))
+    schedules.set_defaults(run=lambda options: declared_command.run(find(options.app), options))
     return parser.parse_args()
 
 
@@ -106,29 +106,29 @@ def find(path: str) -> App:
         sys.exit(f"error: {error}")
 
 
-def start_worker(told: argparse.Namespace) -> int:
+def start_worker(options: argparse.Namespace) -> int:
     """Runs the `work` command and returns its exit status."""
-    logging.basicConfig(level=told.log.upper(), format="%(asctime)s %(levelname)s %(name)s: %(message)s")
-    if told.reload or told.reload_dir:
+    logging.basicConfig(level=options.log.upper(), format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+    if options.reload or options.reload_dir:
         if not reload.attach():
-            return reload.supervise(told.reload_dir or ["."])
-        told.drain_timeout = told.drain_timeout or os.environ.get("DTASK_DRAIN_TIMEOUT") or "1s"
+            return reload.supervise(options.reload_dir or ["."])
+        options.drain_timeout = options.drain_timeout or os.environ.get("DTASK_DRAIN_TIMEOUT") or "1s"
     # Import the app first, so that an exception in it keeps its traceback.
-    find(told.app)
+    find(options.app)
     try:
         configured = Worker(
-            told.app,
-            server=told.server,
-            access=told.access,
-            slots=told.slots,
-            queues=told.queue,
-            name=told.name,
-            labels=dict(told.label) if told.label else None,
-            lease=told.lease,
-            drain_timeout=told.drain_timeout,
-            processes=told.processes,
-            max_tasks_per_process=told.max_tasks_per_process,
-            max_memory_per_process=told.max_memory_per_process,
+            options.app,
+            server=options.server,
+            access=options.access,
+            slots=options.slots,
+            queues=options.queue,
+            name=options.name,
+            labels=dict(options.label) if options.label else None,
+            lease=options.lease,
+            drain_timeout=options.drain_timeout,
+            processes=options.processes,
+            max_tasks_per_process=options.max_tasks_per_process,
+            max_memory_per_process=options.max_memory_per_process,
         )
     except ValueError as error:
         sys.exit(f"error: {error}")

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 Returned = TypeVar("Returned")
+_UNCHANGED: Any = object()
 Submits = TypeVar("Submits", bound=SubmitMiddleware)
 Executes = TypeVar("Executes", bound=middleware.Middleware[Context])
 Loads = TypeVar("Loads", bound=Callable[[], object])
@@ -92,7 +93,7 @@ class App:
         return function
 
     def execution_middleware(self, function: Executes) -> Executes:
-        """Registers `function(context, call_next)` to wrap each attempt. What it returns is the attempt's result."""
+        """Registers `function(context, call_next)` to wrap each attempt. Its return value is the attempt's result."""
         middleware.check(function)
         self._execution_middleware.append(function)
         return function
@@ -126,6 +127,8 @@ class App:
         self._require_name()
         if not isinstance(call, Call):
             raise TypeError(f"schedule {id!r} needs a call, not {type(call).__name__}; pass function.call(arguments)")
+        if call.when:
+            raise TypeError(f"schedule {id!r} has a call with the option {min(call.when)!r}; remove that option")
         if not id or id in self._declared:
             raise ValueError(f"schedule id {id!r} is empty or already declared; give each schedule its own id")
         if (cron is None) == (every is None):
@@ -152,6 +155,10 @@ class App:
         words = (client or self.client).words
         mode = declared.Mode(dry_run=dry_run, prune=prune, adopt=adopt, allow_empty=allow_empty)
         return words.block(declared.sync(words, self.name, self._declared, mode))
+
+    def __deepcopy__(self, _memo: object) -> App:
+        """A copy of a call belongs to the same app."""
+        return self
 
     def _require_name(self) -> None:
         if not self.name:
@@ -210,13 +217,14 @@ class TaskFunction(Generic[P, Returned, R]):
     def options(
         self,
         *,
-        id: str | None = None,
-        at: datetime | None = None,
-        delay: Duration | None = None,
+        id: str | None = _UNCHANGED,
+        at: datetime | None = _UNCHANGED,
+        delay: Duration | None = _UNCHANGED,
         **options: Unpack[Options],
     ) -> TaskFunction[P, Returned, R]:
         """The same task with other options: `resize.options(id="a", delay="5m").submit(path="a.png")`."""
-        when = override(self._when, {"id": id, "at": at, "delay": delay})
+        given = {name: it for name, it in {"id": id, "at": at, "delay": delay}.items() if it is not _UNCHANGED}
+        when = override({name: it for name, it in self._when.items() if name not in given}, given)
         merged: Options = {**self._options, **options}
         return TaskFunction(self.app, self.type, self._function, self.signature, merged, when)
 

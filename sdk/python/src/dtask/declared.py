@@ -46,7 +46,7 @@ _INHERITED = set(t.Step.DESCRIPTOR.fields_by_name) - {"name", "type", "payload",
 
 @dataclass(frozen=True)
 class ScheduleChange:
-    """What `App.sync_schedules` did with one schedule, or would do in a dry run."""
+    """The change that `App.sync_schedules` made to one schedule, or would make in a dry run."""
 
     id: str
     action: Literal["create", "update", "keep", "delete", "pause", "error"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
 from typing import TYPE_CHECKING, Any
@@ -107,7 +108,8 @@ def step(
     if call.steps:
         raise TypeError(f"step {name!r} is a workflow, and workflows cannot be nested; add its steps to the outer one")
     given = {**{key: value for key, value in call.options.items() if key not in _LABELS}, **options}
-    if whole := given.keys() - StepOptions.__optional_keys__:
+    timing = (call.when or {}).keys() - {"id"}
+    if whole := (given.keys() - StepOptions.__optional_keys__) | timing:
         raise TypeError(f"step {name!r}: {min(whole)!r} is not a step option; pass it to submit() or schedule()")
     before = [after] if isinstance(after, str) else after
     return WorkflowStep(t.Step(name=name, type=call.type, payload=call.payload, after=before, **fields(given)), call)
@@ -142,8 +144,10 @@ async def result(words: Words, id: str, run: int, workflow: Call[Any]) -> Any:
     for name in final_steps(workflow.steps):
         state, results[name] = states[name], None
         if state.status == "succeeded":
-            value = await _output(words, state)
-            results[name] = calls[name].reader(value) if name in calls else value
+            results[name] = await _output(words, state)
+            # The workflow has succeeded, so a value that contradicts its annotation is returned as it is.
+            with suppress(values.WrongValue):
+                results[name] = calls[name].reader(results[name]) if name in calls else results[name]
     return results.popitem()[1] if len(results) == 1 else results
 
 

@@ -52,9 +52,11 @@ async def wrap(chain: Sequence[Middleware[T]], subject: T, action: Callable[[], 
     if not chain:
         return await action()
     middleware = chain[0]
+    created: list[Coroutine[Any, Any, Any]] = []
 
     def call_next() -> Coroutine[Any, Any, Any]:
-        return wrap(chain[1:], subject, action, blocking)
+        created.append(wrap(chain[1:], subject, action, blocking))
+        return created[-1]
 
     if not _is_async(middleware):
         return middleware(subject, lambda: run_blocking(call_next()))
@@ -63,6 +65,10 @@ async def wrap(chain: Sequence[Middleware[T]], subject: T, action: Callable[[], 
     if inspect.iscoroutine(result):
         result.close()
         raise TypeError(f"middleware {_name(middleware)} returned a coroutine; use `return await call_next()`")
+    for coroutine in created:
+        if inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
+            coroutine.close()
+            raise TypeError(f"middleware {_name(middleware)} did not await call_next(); use `await call_next()`")
     return result
 
 

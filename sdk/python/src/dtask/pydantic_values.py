@@ -1,10 +1,10 @@
-"""Pydantic 2 models as JSON, and back. `values` imports this module only after it has met a Pydantic type."""
+"""Pydantic 2 models as JSON, and back. `values` imports this module only when a task uses a Pydantic type."""
 
 from __future__ import annotations
 
 import inspect
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 from typing import Any
 
@@ -27,6 +27,10 @@ def plain(value: Any) -> Any:
     """A model, or a value of another Pydantic type, as plain JSON values that `reader` turns into an equal value."""
     kind: type = type(value)
     adapter, by_alias = _writer(kind)
+    if field := next(_lost_fields(value), None):
+        raise TypeError(
+            f"{field} has exclude=True, so its value would not arrive; remove exclude, or pass the value separately"
+        )
     dumped = adapter.dump_python(value, mode="json", by_alias=by_alias, round_trip=True)
     if _MASK in repr(dumped) and _masked(adapter.dump_python(value, by_alias=by_alias, round_trip=True), dumped):
         raise TypeError(
@@ -48,6 +52,41 @@ def reader(annotation: Any) -> Reader:
             raise WrongValue(_describe(error)) from None
 
     return read
+
+
+def without_loss(read: Reader) -> Reader:
+    """Like `read`, but refuses an object that has fields which the model would drop."""
+
+    def read_all(value: Any) -> Any:
+        model = read(value)
+        if isinstance(value, dict) and isinstance(model, pydantic.BaseModel):
+            kept = model.model_dump(mode="json", by_alias=True)
+            if isinstance(kept, dict) and not value.keys() <= kept.keys() | type(model).model_fields.keys():
+                raise WrongValue(f"expected only the fields of {type(model).__name__}")
+        return model
+
+    return read_all
+
+
+def dataclass_builder(kind: type[Any]) -> Callable[..., Any]:
+    """Builds a Pydantic dataclass from values by field name. Its constructor knows an aliased field only by alias."""
+    aliases = {name: it.validation_alias or it.alias for name, it in kind.__pydantic_fields__.items()}
+    names = {name: alias for name, alias in aliases.items() if isinstance(alias, str)}
+    return lambda **fields: kind(**{names.get(name, name): value for name, value in fields.items()})
+
+
+def _lost_fields(value: Any) -> Iterator[str]:
+    """The fields, at any depth, that Pydantic leaves out of JSON although they were set to another value."""
+    if isinstance(value, pydantic.BaseModel):
+        for name, field in type(value).model_fields.items():
+            held = getattr(value, name, None)
+            if not field.exclude:
+                yield from _lost_fields(held)
+            elif name in value.model_fields_set and held != field.default:
+                yield f"{type(value).__name__}.{name}"
+    elif isinstance(value, (dict, list, tuple, set, frozenset)):
+        for each in value.values() if isinstance(value, dict) else value:
+            yield from _lost_fields(each)
 
 
 def _describe(error: pydantic.ValidationError) -> str:

@@ -27,7 +27,11 @@ class Submission:
 
     def __init__(self, call: Call[Any], given: Mapping[str, Any]) -> None:
         self._call = call
-        self.options: dict[str, Any] = call.merged(given)
+        # Middleware may change a nested value, which the task's later submits must not see.
+        self.options: dict[str, Any] = {
+            name: value.copy() if isinstance(value, (dict, list, set)) else value
+            for name, value in call.merged(given).items()
+        }
         """The other options by name, such as `priority` or `delay`. Options that nobody set are absent."""
         self._id: str = self.options.pop("id", "") or str(uuid.uuid4())
         self.tags: dict[str, str] = fields({"tags": self.options.pop("tags", None)}).get("tags", {})

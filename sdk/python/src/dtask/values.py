@@ -132,7 +132,14 @@ def _make(annotation: Any) -> Reader:
         # Pydantic chooses the model that fits best. The first one that fits could drop fields of another.
         if len(models := tuple(filter(_only_models, arguments))) > 1:
             arguments = tuple(typing.Union[models] if one is models[0] else one for one in arguments)
-        return _first_of([reader(argument) for argument in arguments], annotation)
+        readers = [reader(argument) for argument in arguments]
+        if models:
+            from dtask.pydantic_values import without_loss
+
+            # A model ignores unknown fields, so another member that keeps them comes first.
+            exact = [without_loss(read) if _only_models(one) else read for one, read in zip(arguments, readers)]
+            readers = exact + readers
+        return _first_of(readers, annotation)
     kind = origin or annotation
     if not isinstance(kind, type):
         raise TypeError(f"cannot decode JSON into {annotation!r}")
@@ -247,6 +254,8 @@ def _tuple(items: list[Reader]) -> Reader:
 
 
 def _mapping(key: Any, item: Any) -> Reader:
+    if typing.get_origin(key) is typing.Annotated:
+        key = typing.get_args(key)[0]
     # JSON's keys are strings: whole numbers come back as such when the annotation says so.
     read_key: Reader = _call(int, "int") if key is int else reader(key)
     read_item = reader(item)
@@ -294,7 +303,12 @@ def _dataclass(kind: type[Any]) -> Reader:
     hints = typing.get_type_hints(kind, include_extras=True)
     no_default = dataclasses.MISSING
     required = [one.name for one in fields if one.default is no_default and one.default_factory is no_default]
-    return _fields(kind, {field.name: hints[field.name] for field in fields}, frozenset(required))
+    build: Callable[..., Any] = kind
+    if hasattr(kind, "__pydantic_fields__"):
+        from dtask.pydantic_values import dataclass_builder
+
+        build = dataclass_builder(kind)
+    return _fields(build, {field.name: hints[field.name] for field in fields}, frozenset(required))
 
 
 _MODEL_CONTAINERS = (typing.Annotated, typing.Union, types.UnionType, list, tuple, set, frozenset, dict)

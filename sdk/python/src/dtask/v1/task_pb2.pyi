@@ -24,14 +24,16 @@ ACT_PAUSE: Act
 ACT_RESUME: Act
 
 class SubmitTaskRequest(_message.Message):
-    __slots__ = ("task", "request_id", "retry")
+    __slots__ = ("task", "request_id", "retry", "delay")
     TASK_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     RETRY_FIELD_NUMBER: _ClassVar[int]
+    DELAY_FIELD_NUMBER: _ClassVar[int]
     task: _types_pb2.TaskSpec
     request_id: str
     retry: bool
-    def __init__(self, task: _Optional[_Union[_types_pb2.TaskSpec, _Mapping]] = ..., request_id: _Optional[str] = ..., retry: _Optional[bool] = ...) -> None: ...
+    delay: int
+    def __init__(self, task: _Optional[_Union[_types_pb2.TaskSpec, _Mapping]] = ..., request_id: _Optional[str] = ..., retry: _Optional[bool] = ..., delay: _Optional[int] = ...) -> None: ...
 
 class SubmitTaskResponse(_message.Message):
     __slots__ = ("id", "created", "status", "created_at", "next_run_at")
@@ -319,36 +321,43 @@ class RefusedTask(_message.Message):
     def __init__(self, id: _Optional[str] = ..., error: _Optional[_Union[_types_pb2.Error, _Mapping]] = ...) -> None: ...
 
 class WaitTaskRequest(_message.Message):
-    __slots__ = ("id", "run", "timeout")
+    __slots__ = ("id", "run", "timeout", "include_execution")
     ID_FIELD_NUMBER: _ClassVar[int]
     RUN_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    INCLUDE_EXECUTION_FIELD_NUMBER: _ClassVar[int]
     id: str
     run: int
     timeout: int
-    def __init__(self, id: _Optional[str] = ..., run: _Optional[int] = ..., timeout: _Optional[int] = ...) -> None: ...
+    include_execution: bool
+    def __init__(self, id: _Optional[str] = ..., run: _Optional[int] = ..., timeout: _Optional[int] = ..., include_execution: _Optional[bool] = ...) -> None: ...
 
 class WaitTaskResponse(_message.Message):
-    __slots__ = ("done", "task")
+    __slots__ = ("done", "task", "execution")
     DONE_FIELD_NUMBER: _ClassVar[int]
     TASK_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_FIELD_NUMBER: _ClassVar[int]
     done: bool
     task: _types_pb2.Task
-    def __init__(self, done: _Optional[bool] = ..., task: _Optional[_Union[_types_pb2.Task, _Mapping]] = ...) -> None: ...
+    execution: _types_pb2.Execution
+    def __init__(self, done: _Optional[bool] = ..., task: _Optional[_Union[_types_pb2.Task, _Mapping]] = ..., execution: _Optional[_Union[_types_pb2.Execution, _Mapping]] = ...) -> None: ...
 
 class ListRunsRequest(_message.Message):
-    __slots__ = ("task_id", "page_size", "page_token", "stale", "order_by")
+    __slots__ = ("task_id", "page_size", "page_token", "stale", "order_by", "to")
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     STALE_FIELD_NUMBER: _ClassVar[int]
     ORDER_BY_FIELD_NUMBER: _ClassVar[int]
+    FROM_FIELD_NUMBER: _ClassVar[int]
+    TO_FIELD_NUMBER: _ClassVar[int]
     task_id: str
     page_size: int
     page_token: str
     stale: bool
     order_by: str
-    def __init__(self, task_id: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., stale: _Optional[bool] = ..., order_by: _Optional[str] = ...) -> None: ...
+    to: int
+    def __init__(self, task_id: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., stale: _Optional[bool] = ..., order_by: _Optional[str] = ..., to: _Optional[int] = ..., **kwargs) -> None: ...
 
 class ListRunsResponse(_message.Message):
     __slots__ = ("runs", "next_page_token", "partial")
@@ -361,7 +370,7 @@ class ListRunsResponse(_message.Message):
     def __init__(self, runs: _Optional[_Iterable[_Union[_types_pb2.Run, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ...) -> None: ...
 
 class ListExecutionsRequest(_message.Message):
-    __slots__ = ("task_id", "status", "worker", "queue", "run", "page_size", "page_token", "stale", "view", "order_by", "to")
+    __slots__ = ("task_id", "status", "worker", "queue", "run", "page_size", "page_token", "stale", "view", "order_by", "to", "type")
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     WORKER_FIELD_NUMBER: _ClassVar[int]
@@ -374,6 +383,7 @@ class ListExecutionsRequest(_message.Message):
     ORDER_BY_FIELD_NUMBER: _ClassVar[int]
     FROM_FIELD_NUMBER: _ClassVar[int]
     TO_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
     task_id: str
     status: _containers.RepeatedScalarFieldContainer[_types_pb2.ExecutionStatus]
     worker: str
@@ -385,7 +395,8 @@ class ListExecutionsRequest(_message.Message):
     view: _types_pb2.View
     order_by: str
     to: int
-    def __init__(self, task_id: _Optional[str] = ..., status: _Optional[_Iterable[_Union[_types_pb2.ExecutionStatus, str]]] = ..., worker: _Optional[str] = ..., queue: _Optional[str] = ..., run: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., stale: _Optional[bool] = ..., view: _Optional[_Union[_types_pb2.View, str]] = ..., order_by: _Optional[str] = ..., to: _Optional[int] = ..., **kwargs) -> None: ...
+    type: str
+    def __init__(self, task_id: _Optional[str] = ..., status: _Optional[_Iterable[_Union[_types_pb2.ExecutionStatus, str]]] = ..., worker: _Optional[str] = ..., queue: _Optional[str] = ..., run: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., stale: _Optional[bool] = ..., view: _Optional[_Union[_types_pb2.View, str]] = ..., order_by: _Optional[str] = ..., to: _Optional[int] = ..., type: _Optional[str] = ..., **kwargs) -> None: ...
 
 class ListExecutionsResponse(_message.Message):
     __slots__ = ("executions", "next_page_token", "partial")

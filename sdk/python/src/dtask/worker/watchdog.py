@@ -92,7 +92,7 @@ def _until_line() -> bytes:
 
 
 def _ends(groups: set[int]) -> bool:
-    """Kills what is left of a dead worker's process groups, and sees them gone."""
+    """Kills what is left of a dead worker's process groups, and returns whether all of them have ended."""
     # Every group gets its signal before the first search of /proc, which takes time.
     groups = set(filter(_kill, groups))
     for _ in range(100):
@@ -108,6 +108,11 @@ def kill_group(group: int) -> bool:
     return not (_kill(group) and _lives(group))
 
 
+def has_subprocesses(leader: int) -> bool:
+    """Whether a process group has members besides its leader. True where that cannot be checked."""
+    return _lives(leader, ignored=leader)
+
+
 def _kill(group: int) -> bool:
     """Returns whether the group still exists."""
     try:
@@ -120,7 +125,7 @@ def _kill(group: int) -> bool:
     return True
 
 
-def _lives(group: int) -> bool:
+def _lives(group: int, ignored: int = 0) -> bool:
     """Whether more is left of the group than dead processes that nobody has asked for yet."""
     for name in os.listdir("/proc") if os.path.exists("/proc/self/stat") else ():
         try:
@@ -128,7 +133,7 @@ def _lives(group: int) -> bool:
                 state, _, its_group = stat.read().rpartition(b")")[2].split()[:3]
         except (OSError, ValueError):
             continue
-        if int(its_group) == group and state not in (b"Z", b"X"):
+        if int(its_group) == group and state not in (b"Z", b"X") and name != str(ignored):
             return True
     return not os.path.exists("/proc/self/stat")
 

@@ -73,7 +73,7 @@ class Child:
         while request := wire.read(self._requests):
             ending = self._run_attempt(tasks, w.AttemptAssignment.FromString(request[0]), request[1])
             memory = _resident_bytes() if max_memory else 0
-            self._send(wire.DONE, (tuple(ending), memory if memory > max_memory else 0))
+            self._send(wire.DONE, (tuple(ending), memory if memory > max_memory else 0, _has_spawned()))
         return 0
 
     def _run_attempt(self, tasks: Mapping[str, Signature], assignment: w.AttemptAssignment, started_us: int) -> Ending:
@@ -161,6 +161,17 @@ class Child:
         for descriptor in (self._requests.fileno(), self._replies, self._control):
             os.dup2(null, descriptor, inheritable=False)
         os.close(null)
+
+
+def _has_spawned() -> bool:
+    """Whether this process has ever started another. If not, the worker need not search for subprocesses."""
+    if not hasattr(os, "waitid") or resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss:
+        return True
+    try:
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return False
+    return True
 
 
 def _resident_bytes() -> int:

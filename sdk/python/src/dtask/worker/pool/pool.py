@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from dtask.task import Ending
-from dtask.worker import lease
+from dtask.worker import lease, watchdog
 from dtask.worker.attempts import NEVER, Attempt
 from dtask.worker.guard import Guard
 from dtask.worker.pool import wire
@@ -21,7 +21,7 @@ from dtask.worker.pool.source import AppSource
 log = logging.getLogger("dtask.worker")
 
 TICK = 0.05
-# So long before the kill, Cancelled is raised in the handler, which lets `finally` blocks and middleware run.
+# Cancelled is raised in the handler this long before the kill, which lets `finally` blocks and middleware run.
 INTERRUPT_BEFORE_KILL = 1.0
 # The time that a recycled child has for its `atexit` functions.
 EXIT_WAIT = 10.0
@@ -29,7 +29,7 @@ EXIT_WAIT = 10.0
 # from the assignment and allows only 5 s on top of it, so a longer wait would take time away from the handler.
 WAIT_MAX = 4.0
 RESTART_DELAY = 1.0
-# The pool gives up when replacements have failed to start for so long.
+# The pool gives up when replacements have failed to start for this many seconds.
 FAILING_MAX = 5.0
 # A replacement may take this long to import the app, or 5 times as long as the first children if that is more.
 START_WAIT = 60.0
@@ -155,15 +155,16 @@ class Pool:
         elif attempt is None:
             return
         elif kind == wire.DONE:
-            self._done(process, attempt, Ending(*value[0]), value[1])
+            self._done(process, attempt, Ending(*value[0]), *value[1:])
         elif kind == wire.SAVE:
             attempt.context.last_save = value
         elif kind == wire.PROGRESS:
             attempt.context.last_progress = value
 
-    def _done(self, process: Process, attempt: Attempt, ending: Ending, excess_memory: int) -> None:
+    def _done(self, process: Process, attempt: Attempt, ending: Ending, excess_memory: int, spawned: bool) -> None:
         attempt.returned_at = lease.now()
-        if attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at:
+        stopped = attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at
+        if stopped or (spawned and not ending.succeeded and watchdog.has_subprocesses(process.pid)):
             # The handler's subprocesses must be dead before the task is retried.
             process.ending = ending
             return self._retire(process)
@@ -237,7 +238,8 @@ class Pool:
                 if process.reap():
                     self._exited(process)
             elif now >= process.kill_at:
-                process.start_error = process.start_error or f"importing the app took over {self._start_wait:.0f} s"
+                too_slow = f"importing the app took more than {self._start_wait:.0f} s"
+                process.start_error = process.start_error or too_slow
                 process.signal_group(signal.SIGKILL)
             elif attempt is not None and now >= attempt.kill_at - INTERRUPT_BEFORE_KILL and not process.interrupted:
                 process.interrupted = True
