@@ -85,8 +85,8 @@ fn fields_of(parent: &str) -> Option<&str> {
     };
     let (version, trace, span, _flags) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
     let is_zero = |id: &str| id.bytes().all(|digit| digit == b'0');
-    let ends_well = rest.is_empty() || version != "00" && rest.starts_with('-');
-    (version != "ff" && ends_well && !is_zero(trace) && !is_zero(span)).then(|| &known[2..])
+    let is_rest_allowed = rest.is_empty() || version != "00" && rest.starts_with('-');
+    (version != "ff" && is_rest_allowed && !is_zero(trace) && !is_zero(span)).then(|| &known[2..])
 }
 
 #[cfg(test)]

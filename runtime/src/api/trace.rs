@@ -1,4 +1,4 @@
-//! Trace context that a submit inherits from its surroundings: HTTP headers or the environment.
+//! Trace context that a submit takes from HTTP headers or from environment variables.
 
 use dtask_core::spec::Trace;
 use dtask_proto::v1;

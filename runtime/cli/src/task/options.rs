@@ -27,7 +27,8 @@ pub(crate) const SCHEDULE: &str = "Schedule";
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TaskOptions {
     /// Task id (default: a new UUID). Submitting the same task again with the same id does not
-    /// create a duplicate. With --in, the task keeps its first due time
+    /// create a duplicate. With --in, the task keeps its first due time, and the two delays may
+    /// differ by up to 1 minute
     #[arg(long)]
     pub id: Option<String>,
     /// Everything else

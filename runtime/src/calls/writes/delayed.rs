@@ -31,7 +31,8 @@ impl Calls {
         let Some(at) = stored.ok().and_then(|task| due_time_with_delay(&task, delay_ms)) else {
             return Err(conflict);
         };
-        // The state machine compares all other fields. The key is on record with the other `at`.
+        // The state machine compares all other fields. The idempotency key is left out, because it was
+        // recorded with the request's own `at`.
         spec.at = Some(at);
         request.request_id.clear();
         self.submit_once(call, request).await
