@@ -16,7 +16,7 @@ use crate::command::{Lane, cargo, check, output};
 
 /// The packages and features of every debug build and of Clippy.
 pub(crate) const WORKSPACE: &[&str] =
-    &["--workspace", "--features", "dtask-tests/real,dtask-runtime/real"];
+    &["--workspace", "--features", "dtask-tests/real,dtask-runtime/real,dtask/opentelemetry-tests"];
 
 /// Packages whose tests never depend on the wall clock.
 const DETERMINISTIC: &[&str] = &["dtask-core", "dtask-proto", "dtask-sim", "dtask-fuzz"];
