@@ -55,6 +55,9 @@ macro_rules! every_fact {
             what_has_ended_is_counted_once_whatever_is_sent_again
             absurd_times_of_a_worker_count_for_thirty_days
             a_namespace_has_the_rows_of_its_queues_and_no_others
+            minutes_count_first_attempts_and_expire_after_48_hours
+            executions_are_filtered_by_the_type_of_their_own_task
+            runs_of_a_task_are_filtered_by_due_time
             latest_runs_of_several_tasks_are_read_at_once
             what_a_deleted_task_did_is_not_shown_of_the_next_with_its_id
             a_reader_sees_whole_batches_while_the_writer_writes

@@ -400,5 +400,6 @@ async fn a_tag_of_few_among_many_that_have_others_has_its_index() {
 #[tokio::test]
 async fn rows_from_before_the_sums_are_counted_alike() {
     let migration = include_str!("../../../migrations/postgres/0007_hours.sql");
-    sums_of_earlier_rows::<Schema>(inserts(migration)).await;
+    let minutes = include_str!("../../../migrations/postgres/0013_minutes.sql");
+    sums_of_earlier_rows::<Schema>(inserts(migration), minutes).await;
 }

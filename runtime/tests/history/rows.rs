@@ -148,6 +148,7 @@ pub(crate) fn recurring(number: u64) -> TaskRow {
         tags: vec![("a \"b\"".into(), "}".into()), ("team".into(), "mail".into())],
     };
     row.view.last_failure_at = Some(at(5));
+    (row.view.streak_start, row.view.edited_at) = (Some(at(3)), Some(at(4)));
     row.view.next_run_at = Some(at(86_400));
     row.view.finished_at = None;
     row

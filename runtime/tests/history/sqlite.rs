@@ -206,7 +206,8 @@ async fn tags_from_before_their_spans_are_found() {
 #[tokio::test]
 async fn rows_from_before_the_sums_are_counted_alike() {
     let migration = include_str!("../../../migrations/sqlite/0012_hours.sql");
-    sums_of_earlier_rows::<File>(inserts(migration)).await;
+    let minutes = include_str!("../../../migrations/sqlite/0018_minutes.sql");
+    sums_of_earlier_rows::<File>(inserts(migration), minutes).await;
 }
 
 #[tokio::test]

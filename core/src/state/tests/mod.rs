@@ -23,6 +23,7 @@ mod recall;
 mod recurring;
 mod shares;
 mod steps;
+mod times;
 mod troubles;
 mod upcoming;
 

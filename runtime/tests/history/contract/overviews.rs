@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 
 use dtask_core::ask::TaskFilter;
-use dtask_core::id::RunNumber;
+use dtask_core::id::{RunNumber, Token};
+use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, RunRow, TaskRow};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
 use dtask_runtime::history::Writer as _;
 use dtask_runtime::ports::{
-    BadRunQuery, ExecutionQuery, HistoryRead, HourQuery, HourRow, Occasion, TaskQuery,
+    BadRunQuery, ExecutionQuery, HistoryRead, HourQuery, HourRow, Occasion, RunQuery, TaskLabel,
+    TaskQuery,
 };
 
 use super::{Backend, CLUSTER, Database};
@@ -206,20 +208,105 @@ pub(crate) async fn a_namespace_has_the_rows_of_its_queues_and_no_others<B: Back
     assert_eq!(Vec::from_iter(rows.iter().map(|it| &*it.queue)), queues[..2]);
 }
 
-/// `inserts` are those of the migration that made the table: a history from before is counted alike.
-pub(crate) async fn sums_of_earlier_rows<B: Backend>(inserts: [&'static str; 2]) {
+/// `inserts` are those of the migration that made `dtask_hours`, and `minutes` is the migration that
+/// added `dtask_minutes`: a history from before is counted alike, and is readable in between.
+pub(crate) async fn sums_of_earlier_rows<B: Backend>(
+    inserts: [&'static str; 2],
+    minutes: &'static str,
+) {
     let mut db = Database::<B>::fresh().await;
     for batch in night(&db) {
         db.writer.store(&batch).await.expect("stored");
     }
+    let written = sums(&db.reader(), true).await;
+    let written_minutes = db.reader().hours(by_minute(None)).await.expect("readable");
+    for undo in [
+        "DROP TABLE dtask_minutes",
+        "DELETE FROM dtask_hours",
+        "ALTER TABLE dtask_hours DROP COLUMN first_attempts",
+        "ALTER TABLE dtask_hours DROP COLUMN first_wait",
+    ] {
+        db.backend.execute(undo).await;
+    }
     let reader = db.reader();
-    let written = sums(&reader, true).await;
-    db.backend.execute("DELETE FROM dtask_hours").await;
     assert_eq!(sums(&reader, true).await, []);
     for insert in inserts {
         db.backend.execute(insert).await;
     }
+    let old = |row: &HourRow| HourRow { first_attempts: 0, first_wait_ms: 0, ..row.clone() };
+    assert_eq!(sums(&reader, true).await, Vec::from_iter(written.iter().map(old)));
+    assert!(reader.hours(by_minute(None)).await.is_err(), "missing minutes are not empty ones");
+    for statement in minutes.split_terminator(";\n") {
+        db.backend.execute(statement).await;
+    }
     assert_eq!(sums(&reader, true).await, written);
+    assert_eq!(reader.hours(by_minute(None)).await, Ok(written_minutes));
+}
+
+fn by_minute(queue: Option<&str>) -> HourQuery {
+    let (queue, to) = (queue.map(Into::into), Timestamp::MAX);
+    HourQuery { by_minute: true, by_status: true, queue, to, limit: 1_000, ..HourQuery::default() }
+}
+
+pub(crate) async fn minutes_count_first_attempts_and_expire_after_48_hours<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    let mut batch = db.lives(1, 8);
+    for (row, second) in batch.attempts.iter_mut().zip([0, 10, 0, 59, 0, 59, 0, 61]) {
+        (row.view.scheduled_for, row.view.opened_at) = (at(0), at(second));
+    }
+    batch.attempts[3].view.attempt = 2;
+    // The manual retry of an old run has not waited since that run's fire time.
+    let mut retry = run(&batch.tasks[5], 1);
+    retry.view.cause = RunCause::Retry;
+    batch.runs.push(retry);
+    db.writer.store(&batch).await.expect("stored");
+    let reader = db.reader();
+    let mail = async || -> Vec<_> {
+        let rows = reader.hours(by_minute(Some("mail"))).await.expect("readable");
+        rows.iter().map(|it| (it.at, it.count, it.first_attempts, it.first_wait_ms)).collect()
+    };
+    assert_eq!(mail().await, [(at(0), 3, 1, 10_000), (at(60), 1, 1, 61_000)]);
+
+    let mut later = db.lives(9, 9);
+    later.attempts[0].view.opened_at = at(48 * 3_600 + 60);
+    db.writer.store(&later).await.expect("stored");
+    assert_eq!(mail().await, [(at(60), 1, 1, 61_000)]);
+    assert_eq!(sums(&reader, false).await.iter().map(|row| row.count).sum::<u64>(), 9);
+}
+
+pub(crate) async fn executions_are_filtered_by_the_type_of_their_own_task<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    let mut batch = db.lives(1, 8);
+    for task in &mut batch.tasks[3..] {
+        std::sync::Arc::make_mut(&mut task.view.profile).kind = "pdf".into();
+    }
+    // The id of task 6 was reused, and task 7 was deleted.
+    (batch.tasks[5].view.serial, batch.tasks[6].deleted) = (100, true);
+    db.writer.store(&batch).await.expect("stored");
+    let reader = db.reader();
+    let pdf = ExecutionQuery { kind: Some("pdf".into()), limit: 10, ..ExecutionQuery::default() };
+    let mail = ExecutionQuery { queue: Some("mail".into()), newest_first: true, ..pdf.clone() };
+    let ended = vec![Some(AttemptOutcome::Succeeded), Some(AttemptOutcome::Failed)];
+    let ended = ExecutionQuery { outcomes: ended, ..pdf.clone() };
+    for (query, found, third) in
+        [(pdf, &[4, 5, 7, 8][..], 3), (mail, &[8, 4], 4), (ended, &[4, 5, 7, 8], 3)]
+    {
+        let rows = reader.executions(query.clone()).await.expect("readable");
+        assert_eq!(Vec::from_iter(rows.iter().map(|row| row.view.token.0)), found);
+        let page = |limit| ExecutionQuery { kind: None, limit, ..query.clone() };
+        assert_eq!(reader.page_end(page(3)).await, Ok(Some(Token(third))));
+        assert_eq!(reader.page_end(page(9)).await, Ok(None));
+    }
+    let labels = reader.labels(vec!["task-000007".into(), "unknown".into()]).await;
+    assert_eq!(labels, Ok(vec![TaskLabel::from(&batch.tasks[6].view)]));
+}
+
+pub(crate) async fn runs_of_a_task_are_filtered_by_due_time<B: Backend>() {
+    let (db, runs) = with_runs::<B>().await;
+    let (task_id, from, to) = (runs[0].task_id.clone(), Some(at(7)), Some(at(10)));
+    let query = RunQuery { task_id, from, to, limit: 10, ..RunQuery::default() };
+    let rows = db.reader().runs(query).await.expect("readable");
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| row.view.run.0)), [7, 8, 9]);
 }
 
 /// The two statements of a migration that count what is there.
