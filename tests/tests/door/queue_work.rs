@@ -41,7 +41,7 @@ fn column(list: &Value, field: &str) -> Value {
 fn queue_work_is_named_grouped_and_counted() -> Result<()> {
     let mut closed = Closed::start()?;
     for (name, handlers) in [
-        ("mailer", &["greet=echo hello", "fail=cat >&2; exit 1", "hold=sleep 600"][..]),
+        ("mailer", &["greet=echo hello >&2", "fail=cat >&2; exit 1", "hold=sleep 600"][..]),
         ("other", &["unrelated=true"]),
     ] {
         let mut words = closed.token(name, &["--role", "worker", "--type", "*"])?;
@@ -185,10 +185,10 @@ fn rare_type(closed: &Closed) -> Result<()> {
             anyhow::Ok(())
         })
     };
-    // Attempts of a task that no longer exists, with ids above those of the real ones.
+    // Attempts of an earlier task with a reused id, with ids above those of the real ones.
     execute(
         "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 100000) \
-         INSERT INTO execution_logs SELECT 1000000 + i, 0, 'gone', 1, 1, 1, 'bulk', 'w', \
+         INSERT INTO execution_logs SELECT 1000000 + i, 0, 'hi', 0, 1, 1, 'bulk', 'w', \
          'succeeded', 0, '', 0, 0, 0, 0, 0, x'', x'' FROM n",
     )?;
     let first = closed.admin("executions --type greet")?;
