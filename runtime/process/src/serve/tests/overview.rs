@@ -200,7 +200,7 @@ async fn failures_are_told_by_their_error_and_counted_by_the_hour() {
     };
     assert_eq!((count("failed"), count("succeeded")), (2, 1), "{}", stats.text);
     assert_eq!(stats.body["step"], json!("1h"));
-    let wrong = call(&cluster, 0, "GET /v1/stats?step=90m", "", "").await;
+    let wrong = call(&cluster, 0, "GET /v1/stats?step=90s", "", "").await;
     assert_eq!((wrong.status, &wrong.body["errors"][0]["field"]), (400, &json!("step")));
     cluster.stop_all().await;
 }
