@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import os
 import shutil
+import signal
 import sys
 import tempfile
 import time
@@ -102,6 +103,9 @@ def main() -> None:
     if not shutil.which("redis-server"):
         parser.error("cannot find redis-server; install it, for example with `apt-get install redis-server`")
 
+    # The default action would leave the servers and workers running.
+    for stop in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(stop, signal.default_int_handler)
     samples: dict[str, list[Sample]] = {key: [] for key in options.only}
     for number in range(1, options.runs + 1):
         # Neither system of a pair always runs first.
