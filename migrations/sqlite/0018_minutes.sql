@@ -53,4 +53,6 @@ FROM (
 ) AS skipped LEFT JOIN tasks ON tasks.id = skipped.task_id
 GROUP BY 1, 2, 3;
 
-DELETE FROM dtask_minutes WHERE at < (SELECT max(at) FROM dtask_minutes) - 48 * 3600000000;
+-- A skipped run can be due in the future, so only attempts show which time has passed.
+DELETE FROM dtask_minutes
+WHERE at < (SELECT max(at) FROM dtask_minutes WHERE status <> 'skipped') - 48 * 3600000000;

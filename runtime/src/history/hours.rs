@@ -95,8 +95,11 @@ pub(super) fn of(batch: &HistoryBatch) -> Option<Additions<'_>> {
     let millis =
         |from: Timestamp, to: Timestamp| to.since(from).as_millis().min(COUNTED_MS_MAX) as i64;
     let repeated = batch.repeated_runs();
+    // The latest time that is known to have passed. A skipped run can be due in the future.
+    let mut newest = Timestamp::default();
     for row in batch.attempts.iter().filter(|row| row.view.outcome.is_some()) {
         let view = &row.view;
+        newest = newest.max(view.opened_at);
         let status = word(&OUTCOMES, &view.outcome);
         let key = Key { at: MINUTES.start(view.opened_at), status, queue: &row.queue };
         let is_first = view.attempt == 1 && !repeated.contains(&(&*row.task_id, row.run));
@@ -108,15 +111,19 @@ pub(super) fn of(batch: &HistoryBatch) -> Option<Additions<'_>> {
         minutes.entry(key).or_default().add(sums);
     }
     for row in batch.runs.iter().filter(|row| row.view.status == TaskStatus::Skipped) {
+        newest = newest.max(row.view.finished_at.unwrap_or_default());
         let status = word(&STATUSES, &row.view.status);
         let key = Key { at: MINUTES.start(row.view.scheduled_for), status, queue: &row.queue };
         minutes.entry(key).or_default().count += 1;
+    }
+    if minutes.is_empty() {
+        return None;
     }
     let mut hours: BTreeMap<Key<'_>, Sums> = BTreeMap::new();
     for (key, sums) in &minutes {
         hours.entry(Key { at: HOURS.start(key.at), ..*key }).or_default().add(*sums);
     }
-    let expired = minutes.last_key_value()?.0.at.plus_micros(-(MINUTES_KEPT.as_micros() as i64));
+    let expired = MINUTES.start(newest).plus_micros(-(MINUTES_KEPT.as_micros() as i64));
     minutes.retain(|key, _| key.at >= expired);
     Some(Additions { minutes, hours, expired })
 }

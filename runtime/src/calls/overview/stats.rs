@@ -14,15 +14,14 @@ use crate::ports::{HourQuery, HourRow, MINUTES_KEPT};
 const MINUTE: i64 = 60_000_000;
 /// An hour, in microseconds.
 const HOUR: i64 = 3_600_000_000;
-/// Sums that one answer is made of, and so its rows at most: a year by status, a day by a thousand
-/// queues.
+/// The most rows that one request reads: enough for a year by status, or a day of 1,000 queues.
 const ROWS_MAX: usize = 50_000;
 
-/// Where a row stands: its span's beginning, and what it is apart by.
+/// The key of a response row: its start time, and its status and queue if it is grouped by them.
 type Bucket = (i64, Option<Box<str>>, Option<Box<str>>);
 
 impl Calls {
-    /// Sums of what ended.
+    /// Returns the statistics of finished attempts and skipped runs.
     pub async fn stats(&self, request: v1::GetStatsRequest) -> Result<v1::GetStatsResponse, Fault> {
         let step = request.step.unwrap_or(HOUR / 1_000);
         let query = query(&request, step, when::now().as_micros())?;
@@ -67,7 +66,7 @@ fn query(request: &v1::GetStatsRequest, step: i64, now: i64) -> Result<HourQuery
     })
 }
 
-/// Hours or minutes put together into spans of `step` microseconds.
+/// Merges hours or minutes into buckets of `step` microseconds.
 fn rows(hours: Vec<HourRow>, step: i64) -> Vec<v1::Stats> {
     let mut spans: BTreeMap<Bucket, HourRow> = BTreeMap::new();
     for hour in hours {

@@ -10,7 +10,7 @@ use crate::ports::{ExecutionQuery, HistoryAway, HistoryRead};
 /// first step. The total of 100,000 limits the work of one request.
 const STEPS: [u32; 4] = [2_000, 8_000, 30_000, 60_000];
 
-/// From when to when executions were opened; the end is not part of it.
+/// A range of `opened_at` times. It includes `from` and excludes `to`.
 #[derive(Clone, Copy)]
 pub(in crate::calls) struct Span {
     pub(in crate::calls) from: Option<Timestamp>,
@@ -25,7 +25,7 @@ pub(in crate::calls) struct Found {
     pub(in crate::calls) stopped_at: Option<Token>,
 }
 
-/// The rows of a query that were opened within a span.
+/// The attempts that match a query and whose `opened_at` is in the range `span`.
 pub(in crate::calls) async fn within(
     history: &dyn HistoryRead,
     query: &ExecutionQuery,
@@ -70,8 +70,8 @@ async fn by_type(
     Ok(found)
 }
 
-/// The first execution that was opened at this moment or later: tokens rise with time, so halving
-/// finds it in some thirty reads of one row.
+/// The id of the first attempt whose `opened_at` is at or after `at`. Ids increase with time, so a
+/// binary search finds it in about 30 single-row reads.
 async fn token_at(
     history: &dyn HistoryRead,
     at: Option<Timestamp>,
@@ -79,7 +79,7 @@ async fn token_at(
     let Some(at) = at else { return Ok(None) };
     let newest = ExecutionQuery { newest_first: true, limit: 1, ..ExecutionQuery::default() };
     let newest = history.executions(newest).await?;
-    // Whatever stands before `low` is too early, and nothing from `high` on is.
+    // Attempts below `low` are earlier than `at`, and those from `high` on are not.
     let (mut low, mut high) = (0, newest.first().map_or(0, |row| row.view.token.0 + 1));
     while low < high {
         let middle = low + (high - low) / 2;

@@ -140,6 +140,10 @@ fn night<B: Backend>(db: &Database<B>) -> [HistoryBatch; 2] {
     let runs = tasks.iter().map(|task| {
         let mut run = run(task, 2);
         run.queue = task.view.profile.queue.clone();
+        if task.number == 1 {
+            // A skipped run can be due in the future.
+            run.view.scheduled_for = at(7 * 86_400);
+        }
         run
     });
     [
@@ -171,7 +175,7 @@ pub(crate) async fn what_has_ended_is_counted_once_whatever_is_sent_again<B: Bac
     assert!(
         rows.iter().all(|row| row.run_max_ms == 1_500 || row.status.as_deref() == Some("skipped"))
     );
-    assert_eq!(rows.iter().map(|row| row.at).collect::<BTreeSet<_>>().len(), 7, "{rows:?}");
+    assert_eq!(rows.iter().map(|row| row.at).collect::<BTreeSet<_>>().len(), 8, "{rows:?}");
 }
 
 /// Else the hour's sum overflows, and no batch is stored from then on.
@@ -258,7 +262,10 @@ pub(crate) async fn minutes_count_first_attempts_and_expire_after_48_hours<B: Ba
     // The manual retry of an old run has not waited since that run's fire time.
     let mut retry = run(&batch.tasks[5], 1);
     retry.view.cause = RunCause::Retry;
-    batch.runs.push(retry);
+    // A skipped run that was due next week does not make the other minutes expire.
+    let mut skipped = run(&batch.tasks[0], 2);
+    (skipped.view.scheduled_for, skipped.view.finished_at) = (at(7 * 86_400), Some(at(61)));
+    batch.runs.extend([retry, skipped]);
     db.writer.store(&batch).await.expect("stored");
     let reader = db.reader();
     let mail = async || -> Vec<_> {
@@ -271,7 +278,7 @@ pub(crate) async fn minutes_count_first_attempts_and_expire_after_48_hours<B: Ba
     later.attempts[0].view.opened_at = at(48 * 3_600 + 60);
     db.writer.store(&later).await.expect("stored");
     assert_eq!(mail().await, [(at(60), 1, 1, 61_000)]);
-    assert_eq!(sums(&reader, false).await.iter().map(|row| row.count).sum::<u64>(), 9);
+    assert_eq!(sums(&reader, false).await.iter().map(|row| row.count).sum::<u64>(), 10);
 }
 
 pub(crate) async fn executions_are_filtered_by_the_type_of_their_own_task<B: Backend>() {
