@@ -120,7 +120,7 @@ def test_lost_answer_is_asked_for_again_under_the_same_id(submit: Callable[..., 
     node.answer = lost
     submit(node.address)
     first, second = node.requests
-    assert first.request_id == second.request_id and not first.retry and second.retry
+    assert first.task.id == second.task.id != "" and not first.retry and second.retry
 
 
 @faces

@@ -122,21 +122,17 @@ export class Client {
     input: Input,
     given: SubmitOptions = {},
   ): Promise<Submitted<Json<Output>>> {
-    // The request's id becomes the task's when that has none; so a repeat is recognised.
+    // An id makes a resend harmless. A `requestId` would too, but it costs the cluster a second commit.
     const generatedId = randomUUID();
     const request = { type: nameOf(type), inputs: [input], options: withDefaults(type, given), generatedId };
     return submit(withRegistered(this.#middleware), request, async (options) => {
-      const { id, at, in: delay, signal, traceparent, tracestate, ...policies } = options;
+      const { id = generatedId, at, in: delay, signal, traceparent, tracestate, ...policies } = options;
       const when = at !== undefined ? { at } : delay !== undefined ? { in: delay } : undefined;
       const task = Object.assign(draft(type, input, policies, when), { id, traceparent, tracestate });
       const error = hasSchema(type) && (await refusal(type, input, task));
       if (error) throw error;
       // With the delay itself, the cluster recognizes a repeat although its start time is later.
-      const ask = {
-        task,
-        requestId: id === undefined ? generatedId : undefined,
-        delay: at === undefined ? optional(millis, delay) : undefined,
-      };
+      const ask = { task, delay: at === undefined ? optional(millis, delay) : undefined };
       return new Submitted<Json<Output>>(this, await this.#calls.ask(service.submitTask, ask, { signal }));
     });
   }

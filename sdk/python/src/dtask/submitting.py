@@ -129,8 +129,8 @@ async def _send(words: Words, call: Call[R], given: dict[str, Any]) -> Submitted
     delay = given.get("delay")
     request = w.SubmitTaskRequest(task=_spec(call, given))
     if not request.task.id:
-        # It becomes the task's id, and makes a repeat harmless.
-        request.request_id = str(uuid.uuid4())
+        # An id makes a resend harmless. A `request_id` would too, but it costs the cluster a second commit.
+        request.task.id = str(uuid.uuid4())
     if delay is not None:
         # With it, the cluster recognizes a repeat although `at` is later each time.
         request.delay = max(milliseconds(delay), 0)
