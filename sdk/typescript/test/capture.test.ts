@@ -58,6 +58,13 @@ test('an unhandled error fails only its own attempt, after its handler has ended
   assert.equal(await bystander.result(), 'unharmed');
 });
 
+test('Fail is not retried after an unhandled rejection', async () => {
+  const job = await client.submit('careless', 'declined', { id: 'declined', retries: 2 });
+  await assert.rejects(job.result({ timeout: '30s' }), /card declined/);
+  assert.equal((await client.get('declined')).lastRun?.attempts, 1);
+  assert.match(await logOf('declined'), /stray/);
+});
+
 test('an error after the end of its attempt is logged, and the worker continues', async () => {
   await result('late');
   await printed(/uncaught exception after the end of task late .*: Error: after the end/);
@@ -76,6 +83,15 @@ test('an error outside any task still ends the process', async () => {
   worker.send('crash');
   assert.deepEqual(await once(worker, 'exit'), [1, null]);
   await printed(/Error: outside any task/);
+});
+
+test('by default, a rejection fails its attempt and an exception ends the process', async (t) => {
+  const plain = fork(join(import.meta.dirname, 'careless-worker.js'), ['default'], { env, silent: true });
+  t.after(() => plain.kill('SIGKILL'));
+  const exited = once(plain, 'exit');
+  await assert.rejects(result('forgetful', 'by-default'), /unhandled rejection: forgotten/);
+  await submit('obedient', 'throws');
+  assert.deepEqual(await exited, [1, null]);
 });
 
 test('the testing kit captures the console, and then restores it', async (t) => {

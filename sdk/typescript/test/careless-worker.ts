@@ -2,7 +2,7 @@
 // test runner listens for unhandled errors.
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Worker, task, type Context } from 'dtask';
+import { Fail, Worker, task, type Context } from 'dtask';
 
 let release = (): void => {};
 const released = new Promise<void>((resolve) => (release = resolve));
@@ -37,6 +37,11 @@ const handlers: Record<string, (context: Context) => unknown> = {
     await sleep(1_200);
     log('returned');
   },
+  async declined() {
+    void Promise.reject(new Error('stray'));
+    await sleep(20);
+    throw new Fail('card declined');
+  },
   late() {
     setTimeout(() => {
       console.log('too late for the log');
@@ -51,4 +56,5 @@ process.on('message', (message) => {
   process.send?.('done');
 });
 const careless = task('careless', (name: string, context) => handlers[name]?.(context));
-await new Worker({ tasks: [careless] }).run();
+const catchUnhandled = process.argv[2] === 'default' ? undefined : 'all';
+await new Worker({ tasks: [careless], ...(catchUnhandled && { catchUnhandled }) }).run();

@@ -12,8 +12,12 @@ type Print = (...values: unknown[]) => void;
 export interface CaptureOptions {
   /** Whether a handler's `console` output is also written to its attempt's log. Default: true. */
   captureConsole?: boolean;
-  /** Whether an unhandled error of a handler fails its attempt instead of the process. Default: true. */
-  catchUnhandled?: boolean;
+  /**
+   * Whether an unhandled rejection of a handler fails its attempt instead of the process. Default: true.
+   * `'all'` includes uncaught exceptions. Avoid it if handlers share a connection that one of them opened,
+   * because an exception in its callbacks is attributed to the attempt that opened it.
+   */
+  catchUnhandled?: boolean | 'all';
 }
 
 /** The attempt that code belongs to. */
@@ -32,7 +36,7 @@ let isPrinting = false;
 /** What one worker captures. */
 export class Capture {
   readonly console: boolean;
-  readonly errors: boolean;
+  readonly errors: boolean | 'all';
 
   constructor({ captureConsole = true, catchUnhandled = true }: CaptureOptions) {
     this.console = captureConsole;
@@ -67,6 +71,7 @@ export class Capture {
 function intercept(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void {
   const owner = owners.getStore();
   if (!owner?.capture.errors || !opened.has(owner.capture)) return;
+  if (origin === 'uncaughtException' && owner.capture.errors !== 'all') return;
   if (process.listenerCount('uncaughtException') > 0 || process.hasUncaughtExceptionCaptureCallback()) return;
   process.once('uncaughtException', () => owner.unhandled(error, origin));
 }

@@ -3,6 +3,7 @@
 // The attempt fails, but only after its handler has ended, because its retry must not run beside it.
 import { setImmediate } from 'node:timers';
 import { inspect } from 'node:util';
+import { Fail } from '../errors.js';
 import type { Attempt } from './attempt.js';
 import type { Capture, Owner } from './capture.js';
 import { whenUnreachable } from './unreachable.js';
@@ -45,9 +46,16 @@ export class Scope implements Owner {
       this.#pending = handler();
       this.#pending.then(
         (value) => afterRejections(() => (this.failure ? reject(this.failure) : resolve(value))),
-        (error) => reject(this.failure ?? error),
+        (error) => reject(this.#reason(error)),
       );
     });
+  }
+
+  /** The error to fail with when the handler has thrown. `Fail` wins, because it forbids a retry. */
+  #reason(thrown: unknown): unknown {
+    if (!(thrown instanceof Fail)) return this.failure ?? thrown;
+    if (this.failure) this.print(`${inspect(this.failure)}\n`);
+    return thrown;
   }
 
   /** Later output and errors no longer affect the attempt. */
