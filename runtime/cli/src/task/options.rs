@@ -27,8 +27,7 @@ pub(crate) const SCHEDULE: &str = "Schedule";
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TaskOptions {
     /// Task id (default: a new UUID). Submitting the same task again with the same id does not
-    /// create a duplicate. With --in, the task keeps its first due time, and the two delays may
-    /// differ by up to 1 minute
+    /// create a duplicate. With about the same --in, the task keeps its first due time
     #[arg(long)]
     pub id: Option<String>,
     /// Everything else

@@ -6,9 +6,10 @@ use dtask_proto::v1;
 use crate::api::{Fault, Reason};
 use crate::calls::{Call, Calls};
 
-/// How far the stored task's delay may be from the requested one. It covers the clock difference
-/// between client and leader, and the time that the first submit took to be accepted.
-const TOLERANCE_MS: u64 = 60_000;
+/// The stored task's delay may differ from the requested one by 10%, within these limits. That covers
+/// the clock difference between client and leader, and the time that the first submit took.
+const TOLERANCE_MS_MIN: u64 = 2_000;
+const TOLERANCE_MS_MAX: u64 = 60_000;
 
 impl Calls {
     /// Submits a task whose `at` lies `delay_ms` after the client's current time.
@@ -42,5 +43,21 @@ impl Calls {
 /// The due time of `task`, if it was submitted with about this delay.
 fn due_time_with_delay(task: &v1::Task, delay_ms: i64) -> Option<i64> {
     let stored_delay_ms = task.at?.saturating_sub(task.created_at) / 1_000;
-    task.at.filter(|_| stored_delay_ms.abs_diff(delay_ms) <= TOLERANCE_MS)
+    let tolerance_ms = (delay_ms.unsigned_abs() / 10).clamp(TOLERANCE_MS_MIN, TOLERANCE_MS_MAX);
+    task.at.filter(|_| stored_delay_ms.abs_diff(delay_ms) <= tolerance_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tolerance_grows_with_the_delay() {
+        let is_repeat = |stored_s: i64, requested_s: i64| {
+            let task = v1::Task { at: Some(stored_s * 1_000_000), ..v1::Task::default() };
+            due_time_with_delay(&task, requested_s * 1_000).is_some()
+        };
+        assert!(is_repeat(4, 5) && is_repeat(3_570, 3_600));
+        assert!(!is_repeat(1, 55) && !is_repeat(55, 0) && !is_repeat(3_480, 3_600));
+    }
 }
