@@ -106,7 +106,7 @@ export const attempts = (rows, chosen, at) =>
     </tbody>
   </table>`;
 
-/** What it printed, and what it gave back. @param {any} row @param {unknown} [above]  shown above the lines */
+/** The attempt's log and result. @param {any} row @param {unknown} [above]  shown above the lines */
 export const log = (row, title = 'Log', above = nothing) =>
   html`<section class="log">
       <header>

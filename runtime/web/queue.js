@@ -81,7 +81,9 @@ export const isAvailable = (worker) => worker.connected && !worker.draining && !
  */
 export function workersOf(at, name) {
   const queue = leaderView(at, name);
-  if (queue && queue.worker_count !== null)
+  // An idle queue is matched only against its schedules, which omits the workers of its usual tasks.
+  const hasWork = Boolean(queue && (queue.ready || queue.running || queue.behind));
+  if (queue && queue.worker_count !== null && (hasWork || queue.worker_count === 0))
     return { matched: true, names: queue.workers, total: queue.worker_count };
   if (!at.got.leader || at.wrong.leader || !at.got.workers || at.wrong.workers) return undefined;
   /** @type {Worker[]} */

@@ -104,7 +104,11 @@ export default {
               </table>`
           : !at.got.main
             ? nothing
-            : nothingHere('No failures match this time range and these filters.')
+            : nothingHere(
+                more
+                  ? 'None of the latest failures match, and older ones were not searched. Choose a queue or a shorter time range.'
+                  : 'No failures match this time range and these filters.',
+              )
       }`;
   },
   command: (at) => ['errors', ...options(at.query, ['from', 'to', 'type', 'queue', 'worker'])],
