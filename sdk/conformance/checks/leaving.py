@@ -41,7 +41,9 @@ async def sigterm_hands_back_what_does_not_finish(it: Case) -> None:
 @check("leaving")
 async def idle_worker_ends_at_sigterm(it: Case) -> None:
     """After SIGTERM, an idle worker sends Draining and exits immediately."""
-    _, session = await it.begin()
+    _, session = await it.begin("echo")
+    # A worker that has not read the Welcome yet has no session on which to send Draining.
+    await session.report(await session.open("echo", "connected"))
     it.worker.signal(signal.SIGTERM)
     await must_drain(session)
     must(await it.worker.exit_code(5) == 0, "the worker did not exit with status 0")
