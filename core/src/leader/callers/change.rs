@@ -269,10 +269,10 @@ impl Leader {
             return out.push(Effect::Answer { ticket, reply });
         }
         let StoredTask { view, as_of, before_gap } = stored;
-        // Upholds S13: in the gap the task may have run again, or have been deleted, unless what the
-        // state remembers of its end says that the row is right.
         // After a restore, the database may hold a trace context that the cluster's level cannot store.
         let trace = if state.level() >= SECOND { view.trace.as_stored() } else { "" };
+        // Upholds S13: in the gap the task may have run again, or have been deleted, unless what the
+        // state remembers of its end says that the row is right.
         let past = Box::new(Past { id: &id, trace, ..Past::of(&view, as_of) });
         if before_gap && !state.remembers_end(&id, view.serial, past.ended_at) {
             return out.push(Effect::Answer { ticket, reply: Reply::Rejected(Rejection::InGap) });

@@ -14,10 +14,8 @@ impl Ledger {
     ) -> Verdict {
         let id = &run.id;
         let (queue, expected) = (given.queue_name(), &run.profile.queue);
-        let is_own_queue = match id.split_once('/') {
-            Some((namespace, _)) => **expected == format!("{namespace}/{queue}"),
-            None => **expected == *queue,
-        };
+        let prefix = id.split_inclusive('/').next().filter(|it| it.ends_with('/')).unwrap_or("");
+        let is_own_queue = expected.strip_prefix(prefix).unwrap_or(expected) == queue;
         hold!("S63", is_own_queue, "{id} is given the queue {queue}, but waited in {expected}");
         let whole = run.flow.of.map_or(run, |workflow| &self.records[&workflow]);
         let (tags, expected) = (&given.tags, &whole.profile.about.tags);
