@@ -1,6 +1,6 @@
 //! A day in the life of a cluster, in half a minute: schedules that run well, that fail, that come
 //! late or are skipped, a flood in a queue, and people who paused something and said why. For the web
-//! page's tests and pictures.
+//! UI's tests.
 
 use std::time::Duration;
 

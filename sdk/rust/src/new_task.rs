@@ -1,4 +1,4 @@
-//! A task on its way from a `Call` through the submit middleware to a request.
+//! Turns a `Call` into a request, by way of the submit middleware.
 
 use std::time::Duration;
 
