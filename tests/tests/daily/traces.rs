@@ -54,7 +54,8 @@ fn trace_context_survives_a_repeat_an_update_a_restart_and_a_retry() -> Result<(
         let output = say(&cluster, &[&["submit", "--id", "a"], &other[..], &words[4..]].concat())?;
         ensure!(output.status.code() == Some(4), "{other:?} is not a conflict");
     }
-    ok(&cluster, &["task", "update", "a", "--priority", "7"])?;
+    let changes = ok(&cluster, &["task", "update", "a", "--priority", "7"])?;
+    ensure!(!changes.contains("traceparent"), "{changes}");
     cluster.kill(1)?;
     cluster.start(1)?;
     cluster.leader()?;
@@ -66,7 +67,7 @@ fn trace_context_survives_a_repeat_an_update_a_restart_and_a_retry() -> Result<(
         // The retry then has to read the task from the history database.
         cluster.until("history has the run", PATIENCE, |cluster| {
             let view = cluster.http(1, "/v1/cluster")?;
-            Ok((view["nodes"][0]["history_lag"] == 0).then_some(()))
+            Ok((view["history_lag"] == 0).then_some(()))
         })?;
         let stored = task(&cluster, "a")?;
         ensure!(stored["traceparent"] == FIRST && stored["runs_count"] == run, "{stored}");

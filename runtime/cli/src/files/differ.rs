@@ -52,7 +52,9 @@ pub(crate) fn changes(held: &v1::Task, wanted: v1::TaskSpec) -> Result<Vec<Diffe
 /// A task as JSON; its steps without what they leave out.
 pub(super) fn values(task: &v1::Task) -> Result<Value, Fault> {
     let odd = |error| Fault::internal(format!("cannot encode the task as JSON: {error}"));
-    let mut task = task.clone();
+    // The trace context is not part of the definition, so it is neither compared nor exported.
+    let (traceparent, tracestate) = Default::default();
+    let mut task = v1::Task { traceparent, tracestate, ..task.clone() };
     let of_steps: Vec<_> = task.steps.iter_mut().map(|step| take_odd(&mut step.payload)).collect();
     let own = take_odd(&mut task.payload);
     let mut values = serde_json::to_value(task).map_err(odd)?;
