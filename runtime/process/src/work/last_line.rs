@@ -24,7 +24,13 @@ impl StderrTail {
     pub(super) fn last_line(mut self, hide_secrets: impl Fn(&str) -> String) -> Option<String> {
         let text = String::from_utf8_lossy(self.0.make_contiguous());
         // A progress bar overwrites its line after each carriage return.
-        let line = text.rsplit(['\n', '\r']).map(printable).find(|line| has_message(line))?;
+        let mut lines = text.rsplit(['\n', '\r']).map(printable);
+        // Node.js prints an error's properties after its stack, indented and in braces.
+        let mut is_in_braces = false;
+        let line = lines.find(|line| {
+            is_in_braces = line == "}" || is_in_braces && line.starts_with(' ');
+            !is_in_braces && has_message(line)
+        })?;
         let mut line = hide_secrets(line.trim());
         if let Some((end, _)) = line.char_indices().nth(LINE_CHARS_MAX) {
             line.replace_range(end.., "…");
@@ -43,7 +49,8 @@ fn has_message(line: &str) -> bool {
     let text = line.trim_start();
     let is_frame =
         text.len() < line.len() && ["at ", "from ", "... "].iter().any(|it| text.starts_with(it));
-    let is_trailer = TRAILERS.iter().any(|it| line.starts_with(it));
+    let is_trailer = TRAILERS.iter().any(|it| line.starts_with(it))
+        || line.starts_with("Try ") && line.ends_with("for more information.");
     text.contains(char::is_alphanumeric) && !is_frame && !is_trailer
 }
 
@@ -69,6 +76,11 @@ mod tests {
     fn stack_frames_and_trailers_are_skipped() {
         let node = b"Error: no route\n    at main (/a.js:1:7)\n\nNode.js v22.1.0\n";
         assert_eq!(last_line(&[node]).as_deref(), Some("Error: no route"));
+        let properties =
+            b"Error: ENOENT\n    at a (b:1) {\n  path: '/nope'\n}\n\nNode.js v22.1.0\n";
+        assert_eq!(last_line(&[properties]).as_deref(), Some("Error: ENOENT"));
+        let usage = b"ls: unrecognized option\nTry 'ls --help' for more information.\n";
+        assert_eq!(last_line(&[usage]).as_deref(), Some("ls: unrecognized option"));
         let java = b"Caused by: Timeout\n\tat A.b(A.java:1)\n\t... 3 more\n";
         assert_eq!(last_line(&[java]).as_deref(), Some("Caused by: Timeout"));
         assert_eq!(last_line(&[b"at least 1 failed"]).as_deref(), Some("at least 1 failed"));
