@@ -88,8 +88,8 @@ const RATE_UNITS = /** @type {const} */ ([
 /** A count per time in the smallest unit in which it is at least 1, such as 2.5/min. @param {number} count @param {number} ms */
 export function rate(count, ms) {
   if (!count || ms <= 0) return '0/min';
-  // A period below a day is not extrapolated to a day.
-  const units = RATE_UNITS.slice(0, ms < DAY ? 3 : 4);
+  // For about one day, a rate per day would look like a wrong count.
+  const units = RATE_UNITS.slice(0, ms < 2 * DAY ? 3 : 4);
   const [name, size] = units.find(([, each]) => count * each >= ms) ?? units[units.length - 1];
   const value = (count * size) / ms;
   return `${value < 10 ? Number(value.toPrecision(2)) : number(Math.round(value))}/${name}`;

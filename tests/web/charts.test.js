@@ -73,6 +73,7 @@ test('a rate uses the smallest unit in which it is at least 1', () => {
   assert.equal(rate(90_000, MINUTE), '1,500/s');
   assert.equal(rate(20, MINUTE), '20/min');
   assert.equal(rate(36, DAY), '1.5/h');
+  assert.equal(rate(9, 25 * HOUR), '0.36/h');
   assert.equal(rate(1, 10 * DAY), '0.1/d');
   assert.equal(rate(1, 2 * HOUR), '0.5/h');
   assert.equal(rate(0, HOUR), '0/min');
