@@ -67,5 +67,5 @@ function mismatch(type: string, issues: readonly Schema.Issue[], hint: string): 
   });
   const named = fields.slice(0, NAMED_MAX).map(({ field, detail }) => `${field}: ${detail}`);
   if (fields.length > NAMED_MAX) named.push(`and ${fields.length - NAMED_MAX} more`);
-  return new DTaskError('FIELD_INVALID', `the input does not fit ${type}: ${named.join('; ')}`, fields);
+  return new DTaskError('FIELD_INVALID', `invalid input for task ${type}: ${named.join('; ')}`, fields);
 }

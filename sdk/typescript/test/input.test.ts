@@ -18,7 +18,7 @@ const order = task('order', ({ due, note, weight }) => [due.getUTCFullYear(), no
 });
 const good = { due: new Date('2031-05-01T00:00:00Z'), lines: [{ count: 1 }], weight: '2' };
 const bad = { ...good, lines: [{ count: 1 }, { count: 'x' as never }] };
-const PATH = /the input does not fit order.*: input\.lines\[1\]\.count: .*expected number/;
+const PATH = /invalid input for task order.*: input\.lines\[1\]\.count: .*expected number/;
 
 let failures = 0;
 const echo = task('echo', (value: number) => value);
