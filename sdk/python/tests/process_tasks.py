@@ -5,6 +5,7 @@ import ctypes
 import logging
 import multiprocessing
 import os
+import resource
 import socket
 import subprocess
 import sys
@@ -80,6 +81,14 @@ def abandon(context: dtask.Context) -> bool:
         raise RuntimeError("failed")
     stat = Path(f"/proc/{context.saved}/stat")
     return stat.exists() and stat.read_text().split()[2] != "Z"
+
+
+@app.task()
+def leak() -> None:
+    size = int(Path("/proc/self/statm").read_text().split()[0]) * resource.getpagesize()
+    resource.setrlimit(resource.RLIMIT_AS, (size + 20_000_000, size + 20_000_000))
+    while True:
+        ballast.append(b"%d" % len(ballast) * 40)
 
 
 @app.task()

@@ -111,6 +111,15 @@ def test_subprocess_of_a_failed_attempt_is_dead_before_the_retry(worker: Running
     assert worker.submit("abandon", retries=1, retry_delay="10ms").result(60) is False
 
 
+def test_exhausted_memory_is_named(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
+    arguments = ["-m", "dtask", "work", "process_tasks:app", "--processes", "1", "--max-memory-per-process", "1GB"]
+    with (
+        start(dtask_scheduler, tmp_path, *arguments) as worker,
+        pytest.raises(dtask.TaskFailed, match="ran out of memory|MemoryError"),
+    ):
+        worker.submit("leak").result(60)
+
+
 def test_log_has_all_output_once_and_in_order(worker: Running) -> None:
     job = worker.submit("talk")
     job.result(60)

@@ -182,3 +182,31 @@ def test_values_are_not_lost_to_exclusions_aliases_or_unions() -> None:
     assert values.read(Order | dict[str, Any], {"refunds": []}) == Order()
     assert values.read(Order | int, {"added_later": 1}) == Order()
     assert values.read(dict[Annotated[int, "id"], str], {"1": "a"}) == {1: "a"}
+
+
+class Cat(BaseModel):
+    name: str
+
+
+class Dog(BaseModel):
+    name: str
+
+
+class Puppy(Dog):
+    age: int
+
+
+def test_model_that_would_arrive_as_another_class_is_refused() -> None:
+    app = dtask.App()
+
+    @app.task
+    def feed(pets: list[Cat | Dog], other: Any = None) -> None: ...
+
+    @app.task
+    def walk(dog: Dog) -> None: ...
+
+    assert feed.call([Cat(name="a")], Dog(name="b")).payload == b'{"pets":[{"name":"a"}],"other":{"name":"b"}}'
+    with pytest.raises(TypeError, match="'pets': a Dog would arrive as a Cat"):
+        feed.call([Dog(name="a")])
+    with pytest.raises(TypeError, match="'dog': a Puppy would arrive as a Dog"):
+        walk.call(Puppy(name="a", age=1))

@@ -115,3 +115,9 @@ def test_result_is_listed_when_history_rejected_a_row_of_the_task(
     methods.clear()
     assert job.result(timeout=60) == "a, attempt 1"
     assert methods == ["WaitTask", "ListExecutions"]
+
+
+def test_result_by_id(client: dtask.Client) -> None:
+    call = describe.call("a")  # type: ignore[call-arg, arg-type]
+    for work in (call, dtask.steps(dtask.step("only", call))):
+        assert client.result(client.submit(work).id, 30) == "a, attempt 1"

@@ -79,7 +79,7 @@ async def sync(words: Words, app: str, specs: Mapping[str, t.TaskSpec], mode: Mo
     removed = [task for task in await _declared_by(words, app) if task.id not in specs] if mode.prune else []
     if removed and not specs and not mode.allow_empty:
         raise ValueError(
-            f"app {app!r} declares no schedules, so all {len(removed)} that it declared earlier would be deleted; "
+            f"app {app!r} declares no schedules, so its existing ones ({len(removed)}) would be deleted; "
             "check that their modules are imported, or pass --allow-empty (allow_empty=True)"
         )
     changes = []

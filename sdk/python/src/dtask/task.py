@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 import traceback
 import typing
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -113,7 +114,7 @@ class Signature:
             given.update(named)
             # The arguments are in the order of the parameters, as `bind` has them, so equal calls have equal payloads.
             if len(given) == len(arguments) + len(named) and self._required <= given.keys() <= self._readers.keys():
-                return values.to_json({name: given[name] for name in self._readers if name in given}) if given else b""
+                return self._encode({name: given[name] for name in self._readers if name in given})
         bound = self._public.bind(*arguments, **named).arguments
         for one in self._public.parameters.values():
             if one.kind is one.VAR_KEYWORD:
@@ -121,7 +122,18 @@ class Signature:
                 if shared := more.keys() & self._readers.keys():
                     raise TypeError(f"keyword argument {min(shared)!r} has the name of a positional parameter")
                 bound.update(more)
-        return values.to_json(bound) if bound else b""
+        return self._encode(bound)
+
+    def _encode(self, arguments: dict[str, Any]) -> bytes:
+        if not arguments:
+            return b""
+        payload = values.to_json(arguments)
+        # That module is loaded only if the program uses Pydantic.
+        if pydantic_values := sys.modules.get("dtask.pydantic_values"):
+            for name, value in arguments.items():
+                if read := self._readers.get(name, self._more):
+                    pydantic_values.check_classes(name, value, read)
+        return payload
 
     def split(self, arguments: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
         """Arguments by parameter name, as positional and keyword arguments. Those of `*args` are a list."""

@@ -123,8 +123,12 @@ class Words:
         spec = task.spec(id, cron=cron, every=every, **options)
         return Task.of(await schedules.declare(self._call, spec))
 
-    async def result(self, task: Submitted[R], timeout: Duration | None = None) -> R:
-        """Waits for a task's end and returns what its function did."""
+    async def result(self, task: Submitted[R] | str, timeout: Duration | None = None) -> R:
+        """Waits until a task has finished and returns its result. Given an id, it returns plain JSON values."""
+        if isinstance(task, str):
+            stored = (await self.get(task)).message
+            task = Submitted(self, task, False, Call(stored.type, steps=stored.steps))
+            task.read = values.from_result  # type: ignore[method-assign, assignment]
         answer = await self._wait(w.WaitTaskRequest(id=task.id, include_execution=not task._call.steps), timeout)
         ended = Task.of(answer.task)
         run = ended.last_run

@@ -104,7 +104,7 @@ class Worker:
             raise ValueError("the app has no tasks; register at least one function with @app.task")
         if self._app._declared:
             log.info(
-                "the app declares %d schedules; workers do not apply them, "
+                "the app declares schedules (%d); workers do not apply them, "
                 "so run `python -m dtask schedules MODULE:NAME` with each deploy",
                 len(self._app._declared),
             )

@@ -71,9 +71,13 @@ class Child:
         self._streams.capture_logging()
         self._send(wire.READY, None)
         while request := wire.read(self._requests):
-            ending = self._run_attempt(tasks, w.AttemptAssignment.FromString(request[0]), request[1])
-            memory = _resident_bytes() if max_memory else 0
-            self._send(wire.DONE, (tuple(ending), memory if memory > max_memory else 0, _has_spawned()))
+            try:
+                ending = self._run_attempt(tasks, w.AttemptAssignment.FromString(request[0]), request[1])
+                memory = _resident_bytes() if max_memory else 0
+                self._send(wire.DONE, (tuple(ending), memory if memory > max_memory else 0, _has_spawned()))
+            except MemoryError:
+                # No memory is left to build a report, so the exit status has to name the cause.
+                os._exit(wire.EXIT_OUT_OF_MEMORY)
         return 0
 
     def _run_attempt(self, tasks: Mapping[str, Signature], assignment: w.AttemptAssignment, started_us: int) -> Ending:

@@ -76,7 +76,7 @@ class Pool:
     async def open(self) -> None:
         """Returns once every child has imported the app. Raises PoolError if one cannot."""
         begun = lease.now()
-        log.info("starting %d child processes", self._settings.processes)
+        log.info("starting the process pool, with size %d", self._settings.processes)
         self._replenish()
         self._supervisor = asyncio.create_task(self._supervise())
         while len(self._idle) < self._settings.processes:

@@ -166,6 +166,8 @@ class Process:
     def describe_exit(self) -> str:
         """For example, "exited with status 3"."""
         status = self._child.returncode
+        if status == wire.EXIT_OUT_OF_MEMORY:
+            return "ran out of memory"
         if status >= 0:
             return f"exited with status {status}"
         name = next((it.name for it in signal.Signals if it == -status), f"signal {-status}")

@@ -25,6 +25,8 @@ CANCEL = b"c"
 INTERRUPT = b"i"
 
 _LENGTH = struct.Struct("I")
+# The exit status of a child that has no memory left to report a MemoryError.
+EXIT_OUT_OF_MEMORY = 112
 
 
 def encode(message: object) -> bytes:
