@@ -86,7 +86,9 @@ def check_classes(name: str, value: Any, read: Reader) -> None:
         # The worker reports this. Its version of the function may accept the value.
         return
     # The counts differ if the annotation turns a model into a dict, or a dict into a model.
-    for before, after in zip(sent, received) if len(sent) == len(received) else ():
+    if len(sent) != len(received):
+        return
+    for before, after in zip(sent, received, strict=True):
         if before is not after:
             raise TypeError(
                 f"argument {name!r}: a {before.__name__} would arrive as a {after.__name__}; annotate it with its "
