@@ -127,7 +127,9 @@ pub(crate) fn task(task: &v1::Task) -> String {
 pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<Edited> {
     let told = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
     let both = defined(before).into_iter().zip(defined(after));
-    both.filter(|(before, after)| before != after)
+    // An update keeps the trace context, which is not part of the definition.
+    both.filter(|((what, _), _)| !["traceparent", "tracestate"].contains(&&**what))
+        .filter(|(before, after)| before != after)
         .map(|((what, before), (_, after))| Edited {
             what,
             before: told(before),
