@@ -100,9 +100,10 @@ impl Fixture {
 #[test]
 fn queue_pages_show_statistics_and_edit_limits() -> Result<()> {
     let fixture = Fixture::start()?;
-    fixture.open("/queues")?;
+    // The login page would log refused requests at any later time, so log in from a plain page.
+    fixture.open("/healthz")?;
     fixture.log_in("operate")?;
-    // The requests before the login were refused.
+    fixture.browser.open("about:blank")?;
     fixture.browser.complaints()?;
     list_shows_matching_workers_and_limits(&fixture).context("the list")?;
     chart_shows_values_on_keyboard_focus(&fixture).context("the chart")?;
