@@ -67,8 +67,13 @@ impl Browser {
 
     /// Opens an address, and waits until the page has all its data.
     pub fn open(&self, url: &str) -> Result<()> {
-        self.call("url", &json!({ "url": url }))?;
+        self.navigate(url)?;
         self.ready()
+    }
+
+    /// Loads an address that need not be a page of the web UI.
+    pub fn navigate(&self, url: &str) -> Result<()> {
+        self.call("url", &json!({ "url": url })).map(drop)
     }
 
     /// Waits until the page at the present address has all its data.

@@ -101,9 +101,11 @@ impl Fixture {
 fn queue_pages_show_statistics_and_edit_limits() -> Result<()> {
     let fixture = Fixture::start()?;
     // The login page would log refused requests at any later time, so log in from a plain page.
-    fixture.open("/healthz")?;
+    fixture
+        .browser
+        .navigate(&format!("https://127.0.0.1:{}/healthz", fixture.cluster.http_port(1)))?;
     fixture.log_in("operate")?;
-    fixture.browser.open("about:blank")?;
+    fixture.browser.navigate("about:blank")?;
     fixture.browser.complaints()?;
     list_shows_matching_workers_and_limits(&fixture).context("the list")?;
     chart_shows_values_on_keyboard_focus(&fixture).context("the chart")?;
