@@ -25,6 +25,7 @@ pub mod namespace;
 pub mod node;
 pub mod pass;
 pub mod rng;
+pub mod seeded_bugs;
 pub mod spec;
 pub mod state;
 pub mod stored_text;

@@ -13,6 +13,7 @@ use super::unsynced::{Added, Written};
 use crate::consensus::Role;
 use crate::consensus::{LogFact, Persist};
 use crate::id::NodeId;
+use crate::seeded_bugs::Bug;
 
 impl Group {
     /// Everything that follows; messages are appended to `mail`.
@@ -71,7 +72,9 @@ impl Group {
         // P3.2, upholds S4: whatever a follower or candidate says waits for every earlier Persist,
         // also when its own Ready wrote nothing. A repeated append during the fsync of its first
         // copy yields an empty Ready whose acknowledgement is not true yet.
-        self.post(self.unsynced.newest_of_raft(), after_persist, turn, mail);
+        let until =
+            self.unsynced.newest_of_raft().filter(|_| !Bug::FollowerRepliesBeforeFsync.is_on());
+        self.post(until, after_persist, turn, mail);
     }
 
     /// The record of a Ready that must be synced. A commit-only Ready writes nothing; its commit
@@ -115,7 +118,10 @@ impl Group {
         fact: Option<LogFact>,
         turn: &mut Turn,
     ) {
-        let (n, hard_state) = (self.next_persist, self.hard_state);
+        let (n, mut hard_state) = (self.next_persist, self.hard_state);
+        if Bug::VoteNotPersisted.is_on() {
+            hard_state.vote = 0;
+        }
         self.next_persist += 1;
         self.unsynced.push(n, written);
         turn.persists.push(Persist { n, hard_state, entries, fact });

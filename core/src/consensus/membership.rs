@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{Incarnation, NodeId};
 use crate::limits::{NODES_MAX, SEATS_MAX};
+use crate::seeded_bugs::Bug;
 
 /// The members, and what is known of all who ever were.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -158,7 +159,9 @@ impl Membership {
                 if known || self.nodes.len() >= NODES_MAX {
                     return None;
                 }
-                next.highest = NodeId(self.highest.0.checked_add(1)?);
+                let last =
+                    if Bug::NodeIdReused.is_on() { self.nodes.last()?.id } else { self.highest };
+                next.highest = NodeId(last.0.checked_add(1)?);
                 next.nodes.push(Place { id: next.highest, incarnation, votes: false });
             }
             Amendment::Promote(id) => {

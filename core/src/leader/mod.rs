@@ -52,6 +52,7 @@ use crate::id::{ClusterId, InstanceId, NodeId, SessionId, Ticket, Token};
 use crate::limits;
 use crate::machine::{Deadline, Outbox, When};
 use crate::member::{FIRST, Member};
+use crate::seeded_bugs::Bug;
 use crate::state::{ClassId, State};
 use crate::time::{Instant, Now, Timestamp};
 
@@ -218,7 +219,10 @@ impl Leader {
             let left = Duration::from_millis(attempt.run_timeout_ms).saturating_sub(spent);
             // P7.3: a full TTL from waking outlasts every fence that an earlier leader set.
             let (token, target) = (attempt.token, attempt.target);
-            let lease = (attempt.instance, state.lease_of(attempt.instance));
+            let mut lease = (attempt.instance, state.lease_of(attempt.instance));
+            if Bug::ShortestLeaseAfterElection.is_on() {
+                lease.1 = limits::LEASE_TTL_MIN;
+            }
             self.leases.start(now.mono, token, target, lease, left);
             if let Some(why) = attempt.stop {
                 self.leases.stop(now.mono, token, why);

@@ -19,6 +19,7 @@ use crate::id::InstanceId;
 use crate::machine::Outbox;
 use crate::member::Member;
 use crate::member::SECOND;
+use crate::seeded_bugs::Bug;
 use crate::spec::schedule::searches;
 use crate::spec::{AttemptOutcome, NewTask, Profile, Schedule};
 use crate::state::view::TaskStatus;
@@ -58,7 +59,8 @@ impl Leader {
             return;
         }
         let at = self.stamp.read(now);
-        self.drafts.at_level(state.level());
+        let newest = self.terms.member.levels.to;
+        self.drafts.at_level(if Bug::FeatureLevelIgnored.is_on() { newest } else { state.level() });
         self.plan_level(at, state);
         self.plan_reports(at, state);
         self.plan_registry(now, at, state);
@@ -218,7 +220,7 @@ impl Leader {
     ) {
         let firing = &self.firing;
         let due = state.due_schedules(at, FIRES_MAX, |task| !firing.leaves(task.serial));
-        if due.is_empty() {
+        if due.is_empty() || (Bug::FloodDelaysFires.is_on() && self.in_flight_bytes > 0) {
             return;
         }
         let mut asked = 0;
@@ -417,7 +419,10 @@ impl Leader {
     fn plan_dropped(&mut self, at: Timestamp, state: &State) {
         let percent = if self.dropping { 90 } else { 95 };
         self.dropping = state.outbox_bytes() > self.terms.outbox_bytes_max / 100 * percent;
-        if !self.dropping || self.stored_through > state.stored() {
+        if !self.dropping
+            || self.stored_through > state.stored()
+            || Bug::HistoryBacklogUnbounded.is_on()
+        {
             return;
         }
         let through = state.changes().min(state.stored() + STORED_STEP);

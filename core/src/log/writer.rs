@@ -12,6 +12,7 @@ use super::recover::Found;
 use crate::consensus::{HardState, SnapshotMeta};
 use crate::id::{ClusterId, Incarnation, NodeId};
 use crate::log::tail::{Segment, Tail};
+use crate::seeded_bugs::Bug;
 
 /// Appends to a log.
 #[derive(Clone, Debug)]
@@ -91,7 +92,9 @@ impl Writer {
         }
         // A name that is about to be used again must not mean an old file after a crash; and a
         // process that was killed between a rename and this has left names that may still go.
-        ops.push(DiskOp::SyncDir);
+        if !(Bug::DirectoryNotSynced.is_on() && ops.is_empty()) {
+            ops.push(DiskOp::SyncDir);
+        }
         // Upholds S4: a killed process may have left records that were written and never synced.
         // They are believed from here on, and the opening record may go to another segment.
         ops.push(DiskOp::Sync { file: writer.current() });

@@ -8,6 +8,7 @@ use crate::consensus::{LogEntry, SnapshotMeta};
 use crate::id::IndexKey;
 use crate::log::{BackupHead, Recovered};
 use crate::member::Levels;
+use crate::seeded_bugs::Bug;
 use crate::state::{Changes, State, Tail};
 
 /// A state, and whose it is.
@@ -50,6 +51,7 @@ impl Backup {
     /// In words.
     pub fn take_tail(&mut self, found: &Recovered) -> Result<Tail, String> {
         let (mut tail, known) = (Tail::behind(&self.state), self.head.meta.index);
+        let known = if Bug::RecoveryDropsLogTail.is_on() { u64::MAX } else { known };
         for entry in found.entries.iter().filter(|entry| entry.index > known) {
             self.apply(entry)?;
             tail.grow(&self.state);

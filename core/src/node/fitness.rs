@@ -15,6 +15,7 @@ use crate::consensus::{Body, Envelope, PeerProgress, Role};
 use crate::effect::{Effect, Note, Unfit};
 use crate::id::NodeId;
 use crate::machine::Outbox;
+use crate::seeded_bugs::Bug;
 use crate::time::Now;
 
 /// Between two tries to hand leadership on: while one lasts, nothing is proposed.
@@ -104,8 +105,9 @@ impl Node {
 
     /// The time that a leader stamps with: its own clock, or where the voters' median is at least
     /// (P6.2).
-    pub(super) const fn stamped(&self, now: Now) -> Now {
-        Now { mono: now.mono, wall: now.wall.plus_micros(self.clock_error) }
+    pub(super) fn stamped(&self, now: Now) -> Now {
+        let error = if Bug::WrongClockStampsEntries.is_on() { 0 } else { self.clock_error };
+        Now { mono: now.mono, wall: now.wall.plus_micros(error) }
     }
 
     /// Tells the members that are due how this node is, on the way with `envelope` if it goes to

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use crate::seeded_bugs::Bug;
 use crate::state::{Dropped, State};
 use crate::time::Instant;
 
@@ -25,7 +26,7 @@ impl Lag {
     /// Looks at the end of each turn. The leader knows whether the database `fails`.
     pub(super) fn look(&mut self, now: Instant, state: &State, fails: bool) {
         let dropped = core::mem::replace(&mut self.dropped, state.dropped()) != state.dropped();
-        self.losing = fails && (self.losing || dropped);
+        self.losing = fails && (self.losing || dropped) && !Bug::DroppedHistoryLooksStored.is_on();
         // Upholds L11: a change that has left unstored is no sign of life from the database.
         if self.watched.is_none_or(|(change, _)| change <= state.stored() && !self.losing) {
             self.watched = (state.changes() > state.stored()).then(|| (state.changes(), now));

@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use crate::consensus::Mark;
 use crate::id::NodeId;
+use crate::seeded_bugs::Bug;
 use crate::time::Instant;
 
 /// Marks of this node that are kept: nodes apply within this many of each other, or one of them is
@@ -153,6 +154,7 @@ impl Marks {
         let (mut disputed, mut agreed) = (None, None);
         for mark in self.own.iter().rev() {
             match self.vote(mark, own, voters) {
+                Vote::Outvoted if Bug::DivergenceIgnored.is_on() => return Finding::Sound,
                 Vote::Outvoted => return Finding::Diverged(mark.index),
                 Vote::Agreed => {
                     agreed = Some(mark.index);

@@ -16,6 +16,7 @@ use crate::id::Ticket;
 use crate::log::{BackupHead, Recovered};
 use crate::machine::Outbox;
 use crate::member::Levels;
+use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::snapshot::{Loader, SnapshotError};
 
@@ -61,8 +62,9 @@ struct Ahead {
 
 impl Ahead {
     /// How much more the disk may be handed.
-    const fn room(&self) -> usize {
-        self.bytes_max.saturating_sub(self.handed.saturating_sub(self.taken)) as usize
+    fn room(&self) -> usize {
+        let handed = if Bug::SnapshotOutrunsDisk.is_on() { 0 } else { self.handed };
+        self.bytes_max.saturating_sub(handed.saturating_sub(self.taken)) as usize
     }
 
     fn hand(&mut self, index: u64, data: Bytes, out: &mut Outbox<Effect>) {
@@ -333,7 +335,9 @@ impl Node {
         out.push(Effect::Note(Note::SnapshotInstalled { index }));
         self.tell_door(out);
         for (ticket, reply) in self.waits.look_at_all(&self.state) {
-            out.push(Effect::Answer { ticket, reply });
+            if !Bug::SnapshotDropsWaiters.is_on() {
+                out.push(Effect::Answer { ticket, reply });
+            }
         }
     }
 

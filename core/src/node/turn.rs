@@ -14,6 +14,7 @@ use crate::consensus::{LogEntry, Mark, Role, RoleChange, Turn};
 use crate::effect::{Effect, Note, Unfit};
 use crate::leader::{Leader, Terms};
 use crate::machine::Outbox;
+use crate::seeded_bugs::Bug;
 use crate::time::Now;
 
 /// Between two announcements of a node's addresses: a commit takes far less, a lost message may
@@ -197,7 +198,9 @@ impl Node {
             return self.halt(alloc::format!("{error}"), out);
         }
         // Before anybody is answered: who was turned away is out by then (P12.1).
-        if self.changes.passes {
+        if self.changes.passes
+            && !(Bug::LastRevokeNotEnforced.is_on() && self.state.passes().is_empty())
+        {
             self.tell_door(out);
         }
         self.snapshots.applied(entry);

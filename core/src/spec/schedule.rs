@@ -11,6 +11,7 @@ use super::details::Details;
 use super::error::FieldError;
 use super::task::{Misfire, Recurrence, Rule};
 use crate::limits::{FIRE_ALL_MAX, FIRE_ON_TIME_MS, FIRES_COUNTED_MAX};
+use crate::seeded_bugs::Bug;
 use crate::time::Timestamp;
 
 /// The reason that a run skipped for its age carries.
@@ -261,6 +262,9 @@ impl<'a> Judge<'a> {
             && match self.recurrence.misfire {
                 Misfire::Skip => true,
                 Misfire::FireOnce => too_old || following.is_some_and(|next| next <= self.now),
+                Misfire::FireAll if Bug::FireAllRunsOnlyLatest.is_on() => {
+                    following.is_some_and(|next| next <= self.now)
+                }
                 Misfire::FireAll => {
                     too_old || self.newer.as_ref().is_some_and(|newer| newer.at.is_some())
                 }

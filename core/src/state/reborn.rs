@@ -5,6 +5,7 @@ use alloc::string::String;
 
 use crate::id::NodeId;
 use crate::member::Levels;
+use crate::seeded_bugs::Bug;
 use crate::state::command::entry::EntryBuilder;
 use crate::state::{Changes, Command, State};
 use crate::time::Timestamp;
@@ -59,7 +60,7 @@ impl State {
         }
         let ahead = AHEAD + now.since(then).as_secs() * AHEAD_A_SECOND;
         // Upholds S29.
-        self.meta.next_token += ahead;
+        self.meta.next_token += if Bug::RestoreReusesTokens.is_on() { 0 } else { ahead };
         self.meta.next_serial += ahead;
         self.meta.forgot = now;
         self.meta.at = now;

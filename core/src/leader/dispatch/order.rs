@@ -6,6 +6,7 @@ use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+use crate::seeded_bugs::Bug;
 use crate::state::{Behind, ClassId, KeyId, Line, QueueId, ReadyRun, Rest, State};
 use crate::time::Timestamp;
 
@@ -126,7 +127,8 @@ impl<'a> Order<'a> {
         while let Some(&(age, line)) = self.by_age.iter().flat_map(|it| it.range(from..)).next() {
             let planned = &self.lines[line];
             let run = self.state.oldest_of(&planned.rest)?;
-            if !could(planned.served) || !may_start(planned, &self.left) {
+            let blocked = Bug::FullKeyBlocksOldestRun.is_on() && self.is_spent(&run);
+            if blocked || !could(planned.served) || !may_start(planned, &self.left) {
                 from = (age, line + 1);
             } else if self.is_spent(&run) {
                 // Another one of its key has got the last place: whoever stands behind it comes next.

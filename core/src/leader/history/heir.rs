@@ -7,6 +7,7 @@ use crate::id::ClusterId;
 use crate::leader::Leader;
 use crate::leader::draft::Origin;
 use crate::machine::Outbox;
+use crate::seeded_bugs::Bug;
 use crate::state::{Command, State};
 use crate::stored_text;
 use crate::time::Timestamp;
@@ -25,7 +26,9 @@ impl Leader {
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        let Some(heir) = self.heir.take() else { return };
+        let Some(heir) = self.heir.take().filter(|_| !Bug::SupersededClusterRuns.is_on()) else {
+            return;
+        };
         let note = stored_text::superseded_note(heir);
         if state.pause_of("").is_none_or(|pause| *pause.note != note) {
             let text = format!(

@@ -29,6 +29,7 @@ use crate::effect::{Effect, Note};
 use crate::id::ClusterId;
 use crate::limits;
 use crate::machine::Outbox;
+use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::outbox::{HistoryBatch, HistoryGap};
 use crate::time::Instant;
@@ -310,7 +311,10 @@ impl Projection {
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        let (batch, next) = state.history_again(gap, slot, limits::HISTORY_BATCH_CHANGES_MAX);
+        let (mut batch, next) = state.history_again(gap, slot, limits::HISTORY_BATCH_CHANGES_MAX);
+        if Bug::GapSkipsTaskRewrite.is_on() {
+            batch.tasks.clear();
+        }
         let then = next.map(|slot| Rewrite { gap, slot });
         match then {
             // Nothing here is newer than the database: the next turn goes on from there.

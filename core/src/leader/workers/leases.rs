@@ -9,6 +9,7 @@ use core::time::Duration;
 use crate::ask::ProgressView;
 use crate::id::{InstanceId, RecordRef, Token};
 use crate::limits;
+use crate::seeded_bugs::Bug;
 use crate::spec::StopWhy;
 use crate::time::Instant;
 
@@ -93,7 +94,8 @@ impl Leases {
         if lease.instance != instance || lease.is_over(now) {
             return false;
         }
-        lease.expires = now + lease.ttl;
+        lease.expires =
+            now + if Bug::RenewedLeaseEndsEarly.is_on() { lease.ttl / 2 } else { lease.ttl };
         true
     }
 

@@ -20,6 +20,7 @@ use crate::frame::{LeaderFrame, Progress, Report, WorkerFrame};
 use crate::id::{InstanceId, SessionId, Token};
 use crate::limits;
 use crate::machine::Outbox;
+use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::time::{Instant, Now};
 use leases::Lease;
@@ -346,6 +347,9 @@ impl Leader {
                 Some(lease) if lease.closing => {}
                 Some(lease) => {
                     lease.closing = true;
+                    if Bug::ReportAckedBeforeCommit.is_on() {
+                        self.sessions.send_ack(id, token);
+                    }
                     self.saves.extend(report.saved.clone().map(|data| (token, data)));
                     self.reports.push((id, report));
                 }

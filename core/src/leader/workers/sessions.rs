@@ -14,6 +14,7 @@ use crate::frame::{Assignment, Hello, LeaderFrame};
 use crate::id::{InstanceId, SessionId, Token};
 use crate::limits;
 use crate::machine::Outbox;
+use crate::seeded_bugs::Bug;
 use crate::spec::Needs;
 use crate::spec::conditions::WORKER_LABEL;
 use crate::state::OpenAttempt;
@@ -459,8 +460,10 @@ impl Session {
     }
 
     /// Whether it is there to take attempts, and not about to leave.
-    pub const fn takes_more(&self) -> bool {
-        self.active && !self.hello.draining && !self.dismissed
+    pub fn takes_more(&self) -> bool {
+        self.active
+            && (!self.hello.draining || Bug::DrainingWorkerGetsWork.is_on())
+            && !self.dismissed
     }
 
     /// Whether it has the labels that a run requires, and as many slots, free or not.

@@ -4,6 +4,7 @@
 //! agreed rows. It is asked again after each event that may change it; to ask twice does no harm.
 
 use crate::id::{InstanceId, Token};
+use crate::seeded_bugs::Bug;
 use crate::spec::Overlap;
 use crate::state::State;
 use crate::state::apply::Changes;
@@ -50,7 +51,9 @@ impl State {
     /// The run of a task that stands in line, waits for its key or has begun, but for the one in slot
     /// `beside`.
     fn first_up(&self, schedule: &Series, beside: Option<u32>) -> Option<u32> {
-        let mut others = self.group(schedule).filter(|(slot, _)| Some(*slot) != beside);
+        let mut others = self.group(schedule).filter(|(slot, run)| {
+            Some(*slot) != beside && !(Bug::RunOverlapsStoppingRun.is_on() && run.has(flag::CANCEL))
+        });
         others.find(|(_, run)| run.is_up() || self.goes_on(run)).map(|(slot, _)| slot)
     }
 

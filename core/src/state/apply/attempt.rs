@@ -10,6 +10,7 @@ use crate::id::{InstanceId, RecordRef, Token};
 use crate::limits;
 use crate::member::SECOND;
 use crate::rng::mix;
+use crate::seeded_bugs::Bug;
 use crate::spec::{AttemptOutcome, Backoff, Profile, Retry};
 use crate::state::apply::Changes;
 use crate::state::outbox::Change;
@@ -74,6 +75,7 @@ impl State {
         // Upholds S44 and S21: it was planned before the queue was paused, or it or the key was full.
         let record = self.slab.at(slot);
         let held = record.and_then(|record| self.profiles.at(record.profile));
+        let held = held.filter(|_| !(Bug::OpenIgnoresPause.is_on() && self.pause_of("").is_some()));
         if held.is_some_and(|it| {
             self.room_for(it.class, self.meta.at) == 0 || self.is_key_full(it.key)
         }) {
@@ -95,6 +97,7 @@ impl State {
         {
             return Err(Refusal::NamespaceFull);
         }
+        let data = if Bug::CheckpointLost.is_on() { &[] } else { data };
         self.amend(slot, |head| head.saved = Bytes::copy_from_slice(data));
         Ok(Applied::Done)
     }
@@ -260,6 +263,10 @@ impl State {
                     Next::Finish(TaskStatus::Cancelled)
                 } else if spent {
                     Next::Finish(TaskStatus::Failed)
+                } else if Bug::LostAttemptSkipsBackoff.is_on()
+                    && close.outcome == AttemptOutcome::Lost
+                {
+                    Next::Retry { wait: 0, counts: true }
                 } else {
                     again(0)
                 }

@@ -8,6 +8,7 @@ use super::EntryProfiles;
 use crate::cursor::Put;
 use crate::id::{InstanceId, RecordRef, Token};
 use crate::limits;
+use crate::seeded_bugs::Bug;
 use crate::spec::Recurrence;
 use crate::spec::codec::{put_profile, put_recurrence};
 use crate::spec::steps::Work;
@@ -151,7 +152,8 @@ impl State {
             return Earlier::Answer(Ok(Applied::Repeated { live }));
         }
         // Whoever has the id by now: the first sending was accepted, and its task is gone.
-        if create.retry && (same || self.ids.was_deleted(hash, spec)) {
+        let is_resend = create.retry && !Bug::ResendCreatesSecondTask.is_on();
+        if is_resend && (same || self.ids.was_deleted(hash, spec)) {
             return Earlier::Answer(Err(Refusal::Deleted));
         }
         if deleted {

@@ -9,6 +9,7 @@ use super::again::check_own;
 use crate::id::RunNumber;
 use crate::limits;
 use crate::member::SECOND;
+use crate::seeded_bugs::Bug;
 use crate::spec::Recurrence;
 use crate::state::apply::Changes;
 use crate::state::rows::extras::{Extras, Kept};
@@ -42,7 +43,7 @@ impl State {
             return Ok(Applied::Done);
         }
         // Upholds S34: two who have seen the same revision do not both change it.
-        if self.revision(slot) != update.revision {
+        if self.revision(slot) != update.revision && !Bug::StaleRevisionAccepted.is_on() {
             return Err(Refusal::Revision);
         }
         // P18.6: only what existed before it can come before it, so no cycle arises.

@@ -5,6 +5,7 @@ use alloc::boxed::Box;
 
 use crate::id::RecordRef;
 use crate::limits;
+use crate::seeded_bugs::Bug;
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
 use crate::state::rows::ended::Ended;
@@ -15,7 +16,8 @@ impl State {
     /// The answer to a request whose id came before: as the first was answered, or a refusal when
     /// it asked for something else (P8.3). It is the same whatever became of the task since.
     pub fn asked_before(&self, key: Option<RequestId<'_>>) -> Option<Result<Applied, Refusal>> {
-        let RequestId { request, content, retry } = key?;
+        let RequestId { request, content, retry } =
+            key.filter(|_| !Bug::RequestIdForgotten.is_on())?;
         if request.is_empty() || request.len() > limits::REQUEST_ID_BYTES_MAX {
             return Some(Err(Refusal::Malformed));
         }

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use super::queues::QueueId;
 use super::ready::ClassId;
 use crate::id::RecordRef;
+use crate::seeded_bugs::Bug;
 use crate::spec::Overlap;
 
 /// A key's number. It is local to a node's state, and given to another key once nothing names this one.
@@ -196,7 +197,9 @@ impl Keys {
         if let Some(Some(held)) = self.keys.get_mut(key.0 as usize) {
             held.open -= 1;
         }
-        self.touch(key);
+        if !Bug::KeyNotWokenOnClose.is_on() {
+            self.touch(key);
+        }
     }
 
     /// Has a key asked again.

@@ -5,6 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
+use crate::seeded_bugs::Bug;
 use crate::spec::{Needs, Rate, steps};
 use crate::state::State;
 use crate::state::index::keys::KeyId;
@@ -282,7 +283,8 @@ impl State {
     /// in the queue in which it did, also when its task has another one since.
     fn explain_line(&self, run: u32, since: Timestamp) -> Option<WaitView> {
         let held = self.profiles.at(self.slab.at(run)?.profile)?;
-        let full = || self.is_key_full(held.key).then(|| self.wait_for_key(run, since)).flatten();
+        let key = held.key.filter(|_| !Bug::FullKeyNotReported.is_on());
+        let full = || self.is_key_full(key).then(|| self.wait_for_key(run, since)).flatten();
         self.explain_queue(&held.profile.queue, since).or_else(full)
     }
 

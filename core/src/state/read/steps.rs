@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use crate::id::{RecordRef, Token};
 use crate::namespace;
+use crate::seeded_bugs::Bug;
 use crate::spec::Profile;
 use crate::spec::steps::{self, Row};
 use crate::spec::text::Json;
@@ -55,6 +56,7 @@ impl State {
         }
         let head = run.body.run_head();
         let kept = self.extras.get(&head.parent.slot.0).and_then(|own| own.kept_for(head.number.0));
+        let kept = kept.filter(|_| !Bug::EditChangesStartedRun.is_on());
         kept.or_else(|| Some(self.record(head.parent)?.body.payload())).unwrap_or_default()
     }
 

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::cursor::{Cursor, DecodeError, Put};
+use crate::seeded_bugs::Bug;
 use crate::spec::Rate;
 use crate::time::Timestamp;
 
@@ -49,7 +50,8 @@ impl Limits {
     /// One opens at `at`. What was not used is lost: there is no burst after a rest.
     pub(crate) fn count_start(&mut self, at: Timestamp) {
         if let Some(rate) = self.rate {
-            self.next_start = self.next_start.max(at).plus_micros(rate.gap_micros());
+            let from = if Bug::RateLimitDrifts.is_on() { at } else { self.next_start.max(at) };
+            self.next_start = from.plus_micros(rate.gap_micros());
         }
     }
 

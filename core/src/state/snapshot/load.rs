@@ -9,6 +9,7 @@ use super::{END, SnapshotError, VERSION};
 use crate::cursor::{Cursor, DecodeError};
 use crate::id::{IndexKey, InstanceId};
 use crate::member::Levels;
+use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::index::ids::Ids;
 use crate::state::index::table::id_hash;
@@ -108,7 +109,7 @@ impl Loader {
         for (slot, instance) in open {
             let profile = state.slab.at(slot).and_then(|record| state.profiles.at(record.profile));
             if let Some((class, key)) = profile.map(|held| (held.class, held.key)) {
-                if instance != InstanceId::SCHEDULER {
+                if instance != InstanceId::SCHEDULER && !Bug::SnapshotLosesOpenCount.is_on() {
                     state.classes.opened(class);
                 }
                 if let Some(key) = key {

@@ -16,6 +16,7 @@ use crate::frame::{Assignment, Pipe, Report, WorkerFrame};
 use crate::id::Token;
 use crate::limits;
 use crate::machine::Outbox;
+use crate::seeded_bugs::Bug;
 use crate::spec::{AttemptOutcome, StopWhy};
 use crate::time::{Instant, Now, Timestamp};
 use crate::worker::attached::Attached;
@@ -218,10 +219,18 @@ impl Attempts {
         if let Some(problem) = running.problem(&report) {
             out.push(Effect::Note(Note::Problem(problem)));
         }
+        if Bug::TimeoutLeaksSlot.is_on()
+            && report.outcome == AttemptOutcome::TimedOut
+            && self.slots > 1
+        {
+            self.slots -= 1;
+        }
         self.running -= 1;
         self.unguarded = true;
         // P7.9: the reader has everything before anybody hears of the end.
-        if running.attached.as_ref().is_some_and(Attached::is_owing) {
+        if running.attached.as_ref().is_some_and(Attached::is_owing)
+            && !Bug::ResultOvertakesOutput.is_on()
+        {
             running.linger(now.mono, report);
             self.due.extend(running.due(self.fence).map(|at| (at, token)));
             return;

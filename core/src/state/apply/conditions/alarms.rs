@@ -5,6 +5,7 @@
 use core::time::Duration;
 
 use crate::limits;
+use crate::seeded_bugs::Bug;
 use crate::spec::{Event, Profile, StopWhy};
 use crate::state::State;
 use crate::state::apply::Changes;
@@ -147,6 +148,7 @@ impl State {
     /// run, so these look by themselves whether the pause is over: all at the same full minutes.
     fn queue_timeout(&self, queue: &str, since: Timestamp, timeout: Duration) -> Timestamp {
         const MINUTE: i64 = 60_000_000;
+        let queue = if Bug::QueueTimeoutCountsPause.is_on() { "" } else { queue };
         if self.pause_of(queue).or(self.pause_of("")).is_some() {
             let earliest = self.meta.at + timeout;
             return earliest.plus_micros(MINUTE - earliest.as_micros().rem_euclid(MINUTE));

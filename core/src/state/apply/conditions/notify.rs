@@ -10,6 +10,7 @@ use super::message;
 use crate::id::{RecordRef, Serial};
 use crate::member::SECOND;
 use crate::namespace;
+use crate::seeded_bugs::Bug;
 use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
 use crate::spec::steps::Work;
 use crate::spec::task::defaults;
@@ -48,7 +49,7 @@ impl State {
     ) {
         let task = self.parent_of(slot).and_then(|task| self.schedules.at(task.slot.0));
         let was_failing = task.is_some_and(|task| task.failures > 0);
-        if status == TaskStatus::Failed && !was_failing {
+        if status == TaskStatus::Failed && (!was_failing || Bug::EveryFailureNotifies.is_on()) {
             self.notify(slot, Event::Failure, changes);
         } else if status == TaskStatus::Succeeded && was_failing {
             self.notify(slot, Event::Recovered, changes);

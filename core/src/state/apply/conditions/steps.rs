@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use crate::id::{InstanceId, RecordRef, Slot, Token};
 use crate::limits;
+use crate::seeded_bugs::Bug;
 use crate::spec::conditions::WORKER_LABEL;
 use crate::spec::steps::{self, Row, Work};
 use crate::spec::task::defaults;
@@ -186,7 +187,8 @@ fn turns(rows: &[Row<'_>], steps: &[Part], stopped: bool) -> Vec<(usize, Turn)> 
     let mut turns = Vec::new();
     for (place, (row, step)) in rows.iter().zip(steps).enumerate() {
         let before = row.after().map(|before| fates[before]);
-        let waits = !stopped && before.clone().any(|fate| fate.is_none());
+        let needed = if Bug::StepWaitsForOneDependency.is_on() { 1 } else { usize::MAX };
+        let waits = !stopped && before.clone().take(needed).any(|fate| fate.is_none());
         if step.task.is_some() || step.end.is_some() || waits {
             continue;
         }

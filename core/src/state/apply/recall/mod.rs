@@ -23,6 +23,7 @@ use self::rejoin::Ties;
 pub use self::tail::Tail;
 use crate::id::RunNumber;
 use crate::limits;
+use crate::seeded_bugs::Bug;
 use crate::spec::conditions::KEEP_FOREVER;
 use crate::state::outbox::{AttemptRow, Change, HistoryOutbox, RunRow, TaskRow};
 use crate::state::view::TaskView;
@@ -163,6 +164,9 @@ impl Recall {
         self.ties.note(&row.view);
         if row.view.status.is_terminal() {
             self.told.ended += 1;
+            if Bug::RestoreRerunsFinishedTask.is_on() && held.is_some() {
+                return Ok(());
+            }
             self.state.evict(held, &mut self.remains);
             let lately = row.view.updated_at + limits::DEDUP_WINDOW > self.state.meta.at;
             if known.is_some() || lately {

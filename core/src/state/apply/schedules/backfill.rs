@@ -3,6 +3,7 @@
 
 use crate::id::RecordRef;
 use crate::limits;
+use crate::seeded_bugs::Bug;
 use crate::state::apply::Changes;
 use crate::state::rows::record::{Phase, flag};
 use crate::state::rows::schedules::Series;
@@ -80,7 +81,7 @@ impl State {
         self.schedules.set_hand(slot, fire.next.map(|next| BackfillView { next, ..hand }));
         let new = NewRun {
             cause: RunCause::Backfill,
-            beside: true,
+            beside: !Bug::BackfillCountsAsOverlap.is_on(),
             ..NewRun::scheduled(fire.fire_time, None)
         };
         self.new_run(fire.target, &new, fire.open, changes)

@@ -1,0 +1,75 @@
+//! Switches for deliberate bugs, which show that the simulator's checkers detect real ones.
+//!
+//! Without the `seeded-bugs` cargo feature, [`Bug::is_on`] is a constant `false` and the compiler
+//! removes every faulty branch. `sim/src/mutants` describes each bug and the seed that catches it.
+
+#[cfg(feature = "seeded-bugs")]
+use core::sync::atomic::{AtomicU8, Ordering};
+
+/// A deliberate bug. Each variant guards one faulty branch in this crate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bug {
+    BackfillCountsAsOverlap,
+    CheckpointLost,
+    DirectoryNotSynced,
+    DivergenceIgnored,
+    DrainingWorkerGetsWork,
+    DroppedHistoryLooksStored,
+    EditChangesStartedRun,
+    EveryFailureNotifies,
+    FeatureLevelIgnored,
+    FireAllRunsOnlyLatest,
+    FloodDelaysFires,
+    FollowerRepliesBeforeFsync,
+    FullKeyBlocksOldestRun,
+    FullKeyNotReported,
+    GapSkipsTaskRewrite,
+    HistoryBacklogUnbounded,
+    KeyNotWokenOnClose,
+    LastRevokeNotEnforced,
+    LostAttemptSkipsBackoff,
+    NodeIdReused,
+    OpenIgnoresPause,
+    QueueTimeoutCountsPause,
+    RateLimitDrifts,
+    RecoveryDropsLogTail,
+    RenewedLeaseEndsEarly,
+    ReportAckedBeforeCommit,
+    RequestIdForgotten,
+    ResendCreatesSecondTask,
+    RestoreRerunsFinishedTask,
+    RestoreReusesTokens,
+    ResultOvertakesOutput,
+    RunOverlapsStoppingRun,
+    ShortestLeaseAfterElection,
+    SnapshotDropsWaiters,
+    SnapshotLosesOpenCount,
+    SnapshotOutrunsDisk,
+    StaleRevisionAccepted,
+    StepWaitsForOneDependency,
+    SupersededClusterRuns,
+    TimeoutLeaksSlot,
+    VoteNotPersisted,
+    WrongClockStampsEntries,
+}
+
+/// The discriminant of the bug that is switched on, or `u8::MAX` for none.
+#[cfg(feature = "seeded-bugs")]
+static ACTIVE: AtomicU8 = AtomicU8::new(u8::MAX);
+
+impl Bug {
+    /// Whether the caller must take its faulty branch.
+    #[inline(always)]
+    pub fn is_on(self) -> bool {
+        #[cfg(feature = "seeded-bugs")]
+        return ACTIVE.load(Ordering::Relaxed) == self as u8;
+        #[cfg(not(feature = "seeded-bugs"))]
+        false
+    }
+
+    /// Switches this bug on, and every other one off, for all threads of the process.
+    #[cfg(feature = "seeded-bugs")]
+    pub fn switch_on(self) {
+        ACTIVE.store(self as u8, Ordering::Relaxed);
+    }
+}
