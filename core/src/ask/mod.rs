@@ -3,6 +3,7 @@
 mod alike;
 mod doctor;
 mod failures;
+mod mutation;
 mod refusal;
 mod reply;
 mod request;
@@ -13,8 +14,9 @@ pub use crate::state::{Moment, QueueView};
 pub use alike::pattern;
 pub use doctor::{Ailment, NodeSigns, Signs, is_history_late};
 pub use failures::{FailingType, RecentFailures};
+pub use mutation::{Mutation, Seen, StoredTask, Stretch};
 pub use refusal::Rejection;
 pub use reply::{Accepted, Joined, ProgressView, Reply};
-pub use request::{MemberWish, Request, Seen, StoredTask, Stretch, TaskFilter};
+pub use request::{MemberWish, Request, TaskFilter};
 pub use standing::{ClusterView, NodeView, WorkerView};
 pub use trouble::{AffectedTask, Trouble, TroubleKind};

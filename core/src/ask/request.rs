@@ -3,16 +3,13 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
-use crate::id::{Incarnation, NodeId, RunNumber, Serial, Token};
+use super::Mutation;
+use crate::id::{Incarnation, NodeId, RunNumber, Token};
 use crate::member::Member;
 use crate::namespace;
-use crate::pass::Pass;
 use crate::spec::NewTask;
-use crate::spec::{Recalled, SettingsUpdate};
-use crate::state::view::{TaskGlance, TaskStatus, TaskView};
-use crate::state::{Missed, Moment, NewLimits, RunInput, Wish};
+use crate::state::Moment;
+use crate::state::view::{TaskGlance, TaskStatus};
 use crate::time::Timestamp;
 
 /// A caller's question.
@@ -25,6 +22,8 @@ pub enum Request {
     /// `Rejection::Forgotten` and not accepted; one that was accepted and deleted since is answered
     /// `Rejection::Deleted` (P8.2).
     Resubmit(Vec<NewTask>),
+    /// Changes a task, a queue, an access token or the cluster's settings.
+    Mutate(Mutation),
     /// One task: answered `Reply::Task`, or `Reply::NotLive` when it is not in memory (the
     /// shell then asks history).
     Task {
@@ -77,125 +76,11 @@ pub enum Request {
         /// A certain run.
         run: Option<RunNumber>,
     },
-    /// Stop it: answered `Reply::Task`, or `Reply::Repeated`.
-    Cancel {
-        /// The task's id.
-        id: Box<str>,
-        /// Only this run of a recurring task.
-        run: Option<RunNumber>,
-        /// The caller's request id: a repeat is answered and stops nothing else (P8.3).
-        request: Option<Box<str>>,
-        /// As of a trigger.
-        retry: bool,
-    },
-    /// Put a request id on record before tasks are submitted in its name: answered
-    /// `Reply::Claimed`, or `Rejection::RequestReused` when it stands for something else (P8.3).
-    Claim {
-        /// The caller's request id.
-        request: Box<str>,
-        /// Hash of all that the request says.
-        content: u64,
-    },
-    /// Run it now, or once more: answered `Reply::Task` or `Reply::Repeated`, or
-    /// `Reply::NotLive` when its body has left memory: then the shell reads history and asks again
-    /// with what it found (P8.5).
-    Trigger {
-        /// The task's id.
-        id: Box<str>,
-        /// What the run stands for.
-        wish: Wish,
-        /// It runs beside the task's others, whatever the policy says.
-        beside: bool,
-        /// What it carries instead of the task's payload.
-        payload: Option<Bytes>,
-        /// How those ended that the task comes after.
-        recalled: Recalled,
-        /// The caller's request id: a repeat is answered and makes no second run (P8.3).
-        request: Option<Box<str>>,
-        /// The request id was sent before, and what became of it is not known: one that may have
-        /// been forgotten is answered `Rejection::Forgotten` (P8.2).
-        retry: bool,
-        /// What history tells of it.
-        past: Option<Box<StoredTask>>,
-        /// The run to retry as history has it. The shell reads it after `Rejection::RunInputUnknown`.
-        stored_run: Option<Box<RunInput>>,
-    },
-    /// Remove it: answered `Reply::Task` (as it was), or `Reply::NotLive` as a trigger is.
-    Delete {
-        /// The task's id.
-        id: Box<str>,
-        /// Also when it runs.
-        cancel: bool,
-        /// What history tells of it.
-        past: Option<Box<StoredTask>>,
-    },
-    /// Give a task another spec: answered `Reply::Task`, or `Reply::NotLive`. The spec that it has
-    /// changes nothing, and what has begun keeps the one that it began with.
-    Update {
-        /// All of the new spec; its id names the task.
-        task: Box<NewTask>,
-        /// What it was written on; another one is answered `Rejection::Revision`.
-        seen: Seen,
-    },
-    /// Hold a task's runs and stop its clock; attempts go on. Answered as an update is.
-    Pause {
-        /// The task's id.
-        id: Box<str>,
-        /// For people: why.
-        note: Box<str>,
-    },
-    /// Resume a paused task, or revive a cancelled schedule. Answered as a trigger is.
-    Resume {
-        /// The task's id.
-        id: Box<str>,
-        /// What becomes of the fire times that have passed.
-        missed: Missed,
-        /// The task's row in history, if the task has left memory.
-        past: Option<Box<StoredTask>>,
-    },
-    /// Make up for fire times of the past, or stop that. Answered as a cancel is.
-    Backfill {
-        /// The task's id.
-        id: Box<str>,
-        /// Which fire times; `None` stops the backfill that is under way.
-        range: Option<Stretch>,
-        /// The caller's request id: a repeat is answered and begins nothing (P8.3).
-        request: Option<Box<str>>,
-        /// As of a trigger.
-        retry: bool,
-    },
-    /// Let a queue start nothing, or go on: answered `Reply::Queues` with that queue.
-    Valve {
-        /// Its name; empty for the whole cluster.
-        queue: Box<str>,
-        /// Why it stands still; `None` lets it go on.
-        pause: Option<Box<str>>,
-    },
-    /// Let the cluster go on, and skip the fire times that it has missed: answered as `Valve`.
-    SkipAhead,
-    /// Bound how many attempts of a queue are open at once, or open in a while: answered
-    /// `Reply::Queues` with that queue.
-    Limit {
-        /// Its name.
-        queue: Box<str>,
-        /// What becomes of each limit.
-        new: NewLimits,
-    },
-    /// Let the holder of a pass in, or nobody any more by that name: answered `Reply::Applied`, when
-    /// this node's door knows.
-    Pass {
-        /// For people.
-        name: Box<str>,
-        /// What the token's holder may do; `None` turns him away.
-        pass: Option<Box<Pass>>,
-    },
     /// Reads the cluster's settings. Any node answers with `Reply::Settings`.
     Settings {
         /// Answer from this node without a ReadIndex round.
         stale: bool,
     },
-    /// Updates the cluster's settings. The leader answers with `Reply::Settings`.
-    UpdateSettings(Box<SettingsUpdate>),
     /// A backup: everything that was agreed before now, answered by any node in pieces of `Reply::Copy`.
     Backup,
     /// Change who belongs to the cluster.
@@ -242,26 +127,15 @@ pub enum Request {
 }
 
 impl Request {
-    /// Whether it becomes a command in the log, in its caller's name.
+    /// Whether the request becomes a log command on behalf of its principal.
     pub const fn is_change(&self) -> bool {
-        matches!(
-            self,
-            Self::Submit(_)
-                | Self::Resubmit(_)
-                | Self::Cancel { .. }
-                | Self::Claim { .. }
-                | Self::Trigger { .. }
-                | Self::Delete { .. }
-                | Self::Update { .. }
-                | Self::Pause { .. }
-                | Self::Resume { .. }
-                | Self::Backfill { .. }
-                | Self::Valve { .. }
-                | Self::SkipAhead
-                | Self::Limit { .. }
-                | Self::Pass { .. }
-                | Self::UpdateSettings(_)
-        )
+        matches!(self, Self::Submit(_) | Self::Resubmit(_) | Self::Mutate(_))
+    }
+
+    /// Whether the request is new work, which is refused under backpressure.
+    pub const fn adds_work(&self) -> bool {
+        matches!(self, Self::Submit(_) | Self::Resubmit(_))
+            || matches!(self, Self::Mutate(mutation) if mutation.adds_work())
     }
 }
 
@@ -288,40 +162,6 @@ pub enum MemberWish {
         /// How many.
         count: u32,
     },
-}
-
-/// Which fire times a backfill makes up for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stretch {
-    /// From this moment on.
-    pub from: Timestamp,
-    /// Before this one; what lies ahead is left to the schedule.
-    pub to: Timestamp,
-    /// How many of its runs may be unfinished at once.
-    pub parallel: u32,
-    /// Begin nothing: the answer is the task as it would be.
-    pub dry_run: bool,
-}
-
-/// Which task an edit was written on.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
-    /// The creation: an id may name another one by now. `None` takes whichever it names.
-    pub serial: Option<Serial>,
-    /// The revision; `None` takes whichever it has.
-    pub revision: Option<u32>,
-}
-
-/// An ended task as history tells it, for a question about one that is not in memory (P8.5).
-#[derive(Clone, Debug, PartialEq)]
-pub struct StoredTask {
-    /// Its row.
-    pub view: TaskView,
-    /// `Reply::NotLive`'s `ended`: what came between that answer and the command is told by it.
-    pub as_of: u64,
-    /// History names a gap behind the row (P9.5): what happened to the task in it, the row does not
-    /// tell.
-    pub before_gap: bool,
 }
 
 /// Which live tasks a walk returns.

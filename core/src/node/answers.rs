@@ -69,22 +69,10 @@ impl Node {
             // Writes never come here: they are the leader's.
             Request::Submit(_)
             | Request::Resubmit(_)
-            | Request::Cancel { .. }
-            | Request::Claim { .. }
-            | Request::Trigger { .. }
-            | Request::Delete { .. }
-            | Request::Update { .. }
-            | Request::Pause { .. }
-            | Request::Resume { .. }
-            | Request::Backfill { .. }
-            | Request::Valve { .. }
-            | Request::SkipAhead
+            | Request::Mutate(_)
             | Request::Dismiss { .. }
             | Request::Members(_)
-            | Request::Transfer { .. }
-            | Request::Limit { .. }
-            | Request::UpdateSettings(_)
-            | Request::Pass { .. } => Reply::Rejected(self.not_leader()),
+            | Request::Transfer { .. } => Reply::Rejected(self.not_leader()),
         };
         out.push(Effect::Answer { ticket, reply });
     }

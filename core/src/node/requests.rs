@@ -8,7 +8,7 @@ use super::reads::Question;
 use crate::ask::{MemberWish, Rejection, Reply, Request};
 use crate::effect::Effect;
 use crate::id::Ticket;
-use crate::leader::callers::admission::{Asked, Errand};
+use crate::leader::callers::admission::Asked;
 use crate::machine::Outbox;
 use crate::pass::Asker;
 use crate::time::Now;
@@ -47,19 +47,7 @@ impl Node {
             | Request::Barrier => self.reads.ask(now.mono, Question::Ask(ticket, request)),
             Request::Submit(_)
             | Request::Resubmit(_)
-            | Request::Cancel { .. }
-            | Request::Claim { .. }
-            | Request::Trigger { .. }
-            | Request::Delete { .. }
-            | Request::Update { .. }
-            | Request::Pause { .. }
-            | Request::Resume { .. }
-            | Request::Backfill { .. }
-            | Request::Valve { .. }
-            | Request::SkipAhead
-            | Request::Limit { .. }
-            | Request::Pass { .. }
-            | Request::UpdateSettings(_)
+            | Request::Mutate(_)
             | Request::Follow { .. }
             | Request::Dismiss { .. }
             | Request::Members(_)
@@ -92,17 +80,9 @@ impl Node {
             let reply = Reply::Rejected(Rejection::Unavailable { reason });
             return out.push(Effect::Answer { ticket, reply });
         }
-        // A claim too: a request id that was taken for a submit that is then refused would make its
-        // repeat look like one that was sent before.
-        let makes = matches!(
-            request,
-            Request::Submit(_)
-                | Request::Resubmit(_)
-                | Request::Claim { .. }
-                | Request::Trigger { .. }
-                | Request::Backfill { range: Some(_), .. }
-        );
-        if makes && let Some(full) = self.pressure() {
+        if request.adds_work()
+            && let Some(full) = self.pressure()
+        {
             return out.push(Effect::Answer { ticket, reply: Reply::Rejected(full) });
         }
         // P12.1: a new leader may not have applied the latest token revocations yet.
@@ -117,10 +97,7 @@ impl Node {
             request => request,
         };
         let Some(leader) = &mut self.leader else { return };
-        let asked = |id, change, past| {
-            let by = by.clone();
-            Asked { ticket, id, change, past, confirmed: false, by }
-        };
+
         match request {
             Request::Submit(tasks) => {
                 leader.submit(ticket, (tasks, false), by.as_ref(), &self.state, out);
@@ -128,59 +105,8 @@ impl Node {
             Request::Resubmit(tasks) => {
                 leader.submit(ticket, (tasks, true), by.as_ref(), &self.state, out);
             }
-            Request::Cancel { id, run, request, retry } => {
-                let change = Errand::Cancel { run, request, retry };
-                leader.change(asked(id, change, None), &self.state, out);
-            }
-            Request::Claim { request, content } => {
-                leader.change(asked(request, Errand::Claim { content }, None), &self.state, out);
-            }
-            Request::Trigger {
-                id,
-                wish,
-                beside,
-                payload,
-                recalled,
-                request,
-                retry,
-                past,
-                stored_run,
-            } => {
-                let change =
-                    Errand::Rerun { wish, beside, payload, recalled, request, retry, stored_run };
-                leader.change(asked(id, change, past), &self.state, out);
-            }
-            Request::Delete { id, cancel, past } => {
-                leader.change(asked(id, Errand::Delete { cancel }, past), &self.state, out);
-            }
-            Request::Update { task, seen } => {
-                let (id, change) = (task.id.clone(), Errand::Update { task, seen });
-                leader.change(asked(id, change, None), &self.state, out);
-            }
-            Request::Pause { id, note } => {
-                leader.change(asked(id, Errand::Pause { note }, None), &self.state, out);
-            }
-            Request::Resume { id, missed, past } => {
-                leader.change(asked(id, Errand::Resume { missed }, past), &self.state, out);
-            }
-            Request::Backfill { id, range, request, retry } => {
-                let change = Errand::Backfill { range, request, retry };
-                leader.change(asked(id, change, None), &self.state, out);
-            }
-            Request::SkipAhead => {
-                leader.change(asked("".into(), Errand::SkipAhead, None), &self.state, out);
-            }
-            Request::Valve { queue, pause } => {
-                leader.change(asked(queue, Errand::Valve { pause }, None), &self.state, out);
-            }
-            Request::Limit { queue, new } => {
-                leader.change(asked(queue, Errand::Limit { new }, None), &self.state, out);
-            }
-            Request::Pass { name, pass } => {
-                leader.change(asked(name, Errand::Pass { pass }, None), &self.state, out);
-            }
-            Request::UpdateSettings(update) => {
-                leader.change(asked("".into(), Errand::Settings(update), None), &self.state, out);
+            Request::Mutate(mutation) => {
+                leader.change(Asked { ticket, mutation, confirmed: false, by }, &self.state, out);
             }
             Request::Dismiss { worker } => {
                 let reply = leader.dismiss(now, &worker);

@@ -1,7 +1,6 @@
 //! Requests on their way to become commands: staged until the turn's plan, then counted until
 //! `apply` has answered every part.
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,15 +8,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::later::Later;
-use crate::ask::{Accepted, Rejection, Reply, Seen, StoredTask, Stretch};
-use crate::id::{RunNumber, Ticket};
+use crate::ask::{Accepted, Mutation, Rejection, Reply};
+use crate::id::Ticket;
 use crate::limits;
-use crate::pass::{Asker, Pass};
+use crate::pass::Asker;
 use crate::spec::upstream::recalled_bytes;
-use crate::spec::{
-    NewTask, Profile, Recalled, Recurrence, Schedule, SettingsUpdate, schedule, steps,
-};
-use crate::state::{Missed, NewLimits, RunInput, Wish};
+use crate::spec::{NewTask, Profile, Recurrence, Schedule, schedule, steps};
 
 /// When a refused caller should try again: a commit takes less, a full share some of them.
 const FULL_RETRY_MS: u64 = 100;
@@ -37,107 +33,15 @@ pub struct Staged {
     pub by: Option<Arc<Asker>>,
 }
 
-/// What a caller wants done to a task.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Errand {
-    /// Stop it, or one run of it.
-    Cancel {
-        /// A certain run.
-        run: Option<RunNumber>,
-        /// The caller's request id (P8.3).
-        request: Option<Box<str>>,
-        /// It was sent before (P8.2).
-        retry: bool,
-    },
-    /// Put the request id, which stands in the task's place, on record (P8.3).
-    Claim {
-        /// Hash of all that the request says.
-        content: u64,
-    },
-    /// Run it now, or once more.
-    Rerun {
-        /// What the run stands for.
-        wish: Wish,
-        /// It runs beside the task's others.
-        beside: bool,
-        /// What it carries instead of the task's payload.
-        payload: Option<Bytes>,
-        /// How those ended that the task comes after.
-        recalled: Recalled,
-        /// The caller's request id (P8.3).
-        request: Option<Box<str>>,
-        /// It was sent before (P8.2).
-        retry: bool,
-        /// The run to retry as history has it.
-        stored_run: Option<Box<RunInput>>,
-    },
-    /// Give it another spec.
-    Update {
-        /// The whole of it.
-        task: Box<NewTask>,
-        /// What it was written on.
-        seen: Seen,
-    },
-    /// Hold its runs and stop its clock.
-    Pause {
-        /// Why.
-        note: Box<str>,
-    },
-    /// Let it go on.
-    Resume {
-        /// What becomes of the fire times that have passed.
-        missed: Missed,
-    },
-    /// Make up for fire times of the past.
-    Backfill {
-        /// Which; `None` stops it.
-        range: Option<Stretch>,
-        /// The caller's request id (P8.3).
-        request: Option<Box<str>>,
-        /// It was sent before (P8.2).
-        retry: bool,
-    },
-    /// Let the queue whose name stands in the task's place start nothing, or go on.
-    Valve {
-        /// Why it stands still.
-        pause: Option<Box<str>>,
-    },
-    /// Let the cluster go on without what it has missed.
-    SkipAhead,
-    /// Bound what the queue lets start whose name stands in the task's place.
-    Limit {
-        /// What becomes of each limit.
-        new: NewLimits,
-    },
-    /// Let the holder of the pass in whose name stands in the task's place, or turn him away.
-    Pass {
-        /// What he may do.
-        pass: Option<Box<Pass>>,
-    },
-    /// Update the cluster's settings.
-    Settings(Box<SettingsUpdate>),
-    /// Remove it.
-    Delete {
-        /// Also when it runs.
-        cancel: bool,
-    },
-}
-
-/// A staged change.
+/// A mutation that waits for the next plan.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Asked {
-    /// Who waits.
     pub ticket: Ticket,
-    /// The task's id.
-    pub id: Box<str>,
-    /// What about it.
-    pub change: Errand,
-    /// The task as history tells it, when it is not in memory (P8.5).
-    pub past: Option<Box<StoredTask>>,
-    /// A ReadIndex round has confirmed this leader since the question arrived: that the id is
-    /// unknown here may be said.
+    pub mutation: Mutation,
+    /// A ReadIndex round has confirmed this leader since the mutation arrived, so the leader may reply
+    /// that the task does not exist.
     pub confirmed: bool,
-    /// Who asks, where passes are asked for.
+    /// The sender, if the cluster requires authentication.
     pub by: Option<Arc<Asker>>,
 }
 
@@ -213,21 +117,21 @@ impl Admission {
     /// Stages a change; the reply if it is refused.
     pub fn change(&mut self, asked: Asked, share: Share) -> Option<Reply> {
         let bytes = weight_of(&asked);
-        match asked.change {
+        match asked.mutation {
             // P8.4: admitted under every overload.
-            Errand::Cancel { .. }
-            | Errand::Pause { .. }
-            | Errand::Valve { .. }
-            | Errand::SkipAhead
-            | Errand::Limit { .. }
-            | Errand::Settings(_)
-            | Errand::Pass { .. } => {}
-            Errand::Rerun { .. }
-            | Errand::Delete { .. }
-            | Errand::Claim { .. }
-            | Errand::Backfill { .. }
-            | Errand::Update { .. }
-            | Errand::Resume { .. } => {
+            Mutation::Cancel { .. }
+            | Mutation::Pause { .. }
+            | Mutation::Valve { .. }
+            | Mutation::SkipAhead
+            | Mutation::Limit { .. }
+            | Mutation::UpdateSettings(_)
+            | Mutation::Pass { .. } => {}
+            Mutation::Trigger { .. }
+            | Mutation::Delete { .. }
+            | Mutation::Claim { .. }
+            | Mutation::Backfill { .. }
+            | Mutation::Update { .. }
+            | Mutation::Resume { .. } => {
                 if let Some(full) = self.refuse(bytes, share) {
                     return Some(Reply::Rejected(full));
                 }
@@ -376,55 +280,50 @@ fn weight(task: &NewTask) -> usize {
 /// What a change weighs while it waits.
 fn weight_of(asked: &Asked) -> usize {
     const REST: usize = 64;
-    let past = asked.past.as_ref().map_or(0, |past| past.view.payload.len());
-    let said = match &asked.change {
-        Errand::Update { task, .. } => weight(task),
-        Errand::Pause { note } | Errand::Valve { pause: Some(note) } => note.len(),
-        Errand::Rerun { payload, recalled, stored_run, .. } => {
+    let past = asked.mutation.archived().map_or(0, |past| past.view.payload.len());
+    let said = match &asked.mutation {
+        Mutation::Update { task, .. } => weight(task),
+        Mutation::Pause { note, .. } | Mutation::Valve { pause: Some(note), .. } => note.len(),
+        Mutation::Trigger { payload, recalled, stored_run, .. } => {
             recalled_bytes(recalled)
                 + payload.as_ref().map_or(0, Bytes::len)
                 + stored_run.as_ref().map_or(0, |run| run.bytes())
         }
-        Errand::Settings(update) => update.bytes(),
-        Errand::Valve { pause: None }
-        | Errand::SkipAhead
-        | Errand::Limit { .. }
-        | Errand::Pass { .. }
-        | Errand::Cancel { .. }
-        | Errand::Claim { .. }
-        | Errand::Backfill { .. }
-        | Errand::Resume { .. }
-        | Errand::Delete { .. } => 0,
+        Mutation::UpdateSettings(update) => update.bytes(),
+        Mutation::Valve { pause: None, .. }
+        | Mutation::SkipAhead
+        | Mutation::Limit { .. }
+        | Mutation::Pass { .. }
+        | Mutation::Cancel { .. }
+        | Mutation::Claim { .. }
+        | Mutation::Backfill { .. }
+        | Mutation::Resume { .. }
+        | Mutation::Delete { .. } => 0,
     };
-    REST + asked.id.len() + past + said
+    REST + asked.mutation.subject().len() + past + said
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn ask(change: Errand) -> Asked {
-        Asked {
-            ticket: Ticket(1),
-            id: "some-task".into(),
-            change,
-            past: None,
-            confirmed: false,
-            by: None,
-        }
+    fn ask(mutation: Mutation) -> Asked {
+        Asked { ticket: Ticket(1), mutation, confirmed: false, by: None }
     }
 
-    const TRIGGER: Errand = Errand::Rerun {
-        wish: Wish::Trigger,
-        beside: false,
-        payload: None,
-        request: None,
-        retry: false,
-        recalled: Vec::new(),
-        stored_run: None,
-    };
-
-    const CANCEL: Errand = Errand::Cancel { run: None, request: None, retry: false };
+    fn trigger() -> Asked {
+        ask(Mutation::Trigger {
+            id: "some-task".into(),
+            wish: crate::state::Wish::Trigger,
+            beside: false,
+            payload: None,
+            request: None,
+            retry: false,
+            recalled: Vec::new(),
+            past: None,
+            stored_run: None,
+        })
+    }
 
     fn share(taken: usize) -> Share {
         Share { taken, max: 4_000 }
@@ -433,11 +332,11 @@ mod tests {
     #[test]
     fn a_quarter_is_kept_from_new_work() {
         let mut admission = Admission::default();
-        let (trigger, delete) = (TRIGGER, Errand::Delete { cancel: true });
-        assert_eq!(admission.change(ask(trigger.clone()), share(2_900)), None);
-        for change in [trigger, delete] {
+        let delete = ask(Mutation::Delete { id: "some-task".into(), cancel: true, past: None });
+        assert_eq!(admission.change(trigger(), share(2_900)), None);
+        for change in [trigger(), delete] {
             let Some(Reply::Rejected(Rejection::Full { retry_after_ms, .. })) =
-                admission.change(ask(change), share(2_900))
+                admission.change(change, share(2_900))
             else {
                 panic!("73 staged bytes and 73 more exceed three quarters");
             };
@@ -448,8 +347,9 @@ mod tests {
     #[test]
     fn a_cancel_is_taken_under_every_load() {
         let mut admission = Admission::default();
+        let cancel = Mutation::Cancel { id: "a".into(), run: None, request: None, retry: false };
         for _ in 0..100 {
-            assert_eq!(admission.change(ask(CANCEL), share(9_999)), None);
+            assert_eq!(admission.change(ask(cancel.clone()), share(9_999)), None);
         }
         assert_eq!(admission.take_changes().len(), 100);
     }
@@ -458,7 +358,7 @@ mod tests {
     fn what_was_taken_weighs_nothing() {
         let mut admission = Admission::default();
         for _ in 0..1_000 {
-            assert_eq!(admission.change(ask(TRIGGER), share(0)), None);
+            assert_eq!(admission.change(trigger(), share(0)), None);
             assert_eq!(admission.take_changes().len(), 1);
         }
     }
@@ -467,7 +367,7 @@ mod tests {
     fn what_is_larger_than_all_goes_when_nothing_else_does() {
         let mut admission = Admission::default();
         let tiny = |taken| Share { taken, max: 8 };
-        assert!(admission.change(ask(TRIGGER), tiny(1)).is_some());
-        assert_eq!(admission.change(ask(TRIGGER), tiny(0)), None);
+        assert!(admission.change(trigger(), tiny(1)).is_some());
+        assert_eq!(admission.change(trigger(), tiny(0)), None);
     }
 }

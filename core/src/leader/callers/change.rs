@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::admission::{Asked, Errand, recurrence_of, tables_to_judge};
+use super::admission::{Asked, recurrence_of, tables_to_judge};
 use super::replies::{refused, require_level};
 use super::retry::{inputs_to_keep, original};
-use crate::ask::{Rejection, Reply, StoredTask};
+use crate::ask::{Mutation, Rejection, Reply, StoredTask};
 use crate::cursor::Put;
 use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
@@ -35,92 +35,98 @@ impl Leader {
         unknown: &mut Vec<Asked>,
         out: &mut Outbox<Effect>,
     ) {
-        for mut asked in self.admission.take_changes() {
+        for asked in self.admission.take_changes() {
             self.drafts.speak_for(asked.by.clone());
-            if !may_edit && matches!(asked.change, Errand::Update { .. }) {
-                self.admission.put_back(asked);
-                continue;
-            }
-            if let Errand::Claim { content } = asked.change {
-                let command = Command::Claim { request: &asked.id, content };
-                self.push(at, &command, Origin::Claim { ticket: asked.ticket });
-                continue;
-            }
-            if let Errand::Valve { pause } = &asked.change {
-                self.plan_valve(at, (asked.ticket, asked.id), pause.as_deref(), state);
-                continue;
-            }
-            if asked.change == Errand::SkipAhead {
-                let origin = Origin::Valve { ticket: asked.ticket, queue: asked.id };
-                self.push(at, &Command::SkipAhead, origin);
-                continue;
-            }
-            if let Errand::Limit { new } = asked.change {
-                let command = Command::Limit { queue: &asked.id, new };
-                let origin = Origin::Valve { ticket: asked.ticket, queue: asked.id.clone() };
-                self.push(at, &command, origin);
-                continue;
-            }
-            if let Errand::Settings(update) = asked.change {
-                self.plan_settings(at, asked.ticket, update, state, out);
-                continue;
-            }
-            if let Errand::Pass { pass } = asked.change {
-                if pass.as_ref().is_some_and(|pass| pass.role == Role::Metrics)
-                    && let Err(rejection) = require_level("the metrics role", SECOND, state)
-                {
-                    let reply = Reply::Rejected(rejection);
-                    out.push(Effect::Answer { ticket: asked.ticket, reply });
-                    continue;
+            let ticket = asked.ticket;
+            match asked.mutation {
+                Mutation::Claim { request, content } => {
+                    let command = Command::Claim { request: &request, content };
+                    self.push(at, &command, Origin::Claim { ticket });
                 }
-                let pass = pass.map(|pass| Box::new(Pass { made_at: at, ..*pass }));
-                let command = Command::Pass { name: &asked.id, pass };
-                let origin = Origin::Pass { ticket: asked.ticket, name: asked.id.clone() };
-                self.push(at, &command, origin);
-                continue;
-            }
-            let target = state.find(&asked.id).and_then(|task| match asked.change {
-                Errand::Cancel { run: Some(run), .. } => state.live_run(task, run),
-                Errand::Cancel { run: None, .. }
-                | Errand::Rerun { .. }
-                | Errand::Delete { .. }
-                | Errand::Update { .. }
-                | Errand::Pause { .. }
-                | Errand::Backfill { .. }
-                | Errand::Resume { .. } => Some(task),
-                Errand::Claim { .. }
-                | Errand::Valve { .. }
-                | Errand::SkipAhead
-                | Errand::Limit { .. }
-                | Errand::Settings(_)
-                | Errand::Pass { .. } => None,
-            });
-            if !self.admission.has_time_for(effort(&asked, target, state)) {
-                self.admission.put_back(asked);
-                // A dry run makes no entry, and the next turn comes when one is agreed.
-                if self.in_flight.is_empty() {
-                    self.drafts.touch(at);
+                Mutation::Valve { queue, pause } => {
+                    self.plan_valve(at, (ticket, queue), pause.as_deref(), state);
                 }
-                continue;
-            }
-            match (target, asked.past.take()) {
-                (Some(target), _) => self.plan_change(at, asked, target, state, floor, out),
-                (None, Some(stored)) => self.plan_again(at, asked, *stored, state, floor, out),
-                // Only a confirmed leader may say that an id is unknown, and what came before does
-                // not depend on the task (P8.3).
-                (None, None) if asked.confirmed => {
-                    let reply = match state.asked_before(key(&asked.id, &asked.change)) {
-                        Some(answer) => {
-                            let answer = answer.unwrap_or_else(Applied::Refused);
-                            self.changed(&asked.id, None, answer, state)
+                Mutation::SkipAhead => {
+                    self.push(at, &Command::SkipAhead, Origin::Valve { ticket, queue: "".into() });
+                }
+                Mutation::Limit { queue, new } => {
+                    let origin = Origin::Valve { ticket, queue: queue.clone() };
+                    self.push(at, &Command::Limit { queue: &queue, new }, origin);
+                }
+                Mutation::UpdateSettings(update) => {
+                    match require_level("changing the cluster's settings", SECOND, state) {
+                        Ok(()) => {
+                            self.push(at, &Command::Settings(update), Origin::Settings { ticket })
                         }
-                        None => Reply::missing(&asked.id, state),
-                    };
-                    out.push(Effect::Answer { ticket: asked.ticket, reply });
+                        Err(why) => reject(ticket, why, out),
+                    }
                 }
-                (None, None) => unknown.push(Asked { confirmed: true, ..asked }),
+                Mutation::Pass { name, pass } => {
+                    if pass.as_ref().is_some_and(|pass| pass.role == Role::Metrics)
+                        && let Err(why) = require_level("the metrics role", SECOND, state)
+                    {
+                        reject(ticket, why, out);
+                        continue;
+                    }
+                    let pass = pass.map(|pass| Box::new(Pass { made_at: at, ..*pass }));
+                    let origin = Origin::Pass { ticket, name: name.clone() };
+                    self.push(at, &Command::Pass { name: &name, pass }, origin);
+                }
+                Mutation::Update { .. } if !may_edit => self.admission.put_back(asked),
+                Mutation::Cancel { .. }
+                | Mutation::Trigger { .. }
+                | Mutation::Delete { .. }
+                | Mutation::Update { .. }
+                | Mutation::Pause { .. }
+                | Mutation::Resume { .. }
+                | Mutation::Backfill { .. } => {
+                    unknown.extend(self.plan_task_mutation(at, asked, state, floor, out));
+                }
             }
         }
+    }
+
+    /// Plans a mutation of one task. Returns the mutation if its task is unknown and a ReadIndex
+    /// round must confirm this leader first.
+    fn plan_task_mutation(
+        &mut self,
+        at: Timestamp,
+        asked: Asked,
+        state: &State,
+        floor: &mut Floor,
+        out: &mut Outbox<Effect>,
+    ) -> Option<Asked> {
+        let id = asked.mutation.subject();
+        let mut target = state.find(id);
+        if let Mutation::Cancel { run: Some(run), .. } = asked.mutation {
+            target = target.and_then(|task| state.live_run(task, run));
+        }
+        if !self.admission.has_time_for(effort(&asked, target, state)) {
+            self.admission.put_back(asked);
+            // A dry run proposes nothing, so an empty entry has to bring about the next turn.
+            if self.in_flight.is_empty() {
+                self.drafts.touch(at);
+            }
+            return None;
+        }
+        match (target, asked.mutation.archived()) {
+            (Some(target), _) => self.plan_change(at, asked, target, state, floor, out),
+            (None, Some(stored)) => self.plan_again(at, &asked, stored, state, floor, out),
+            // Only a confirmed leader may report an id as unknown. A repeated request is
+            // recognized even without its task (P8.3).
+            (None, None) if asked.confirmed => {
+                let reply = match state.asked_before(key(id, &asked.mutation)) {
+                    Some(answer) => {
+                        let answer = answer.unwrap_or_else(Applied::Refused);
+                        self.changed(id, None, answer, state)
+                    }
+                    None => Reply::missing(id, state),
+                };
+                out.push(Effect::Answer { ticket: asked.ticket, reply });
+            }
+            (None, None) => return Some(Asked { confirmed: true, ..asked }),
+        }
+        None
     }
 
     fn plan_change(
@@ -132,14 +138,24 @@ impl Leader {
         floor: &mut Floor,
         out: &mut Outbox<Effect>,
     ) {
-        let Asked { ticket, id, change, confirmed: _, past: _, by: _ } = asked;
+        let Asked { ticket, mutation: mut change, .. } = asked;
         self.drafts.reaches(state.unfinished_runs(target));
-        if let Errand::Update { task, seen } = change {
+        if let Mutation::Update { task, seen } = change {
             return self.plan_update(at, (ticket, task, seen), target, state, out);
         }
+        let (Mutation::Cancel { id, .. }
+        | Mutation::Trigger { id, .. }
+        | Mutation::Delete { id, .. }
+        | Mutation::Pause { id, .. }
+        | Mutation::Resume { id, .. }
+        | Mutation::Backfill { id, .. }) = &mut change
+        else {
+            return;
+        };
+        let id = core::mem::take(id);
         let key = key(&id, &change);
         match &change {
-            Errand::Pause { note } => {
+            Mutation::Pause { note, .. } => {
                 // Whoever pauses it once more without a word leaves the words of the first.
                 let held = state.task_brief(target).and_then(|view| view.paused);
                 let note = match (&**note, &held) {
@@ -149,7 +165,7 @@ impl Leader {
                 let origin = Origin::Change { ticket, id, was: None, open: None, loose: false };
                 self.push(at, &Command::Pause { target, note }, origin);
             }
-            Errand::Resume { missed } => {
+            Mutation::Resume { missed, .. } => {
                 let stopped = state.has_stopped_firing(target).then(|| state.task_view(target));
                 if let Some(view) = stopped.flatten() {
                     match self.revival(&view, at, state) {
@@ -173,11 +189,11 @@ impl Leader {
                 let origin = Origin::Change { ticket, id, was: None, open: None, loose: true };
                 self.push(at, &Command::Resume { target, onward }, origin);
             }
-            Errand::Cancel { .. } => {
+            Mutation::Cancel { .. } => {
                 let origin = Origin::Change { ticket, id, was: None, open: None, loose: false };
                 self.push(at, &Command::Cancel { target, key }, origin);
             }
-            Errand::Backfill { range, .. } => {
+            Mutation::Backfill { range, .. } => {
                 // What was answered before is answered again, whatever the schedule names by now.
                 let known = state.asked_before(key).is_some();
                 let hand = match range.filter(|_| !known) {
@@ -187,10 +203,7 @@ impl Leader {
                             return out.push(Effect::Answer { ticket, reply });
                         }
                         Ok(hand) => Some(hand),
-                        Err(why) => {
-                            let reply = Reply::Rejected(why);
-                            return out.push(Effect::Answer { ticket, reply });
-                        }
+                        Err(why) => return reject(ticket, why, out),
                     },
                     None => None,
                 };
@@ -199,7 +212,7 @@ impl Leader {
                 let backfill = Backfill { target, revision, hand, key };
                 self.push(at, &Command::Backfill(backfill), origin);
             }
-            Errand::Rerun { wish, beside, payload, recalled, .. } => {
+            Mutation::Trigger { wish, beside, payload, recalled, .. } => {
                 let retried = (*wish != Wish::Trigger).then(|| state.task_brief(target)).flatten();
                 let input = retried.as_ref().map(|task| inputs_to_keep(&change, key, task, state));
                 let input = match input.transpose() {
@@ -227,7 +240,7 @@ impl Leader {
                 };
                 self.push(at, &Command::Trigger { target, rerun }, origin);
             }
-            Errand::Delete { cancel } => {
+            Mutation::Delete { cancel, .. } => {
                 let Some(was) = state.task_view(target) else {
                     let reply = Reply::not_live(state);
                     return out.push(Effect::Answer { ticket, reply });
@@ -236,13 +249,13 @@ impl Leader {
                 self.push(at, &Command::Delete { target, cancel: *cancel }, origin);
             }
             // Planned above.
-            Errand::Claim { .. }
-            | Errand::Valve { .. }
-            | Errand::SkipAhead
-            | Errand::Limit { .. }
-            | Errand::Settings(_)
-            | Errand::Pass { .. }
-            | Errand::Update { .. } => {}
+            Mutation::Claim { .. }
+            | Mutation::Valve { .. }
+            | Mutation::SkipAhead
+            | Mutation::Limit { .. }
+            | Mutation::UpdateSettings(_)
+            | Mutation::Pass { .. }
+            | Mutation::Update { .. } => {}
         }
     }
 
@@ -250,13 +263,13 @@ impl Leader {
     fn plan_again(
         &mut self,
         at: Timestamp,
-        asked: Asked,
-        stored: StoredTask,
+        asked: &Asked,
+        stored: &StoredTask,
         state: &State,
         floor: &mut Floor,
         out: &mut Outbox<Effect>,
     ) {
-        let Asked { ticket, id, change, confirmed: _, past: _, by: _ } = asked;
+        let (ticket, id, change) = (asked.ticket, asked.mutation.subject(), &asked.mutation);
         // Whoever writes to the database could make an entry that no node can be sent.
         if !stored.view.is_bounded() {
             let (field, detail) = (
@@ -265,29 +278,28 @@ impl Leader {
                      not write it; fix or delete the row"
                     .into(),
             );
-            let reply = Reply::Rejected(Rejection::Invalid { field, detail });
-            return out.push(Effect::Answer { ticket, reply });
+            return reject(ticket, Rejection::Invalid { field, detail }, out);
         }
-        let StoredTask { view, as_of, before_gap } = stored;
+        let &StoredTask { ref view, as_of, before_gap } = stored;
         // After a restore, the database may hold a trace context that the cluster's level cannot store.
         let trace = if state.level() >= SECOND { view.trace.as_stored() } else { "" };
         // Upholds S13: in the gap the task may have run again, or have been deleted, unless what the
         // state remembers of its end says that the row is right.
-        let past = Box::new(Past { id: &id, trace, ..Past::of(&view, as_of) });
-        if before_gap && !state.remembers_end(&id, view.serial, past.ended_at) {
-            return out.push(Effect::Answer { ticket, reply: Reply::Rejected(Rejection::InGap) });
+        let past = Box::new(Past { id, trace, ..Past::of(view, as_of) });
+        if before_gap && !state.remembers_end(id, view.serial, past.ended_at) {
+            return reject(ticket, Rejection::InGap, out);
         }
-        let input = match inputs_to_keep(&change, key(&id, &change), &view, state) {
+        let input = match inputs_to_keep(change, key(id, change), view, state) {
             Ok(input) => input,
             Err(why) => return reject(ticket, why, out),
         };
-        let original = input.as_ref().map(|input| original(input, &view));
+        let original = input.as_ref().map(|input| original(input, view));
         let (mut open, mut told) = (None, Vec::new());
-        let command = match &change {
-            Errand::Rerun { wish, beside, payload, recalled, .. } => {
+        let command = match change {
+            Mutation::Trigger { wish, beside, payload, recalled, .. } => {
                 put_recalled(&mut told, recalled);
                 open = self.slot_for_new(&view.profile, state, floor);
-                let (key, payload) = (key(&id, &change), payload.as_deref());
+                let (key, payload) = (key(id, change), payload.as_deref());
                 let rerun = Rerun {
                     wish: *wish,
                     key,
@@ -299,8 +311,8 @@ impl Leader {
                 };
                 Command::Again { past, rerun }
             }
-            Errand::Delete { cancel } => Command::DeletePast { past, cancel: *cancel },
-            Errand::Resume { .. } => match self.revival(&view, at, state) {
+            Mutation::Delete { cancel, .. } => Command::DeletePast { past, cancel: *cancel },
+            Mutation::Resume { .. } => match self.revival(view, at, state) {
                 Ok(Some(next)) => Command::Revive { past, next },
                 Ok(None) => {
                     return reject(ticket, Rejection::Terminal { status: view.status }, out);
@@ -308,41 +320,28 @@ impl Leader {
                 Err(why) => return reject(ticket, why, out),
             },
             // What has ended cannot be changed, whatever history tells; a claim has no task.
-            Errand::Cancel { .. }
-            | Errand::Claim { .. }
-            | Errand::Update { .. }
-            | Errand::Pause { .. }
-            | Errand::Backfill { .. }
-            | Errand::Valve { .. }
-            | Errand::SkipAhead
-            | Errand::Limit { .. }
-            | Errand::Settings(_)
-            | Errand::Pass { .. } => {
-                let reply = Reply::missing(&id, state);
+            Mutation::Cancel { .. }
+            | Mutation::Claim { .. }
+            | Mutation::Update { .. }
+            | Mutation::Pause { .. }
+            | Mutation::Backfill { .. }
+            | Mutation::Valve { .. }
+            | Mutation::SkipAhead
+            | Mutation::Limit { .. }
+            | Mutation::UpdateSettings(_)
+            | Mutation::Pass { .. } => {
+                let reply = Reply::missing(id, state);
                 return out.push(Effect::Answer { ticket, reply });
             }
         };
-        let (profile, was) = (view.profile.clone(), Box::new(view.clone()));
-        let origin = match change {
-            Errand::Delete { .. } => Origin::Delete { ticket, was },
-            Errand::Rerun { .. }
-            | Errand::Cancel { .. }
-            | Errand::Claim { .. }
-            | Errand::Update { .. }
-            | Errand::Pause { .. }
-            | Errand::Backfill { .. }
-            | Errand::Resume { .. }
-            | Errand::Valve { .. }
-            | Errand::SkipAhead
-            | Errand::Limit { .. }
-            | Errand::Settings(_)
-            | Errand::Pass { .. } => {
-                let (id, loose) = (id.clone(), open.is_none());
-                Origin::Change { ticket, id, was: Some(was), open, loose }
-            }
+        let was = Box::new(view.clone());
+        let origin = if matches!(change, Mutation::Delete { .. }) {
+            Origin::Delete { ticket, was }
+        } else {
+            Origin::Change { ticket, id: id.into(), was: Some(was), open, loose: open.is_none() }
         };
         self.count(&origin);
-        self.drafts.past(at, &profile, command, origin);
+        self.drafts.past(at, &view.profile, command, origin);
     }
 
     /// The answer to a cancel, a trigger or a retry. `was` is the task as history told of it.
@@ -400,21 +399,21 @@ fn reject(ticket: Ticket, why: Rejection, out: &mut Outbox<Effect>) {
 
 /// What a change takes beyond its bytes: calendars that are asked, and tables by which it is judged.
 fn effort(asked: &Asked, target: Option<RecordRef>, state: &State) -> u32 {
-    let new = if let Errand::Update { task, .. } = &asked.change { Some(&**task) } else { None };
+    let new =
+        if let Mutation::Update { task, .. } = &asked.mutation { Some(&**task) } else { None };
     let asks = matches!(
-        asked.change,
-        Errand::Update { .. } | Errand::Backfill { range: Some(_), .. } | Errand::Resume { .. }
+        asked.mutation,
+        Mutation::Update { .. }
+            | Mutation::Backfill { range: Some(_), .. }
+            | Mutation::Resume { .. }
     );
     let held = target.filter(|_| asks).and_then(|task| state.recurrence(task));
     // Its first fire time, and those that have passed.
-    let held = held.or(asked
-        .past
-        .as_ref()
-        .filter(|_| asks)
-        .and_then(|past| past.view.recurrence.as_ref()));
+    let archived = asked.mutation.archived().map(|past| &past.view);
+    let held = held.or(archived.filter(|_| asks).and_then(|view| view.recurrence.as_ref()));
     let calendars = held.into_iter().chain(new.and_then(recurrence_of));
     let calendars = 4 * calendars.map(schedule::cost).sum::<u32>();
-    let past = asked.past.as_ref().map(|past| &*past.view.profile);
+    let past = archived.map(|view| &*view.profile);
     let held = target.and_then(|task| state.profile_of(task)).or(past);
     let profiles = held.into_iter().chain(new.map(|task| &task.profile));
     calendars + profiles.map(|it| tables_to_judge(asked.by.as_deref(), it)).sum::<u32>()
@@ -423,15 +422,15 @@ fn effort(asked: &Asked, target: Option<RecordRef>, state: &State) -> u32 {
 /// The request id of a change, with a hash of what is asked for (P8.3): the task by the id that the
 /// caller knows it by, so that neither its end nor another creation of the id makes a repeat look
 /// like another request.
-fn key<'a>(id: &str, change: &'a Errand) -> Option<RequestId<'a>> {
+fn key<'a>(id: &str, change: &'a Mutation) -> Option<RequestId<'a>> {
     let mut said = Vec::with_capacity(id.len() + 8);
     let (request, retry) = match change {
-        Errand::Cancel { run, request, retry } => {
+        Mutation::Cancel { run, request, retry, id: _ } => {
             said.put_u8(1);
             said.put_option(*run, |said, run| said.put_u32(run.0));
             (request, *retry)
         }
-        Errand::Rerun { wish, beside, payload, request, retry, recalled: _, stored_run: _ } => {
+        Mutation::Trigger { wish, beside, payload, request, retry, .. } => {
             said.put_u8(2);
             put_wish(&mut said, *wish);
             // Which steps a retry takes over is not its caller's word, and differs when he asks again.
@@ -442,7 +441,7 @@ fn key<'a>(id: &str, change: &'a Errand) -> Option<RequestId<'a>> {
             }
             (request, *retry)
         }
-        Errand::Backfill { range, request, retry } => {
+        Mutation::Backfill { range, request, retry, id: _ } => {
             said.put_u8(3);
             said.put_option(*range, |said, range| {
                 said.put_time(range.from);
@@ -452,16 +451,16 @@ fn key<'a>(id: &str, change: &'a Errand) -> Option<RequestId<'a>> {
             (request, *retry)
         }
         // To say it again does no harm.
-        Errand::Delete { .. }
-        | Errand::Claim { .. }
-        | Errand::Update { .. }
-        | Errand::Pause { .. }
-        | Errand::Resume { .. }
-        | Errand::Valve { .. }
-        | Errand::SkipAhead
-        | Errand::Limit { .. }
-        | Errand::Settings(_)
-        | Errand::Pass { .. } => return None,
+        Mutation::Delete { .. }
+        | Mutation::Claim { .. }
+        | Mutation::Update { .. }
+        | Mutation::Pause { .. }
+        | Mutation::Resume { .. }
+        | Mutation::Valve { .. }
+        | Mutation::SkipAhead
+        | Mutation::Limit { .. }
+        | Mutation::UpdateSettings(_)
+        | Mutation::Pass { .. } => return None,
     };
     let request = request.as_deref()?;
     said.put_text(id);

@@ -3,9 +3,9 @@
 
 use alloc::boxed::Box;
 
-use super::admission::{Asked, Errand};
+use super::admission::Asked;
 use super::replies::check_level;
-use crate::ask::{Rejection, Reply, Seen, Stretch};
+use crate::ask::{Mutation, Rejection, Reply, Seen, Stretch};
 use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
 use crate::leader::Leader;
@@ -67,9 +67,9 @@ impl Leader {
             Due::Nothing => None,
             Due::Passed(passed) => Some(passed),
             Due::Fires => {
-                let (id, change) = (task.id.clone(), Errand::Update { task, seen });
+                let mutation = Mutation::Update { task, seen };
                 let by = self.drafts.speaks_for().cloned();
-                let again = Asked { ticket, id, change, past: None, confirmed: true, by };
+                let again = Asked { ticket, mutation, confirmed: true, by };
                 return self.admission.put_back(again);
             }
             Due::Refused(why) => {

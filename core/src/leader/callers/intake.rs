@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
-use super::admission::{Asked, Errand, Share};
+use super::admission::{Asked, Share};
 use super::follow;
 use crate::ask::{Rejection, Reply};
 use crate::effect::Effect;
@@ -46,11 +46,9 @@ impl Leader {
     /// takes (P8.4).
     pub fn change(&mut self, asked: Asked, state: &State, out: &mut Outbox<Effect>) {
         let ticket = asked.ticket;
-        let makes = matches!(
-            asked.change,
-            Errand::Rerun { .. } | Errand::Claim { .. } | Errand::Backfill { range: Some(_), .. }
-        );
-        if makes && let Some(full) = self.outbox_bound(state) {
+        if asked.mutation.adds_work()
+            && let Some(full) = self.outbox_bound(state)
+        {
             let reply = Reply::Rejected(full);
             out.push(Effect::Answer { ticket, reply });
             return;

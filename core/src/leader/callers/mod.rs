@@ -9,7 +9,7 @@ mod later;
 pub(super) mod replies;
 mod retry;
 mod revive;
-mod settings;
+
 #[cfg(test)]
 mod tests;
 mod troubles;

@@ -2,9 +2,8 @@
 
 use alloc::format;
 
-use super::admission::Errand;
 use super::replies::require_level;
-use crate::ask::Rejection;
+use crate::ask::{Mutation, Rejection};
 use crate::id::RunNumber;
 use crate::limits;
 use crate::member::SECOND;
@@ -12,18 +11,18 @@ use crate::spec::steps;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Original, OwnPayload, RequestId, RunInput, State, Wish};
 
-/// The inputs that the retry in `errand` takes over. `None` for a trigger, and wherever `apply` answers
+/// The inputs that the retry in `mutation` takes over. `None` for a trigger, and wherever `apply` answers
 /// without making a run.
 ///
 /// # Errors
 /// When the retry could not do the same work as the run that it repeats.
 pub(super) fn inputs_to_keep(
-    errand: &Errand,
+    mutation: &Mutation,
     key: Option<RequestId<'_>>,
     task: &TaskView,
     state: &State,
 ) -> Result<Option<RunInput>, Rejection> {
-    let Errand::Rerun { wish, payload, stored_run, .. } = errand else { return Ok(None) };
+    let Mutation::Trigger { wish, payload, stored_run, .. } = mutation else { return Ok(None) };
     let run = match wish {
         Wish::Trigger => return Ok(None),
         Wish::RetryLatest => RunNumber(task.runs_count),

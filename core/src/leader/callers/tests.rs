@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::admission::{Asked, Errand};
-use crate::ask::{Rejection, Reply, Seen};
+use super::admission::Asked;
+use crate::ask::{Mutation, Rejection, Reply, Seen};
 use crate::effect::Effect;
 use crate::frame::{Hello, LeaderFrame, WorkerFrame};
 use crate::id::{IndexKey, InstanceId, SessionId, Ticket};
@@ -60,15 +60,8 @@ impl Rig {
         self.leader.submit(Ticket(1), ([task].into(), false), None, &self.state, &mut self.out);
     }
 
-    fn ask(&mut self, id: &str, change: Errand) {
-        let asked = Asked {
-            ticket: Ticket(2),
-            id: id.into(),
-            change,
-            past: None,
-            confirmed: true,
-            by: None,
-        };
+    fn ask(&mut self, mutation: Mutation) {
+        let asked = Asked { ticket: Ticket(2), mutation, confirmed: true, by: None };
         self.leader.change(asked, &self.state, &mut self.out);
     }
 
@@ -163,12 +156,12 @@ fn yearly(zone: &str) -> NewTask {
     recurring(Rule::Cron { expr: "0 0 1 1 *".into(), zone: zone.into(), gap, fold })
 }
 
-fn update(task: NewTask) -> Errand {
-    Errand::Update { task: Box::new(task), seen: Seen::default() }
+fn update(task: NewTask) -> Mutation {
+    Mutation::Update { task: Box::new(task), seen: Seen::default() }
 }
 
-fn pause(pause: Option<&str>) -> Errand {
-    Errand::Valve { pause: pause.map(Into::into) }
+fn pause(queue: &str, pause: Option<&str>) -> Mutation {
+    Mutation::Valve { queue: queue.into(), pause: pause.map(Into::into) }
 }
 
 /// One slot is free, the moment of an urgent run has come, and a submit arrives before any entry has
@@ -202,7 +195,7 @@ fn a_new_task_starts_within_one_commit_beside_timers_that_want_other_workers() {
 fn a_new_task_of_a_paused_queue_is_promised_no_slot() {
     let mut rig = Rig::new();
     rig.worker(1, "exec");
-    rig.ask("default", pause(Some("")));
+    rig.ask(pause("default", Some("")));
     rig.turn(at(1));
     rig.submit(task("held", "exec", 9, Schedule::Now));
     let mut other = task("free", "exec", 0, Schedule::Now);
@@ -219,7 +212,7 @@ fn another_rule_waits_until_what_is_due_has_fired() {
     let mut rig = Rig::new();
     rig.submit(every(60));
     rig.turn(at(0));
-    rig.ask("r", update(every(7)));
+    rig.ask(update(every(7)));
     let planned = rig.plan(at(60));
     rig.apply(at(60), planned);
     assert_eq!(rig.replies(), [], "it fires first");
@@ -235,7 +228,7 @@ fn an_edit_that_waits_is_answered_when_leadership_ends() {
     let mut rig = Rig::new();
     rig.submit(every(60));
     rig.turn(at(0));
-    rig.ask("r", update(every(7)));
+    rig.ask(update(every(7)));
     rig.plan(at(60));
     let mut out = Outbox::new();
     rig.leader.step_down(&Rejection::NoLeader, &LeaderFrame::NotLeader { leader: None }, &mut out);
@@ -250,18 +243,18 @@ fn an_edit_that_waits_is_answered_when_leadership_ends() {
 fn while_the_cluster_is_paused_nothing_fires_and_an_edit_passes_over_what_is_due() {
     let mut rig = Rig::new();
     rig.submit(every(60));
-    rig.ask("", pause(Some("a release")));
+    rig.ask(pause("", Some("a release")));
     rig.turn(at(0));
     rig.replies();
     assert_eq!(rig.plan(at(150)).len(), 0);
     let woken = rig.leader.next_deadline(at(150), &rig.state).map(|deadline| deadline.why);
     assert!(woken.is_none_or(|why| !why.contains("fire")), "{woken:?}");
-    rig.ask("r", update(every(7)));
+    rig.ask(update(every(7)));
     rig.turn(at(150));
     let [Reply::Task(view)] = &rig.replies()[..] else { panic!("it does not wait") };
     let last = view.last_run.as_ref().expect("what was due has a run");
     assert_eq!(&*last.reason, "edited; 1 further fire time was missed");
-    rig.ask("", pause(None));
+    rig.ask(pause("", None));
     rig.turn(at(156));
     assert_eq!(rig.view("r").runs_count, 1);
     rig.turn(at(157));
@@ -276,11 +269,11 @@ fn a_resumed_schedule_passes_over_what_it_missed_or_hands_it_to_its_policy() {
         let mut rig = Rig::new();
         rig.submit(every(60));
         rig.turn(at(0));
-        rig.ask("r", Errand::Pause { note: "".into() });
+        rig.ask(Mutation::Pause { id: "r".into(), note: "".into() });
         rig.turn(at(1));
         rig.turn(at(200));
         assert_eq!(rig.view("r").runs_count, 0);
-        rig.ask("r", Errand::Resume { missed });
+        rig.ask(Mutation::Resume { id: "r".into(), missed, past: None });
         rig.turn(at(200));
         let view = rig.view("r");
         let next = Some(second(240));
@@ -294,7 +287,7 @@ fn a_schedule_that_was_left_alone_fires_once_it_has_a_calendar_that_is_known() {
     let mut rig = Rig::new();
     rig.submit(every(60));
     rig.turn(at(0));
-    rig.ask("r", update(yearly("Mars/Phobos")));
+    rig.ask(update(yearly("Mars/Phobos")));
     rig.turn(at(1));
     let [Reply::Rejected(Rejection::Invalid { field, .. })] = &rig.replies()[..] else {
         panic!("to guess its fire times would end it")
@@ -306,7 +299,7 @@ fn a_schedule_that_was_left_alone_fires_once_it_has_a_calendar_that_is_known() {
     assert_eq!(rig.leader.schedules_left(), 1);
     let mut known = every(7);
     known.id = "far".into();
-    rig.ask("far", update(known));
+    rig.ask(update(known));
     rig.turn(at(21));
     assert_eq!(rig.leader.schedules_left(), 0);
     rig.turn(at(28));
@@ -326,7 +319,7 @@ fn another_end_leaves_the_clock_of_a_period() {
         let mut rig = Rig::new();
         rig.submit(task(None));
         rig.turn(at(0));
-        rig.ask("r", update(task(Some(second(600)))));
+        rig.ask(update(task(Some(second(600)))));
         rig.turn(at(50));
         let view = rig.view("r");
         assert_eq!((view.revision, view.next_run_at), (2, Some(second(60))));

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Input, Node, NodeConfig};
-use crate::ask::{Rejection, Reply, Request};
+use crate::ask::{Mutation, Rejection, Reply, Request};
 use crate::consensus::{Body, Envelope, Membership, RaftMessage, SnapshotMeta};
 use crate::effect::{Effect, Note};
 use crate::id::{ClusterId, GroupId, Incarnation, NodeId, Ticket};
@@ -154,7 +154,7 @@ fn a_node_that_has_halted_says_nothing_more() {
 fn a_leader_that_has_not_woken_takes_nothing_where_passes_are_asked_for() {
     let mut follower = Alone::new();
     follower.node.lead(follower.now, 2);
-    let claim = Request::Claim { request: "r".into(), content: 1 };
+    let claim = Request::Mutate(Mutation::Claim { request: "r".into(), content: 1 });
     let ask = || Input::Ask { ticket: Ticket(1), request: claim.clone(), by: None };
     assert_eq!(follower.tell(ask()), [], "it waits until the leader wakes");
     let made_at = Timestamp::default();

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::{Alone, task};
-use crate::ask::{Rejection, Reply, Request};
+use crate::ask::{Mutation, Rejection, Reply, Request};
 use crate::effect::Effect;
 use crate::frame::{Hello, LeaderFrame, WorkerFrame};
 use crate::id::{InstanceId, SessionId, Ticket};
@@ -65,7 +65,9 @@ fn changes_that_ask_a_calendar_take_several_turns_of_which_each_brings_the_next(
     for ticket in (1..=80).map(Ticket) {
         let (from, to) = (Timestamp::default(), Timestamp::MAX);
         let range = Some(crate::ask::Stretch { from, to, parallel: 1, dry_run: true });
-        let request = Request::Backfill { id: "night".into(), range, request: None, retry: false };
+        let id = "night".into();
+        let request =
+            Request::Mutate(Mutation::Backfill { id, range, request: None, retry: false });
         sole.tell(Input::Ask { ticket, request, by: None });
     }
     let turns =

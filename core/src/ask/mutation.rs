@@ -1,0 +1,146 @@
+//! Client requests that change existing tasks, queues, access tokens or the cluster's settings.
+
+use alloc::boxed::Box;
+
+use bytes::Bytes;
+
+use crate::id::{RunNumber, Serial};
+use crate::pass::Pass;
+use crate::spec::{NewTask, Recalled, SettingsUpdate};
+use crate::state::view::TaskView;
+use crate::state::{Missed, NewLimits, RunInput, Wish};
+use crate::time::Timestamp;
+
+/// A write other than a submit. The leader turns it into at most one log command.
+///
+/// A mutation of a task replies `Reply::Task`, or `Reply::NotLive` if the task has left memory. For
+/// variants with the field `past`, the host then reads the task from the history database and sends
+/// the mutation again with it (P8.5).
+///
+/// `request` is the client's idempotency key. A repeat has no further effect, and replies
+/// `Reply::Repeated` if the task has left memory (P8.3). `retry` marks a resend after an unknown
+/// outcome: if the key may have been forgotten, the reply is `Rejection::Forgotten` (P8.2).
+#[derive(Clone, Debug, PartialEq)]
+pub enum Mutation {
+    /// Cancels a task, or only `run` of a recurring task.
+    Cancel { id: Box<str>, run: Option<RunNumber>, request: Option<Box<str>>, retry: bool },
+    /// Records an idempotency key before tasks are submitted under it. Replies `Reply::Claimed`, or
+    /// `Rejection::RequestReused` if the key was used for a different request (P8.3).
+    Claim {
+        request: Box<str>,
+        /// A hash of the whole request.
+        content: u64,
+    },
+    /// Starts a new run now, or retries an earlier run.
+    Trigger {
+        id: Box<str>,
+        wish: Wish,
+        /// Starts the run regardless of the task's overlap policy.
+        beside: bool,
+        /// Replaces the task's payload for this run.
+        payload: Option<Bytes>,
+        /// The outcomes of upstream tasks, read from the history database.
+        recalled: Recalled,
+        request: Option<Box<str>>,
+        retry: bool,
+        past: Option<Box<StoredTask>>,
+        /// The run to retry, which the host reads from history after `Rejection::RunInputUnknown`.
+        stored_run: Option<Box<RunInput>>,
+    },
+    /// Deletes a task, and replies with the task as it was. A running task needs `cancel`.
+    Delete { id: Box<str>, cancel: bool, past: Option<Box<StoredTask>> },
+    /// Replaces the spec of the task `task.id`. An identical spec changes nothing, and runs that have
+    /// started keep the old one. A mismatch with `seen` replies `Rejection::Revision`.
+    Update { task: Box<NewTask>, seen: Seen },
+    /// Stops a task from firing and holds its queued runs. Running attempts continue.
+    Pause { id: Box<str>, note: Box<str> },
+    /// Resumes a paused task, or revives a cancelled schedule.
+    Resume { id: Box<str>, missed: Missed, past: Option<Box<StoredTask>> },
+    /// Runs the past fire times in `range`. `None` stops the backfill in progress.
+    Backfill { id: Box<str>, range: Option<Stretch>, request: Option<Box<str>>, retry: bool },
+    /// Pauses a queue with the note `pause`, or resumes it if that is `None`. An empty `queue` means
+    /// the whole cluster. Replies `Reply::Queues` with that queue.
+    Valve { queue: Box<str>, pause: Option<Box<str>> },
+    /// Resumes the cluster and skips the fire times that it missed. Replies `Reply::Queues`.
+    SkipAhead,
+    /// Changes a queue's concurrency and rate limits. Replies `Reply::Queues` with that queue.
+    Limit { queue: Box<str>, new: NewLimits },
+    /// Creates the access token `name`, or revokes it if no grant is given. Replies
+    /// `Reply::Applied` once this node authenticates accordingly.
+    Pass { name: Box<str>, pass: Option<Box<Pass>> },
+    /// Updates the cluster's settings. Replies `Reply::Settings`.
+    UpdateSettings(Box<SettingsUpdate>),
+}
+
+impl Mutation {
+    /// Whether the mutation is new work, which is refused under backpressure.
+    ///
+    /// A claim counts: if its submit were then refused, a repeat would look like a resend.
+    pub const fn adds_work(&self) -> bool {
+        matches!(
+            self,
+            Self::Claim { .. } | Self::Trigger { .. } | Self::Backfill { range: Some(_), .. }
+        )
+    }
+
+    /// The task id, queue, token name or idempotency key that is changed. Empty for the cluster.
+    pub(crate) fn subject(&self) -> &str {
+        match self {
+            Self::Cancel { id, .. }
+            | Self::Trigger { id, .. }
+            | Self::Delete { id, .. }
+            | Self::Pause { id, .. }
+            | Self::Resume { id, .. }
+            | Self::Backfill { id, .. } => id,
+            Self::Update { task, .. } => &task.id,
+            Self::Valve { queue, .. } | Self::Limit { queue, .. } => queue,
+            Self::Claim { request, .. } => request,
+            Self::Pass { name, .. } => name,
+            Self::SkipAhead | Self::UpdateSettings(_) => "",
+        }
+    }
+
+    /// The task as the host read it from the history database, if the mutation carries it.
+    pub(crate) fn archived(&self) -> Option<&StoredTask> {
+        let (Self::Trigger { past, .. } | Self::Delete { past, .. } | Self::Resume { past, .. }) =
+            self
+        else {
+            return None;
+        };
+        past.as_deref()
+    }
+}
+
+/// Which fire times a backfill makes up for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stretch {
+    /// From this moment on.
+    pub from: Timestamp,
+    /// Before this one; what lies ahead is left to the schedule.
+    pub to: Timestamp,
+    /// How many of its runs may be unfinished at once.
+    pub parallel: u32,
+    /// Begin nothing: the answer is the task as it would be.
+    pub dry_run: bool,
+}
+
+/// Which task an edit was written on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Seen {
+    /// The creation: an id may name another one by now. `None` takes whichever it names.
+    pub serial: Option<Serial>,
+    /// The revision; `None` takes whichever it has.
+    pub revision: Option<u32>,
+}
+
+/// An ended task as history tells it, for a question about one that is not in memory (P8.5).
+#[derive(Clone, Debug, PartialEq)]
+pub struct StoredTask {
+    /// Its row.
+    pub view: TaskView,
+    /// `Reply::NotLive`'s `ended`: what came between that answer and the command is told by it.
+    pub as_of: u64,
+    /// History names a gap behind the row (P9.5): what happened to the task in it, the row does not
+    /// tell.
+    pub before_gap: bool,
+}
