@@ -213,9 +213,7 @@ impl State {
         change(&mut head);
         let row = self.digest.head(slot, &head);
         self.digest.add(row);
-        self.unweigh(slot);
-        self.courses.set_head(run, head);
-        self.weigh(slot);
+        self.edit_conditions(slot, |courses| courses.set_head(run, head));
     }
 
     /// Replaces a part of a run's course, or adds it behind the last.
@@ -228,9 +226,7 @@ impl State {
         }
         let row = self.digest.part(slot, place, &part);
         self.digest.add(row);
-        self.unweigh(slot);
-        self.courses.set_part(slot, place, part);
-        self.weigh(slot);
+        self.edit_conditions(slot, |courses| courses.set_part(slot, place, part));
     }
 
     /// Removes the course of a touched run, or of one that leaves memory.
@@ -241,9 +237,7 @@ impl State {
             let rows = self.digest.course(slot, course);
             self.digest.subtract(rows);
             let run = record.named(slot);
-            self.unweigh(slot);
-            self.courses.remove(run);
-            self.weigh(slot);
+            self.edit_conditions(slot, |courses| courses.remove(run));
         }
     }
 

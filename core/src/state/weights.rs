@@ -1,5 +1,7 @@
-//! What a record weighs in its namespace. Whoever changes its body, its profile, its rule, its extras or its course
-//! takes it off the scales before, and puts it back afterwards; the audit weighs everything anew.
+//! Namespace quotas (P12.10), and the mutations that change what a record costs its namespace.
+//!
+//! The cost depends on the record's body, profile, rule, retained payloads and run conditions.
+//! Change those only through this module, which keeps the namespace's usage current.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -7,8 +9,11 @@ use alloc::vec::Vec;
 
 use super::State;
 use crate::limits;
-use crate::spec::Rule;
+use crate::spec::{Recurrence, Rule};
 use crate::state::index::shares::{Shares, Weight};
+use crate::state::rows::course::Courses;
+use crate::state::rows::extras::{Extras, Kept};
+use crate::state::rows::record::{Body, Record};
 use crate::state::rows::schedules::Series;
 
 impl State {
@@ -47,21 +52,96 @@ impl State {
             .unwrap_or_default()
     }
 
-    /// Puts a record on the scales.
-    pub(super) fn weigh(&mut self, slot: u32) {
-        self.book(slot, Shares::add);
+    /// Stores a record in the lowest free slot. Returns `None` if no slot is left.
+    pub(super) fn store_record(&mut self, record: Record) -> Option<u32> {
+        self.slab.insert(record).inspect(|&slot| self.book(slot, Shares::add))
     }
 
-    /// Gives a record a schedule.
-    pub(super) fn add_schedule(&mut self, slot: u32, serial: u64, schedule: Series) {
-        self.unweigh(slot);
-        self.schedules.insert(slot, serial, schedule);
-        self.weigh(slot);
+    /// Stores a record from a snapshot. Returns false if `slot` is occupied.
+    pub(super) fn store_record_at(&mut self, slot: u32, record: Record) -> bool {
+        let is_stored = self.slab.insert_at(slot, record);
+        if is_stored {
+            self.book(slot, Shares::add);
+        }
+        is_stored
     }
 
-    /// Takes it off.
-    pub(super) fn unweigh(&mut self, slot: u32) {
+    /// Removes a record from the slab and refunds its whole cost, side rows included.
+    pub(super) fn take_record(&mut self, slot: u32) -> Option<Record> {
         self.book(slot, Shares::subtract);
+        self.slab.remove(slot)
+    }
+
+    /// Replaces the body of a touched, unfinished record.
+    pub(super) fn replace_body(&mut self, slot: u32, body: Body) {
+        self.recharge(slot, |state| {
+            let Some(record) = state.slab.at_mut(slot) else { return };
+            let row = state.digest.body(slot, record.serial, &record.body);
+            state.digest.subtract(row);
+            let row = state.digest.body(slot, record.serial, &body);
+            state.digest.add(row);
+            state.held_bytes -= record.body.bytes().len() as u64;
+            state.held_bytes += body.bytes().len() as u64;
+            record.body = body;
+        });
+    }
+
+    /// Replaces the profile of a touched record, which can move it to another namespace.
+    pub(super) fn set_profile(&mut self, slot: u32, profile: u32) {
+        self.profiles.retain_number(profile);
+        self.recharge(slot, |state| {
+            let Some(record) = state.slab.at_mut(slot) else { return };
+            let before = core::mem::replace(&mut record.profile, profile);
+            state.release_profile(before);
+        });
+    }
+
+    pub(super) fn add_schedule(&mut self, slot: u32, serial: u64, schedule: Series) {
+        self.recharge(slot, |state| state.schedules.insert(slot, serial, schedule));
+    }
+
+    /// Replaces the recurrence of a touched schedule, and increments its revision.
+    pub(super) fn revise_schedule(&mut self, slot: u32, recurrence: &Recurrence) {
+        self.recharge(slot, |state| {
+            let Some(schedule) = state.schedules.at_mut(slot) else { return };
+            schedule.recurrence = Some(recurrence.clone());
+            schedule.revision = schedule.revision.saturating_add(1);
+        });
+    }
+
+    /// Stores a task's extras from a snapshot.
+    pub(super) fn add_extras(&mut self, slot: u32, extras: Extras) {
+        self.held_bytes += extras.bytes();
+        self.recharge(slot, |state| drop(state.extras.insert(slot, Box::new(extras))));
+    }
+
+    /// Retains a payload that some runs of a touched task use instead of the task's.
+    pub(super) fn retain_payload(&mut self, task: u32, kept: Kept) {
+        self.held_bytes += kept.payload.len() as u64;
+        self.recharge(task, |state| state.extras_mut(task).kept.push(kept));
+    }
+
+    /// Releases the retained payload of a finished run of a touched task, unless another run uses it.
+    pub(super) fn release_payload(&mut self, task: u32, run: u32) {
+        let Some(before) = self.extras.get(&task).map(|extras| extras.bytes()) else { return };
+        self.recharge(task, |state| {
+            let Some(extras) = state.extras.get_mut(&task) else { return };
+            extras.let_go(run);
+            state.held_bytes -= before - extras.bytes();
+        });
+        self.shed_extras(task);
+    }
+
+    /// Changes the run conditions of the record in `slot`, and of no other.
+    pub(super) fn edit_conditions(&mut self, slot: u32, edit: impl FnOnce(&mut Courses)) {
+        self.recharge(slot, |state| edit(&mut state.courses));
+    }
+
+    /// Refunds the cost of a record, runs `change`, and charges the new cost.
+    fn recharge(&mut self, slot: u32, change: impl FnOnce(&mut Self)) {
+        self.book(slot, Shares::subtract);
+        change(self);
+        self.book(slot, Shares::add);
     }
 
     fn book(&mut self, slot: u32, entry: impl FnOnce(&mut Shares, &str, Weight)) {

@@ -248,7 +248,7 @@ impl State {
         record.flags |= flag::TOUCHED;
         let profile = record.profile;
         let bytes = record.body.bytes().len() as u64;
-        let slot = self.slab.insert(record).ok_or(Refusal::Full)?;
+        let slot = self.store_record(record).ok_or(Refusal::Full)?;
         self.profiles.retain_number(profile);
         self.held_bytes += bytes;
         let change = self.outbox.push(crate::state::outbox::Change::Record { slot, serial });
@@ -257,7 +257,6 @@ impl State {
             let row = self.digest.body(slot, serial, &record.body);
             self.digest.add(row);
         }
-        self.weigh(slot);
         self.dirty.push(slot);
         Ok(slot)
     }

@@ -135,18 +135,10 @@ impl State {
         let kept = self.payload_to_keep(slot, update.payload)?;
         self.touch(slot);
         if let Some(kept) = kept {
-            self.held_bytes += kept.payload.len() as u64;
-            self.unweigh(slot);
-            self.extras_mut(slot).kept.push(kept);
-            self.weigh(slot);
+            self.retain_payload(slot, kept);
         }
         self.replace_spec(slot, update, profile);
-        self.unweigh(slot);
-        if let Some(schedule) = self.schedules.at_mut(slot) {
-            schedule.recurrence = Some(recurrence.clone());
-            schedule.revision = schedule.revision.saturating_add(1);
-        }
-        self.weigh(slot);
+        self.revise_schedule(slot, recurrence);
         if new_rule {
             self.drop_hand(task);
         }
@@ -204,32 +196,6 @@ impl State {
         extras.edited_at = edited_at;
     }
 
-    /// Gives a touched record that has not ended another body.
-    pub(super) fn replace_body(&mut self, slot: u32, body: Body) {
-        let Some(record) = self.slab.at(slot) else { return };
-        let serial = record.serial;
-        let row = self.digest.body(slot, serial, &record.body);
-        self.digest.subtract(row);
-        self.held_bytes -= record.body.bytes().len() as u64;
-        self.held_bytes += body.bytes().len() as u64;
-        let row = self.digest.body(slot, serial, &body);
-        self.digest.add(row);
-        self.unweigh(slot);
-        if let Some(record) = self.slab.at_mut(slot) {
-            record.body = body;
-        }
-        self.weigh(slot);
-    }
-
-    fn set_profile(&mut self, slot: u32, profile: u32) {
-        self.profiles.retain_number(profile);
-        self.unweigh(slot);
-        let Some(record) = self.slab.at_mut(slot) else { return };
-        let before = core::mem::replace(&mut record.profile, profile);
-        self.weigh(slot);
-        self.release_profile(before);
-    }
-
     /// A payload that somebody gave a run was meant, and allowed, for the type and queue of its time: whoever makes
     /// the task a command, or moves it to other machines, would else run what somebody else has written.
     fn check_kind(&self, slot: u32, profile: u32) -> Result<(), Refusal> {
@@ -281,27 +247,12 @@ impl State {
     /// Gives a run of a touched task a payload of its own, which no edit changes.
     pub(super) fn keep_own_payload(&mut self, task: u32, run: RunNumber, own: &[u8]) {
         let hash = self.digest.content(own);
-        self.held_bytes += own.len() as u64;
         let kept = Kept { hash, payload: own.into(), runs: alloc::vec![run.0] };
-        self.unweigh(task);
-        self.extras_mut(task).kept.push(kept);
-        self.weigh(task);
-    }
-
-    /// A run of a touched task has ended: an old payload may go.
-    pub(super) fn let_go_of_payload(&mut self, task: u32, run: u32) {
-        let Some(before) = self.extras.get(&task).map(|extras| extras.bytes()) else { return };
-        self.unweigh(task);
-        if let Some(extras) = self.extras.get_mut(&task) {
-            extras.let_go(run);
-            self.held_bytes -= before - extras.bytes();
-        }
-        self.weigh(task);
-        self.shed_extras(task);
+        self.retain_payload(task, kept);
     }
 
     /// The extras of a touched task, made if it has none.
-    pub(super) fn extras_mut(&mut self, slot: u32) -> &mut Extras {
+    pub(in crate::state) fn extras_mut(&mut self, slot: u32) -> &mut Extras {
         if let Some(record) = self.slab.at_mut(slot) {
             record.flags |= flag::EXTRAS;
         }
@@ -309,7 +260,7 @@ impl State {
     }
 
     /// Removes a touched task's extras when they say nothing.
-    pub(super) fn shed_extras(&mut self, slot: u32) {
+    pub(in crate::state) fn shed_extras(&mut self, slot: u32) {
         if self.extras.get(&slot).is_some_and(|extras| extras.is_empty()) {
             self.extras.remove(&slot);
             if let Some(record) = self.slab.at_mut(slot) {

@@ -174,7 +174,7 @@ impl State {
             schedule.last_run = Some(run);
         }
         self.schedules.judge(parent);
-        self.let_go_of_payload(parent, number);
+        self.release_payload(parent, number);
         self.wind(parent);
         self.end_schedule_if_over(parent, changes);
         let failed = status == TaskStatus::Failed && cause != RunCause::Backfill;
@@ -243,8 +243,7 @@ impl State {
             self.end_id(slot);
         }
         self.drop_course(slot);
-        self.unweigh(slot);
-        let Some(record) = self.slab.remove(slot) else { return };
+        let Some(record) = self.take_record(slot) else { return };
         let bytes = record.body.bytes().len() as u64;
         self.held_bytes -= bytes;
         self.pinned.remove_record(bytes);

@@ -2,7 +2,6 @@
 //! arbitrary bytes give an error, never a panic. Derived structures are built as rows arrive, or at
 //! the end where they need order; the digest that the stream carries decides whether it is used.
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::{END, SnapshotError, VERSION};
@@ -283,18 +282,17 @@ impl Loader {
             state.pinned.add_record(record.body.bytes().len() as u64);
         }
         state.profiles.retain_number(record.profile);
-        if !state.slab.insert_at(slot, record) {
+        if !state.store_record_at(slot, record) {
             return Err(SnapshotError::Inconsistent("two records use the same slot"));
         }
         if let Some(schedule) = &mut schedule {
             schedule.stands = extras.as_ref().is_some_and(|extras| extras.paused.is_some());
         }
         if let Some(extras) = extras {
-            state.held_bytes += extras.bytes();
-            state.extras.insert(slot, Box::new(extras));
+            state.add_extras(slot, extras);
         }
         if let Some(schedule) = schedule {
-            state.schedules.insert(slot, serial, schedule);
+            state.add_schedule(slot, serial, schedule);
         }
         if nameless {
             state.ids.add_nameless();
@@ -302,7 +300,6 @@ impl Loader {
             state.ids.enter(hash, slot);
         }
         state.recall_newest(slot);
-        state.weigh(slot);
         add_record_rows(state, slot);
         from.last(|from| course(state, slot, from))?;
         self.change(change, Change::Record { slot, serial })?;
