@@ -9,9 +9,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::Leader;
-use super::draft::Origin;
-use super::history::projection::Projection;
+use super::draft::Drafts;
+use super::history::HistorySync;
+use super::origin::Origin;
 use crate::ask::{ClusterView, NodeView, is_history_late};
 use crate::id::NodeId;
 use crate::state::{Command, Fault, FaultKind, State};
@@ -27,7 +27,7 @@ const HISTORY: Fault = Fault { kind: FaultKind::History, node: NodeId(0) };
 
 /// The observations of one leadership.
 #[derive(Debug, Default)]
-pub(super) struct Faults {
+pub(crate) struct Faults {
     /// Since when each observation has differed from the replicated state without interruption.
     differing: BTreeMap<Fault, Instant>,
     /// When the latest observation was made.
@@ -36,18 +36,19 @@ pub(super) struct Faults {
     due: Vec<(Fault, bool, String)>,
 }
 
-impl Leader {
+impl Faults {
     /// Compares the cluster's health with the reported faults. Called twice a second.
-    pub fn watch_faults(
+    pub(crate) fn observe(
         &mut self,
         now: Instant,
         view: &ClusterView,
         has_slow_disk: impl Fn(NodeId) -> Option<bool>,
+        history: &HistorySync,
         state: &State,
     ) {
         let Some(row) = state.settings() else { return };
         let delay = Duration::from_millis(row.values.node_fault_after_ms);
-        let mut observed = Vec::from([(HISTORY, self.has_history_fault(view, delay))]);
+        let mut observed = Vec::from([(HISTORY, has_history_fault(history, view, delay))]);
         for node in &view.nodes {
             let is_alive = node.alive == Some(true);
             let kinds = [
@@ -62,45 +63,43 @@ impl Leader {
         let removed = row.faults.iter().filter(|it| **it != HISTORY && member(it).is_none());
         observed.extend(removed.map(|fault| (*fault, Some(false))));
 
-        let mut before = core::mem::take(&mut self.faults.differing);
-        if now.since(core::mem::replace(&mut self.faults.observed_at, now)) > SILENCE_MAX {
+        let mut before = core::mem::take(&mut self.differing);
+        if now.since(core::mem::replace(&mut self.observed_at, now)) > SILENCE_MAX {
             before.clear();
         }
-        self.faults.due.clear();
+        self.due.clear();
         for (fault, active) in observed {
             let Some(active) = active.filter(|it| *it != row.faults.contains(&fault)) else {
                 continue;
             };
             let since = before.get(&fault).copied().unwrap_or(now);
-            self.faults.differing.insert(fault, since);
+            self.differing.insert(fault, since);
             if now.since(since) >= delay {
-                let text = text(fault, active, member(&fault), self.history_trouble());
-                self.faults.due.push((fault, active, text));
+                let text = text(fault, active, member(&fault), history.trouble());
+                self.due.push((fault, active, text));
             }
         }
     }
 
-    /// `None` while changes wait but are not yet late, as they do under a new leader that is still
-    /// trying to connect.
-    fn has_history_fault(&self, view: &ClusterView, delay: Duration) -> Option<bool> {
-        if self.projection.as_ref().is_some_and(Projection::is_nowhere) {
-            return Some(false);
-        }
-        if self.history_trouble().is_some()
-            || is_history_late(view.history_age_ms, view.history_full)
-        {
-            return Some(true);
-        }
-        (Duration::from_millis(view.history_age_ms) < delay / 2).then_some(false)
-    }
-
-    pub(super) fn plan_faults(&mut self, at: Timestamp) {
-        for (fault, active, text) in core::mem::take(&mut self.faults.due) {
+    pub(super) fn plan(&mut self, at: Timestamp, drafts: &mut Drafts) {
+        for (fault, active, text) in core::mem::take(&mut self.due) {
             // If the command is lost or refused, it is proposed again after the same delay.
-            self.faults.differing.remove(&fault);
-            self.push(at, &Command::Fault { fault, active, text: &text }, Origin::Fault);
+            self.differing.remove(&fault);
+            drafts.push(at, &Command::Fault { fault, active, text: &text }, Origin::Fault);
         }
     }
+}
+
+/// `None` while changes wait but are not yet late, as they do under a new leader that is still
+/// trying to connect.
+fn has_history_fault(history: &HistorySync, view: &ClusterView, delay: Duration) -> Option<bool> {
+    if history.is_disabled() {
+        return Some(false);
+    }
+    if history.trouble().is_some() || is_history_late(view.history_age_ms, view.history_full) {
+        return Some(true);
+    }
+    (Duration::from_millis(view.history_age_ms) < delay / 2).then_some(false)
 }
 
 fn history_text(active: bool, error: Option<&str>) -> String {

@@ -2,21 +2,19 @@
 //! whoever waits is told (P2.3, P3.6).
 
 use alloc::boxed::Box;
-use core::time::Duration;
 
+use super::Leader;
 use super::callers::replies::{accepted, not_set, refused};
-use super::draft::Origin;
-use super::{HOLD, InFlight, Leader};
+use super::origin::Origin;
+use super::pipeline::InFlight;
 use crate::ask::{Rejection, Reply};
 use crate::effect::{Effect, Note};
-use crate::frame::LeaderFrame;
-use crate::id::{InstanceId, Serial, Ticket, Token};
+use crate::id::{Serial, Ticket};
 use crate::limits;
 use crate::machine::Outbox;
-use crate::spec::StopWhy;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Applied, Changes, Refusal, State};
-use crate::time::{Instant, Now, Timestamp};
+use crate::time::{Now, Timestamp};
 
 impl Leader {
     /// An entry was applied. `changes` are what it did; when this leadership proposed it, its
@@ -30,10 +28,16 @@ impl Leader {
         out: &mut Outbox<Effect>,
     ) {
         if self.awake {
-            self.follow_changes(now, state, changes, out);
+            self.workers.on_applied(now, state, changes, out);
+            for finished in &changes.finished {
+                self.workers.on_run_finished(finished.target, out);
+                if finished.status == TaskStatus::Failed {
+                    self.failures.tell(now.mono, finished.target, state, out);
+                }
+            }
         }
         self.admission.rest();
-        while let Some(entry) = self.in_flight.pop_front_if(|entry| entry.index <= index) {
+        while let Some(entry) = self.pipeline.pop_applied(index) {
             self.settle_entry(now, entry, (term, index), state, changes, out);
         }
     }
@@ -47,78 +51,18 @@ impl Leader {
         changes: &Changes,
         out: &mut Outbox<Effect>,
     ) {
-        self.in_flight_bytes = self.in_flight_bytes.saturating_sub(entry.bytes);
         let ours = entry.index == index && entry.term == term;
         let mut answers = changes.answers.iter();
         for origin in entry.origins {
-            self.uncount(&origin);
+            if let Some((instance, slots)) = origin.promised() {
+                self.workers.sessions_mut().unpromise(instance, slots);
+            }
             // An index applied with another term is known to be lost (P3.6); a refused entry
             // has no answers, and did as little.
             match answers.next().filter(|_| ours) {
                 Some(answer) => self.settle(now, origin, *answer, entry.at, state, out),
                 None => self.lost(origin, &Rejection::NoLeader, out),
             }
-        }
-    }
-
-    fn uncount(&mut self, origin: &Origin) {
-        self.planning -= u32::from(origin.is_planning());
-        self.loose -= u32::from(origin.is_loose());
-        if let Some((instance, slots)) = origin.promised() {
-            self.sessions.unpromise(instance, slots);
-        }
-    }
-
-    fn follow_changes(
-        &mut self,
-        now: Now,
-        state: &State,
-        changes: &Changes,
-        out: &mut Outbox<Effect>,
-    ) {
-        for (token, target, instance) in &changes.opened {
-            self.follow.opened(*target, *token);
-            let Some(attempt) =
-                state.open_attempt(*token).filter(|_| *instance != InstanceId::SCHEDULER)
-            else {
-                continue;
-            };
-            let timeout = Duration::from_millis(attempt.run_timeout_ms);
-            let lease = (*instance, state.lease_of(*instance));
-            self.leases.start(now.mono, *token, *target, lease, timeout);
-            self.sessions.opened(&attempt);
-            self.send_attempt(now.mono, state, *token, *target);
-            self.tell_of_readers(*token, *instance);
-        }
-        for (token, instance, why) in &changes.stops {
-            if *why == StopWhy::Terminated {
-                self.hurry(now.mono, state, *token);
-            }
-            self.stop(now.mono, *token, *instance, *why);
-        }
-        for (token, instance) in &changes.closed {
-            self.leases.close(*token);
-            self.handout.forget(*instance, *token);
-            self.sessions.closed(*instance, *token);
-            if !self.follow.is_empty() {
-                let tail = bytes::Bytes::copy_from_slice(state.tail_of(*token));
-                self.follow.closed(*token, &tail, out);
-            }
-        }
-        for finished in &changes.finished {
-            self.follow.finished(finished.target, out);
-            if finished.status == TaskStatus::Failed {
-                self.failures.tell(now.mono, finished.target, state, out);
-            }
-        }
-    }
-
-    /// A stop is agreed: the worker is told, now or when it connects again, and has the last
-    /// word (P7.6).
-    fn stop(&mut self, now: Instant, token: Token, instance: InstanceId, why: StopWhy) {
-        self.leases.stop(now, token, why);
-        if let Some(session) = self.sessions.of(instance) {
-            self.sessions.send(session, LeaderFrame::Stop { token, why });
         }
     }
 
@@ -203,29 +147,28 @@ impl Leader {
                 if matches!(answer, Applied::Refused(_)) {
                     out.push(Effect::Note(Note::Fenced { token }));
                 }
-                self.sessions.send_ack(session, token);
+                self.workers.sessions_mut().send_ack(session, token);
             }
-            Origin::Register { instance } => self.registered(now, instance, answer, state, out),
+            Origin::Register { instance } => {
+                self.workers.registered(now, instance, answer, state, out);
+            }
             Origin::Stored => {
-                if matches!(answer, Applied::Refused(_))
-                    && let Some(projection) = &mut self.projection
-                {
-                    self.stored_through = state.stored();
-                    let text = "the position of the history database does not match the Raft log; \
-                         checking it again";
-                    projection.refused(now.mono, text.into(), out);
+                if matches!(answer, Applied::Refused(_)) {
+                    self.history.on_refused(now.mono, state, out);
                 }
             }
             Origin::Open { instance, .. } => {
                 if answer == Applied::Refused(Refusal::UnknownInstance) {
-                    self.registry.arriving.push(instance);
+                    self.workers.register(instance);
                 }
             }
             // It may have come back while this was on its way, and found itself registered.
             Origin::Retire { instance } => {
-                self.registry.arriving.extend(self.sessions.of(instance).map(|_| instance));
+                if self.workers.sessions().of(instance).is_some() {
+                    self.workers.register(instance);
+                }
             }
-            Origin::Raise => self.raising = false,
+            Origin::Raise => self.roster.on_raise_settled(),
             Origin::Fire { .. }
             | Origin::Lost { .. }
             | Origin::TimeOut
@@ -256,25 +199,6 @@ impl Leader {
         }
         let reply = self.changed(id, was, answer, state);
         out.push(Effect::Answer { ticket, reply });
-    }
-
-    fn registered(
-        &mut self,
-        now: Now,
-        instance: InstanceId,
-        answer: Applied,
-        state: &State,
-        out: &mut Outbox<Effect>,
-    ) {
-        let Some(session) = self.sessions.of(instance) else { return };
-        if matches!(answer, Applied::Refused(_)) {
-            // The registry is full until instances are retired: the worker tries again.
-            out.push(Effect::CloseSession { session });
-            self.sessions.gone(session);
-            self.registry.make_room(now.mono);
-            return;
-        }
-        self.welcome(now.mono, session, state);
     }
 
     /// A plan that was refused, and would be again, waits a moment before it is made anew: an
@@ -311,7 +235,7 @@ impl Leader {
         };
         // An edit is its caller's to ask again.
         if origin.is_planning() && !passing && !matches!(origin, Origin::Edit { .. }) {
-            self.hold_until = Some(now.mono + HOLD);
+            self.pipeline.back_off(now.mono);
         }
     }
 
@@ -332,17 +256,11 @@ impl Leader {
             | Origin::Pass { ticket, .. } => {
                 out.push(Effect::Answer { ticket, reply: Reply::Rejected(why.clone()) });
             }
-            // The worker says it again when it connects anew (P7.2).
-            Origin::Report { session, token } => {
-                self.leases.reopen(token);
-                if self.sessions.session(session).is_some() {
-                    self.sessions.gone(session);
-                    out.push(Effect::CloseSession { session });
-                }
-            }
-            Origin::Lost { token } => self.leases.reopen(token),
-            Origin::Register { instance } => self.registry.arriving.push(instance),
-            Origin::Raise => self.raising = false,
+
+            Origin::Report { session, token } => self.workers.on_report_lost(session, token, out),
+            Origin::Lost { token } => self.workers.on_close_lost(token),
+            Origin::Register { instance } => self.workers.register(instance),
+            Origin::Raise => self.roster.on_raise_settled(),
             Origin::Open { .. }
             | Origin::Fire { .. }
             | Origin::TimeOut
@@ -355,38 +273,6 @@ impl Leader {
             | Origin::Fault
             | Origin::Addresses
             | Origin::By => {}
-        }
-    }
-}
-
-impl Origin {
-    /// The caller that waits for this command alone.
-    pub(super) const fn ticket(&self) -> Option<crate::id::Ticket> {
-        match self {
-            Self::Change { ticket, .. }
-            | Self::Edit { ticket, .. }
-            | Self::Delete { ticket, .. }
-            | Self::Claim { ticket }
-            | Self::Valve { ticket, .. }
-            | Self::Settings { ticket }
-            | Self::Pass { ticket, .. } => Some(*ticket),
-            Self::Submit { .. }
-            | Self::Report { .. }
-            | Self::Open { .. }
-            | Self::Fire { .. }
-            | Self::Lost { .. }
-            | Self::TimeOut
-            | Self::Begin
-            | Self::Save
-            | Self::Register { .. }
-            | Self::Retire { .. }
-            | Self::Heir
-            | Self::Stored
-            | Self::Dropped
-            | Self::Fault
-            | Self::Addresses
-            | Self::Raise
-            | Self::By => None,
         }
     }
 }

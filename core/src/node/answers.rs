@@ -51,13 +51,13 @@ impl Node {
             Request::Follow { id, token, offset, attached } => match &mut self.leader {
                 Some(leader) => {
                     let place = (offset, attached);
-                    leader.follow((ticket, &id, token, place), &self.state, out);
+                    leader.workers.follow((ticket, &id, token, place), &self.state, out);
                     return;
                 }
                 None => Reply::Rejected(self.not_leader()),
             },
             Request::Workers => match &self.leader {
-                Some(leader) => leader.workers(now),
+                Some(leader) => leader.workers.list(now),
                 None => Reply::Rejected(self.not_leader()),
             },
             Request::Troubles => match &self.leader {
@@ -128,7 +128,8 @@ impl Node {
             return Reply::not_live(&self.state);
         };
         let attempts = self.state.attempt_briefs(task, |token| whole == Some(token));
-        let progress = attempts.iter().filter_map(|it| self.leader.as_ref()?.progress(it.token));
+        let progress =
+            attempts.iter().filter_map(|it| self.leader.as_ref()?.workers.progress(it.token));
         match self.brief(task) {
             Some(view) => Reply::Attempts {
                 task: Box::new(view),
@@ -169,7 +170,7 @@ impl Node {
         let table = self.consensus.members();
         let progress = self.consensus.progress();
         let lag = self.state.changes().saturating_sub(self.state.stored());
-        let trouble = self.leader.as_ref().filter(|_| lag > 0).and_then(|it| it.history_trouble());
+        let trouble = self.leader.as_ref().filter(|_| lag > 0).and_then(|it| it.history.trouble());
         let members: Vec<NodeId> = match table.nodes.is_empty() {
             true => self.config.voters.clone(),
             false => table.ids().collect(),

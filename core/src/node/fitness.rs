@@ -57,7 +57,7 @@ impl Node {
             sync.map(|sync| sync > sync_max)
         };
         if let Some(leader) = &mut self.leader {
-            leader.watch_faults(now.mono, &view, has_slow_disk, &self.state);
+            leader.faults.observe(now.mono, &view, has_slow_disk, &leader.history, &self.state);
         }
     }
 

@@ -161,7 +161,7 @@ impl Node {
         let table = self.consensus.members();
         let (changes, confirmed) = (table.changes, table.is_confirmed());
         if self.wishes.told.replace(changes) != Some(changes) {
-            leader.know_members(table.ids().collect(), &self.state);
+            leader.roster.know_members(table.ids().collect(), &self.state);
         }
         if self.wishes.is_under_way(self.state.applied_index()) {
             return false;
@@ -213,7 +213,7 @@ impl Node {
                 if self.wishes.placed.insert(*incarnation)
                     && let Some(leader) = &mut self.leader
                 {
-                    leader.announced(id, (**member).clone());
+                    leader.roster.announced(id, (**member).clone());
                 }
                 None
             }

@@ -122,7 +122,7 @@ impl Machine for Node {
         }
         self.now = now;
         if let Some(leader) = &mut self.leader {
-            leader.notice(now);
+            leader.workers.on_step(now.mono);
         }
         match input {
             Input::Wake => self.consensus.wake(now),
@@ -140,40 +140,41 @@ impl Machine for Node {
             Input::Abandon { ticket } => self.abandon(ticket),
             Input::Taken { ticket, offset } => {
                 if let Some(leader) = &mut self.leader {
-                    leader.taken(ticket, offset);
+                    leader.workers.taken(ticket, offset);
                 }
             }
             Input::Worker { session, frame } => self.hear(now, session, frame, out),
             Input::WorkerBehind { session, behind } => {
-                self.leader.iter_mut().for_each(|leader| leader.pace(session, behind));
+                self.leader.iter_mut().for_each(|leader| leader.workers.pace(session, behind));
             }
             Input::WorkerGone { session } => {
                 if let Some(leader) = &mut self.leader {
-                    leader.hang_up(now, session);
+                    leader.workers.hang_up(now, session);
                 }
             }
             Input::HistoryReady { epoch, through } => {
                 let cursor = HistoryCursor { epoch, through };
                 let leader = self.leader.as_mut();
                 let confirm = leader
-                    .and_then(|leader| leader.history_ready(now.mono, cursor, &self.state, out));
+                    .and_then(|leader| leader.history.on_ready(now.mono, cursor, &self.state, out));
                 self.confirm(now, confirm);
             }
             Input::HistoryStored { epoch, through } => {
                 let cursor = HistoryCursor { epoch, through };
                 let leader = self.leader.as_mut();
-                let confirm = leader
-                    .and_then(|leader| leader.history_stored(now.mono, cursor, &self.state, out));
+                let confirm = leader.and_then(|leader| {
+                    leader.history.on_stored(now.mono, cursor, &self.state, out)
+                });
                 self.confirm(now, confirm);
             }
             Input::HistoryFailed { why } => {
                 if let Some(leader) = &mut self.leader {
-                    leader.history_failed(now.mono, why);
+                    leader.history.on_failed(now.mono, why);
                 }
             }
             Input::HistoryForeign { owner, epoch } => {
                 if let Some(leader) = &mut self.leader {
-                    leader.history_foreign(owner, epoch, &self.state);
+                    leader.history.on_foreign(owner, epoch, &self.state);
                 }
             }
             Input::Shutdown => self.shutdown(),
@@ -250,14 +251,14 @@ impl Node {
         self.wishes.abandon(ticket);
         self.snapshots.abandon(ticket);
         if let Some(leader) = &mut self.leader {
-            leader.abandon(ticket);
+            leader.workers.abandon(ticket);
         }
     }
 
     fn hear(&mut self, now: Now, session: SessionId, frame: WorkerFrame, out: &mut Outbox<Effect>) {
         match &mut self.leader {
             Some(leader) if !self.stopping => {
-                let confirm = leader.hear(now, session, frame, &self.state, out);
+                let confirm = leader.workers.hear(now, session, frame, &self.state, out);
                 self.confirm(now, confirm);
             }
             // P3.6: a follower says where the leader is, and that is all.

@@ -109,11 +109,11 @@ impl Node {
                 leader.change(Asked { ticket, mutation, confirmed: false, by }, &self.state, out);
             }
             Request::Dismiss { worker } => {
-                let reply = leader.dismiss(now, &worker);
+                let reply = leader.workers.dismiss(now, &worker);
                 out.push(Effect::Answer { ticket, reply });
             }
             Request::Workers => {
-                let reply = leader.workers(now);
+                let reply = leader.workers.list(now);
                 out.push(Effect::Answer { ticket, reply });
             }
             Request::Troubles => {

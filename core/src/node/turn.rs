@@ -46,7 +46,7 @@ impl Node {
         if let Some(leader) = &mut self.leader {
             leader.end_turn(now, &self.state, out);
         }
-        let fails = self.leader.as_ref().is_some_and(|leader| leader.history_trouble().is_some());
+        let fails = self.leader.as_ref().is_some_and(|leader| leader.history.trouble().is_some());
         self.lag.look(now.mono, &self.state, fails);
         self.lag.look_at_log(now.mono, &self.state, self.is_leading());
         self.sampler.end_turn(out);
@@ -132,7 +132,7 @@ impl Node {
         }
         for (node, member) in turn.announced.drain(..) {
             if let Some(leader) = &mut self.leader {
-                leader.announced(node, member);
+                leader.roster.announced(node, member);
             }
         }
         for persist in turn.persists.drain(..) {

@@ -42,7 +42,13 @@ impl Rig {
         let view = ClusterView { nodes: node.into_iter().collect(), ..ClusterView::default() };
         for second in seconds {
             self.now = at(second);
-            self.leader.watch_faults(self.now.mono, &view, |_| None, &self.state);
+            self.leader.faults.observe(
+                self.now.mono,
+                &view,
+                |_| None,
+                &self.leader.history,
+                &self.state,
+            );
             self.turn_at(second);
         }
     }

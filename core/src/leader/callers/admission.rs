@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::later::Later;
+use super::later::{Later, Staged};
 use crate::ask::{Accepted, Mutation, Rejection, Reply};
 use crate::id::Ticket;
 use crate::limits;
@@ -17,21 +17,6 @@ use crate::spec::{NewTask, Profile, Recurrence, Schedule, schedule, steps};
 
 /// When a refused caller should try again: a commit takes less, a full share some of them.
 const FULL_RETRY_MS: u64 = 100;
-
-/// A task on its way.
-#[derive(Debug)]
-pub struct Staged {
-    /// Which submit.
-    pub call: u64,
-    /// Which of its tasks.
-    pub place: u32,
-    /// What it asks for.
-    pub task: NewTask,
-    /// It was sent before (P8.2).
-    pub retry: bool,
-    /// For whom, where passes are asked for.
-    pub by: Option<Arc<Asker>>,
-}
 
 /// A mutation that waits for the next plan.
 #[derive(Clone, Debug, PartialEq)]

@@ -7,23 +7,21 @@ use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::admission::{Asked, recurrence_of, tables_to_judge};
-use super::replies::{refused, require_level};
+use super::replies::require_level;
 use super::retry::{inputs_to_keep, original};
 use crate::ask::{Mutation, Rejection, Reply, StoredTask};
 use crate::cursor::Put;
 use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
 use crate::leader::Leader;
-use crate::leader::dispatch::Floor;
-use crate::leader::draft::Origin;
+use crate::leader::origin::Origin;
 use crate::machine::Outbox;
 use crate::member::SECOND;
 use crate::pass::{Pass, Role};
 use crate::spec::upstream::put_recalled;
 use crate::spec::{schedule, steps};
 use crate::state::command::codec::put_wish;
-use crate::state::view::TaskView;
-use crate::state::{Applied, Backfill, Command, Past, Refusal, RequestId, Rerun, State, Wish};
+use crate::state::{Applied, Backfill, Command, Past, RequestId, Rerun, State, Wish};
 use crate::time::Timestamp;
 
 impl Leader {
@@ -31,7 +29,6 @@ impl Leader {
         &mut self,
         (at, may_edit): (Timestamp, bool),
         state: &State,
-        floor: &mut Floor,
         unknown: &mut Vec<Asked>,
         out: &mut Outbox<Effect>,
     ) {
@@ -41,23 +38,29 @@ impl Leader {
             match asked.mutation {
                 Mutation::Claim { request, content } => {
                     let command = Command::Claim { request: &request, content };
-                    self.push(at, &command, Origin::Claim { ticket });
+                    self.drafts.push(at, &command, Origin::Claim { ticket });
                 }
                 Mutation::Valve { queue, pause } => {
                     self.plan_valve(at, (ticket, queue), pause.as_deref(), state);
                 }
                 Mutation::SkipAhead => {
-                    self.push(at, &Command::SkipAhead, Origin::Valve { ticket, queue: "".into() });
+                    self.drafts.push(
+                        at,
+                        &Command::SkipAhead,
+                        Origin::Valve { ticket, queue: "".into() },
+                    );
                 }
                 Mutation::Limit { queue, new } => {
                     let origin = Origin::Valve { ticket, queue: queue.clone() };
-                    self.push(at, &Command::Limit { queue: &queue, new }, origin);
+                    self.drafts.push(at, &Command::Limit { queue: &queue, new }, origin);
                 }
                 Mutation::UpdateSettings(update) => {
                     match require_level("changing the cluster's settings", SECOND, state) {
-                        Ok(()) => {
-                            self.push(at, &Command::Settings(update), Origin::Settings { ticket })
-                        }
+                        Ok(()) => self.drafts.push(
+                            at,
+                            &Command::Settings(update),
+                            Origin::Settings { ticket },
+                        ),
                         Err(why) => reject(ticket, why, out),
                     }
                 }
@@ -70,7 +73,7 @@ impl Leader {
                     }
                     let pass = pass.map(|pass| Box::new(Pass { made_at: at, ..*pass }));
                     let origin = Origin::Pass { ticket, name: name.clone() };
-                    self.push(at, &Command::Pass { name: &name, pass }, origin);
+                    self.drafts.push(at, &Command::Pass { name: &name, pass }, origin);
                 }
                 Mutation::Update { .. } if !may_edit => self.admission.put_back(asked),
                 Mutation::Cancel { .. }
@@ -80,7 +83,7 @@ impl Leader {
                 | Mutation::Pause { .. }
                 | Mutation::Resume { .. }
                 | Mutation::Backfill { .. } => {
-                    unknown.extend(self.plan_task_mutation(at, asked, state, floor, out));
+                    unknown.extend(self.plan_task_mutation(at, asked, state, out));
                 }
             }
         }
@@ -93,7 +96,6 @@ impl Leader {
         at: Timestamp,
         asked: Asked,
         state: &State,
-        floor: &mut Floor,
         out: &mut Outbox<Effect>,
     ) -> Option<Asked> {
         let id = asked.mutation.subject();
@@ -104,14 +106,14 @@ impl Leader {
         if !self.admission.has_time_for(effort(&asked, target, state)) {
             self.admission.put_back(asked);
             // A dry run proposes nothing, so an empty entry has to bring about the next turn.
-            if self.in_flight.is_empty() {
+            if !self.pipeline.has_in_flight() {
                 self.drafts.touch(at);
             }
             return None;
         }
         match (target, asked.mutation.archived()) {
-            (Some(target), _) => self.plan_change(at, asked, target, state, floor, out),
-            (None, Some(stored)) => self.plan_again(at, &asked, stored, state, floor, out),
+            (Some(target), _) => self.plan_change(at, asked, target, state, out),
+            (None, Some(stored)) => self.plan_again(at, &asked, stored, state, out),
             // Only a confirmed leader may report an id as unknown. A repeated request is
             // recognized even without its task (P8.3).
             (None, None) if asked.confirmed => {
@@ -135,7 +137,6 @@ impl Leader {
         asked: Asked,
         target: RecordRef,
         state: &State,
-        floor: &mut Floor,
         out: &mut Outbox<Effect>,
     ) {
         let Asked { ticket, mutation: mut change, .. } = asked;
@@ -163,7 +164,7 @@ impl Leader {
                     (_, Some(_) | None) => note,
                 };
                 let origin = Origin::Change { ticket, id, was: None, open: None, loose: false };
-                self.push(at, &Command::Pause { target, note }, origin);
+                self.drafts.push(at, &Command::Pause { target, note }, origin);
             }
             Mutation::Resume { missed, .. } => {
                 let stopped = state.has_stopped_firing(target).then(|| state.task_view(target));
@@ -173,7 +174,6 @@ impl Leader {
                             let past = Box::new(Past::of(&view, state.ended_end()));
                             let origin =
                                 Origin::Change { ticket, id, was: None, open: None, loose: false };
-                            self.count(&origin);
                             return self.drafts.past(
                                 at,
                                 &view.profile,
@@ -187,11 +187,11 @@ impl Leader {
                 }
                 let onward = self.resumed(*missed, target, at, state);
                 let origin = Origin::Change { ticket, id, was: None, open: None, loose: true };
-                self.push(at, &Command::Resume { target, onward }, origin);
+                self.drafts.push(at, &Command::Resume { target, onward }, origin);
             }
             Mutation::Cancel { .. } => {
                 let origin = Origin::Change { ticket, id, was: None, open: None, loose: false };
-                self.push(at, &Command::Cancel { target, key }, origin);
+                self.drafts.push(at, &Command::Cancel { target, key }, origin);
             }
             Mutation::Backfill { range, .. } => {
                 // What was answered before is answered again, whatever the schedule names by now.
@@ -210,7 +210,7 @@ impl Leader {
                 let revision = state.revision_of(target);
                 let origin = Origin::Change { ticket, id, was: None, open: None, loose: false };
                 let backfill = Backfill { target, revision, hand, key };
-                self.push(at, &Command::Backfill(backfill), origin);
+                self.drafts.push(at, &Command::Backfill(backfill), origin);
             }
             Mutation::Trigger { wish, beside, payload, recalled, .. } => {
                 let retried = (*wish != Wish::Trigger).then(|| state.task_brief(target)).flatten();
@@ -225,7 +225,7 @@ impl Leader {
                 put_recalled(&mut told, recalled);
                 let starts = *beside || state.would_start(target);
                 let profile = state.profile_of(target).filter(|_| starts);
-                let open = profile.and_then(|profile| self.slot_for_new(profile, state, floor));
+                let open = profile.and_then(|profile| self.slot_for_new(profile, state));
                 let loose = open.is_none();
                 let origin = Origin::Change { ticket, id, was: None, open, loose };
                 let payload = payload.as_deref();
@@ -238,7 +238,7 @@ impl Leader {
                     recalled: &told,
                     original,
                 };
-                self.push(at, &Command::Trigger { target, rerun }, origin);
+                self.drafts.push(at, &Command::Trigger { target, rerun }, origin);
             }
             Mutation::Delete { cancel, .. } => {
                 let Some(was) = state.task_view(target) else {
@@ -246,7 +246,7 @@ impl Leader {
                     return out.push(Effect::Answer { ticket, reply });
                 };
                 let origin = Origin::Delete { ticket, was: Box::new(was) };
-                self.push(at, &Command::Delete { target, cancel: *cancel }, origin);
+                self.drafts.push(at, &Command::Delete { target, cancel: *cancel }, origin);
             }
             // Planned above.
             Mutation::Claim { .. }
@@ -266,7 +266,6 @@ impl Leader {
         asked: &Asked,
         stored: &StoredTask,
         state: &State,
-        floor: &mut Floor,
         out: &mut Outbox<Effect>,
     ) {
         let (ticket, id, change) = (asked.ticket, asked.mutation.subject(), &asked.mutation);
@@ -298,7 +297,7 @@ impl Leader {
         let command = match change {
             Mutation::Trigger { wish, beside, payload, recalled, .. } => {
                 put_recalled(&mut told, recalled);
-                open = self.slot_for_new(&view.profile, state, floor);
+                open = self.slot_for_new(&view.profile, state);
                 let (key, payload) = (key(id, change), payload.as_deref());
                 let rerun = Rerun {
                     wish: *wish,
@@ -340,56 +339,7 @@ impl Leader {
         } else {
             Origin::Change { ticket, id: id.into(), was: Some(was), open, loose: open.is_none() }
         };
-        self.count(&origin);
         self.drafts.past(at, &view.profile, command, origin);
-    }
-
-    /// The answer to a cancel, a trigger or a retry. `was` is the task as history told of it.
-    pub(in crate::leader) fn changed(
-        &self,
-        id: &str,
-        was: Option<Box<TaskView>>,
-        answer: Applied,
-        state: &State,
-    ) -> Reply {
-        let task = state.find(id);
-        match answer {
-            Applied::Refused(refusal) => {
-                if was.is_none()
-                    && let Some(reply) = task.and_then(|task| moved(task, refusal, state))
-                {
-                    return reply;
-                }
-                let status = task.and_then(|task| state.task_glance(task)).map(|task| task.status);
-                moved_on(id, refusal, state).unwrap_or_else(|| refused(id, refusal, status, state))
-            }
-            Applied::Created { .. }
-            | Applied::Repeated { .. }
-            | Applied::Opened { .. }
-            | Applied::Closed { .. }
-            | Applied::Fired { .. }
-            | Applied::Stopping { .. }
-            | Applied::Done => match task.and_then(|task| self.task_view(task, state)).or(was) {
-                Some(view) => Reply::Task(view),
-                None if state.is_deleted(id) => Reply::missing(id, state),
-                None => Reply::Repeated { stored: state.stored() },
-            },
-        }
-    }
-
-    /// The answer to a delete: the task as it was.
-    pub(in crate::leader) fn deleted(was: Box<TaskView>, answer: Applied, state: &State) -> Reply {
-        match answer {
-            Applied::Refused(refusal) => moved_on(&was.id, refusal, state)
-                .unwrap_or_else(|| refused(&was.id, refusal, Some(was.status), state)),
-            Applied::Created { .. }
-            | Applied::Repeated { .. }
-            | Applied::Opened { .. }
-            | Applied::Closed { .. }
-            | Applied::Fired { .. }
-            | Applied::Stopping { .. }
-            | Applied::Done => Reply::Task(was),
-        }
     }
 }
 
@@ -465,19 +415,4 @@ fn key<'a>(id: &str, change: &'a Mutation) -> Option<RequestId<'a>> {
     let request = request.as_deref()?;
     said.put_text(id);
     Some(RequestId { request, content: xxh3_64(&said), retry })
-}
-
-/// The task is there, but not as the command was planned on it.
-fn moved(task: RecordRef, refusal: Refusal, state: &State) -> Option<Reply> {
-    if refusal == Refusal::Revision {
-        return Some(Reply::Rejected(Rejection::Revision { is: state.revision_of(task) }));
-    }
-    let reason = "the task changed while the request was being processed; try again".into();
-    (refusal == Refusal::Stale).then_some(Reply::Rejected(Rejection::Unavailable { reason }))
-}
-
-/// What the command was planned on is no more (it left memory, or came back as another): the caller
-/// may look again, and at history.
-fn moved_on(id: &str, refusal: Refusal, state: &State) -> Option<Reply> {
-    matches!(refusal, Refusal::NotFound | Refusal::Stale).then(|| Reply::missing(id, state))
 }

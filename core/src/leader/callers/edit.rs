@@ -9,7 +9,7 @@ use crate::ask::{Mutation, Rejection, Reply, Seen, Stretch};
 use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
 use crate::leader::Leader;
-use crate::leader::draft::Origin;
+use crate::leader::origin::Origin;
 use crate::machine::Outbox;
 use crate::spec::{NewTask, Recurrence, Schedule};
 use crate::state::view::BackfillView;
@@ -90,7 +90,6 @@ impl Leader {
             passed,
         };
         let origin = Origin::Edit { ticket, id, serial: target.serial };
-        self.count(&origin);
         self.drafts.update(at, &profile, update, origin);
     }
 
@@ -123,7 +122,7 @@ impl Leader {
     ) -> Due {
         let Some(due) = state.due_time(target, at) else { return Due::Nothing };
         let fires = state.is_ticking(target) && !self.firing.leaves(target.serial);
-        if fires && (self.still || self.hold_until.is_some()) {
+        if fires && (self.pipeline.is_suspended() || self.pipeline.backoff_until().is_some()) {
             // The last plan was refused, perhaps this very fire time, or the cluster is split: nobody
             // waits for that.
             let reason = "the task has a due fire time that cannot be processed yet; try again";
@@ -215,7 +214,7 @@ impl Leader {
         };
         let command = Command::Valve { queue: &queue, pause };
         let origin = Origin::Valve { ticket, queue: queue.clone() };
-        self.push(at, &command, origin);
+        self.drafts.push(at, &command, origin);
     }
 }
 

@@ -2,8 +2,25 @@
 //! another's batch of ten thousand; those of one caller keep their order.
 
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 
-use super::admission::Staged;
+use crate::pass::Asker;
+use crate::spec::NewTask;
+
+/// A task on its way.
+#[derive(Debug)]
+pub struct Staged {
+    /// Which submit.
+    pub call: u64,
+    /// Which of its tasks.
+    pub place: u32,
+    /// What it asks for.
+    pub task: NewTask,
+    /// It was sent before (P8.2).
+    pub retry: bool,
+    /// For whom, where passes are asked for.
+    pub by: Option<Arc<Asker>>,
+}
 
 /// A line for each caller, and none that is empty.
 #[derive(Debug, Default)]
@@ -36,11 +53,9 @@ impl Later {
 
 #[cfg(test)]
 mod tests {
-    use alloc::sync::Arc;
     use alloc::vec::Vec;
 
     use super::*;
-    use crate::pass::Asker;
     use crate::spec::Draft;
 
     #[test]

@@ -3,9 +3,9 @@
 pub mod admission;
 mod change;
 mod edit;
-pub mod follow;
+
 pub mod intake;
-mod later;
+pub(super) mod later;
 pub(super) mod replies;
 mod retry;
 mod revive;

@@ -1,12 +1,14 @@
 //! What callers are told of the answers of `apply`.
 
+use alloc::boxed::Box;
 use alloc::format;
 
 use crate::ask::{Accepted, Rejection, Reply};
 use crate::id::RecordRef;
+use crate::leader::Leader;
 use crate::limits;
 use crate::spec::Profile;
-use crate::state::view::TaskStatus;
+use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Applied, Refusal, State};
 use crate::time::Timestamp;
 
@@ -231,4 +233,69 @@ fn repeated(id: &str, live: Option<RecordRef>, at: Timestamp, state: &State) -> 
         created_at: ended.map_or(at, |ended| ended.created_at),
         next_run_at: None,
     }
+}
+
+impl Leader {
+    /// The answer to a cancel, a trigger or a retry. `was` is the task as history told of it.
+    pub(in crate::leader) fn changed(
+        &self,
+        id: &str,
+        was: Option<Box<TaskView>>,
+        answer: Applied,
+        state: &State,
+    ) -> Reply {
+        let task = state.find(id);
+        match answer {
+            Applied::Refused(refusal) => {
+                if was.is_none()
+                    && let Some(reply) = task.and_then(|task| moved(task, refusal, state))
+                {
+                    return reply;
+                }
+                let status = task.and_then(|task| state.task_glance(task)).map(|task| task.status);
+                moved_on(id, refusal, state).unwrap_or_else(|| refused(id, refusal, status, state))
+            }
+            Applied::Created { .. }
+            | Applied::Repeated { .. }
+            | Applied::Opened { .. }
+            | Applied::Closed { .. }
+            | Applied::Fired { .. }
+            | Applied::Stopping { .. }
+            | Applied::Done => match task.and_then(|task| self.task_view(task, state)).or(was) {
+                Some(view) => Reply::Task(view),
+                None if state.is_deleted(id) => Reply::missing(id, state),
+                None => Reply::Repeated { stored: state.stored() },
+            },
+        }
+    }
+
+    /// The answer to a delete: the task as it was.
+    pub(in crate::leader) fn deleted(was: Box<TaskView>, answer: Applied, state: &State) -> Reply {
+        match answer {
+            Applied::Refused(refusal) => moved_on(&was.id, refusal, state)
+                .unwrap_or_else(|| refused(&was.id, refusal, Some(was.status), state)),
+            Applied::Created { .. }
+            | Applied::Repeated { .. }
+            | Applied::Opened { .. }
+            | Applied::Closed { .. }
+            | Applied::Fired { .. }
+            | Applied::Stopping { .. }
+            | Applied::Done => Reply::Task(was),
+        }
+    }
+}
+
+/// The task is there, but not as the command was planned on it.
+fn moved(task: RecordRef, refusal: Refusal, state: &State) -> Option<Reply> {
+    if refusal == Refusal::Revision {
+        return Some(Reply::Rejected(Rejection::Revision { is: state.revision_of(task) }));
+    }
+    let reason = "the task changed while the request was being processed; try again".into();
+    (refusal == Refusal::Stale).then_some(Reply::Rejected(Rejection::Unavailable { reason }))
+}
+
+/// What the command was planned on is no more (it left memory, or came back as another): the caller
+/// may look again, and at history.
+fn moved_on(id: &str, refusal: Refusal, state: &State) -> Option<Reply> {
+    matches!(refusal, Refusal::NotFound | Refusal::Stale).then(|| Reply::missing(id, state))
 }

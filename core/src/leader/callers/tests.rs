@@ -51,7 +51,7 @@ impl Rig {
             lease: limits::LEASE_TTL,
         };
         let frame = WorkerFrame::Hello(hello);
-        self.leader.hear(at(0), session, frame, &self.state, &mut self.out);
+        self.leader.workers.hear(at(0), session, frame, &self.state, &mut self.out);
         self.leader.confirmed(at(0), Confirm::Hello(session), &self.state, &mut self.out);
         self.turn(at(0));
     }

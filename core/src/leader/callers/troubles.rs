@@ -23,8 +23,6 @@ const NAMED_MAX: usize = 20;
 const LOOK_MAX: usize = 2_000;
 /// Classes of ready runs that one answer looks at.
 const CLASSES_MAX: usize = 10_000;
-/// Workers that one turn looks at to tell why runs wait: some tens of milliseconds.
-const WORKER_LOOKS_MAX: usize = 500_000;
 /// A run that waits for longer is late.
 const LATE: Duration = Duration::from_secs(10);
 /// A pause that lasts longer may be forgotten.
@@ -100,7 +98,7 @@ impl Leader {
         let (paused, more) = paused(now, state);
         troubles.extend(paused);
         troubles.sort_by_key(|trouble| (trouble.kind, trouble.since));
-        let more = more || !self.has_time_to_look() || recent.is_capped();
+        let more = more || !self.workers.sessions().may_scan() || recent.is_capped();
         let capped =
             more || state.failing_len().max(state.busy_len()).max(state.missed_len()) > LOOK_MAX;
         Reply::Troubles { troubles, capped }
@@ -113,7 +111,7 @@ impl Leader {
         let mut troubles: Vec<Trouble> = state
             .ready_classes()
             .take(CLASSES_MAX)
-            .take_while(|_| self.has_time_to_look())
+            .take_while(|_| self.workers.sessions().may_scan())
             .filter_map(|class| {
                 let since = state.oldest_ready(class.class).filter(|since| late(*since))?;
                 let len = class.len - passed.get(&class.class).copied().unwrap_or(0);
@@ -169,17 +167,11 @@ impl Leader {
         Trouble { tasks, ..text.trouble(trouble, since, class.len as u64) }
     }
 
-    /// Whether this turn may still ask [what workers lack](Self::lack): thousands of runs may wait for none of
-    /// thousands of them.
-    pub(super) const fn has_time_to_look(&self) -> bool {
-        self.looks.get() < WORKER_LOOKS_MAX
-    }
-
     /// What workers lack for a run that stands in line.
     pub(super) fn lack(&self, queue: &str, kind: &str, needs: &Needs) -> (WaitCode, String) {
-        let workers = self.sessions.iter().inspect(|_| self.looks.update(|looks| looks + 1));
-        let serves = |it: &&Session| it.takes_more() && self.sessions.serves(it, queue, kind);
-        let mut serving = workers.map(|(_, it)| it).filter(serves).peekable();
+        let sessions = self.workers.sessions();
+        let serves = |it: &&Session| it.takes_more() && sessions.serves(it, queue, kind);
+        let mut serving = sessions.scan().filter(serves).peekable();
         let (served, met) = (serving.peek().is_some(), serving.any(|it| it.meets(needs)));
         if met && needs.broadcast {
             (

@@ -2,30 +2,42 @@
 //! names the workers (P18.7).
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::Pairing;
-use crate::leader::Leader;
-use crate::leader::draft::Origin;
+use crate::leader::draft::Drafts;
+use crate::leader::origin::Origin;
+use crate::leader::workers::Workers;
 use crate::limits;
 use crate::spec::steps;
-use crate::state::{Command, ReadyRun, State};
-use crate::time::{Now, Timestamp};
+use crate::state::{ClassId, Command, ReadyRun, State};
+use crate::time::{Instant, Timestamp};
 
-impl Leader {
+/// Plans the `Begin` commands of workflows and broadcasts.
+#[derive(Debug, Default)]
+pub(super) struct Starter {
+    /// For each broadcast class that no worker can run: the class's `born`, which detects a reused id,
+    /// and the number of worker arrivals that were already checked.
+    unmet: BTreeMap<ClassId, (u64, u64)>,
+}
+
+impl Starter {
     /// Begins those that have stood longest, up to a thousand steps or so in one entry (P1.5).
-    pub(in crate::leader) fn plan_begins(
+    pub(super) fn plan(
         &mut self,
-        now: Now,
+        now: Instant,
         at: Timestamp,
         state: &State,
         opens: &[Pairing],
+        workers: &Workers,
+        drafts: &mut Drafts,
     ) {
         // While alarms are left over, what has begun goes first.
         if state.is_plain() || state.is_behind_alarms() {
             return;
         }
+        let sessions = workers.sessions();
         // They stand before these opens in the entry, and must not take the key of an older one.
         let turns: BTreeSet<_> = opens.iter().filter_map(|open| open.turn).collect();
         let free = |run: &ReadyRun| {
@@ -36,15 +48,15 @@ impl Leader {
         for line in state.open_lines(at) {
             let Some((queue, kind, needs)) = state.names_of(line.class) else { continue };
             let mut names = BTreeSet::new();
-            if needs.broadcast && self.registry.has_gathered(now.mono, &self.sessions) {
+            if needs.broadcast && workers.registry().has_gathered(now, sessions) {
                 // Thousands may wait that nobody can run: each plan asks only who has come since.
                 let known = self.unmet.get(&line.class).filter(|(born, _)| *born == line.born);
-                let mut new = self.sessions.arrived_after(known.map_or(0, |(_, asked)| *asked));
-                if !new.any(|it| self.sessions.serves(it, queue, kind) && it.meets(needs)) {
-                    self.unmet.insert(line.class, (line.born, self.sessions.arrivals()));
+                let mut new = sessions.arrived_after(known.map_or(0, |(_, asked)| *asked));
+                if !new.any(|it| sessions.serves(it, queue, kind) && it.meets(needs)) {
+                    self.unmet.insert(line.class, (line.born, sessions.arrivals()));
                     continue;
                 }
-                let able = self.sessions.serving(queue, kind).filter(|it| it.meets(needs));
+                let able = sessions.serving(queue, kind).filter(|it| it.meets(needs));
                 names.extend(able.map(|session| &session.hello.name));
             }
             if !names.is_empty() || kind == steps::KIND && !needs.broadcast {
@@ -58,7 +70,7 @@ impl Leader {
         for (ReadyRun { target, .. }, crew) in runs {
             let workers: Vec<&str> = crews[crew].iter().map(|name| &**name).collect();
             begun += 1 + workers.len() + state.steps_len(target);
-            self.push(at, &Command::Begin { target, workers }, Origin::Begin);
+            drafts.push(at, &Command::Begin { target, workers }, Origin::Begin);
             if begun >= limits::STEPS_MAX {
                 return;
             }

@@ -7,6 +7,7 @@
 //! have its seventeenth; counted by worker, those that live for a few runs would not.)
 
 mod begin;
+pub(super) mod dispatcher;
 mod needs;
 pub mod order;
 mod renew;

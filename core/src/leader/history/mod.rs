@@ -1,7 +1,10 @@
 //! The leader and the history database.
 
 pub mod fit;
-mod heir;
+
 pub mod projection;
+mod sync;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use sync::HistorySync;

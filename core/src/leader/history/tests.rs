@@ -78,7 +78,7 @@ fn ended(state: &mut State) {
 fn without_a_database_what_has_ended_is_handed_out_once_to_be_counted() {
     let mut state = one_attempt();
     let mut leader = leading(&state);
-    leader.history_ready(at(1).mono, cursor(0, 0), &state, &mut Outbox::new());
+    leader.history.on_ready(at(1).mono, cursor(0, 0), &state, &mut Outbox::new());
     assert_eq!(turn(&mut leader, at(2), &state), Asked::Nothing);
     ended(&mut state);
     let batch = stores(&mut leader, at(3), &state);
@@ -96,7 +96,7 @@ fn a_database_that_was_not_asked_or_did_not_answer_is_asked_again() {
     assert_eq!(turn(&mut leader, at(60), &state), Asked::Nothing);
     assert_eq!(turn(&mut leader, at(121), &state), Asked::Open);
     let mut out = Outbox::new();
-    leader.history_ready(at(122).mono, cursor(EPOCH, 0), &state, &mut out);
+    leader.history.on_ready(at(122).mono, cursor(EPOCH, 0), &state, &mut out);
     apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 0 });
     turn(&mut leader, at(122), &state);
     stores(&mut leader, at(123), &state);
@@ -110,7 +110,7 @@ fn no_row_goes_to_a_database_that_the_log_does_not_name() {
     let mut state = one_attempt();
     let mut leader = leading(&state);
     apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 1 });
-    leader.history_ready(at(1).mono, cursor(EPOCH + 1, 0), &state, &mut Outbox::new());
+    leader.history.on_ready(at(1).mono, cursor(EPOCH + 1, 0), &state, &mut Outbox::new());
     assert_eq!(turn(&mut leader, at(2), &state), Asked::Nothing);
     apply(&mut state, Command::HistoryStored { epoch: EPOCH + 1, through: 0 });
     let batch = stores(&mut leader, at(3), &state);
@@ -126,14 +126,14 @@ fn changes_dropped_while_the_gap_is_stored_cost_only_the_tasks_that_they_touched
     apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 0 });
     let through = state.changes();
     apply(&mut state, Command::HistoryDropped { through });
-    leader.history_ready(at(1).mono, cursor(EPOCH, 0), &state, &mut Outbox::new());
+    leader.history.on_ready(at(1).mono, cursor(EPOCH, 0), &state, &mut Outbox::new());
     let batch = stores(&mut leader, at(2), &state);
     assert!(batch.gap.is_some() && batch.tasks.len() == 2, "{batch:?}");
     // One ends and is dropped before the answer comes; the other is as it was stored.
     ended(&mut state);
     let through = state.changes();
     apply(&mut state, Command::HistoryDropped { through });
-    leader.history_stored(at(2).mono, cursor(EPOCH, batch.through), &state, &mut Outbox::new());
+    leader.history.on_stored(at(2).mono, cursor(EPOCH, batch.through), &state, &mut Outbox::new());
     let further = stores(&mut leader, at(3), &state);
     let gap = further.gap.expect("more was dropped");
     assert_eq!((gap.from, gap.to), (batch.through + 1, state.changes()));
@@ -156,7 +156,7 @@ fn a_task_that_is_made_behind_the_walk_is_written_by_the_next_one() {
     }
     apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 0 });
     drop_all(&mut state);
-    leader.history_ready(at(1).mono, cursor(EPOCH, 0), &state, &mut Outbox::new());
+    leader.history.on_ready(at(1).mono, cursor(EPOCH, 0), &state, &mut Outbox::new());
     let mut batch = stores(&mut leader, at(2), &state);
     assert!(batch.gap.is_none(), "the walk has to go on");
     // The first slot, which the walk has passed, gets another task, and that change is dropped.
@@ -166,7 +166,12 @@ fn a_task_that_is_made_behind_the_walk_is_written_by_the_next_one() {
     drop_all(&mut state);
     let mut written = Vec::new();
     for second in 3..9 {
-        leader.history_stored(at(2).mono, cursor(EPOCH, batch.through), &state, &mut Outbox::new());
+        leader.history.on_stored(
+            at(2).mono,
+            cursor(EPOCH, batch.through),
+            &state,
+            &mut Outbox::new(),
+        );
         let Asked::Store(next) = turn(&mut leader, at(second), &state) else { break };
         written.extend(next.tasks.iter().map(|row| row.view.id.clone()));
         batch = next;
@@ -182,7 +187,7 @@ fn changes_are_dropped_until_there_is_room_for_a_while() {
     let mut leader = leading(&state);
     let mut drops = |percent: u64| {
         leader.terms.outbox_bytes_max = state.outbox_bytes() * 100 / percent;
-        leader.stored_through = 0;
+        leader.history.stored_through = 0;
         leader.plan(at(1), &state, &mut Vec::new(), &mut Outbox::new());
         let mut drops = false;
         while let Some(data) = leader.next_proposal() {

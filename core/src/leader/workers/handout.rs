@@ -5,14 +5,14 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+use super::Workers;
 use crate::id::{InstanceId, RecordRef, SessionId, Token};
-use crate::leader::Leader;
 use crate::state::State;
 use crate::time::Instant;
 
 /// What is still to be sent.
 #[derive(Debug, Default)]
-pub(in crate::leader) struct Handout {
+pub(super) struct Handout {
     /// What was put together in this turn.
     bytes: usize,
     unsent: BTreeSet<Token>,
@@ -22,12 +22,12 @@ pub(in crate::leader) struct Handout {
 
 impl Handout {
     /// Whether another turn has to follow at once.
-    pub(in crate::leader) fn is_behind(&self) -> bool {
+    pub(super) fn is_behind(&self) -> bool {
         !self.unsent.is_empty()
     }
 
     /// An attempt is withheld no longer; tells whether it was.
-    pub(in crate::leader) fn forget(&mut self, instance: InstanceId, token: Token) -> bool {
+    pub(super) fn forget(&mut self, instance: InstanceId, token: Token) -> bool {
         self.withheld.remove(&(instance, token))
     }
 
@@ -36,9 +36,9 @@ impl Handout {
     }
 }
 
-impl Leader {
+impl Workers {
     /// Sends an open attempt to its worker, if it has a session.
-    pub(in crate::leader) fn send_attempt(
+    pub(super) fn send_attempt(
         &mut self,
         now: Instant,
         state: &State,
@@ -65,7 +65,7 @@ impl Leader {
     }
 
     /// A worker has fallen behind with what is said to it, or has caught up.
-    pub fn pace(&mut self, id: SessionId, behind: bool) {
+    pub(crate) fn pace(&mut self, id: SessionId, behind: bool) {
         self.sessions.set_behind(id, behind);
         if let Some(session) = self.sessions.session(id).filter(|_| !behind) {
             let instance = session.hello.instance;
@@ -77,7 +77,7 @@ impl Leader {
     }
 
     /// Those that were left have a share of their own, so that they keep no small one waiting.
-    pub(in crate::leader) fn send_unsent(&mut self, now: Instant, state: &State) {
+    pub(super) fn send_unsent(&mut self, now: Instant, state: &State) {
         self.handout.bytes = 0;
         while self.has_time_to_send()
             && let Some(token) = self.handout.unsent.pop_first()
@@ -89,7 +89,7 @@ impl Leader {
 
     /// An attempt whose lease is about to be extended no more goes at once: its worker can report
     /// only of one that it has got.
-    pub(in crate::leader) fn hurry(&mut self, now: Instant, state: &State, token: Token) {
+    pub(super) fn hurry(&mut self, now: Instant, state: &State, token: Token) {
         let Some(instance) = self.leases.lease(token).map(|lease| lease.instance) else { return };
         if self.handout.unsent.remove(&token) | self.handout.forget(instance, token) {
             let id = self.sessions.of(instance);
@@ -118,6 +118,6 @@ impl Leader {
     }
 
     const fn has_time_to_send(&self) -> bool {
-        self.handout.bytes <= self.terms.handout_bytes_max
+        self.handout.bytes <= self.handout_bytes_max
     }
 }

@@ -18,6 +18,8 @@ use crate::time::Instant;
 const STOP_PATIENCE: Duration = Duration::from_secs(3 * limits::STOP_GRACE.as_secs());
 /// The leader's run timeout is the backstop: it lets the worker's clock speak first (P6.4).
 const BACKSTOP_SLACK: Duration = limits::STOP_GRACE;
+/// A gap between turns above this means that the process was stopped (P7.8).
+const GAP: Duration = Duration::from_millis(5 * limits::TICK.as_millis() as u64);
 
 /// An open attempt and its worker's right to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,9 +61,25 @@ pub struct Leases {
     progress: BTreeMap<Token, ProgressView>,
     /// One wish an open token, perhaps early, perhaps of a token that has closed since.
     heap: BinaryHeap<Reverse<(Instant, Token)>>,
+    /// When the node last handled an input.
+    last_turn: Instant,
 }
 
 impl Leases {
+    pub fn new(now: Instant) -> Self {
+        Self { last_turn: now, ..Self::default() }
+    }
+
+    /// Notices time: a long gap since the last turn means that this process was stopped, and
+    /// that workers could not be heard (P7.8).
+    pub fn notice(&mut self, now: Instant) {
+        let gap = now.since(self.last_turn);
+        self.last_turn = now;
+        if gap > GAP {
+            self.add_gap(gap);
+        }
+    }
+
     /// Starts a full lease of `ttl` at `now`: when an attempt opens, and for every open one when the
     /// leader wakes, whatever it was told before (P7.3).
     pub fn start(
@@ -161,7 +179,7 @@ impl Leases {
 
     /// The process was stopped for `gap`: workers could not be heard meanwhile, so every lease
     /// lasts that much longer (P7.8).
-    pub fn add_gap(&mut self, gap: Duration) {
+    fn add_gap(&mut self, gap: Duration) {
         for lease in self.open.values_mut() {
             lease.expires = lease.expires + gap;
         }

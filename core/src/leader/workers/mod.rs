@@ -1,132 +1,142 @@
 //! What workers say (P7.2, P7.3, P7.5): Hellos and heartbeats wait for a ReadIndex round begun
 //! after their receipt, reports become commands, live output goes to its readers.
 
+mod attempts;
 pub mod crews;
+mod follow;
 mod frames;
-pub(super) mod handout;
+mod handout;
+mod hello;
 pub mod leases;
+mod readers;
+mod registry;
+mod reports;
 pub mod sessions;
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::Leader;
-use super::callers::follow::Said;
-use super::history::fit::HistoryCursor;
-use crate::ask::ProgressView;
+use super::confirm::Confirm;
+use super::draft::Drafts;
+use crate::ask::{ProgressView, Rejection, Reply};
 use crate::effect::{Effect, Note};
 use crate::frame::{LeaderFrame, Progress, Report, WorkerFrame};
 use crate::id::{InstanceId, SessionId, Token};
 use crate::limits;
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
-use crate::state::State;
-use crate::time::{Instant, Now};
-use leases::Lease;
+use crate::state::{Applied, State};
+use crate::time::{Instant, Now, Timestamp};
+use follow::{Follow, Said};
+use handout::Handout;
+use leases::{Lease, Leases};
+use registry::Registry;
+use reports::Reports;
 use sessions::Sessions;
 
-/// An instance without a session and without attempts is forgotten after this: long enough for
-/// any reconnection, short enough that restarts of workers do not fill the registry.
-const RETIRE_AFTER: Duration = Duration::from_secs(300);
-
-/// How long the workers of an earlier leader take to find this one, if that was frozen or cut off.
-const GATHERING: Duration = Duration::from_secs(15);
-
-/// What only a confirmed leader may answer a worker (P7.3), or judge about history (P9.3).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Confirm {
-    /// A new session.
-    Hello(SessionId),
-    /// A renewal.
-    Heartbeat {
-        /// Whose.
-        session: SessionId,
-        /// Its number.
-        seq: u64,
-        /// What the worker holds.
-        tokens: Vec<Token>,
-    },
-    /// History's cursor stands above the node's changes.
-    Cursor(HistoryCursor),
+/// The leader's side of the worker protocol. It keeps sessions, leases and unsent attempts
+/// consistent with each other and with the open attempts in the replicated state.
+#[derive(Debug)]
+pub(crate) struct Workers {
+    /// The interval at which workers renew their leases.
+    heartbeat: Duration,
+    handout_bytes_max: usize,
+    sessions: Sessions,
+    registry: Registry,
+    leases: Leases,
+    handout: Handout,
+    reports: Reports,
+    follow: Follow,
 }
 
-/// Instances on their way into and out of replicated state.
-#[derive(Debug, Default)]
-pub(super) struct Registry {
-    /// To be registered by the next plan.
-    pub(super) arriving: Vec<InstanceId>,
-    /// Since when an instance has no session.
-    idle: BTreeMap<InstanceId, Instant>,
-    /// When to look at `idle` next; perhaps early.
-    look: Option<Instant>,
-    /// There is no room for another instance: none is kept for a reconnection.
-    full: bool,
-    /// Until when workers may still be on their way to this leader.
-    gathers: Option<Instant>,
-}
-
-impl Registry {
-    /// Instances that state holds and that have no session here.
-    pub(super) fn wake(&mut self, now: Instant, state: &State, sessions: &Sessions) {
-        self.gathers = Some(now + GATHERING);
-        for (instance, ..) in state.instances() {
-            if sessions.of(instance).is_none() {
-                self.left(now, instance);
-            }
+impl Workers {
+    pub(super) fn new(heartbeat: Duration, handout_bytes_max: usize, now: Instant) -> Self {
+        Self {
+            heartbeat,
+            handout_bytes_max,
+            sessions: Sessions::default(),
+            registry: Registry::default(),
+            leases: Leases::new(now),
+            handout: Handout::default(),
+            reports: Reports::default(),
+            follow: Follow::default(),
         }
     }
 
-    /// Whether the workers are here that an earlier leader had: a broadcast would leave them out.
-    pub(super) fn has_gathered(&self, now: Instant, sessions: &Sessions) -> bool {
-        let here = |instance: &InstanceId| sessions.of(*instance).is_some();
-        self.gathers.is_none_or(|until| until <= now)
-            || self.idle.keys().all(here) && sessions.iter().all(|(_, it)| it.active)
+    pub(super) const fn sessions(&self) -> &Sessions {
+        &self.sessions
     }
 
-    /// An instance found no room. Those of a token that was taken back must not keep it for minutes.
-    pub(super) fn make_room(&mut self, now: Instant) {
-        self.full = true;
-        // A crowd that is refused does not have all looked at in each turn.
-        let soon = now + limits::TICK;
-        self.look = Some(self.look.map_or(soon, |look| look.min(soon)));
+    pub(super) const fn sessions_mut(&mut self) -> &mut Sessions {
+        &mut self.sessions
     }
 
-    /// When to look for instances to retire.
-    pub(super) const fn next(&self) -> Option<Instant> {
-        self.look
+    pub(super) const fn registry(&self) -> &Registry {
+        &self.registry
     }
 
-    /// Takes the instances that nothing refers to any more.
-    pub(super) fn retiring(&mut self, now: Instant, sessions: &Sessions) -> Vec<InstanceId> {
-        if self.look.is_none_or(|look| look > now) {
-            return Vec::new();
+    pub(super) const fn leases(&self) -> &Leases {
+        &self.leases
+    }
+
+    /// Whether attempts are left to be sent, so that another turn must follow immediately.
+    pub(super) fn has_unsent(&self) -> bool {
+        self.handout.is_behind()
+    }
+
+    /// Must be called for every input of the node, to detect a paused process (P7.8).
+    pub(crate) fn on_step(&mut self, now: Instant) {
+        self.leases.notice(now);
+    }
+
+    /// Drafts the commands that never wait: reports, registrations and retirements.
+    pub(super) fn plan(&mut self, now: Instant, at: Timestamp, state: &State, drafts: &mut Drafts) {
+        self.reports.plan(at, state, &self.leases, drafts);
+        self.registry.plan(now, at, state, &self.sessions, drafts);
+    }
+
+    /// Has the next plan register `instance`, if it is still connected then.
+    pub(super) fn register(&mut self, instance: InstanceId) {
+        self.registry.enqueue(instance);
+    }
+
+    pub(super) fn end_turn(&mut self, now: Instant, state: &State, out: &mut Outbox<Effect>) {
+        self.send_unsent(now, state);
+        self.sessions.flush(out);
+    }
+
+    /// Rejects all readers of live output, and redirects all workers to the new leader.
+    pub(super) fn step_down(
+        self,
+        why: &Rejection,
+        not_leader: &LeaderFrame,
+        out: &mut Outbox<Effect>,
+    ) {
+        for ticket in self.follow.into_readers() {
+            out.push(Effect::Answer { ticket, reply: Reply::Rejected(why.clone()) });
         }
-        let (mut retiring, full) = (Vec::new(), core::mem::take(&mut self.full));
-        self.idle.retain(|instance, since| {
-            if sessions.of(*instance).is_some() {
-                return false;
-            }
-            let load = sessions.load(*instance);
-            let due = (full || *since + RETIRE_AFTER <= now) && load.is_idle();
-            if due {
-                retiring.push(*instance);
-            }
-            !due
-        });
-        self.look = (!self.idle.is_empty()).then_some(now + RETIRE_AFTER);
-        retiring
+        for (session, _) in self.sessions.iter() {
+            out.push(Effect::ToWorker { session, frame: not_leader.clone() });
+            out.push(Effect::CloseSession { session });
+        }
     }
 
-    fn left(&mut self, now: Instant, instance: InstanceId) {
-        self.idle.insert(instance, now);
-        self.look.get_or_insert(now + RETIRE_AFTER);
+    /// Connected workers.
+    pub(crate) fn list(&self, now: Now) -> Reply {
+        Reply::Workers(self.sessions.views(now.mono))
     }
-}
 
-impl Leader {
+    /// Lets the connected workers of a name finish and end.
+    pub(crate) fn dismiss(&mut self, now: Now, name: &str) -> Reply {
+        self.sessions.dismiss(name);
+        let mut workers = self.sessions.views(now.mono);
+        workers.retain(|worker| worker.connected && *worker.name == *name);
+        Reply::Workers(workers)
+    }
+
     /// Takes a frame in. Returns what must be confirmed before it is answered.
-    pub fn hear(
+    pub(crate) fn hear(
         &mut self,
         now: Now,
         id: SessionId,
@@ -147,7 +157,7 @@ impl Leader {
                 return None;
             }
             if state.instance(instance).is_none() {
-                self.registry.arriving.push(instance);
+                self.registry.enqueue(instance);
             }
             return Some(Confirm::Hello(id));
         }
@@ -164,7 +174,7 @@ impl Leader {
                         .lease(token)
                         .is_some_and(|it| it.instance == instance && !it.closing)
                 {
-                    self.saves.insert(token, data);
+                    self.reports.save(token, data);
                 }
                 None
             }
@@ -199,12 +209,12 @@ impl Leader {
     }
 
     /// How far an open attempt has come, if its handler has said so.
-    pub fn progress(&self, token: Token) -> Option<ProgressView> {
+    pub(crate) fn progress(&self, token: Token) -> Option<ProgressView> {
         self.leases.progress(token).cloned()
     }
 
     /// A worker's connection ended.
-    pub fn hang_up(&mut self, now: Now, id: SessionId) {
+    pub(crate) fn hang_up(&mut self, now: Now, id: SessionId) {
         if let Some(session) = self.sessions.session(id) {
             let instance = session.hello.instance;
             self.sessions.gone(id);
@@ -212,35 +222,34 @@ impl Leader {
         }
     }
 
-    /// A ReadIndex round begun after the question has ended, and its index is applied: this node
-    /// led when the worker asked, and knows everything that was committed then (P7.3).
-    pub fn confirmed(
-        &mut self,
-        now: Now,
-        confirm: Confirm,
-        state: &State,
-        out: &mut Outbox<Effect>,
-    ) {
-        match confirm {
-            Confirm::Hello(id) => {
-                if let Some(session) = self.sessions.session_mut(id) {
-                    session.confirmed = true;
-                    self.welcome(now.mono, id, state);
-                }
-            }
-            Confirm::Heartbeat { session, seq, tokens } => {
-                self.renew(now.mono, session, seq, &tokens, state);
-            }
-            Confirm::Cursor(cursor) => {
-                if let Some(projection) = &mut self.projection {
-                    projection.confirmed(now.mono, cursor, state, out);
-                }
-            }
+    pub(super) fn confirm_hello(&mut self, now: Instant, id: SessionId, state: &State) {
+        if let Some(session) = self.sessions.session_mut(id) {
+            session.confirmed = true;
+            self.welcome(now, id, state);
         }
     }
 
+    pub(super) fn registered(
+        &mut self,
+        now: Now,
+        instance: InstanceId,
+        answer: Applied,
+        state: &State,
+        out: &mut Outbox<Effect>,
+    ) {
+        let Some(session) = self.sessions.of(instance) else { return };
+        if matches!(answer, Applied::Refused(_)) {
+            // The registry is full until instances are retired: the worker tries again.
+            out.push(Effect::CloseSession { session });
+            self.sessions.gone(session);
+            self.registry.make_room(now.mono);
+            return;
+        }
+        self.welcome(now.mono, session, state);
+    }
+
     /// Accepts a session once it is confirmed and its instance is registered.
-    pub(super) fn welcome(&mut self, now: Instant, id: SessionId, state: &State) {
+    fn welcome(&mut self, now: Instant, id: SessionId, state: &State) {
         let Some(session) = self.sessions.session_mut(id) else { return };
         let instance = session.hello.instance;
         if session.active || !session.confirmed || state.instance(instance).is_none() {
@@ -252,7 +261,7 @@ impl Leader {
         let frame = LeaderFrame::Welcome {
             session: id,
             lease_ttl_ms: millis(state.lease_of(instance)),
-            heartbeat_ms: millis(self.terms.heartbeat),
+            heartbeat_ms: millis(self.heartbeat),
             extends,
         };
         self.sessions.send(id, frame);
@@ -260,7 +269,14 @@ impl Leader {
         self.resend(now, instance, &held, Duration::ZERO, state);
     }
 
-    fn renew(&mut self, now: Instant, id: SessionId, seq: u64, tokens: &[Token], state: &State) {
+    pub(super) fn renew(
+        &mut self,
+        now: Instant,
+        id: SessionId,
+        seq: u64,
+        tokens: &[Token],
+        state: &State,
+    ) {
         let Some(session) = self.sessions.session(id) else { return };
         if !session.active {
             return;
@@ -277,7 +293,7 @@ impl Leader {
         let missing = self.sessions.load(instance).running as usize > extends.len();
         self.sessions.send(id, LeaderFrame::Renewed { seq, extends });
         if missing {
-            self.resend(now, instance, tokens, self.terms.heartbeat, state);
+            self.resend(now, instance, tokens, self.heartbeat, state);
         }
     }
 
@@ -350,8 +366,7 @@ impl Leader {
                     if Bug::ReportAckedBeforeCommit.is_on() {
                         self.sessions.send_ack(id, token);
                     }
-                    self.saves.extend(report.saved.clone().map(|data| (token, data)));
-                    self.reports.push((id, report));
+                    self.reports.push(id, report);
                 }
                 // Upholds S12: the lease was lost, or the report is a repeat; it is answered and
                 // changes nothing (P7.8).

@@ -4,10 +4,12 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::cell::Cell;
 use core::time::Duration;
 
 use super::crews::{CrewId, Crews, Offer};
 use super::frames::{open_frames, ranges};
+use super::hello::objection;
 use crate::ask::WorkerView;
 use crate::effect::Effect;
 use crate::frame::{Assignment, Hello, LeaderFrame};
@@ -23,6 +25,8 @@ use crate::time::Instant;
 /// What the types of all workers may weigh in a list, and so their queues and their labels: whoever
 /// names very many must not make the list too large to be sent.
 const LIST_BYTES_MAX: usize = 3 << 20;
+/// Sessions that one turn may visit to explain why runs wait: some tens of milliseconds.
+const SCANNED_MAX: usize = 500_000;
 
 /// A worker that has missed two heartbeats and a half gets nothing new.
 const SILENCE_MAX: Duration =
@@ -99,6 +103,8 @@ pub struct Sessions {
     stirred: BTreeMap<SessionId, CrewId>,
     /// Instances whose loads have changed since then.
     reloaded: Vec<InstanceId>,
+    /// How many sessions [`Sessions::scan`] has visited in this turn.
+    scanned: Cell<usize>,
 }
 
 impl Sessions {
@@ -111,7 +117,7 @@ impl Sessions {
         hello: Hello,
         out: &mut Outbox<Effect>,
     ) -> bool {
-        if let Some(reason) = self.objection(&hello) {
+        if let Some(reason) = objection(&hello) {
             out.push(Effect::ToWorker { session: id, frame: LeaderFrame::Refused { reason } });
             out.push(Effect::CloseSession { session: id });
             return false;
@@ -216,6 +222,17 @@ impl Sessions {
     /// Every session, oldest id first.
     pub fn iter(&self) -> impl Iterator<Item = (SessionId, &Session)> {
         self.sessions.iter().map(|(id, session)| (*id, session))
+    }
+
+    /// Iterates over the sessions and charges each one to this turn's scan budget.
+    pub fn scan(&self) -> impl Iterator<Item = &Session> {
+        self.sessions.values().inspect(|_| self.scanned.update(|count| count + 1))
+    }
+
+    /// Whether any of the scan budget is left. Thousands of waiting runs could otherwise each scan
+    /// thousands of workers.
+    pub const fn may_scan(&self) -> bool {
+        self.scanned.get() < SCANNED_MAX
     }
 
     /// What an instance carries.
@@ -330,6 +347,7 @@ impl Sessions {
 
     /// Emits what there is to say.
     pub fn flush(&mut self, out: &mut Outbox<Effect>) {
+        self.scanned.set(0);
         for id in core::mem::take(&mut self.talkative) {
             let Some(session) = self.sessions.get_mut(&id) else { continue };
             // A Welcome names the session and so goes before anything else.
@@ -405,51 +423,6 @@ impl Sessions {
             self.loads.remove(&instance);
             self.away.remove(&instance);
         }
-    }
-
-    fn objection(&self, hello: &Hello) -> Option<Box<str>> {
-        let name_chars = hello.name.chars().count();
-        if name_chars == 0 || name_chars > limits::NAME_CHARS_MAX {
-            return Some(
-                alloc::format!(
-                    "name: has {name_chars} characters, but must have 1 to {}",
-                    limits::NAME_CHARS_MAX
-                )
-                .into(),
-            );
-        }
-        if hello.slots > limits::WORKER_SLOTS_MAX {
-            return Some(
-                alloc::format!(
-                    "slots: {} is above the limit of {}",
-                    hello.slots,
-                    limits::WORKER_SLOTS_MAX
-                )
-                .into(),
-            );
-        }
-        let fits = limits::LEASE_TTL_MIN..=limits::LEASE_TTL_MAX;
-        if !fits.contains(&hello.lease) {
-            let (given, low, high) = (hello.lease, fits.start(), fits.end());
-            let reason = alloc::format!(
-                "lease: {given:?} is outside the allowed range of {low:?} to {high:?}"
-            );
-            return Some(reason.into());
-        }
-        // It becomes part of the ids and labels of a broadcast's steps.
-        if hello.name.contains(char::is_control) {
-            return Some("name: must not contain control characters".into());
-        }
-        let named = || hello.kinds.iter().chain(&hello.queues).chain(&hello.labels);
-        if let Some(odd) = named().find(|name| name.contains(char::is_control)) {
-            return Some(alloc::format!("{odd:?}: must not contain control characters").into());
-        }
-        let bytes: usize = named().map(|name| name.len()).sum();
-        let most = limits::WORKER_NAMES_BYTES_MAX;
-        (bytes > most).then(|| {
-            alloc::format!("types, queues and labels total {bytes} bytes, but the limit is {most}")
-                .into()
-        })
     }
 }
 

@@ -67,7 +67,8 @@ fn neighbouring_tokens_are_acknowledged_as_ranges() {
 #[test]
 fn the_floor_follows_loads_silence_and_ends_from_plan_to_plan() {
     let (now, id) = (Instant::from_micros(0), SessionId(1));
-    let (mut sessions, mut floor) = (Sessions::default(), crate::leader::Floor::default());
+    let (mut sessions, mut floor) =
+        (Sessions::default(), crate::leader::dispatch::Floor::default());
     let mut has_room = |now, sessions: &mut Sessions| {
         floor.renew(now, sessions);
         floor.take_unwanted("default", "exec").is_some()

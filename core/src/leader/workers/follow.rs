@@ -18,7 +18,7 @@ use crate::tail;
 
 /// The readers of one leadership.
 #[derive(Debug, Default)]
-pub struct Follow {
+pub(super) struct Follow {
     readers: BTreeMap<Ticket, Reader>,
     /// Readers of an attempt that is open.
     watched: BTreeMap<Token, Vec<Ticket>>,
@@ -38,23 +38,23 @@ struct Reader {
 
 /// A piece of a worker's output.
 #[derive(Clone, Copy, Debug)]
-pub struct Said<'a> {
+pub(super) struct Said<'a> {
     /// Where it begins.
-    pub offset: u64,
+    pub(super) offset: u64,
     /// What was written.
-    pub data: &'a Bytes,
+    pub(super) data: &'a Bytes,
     /// For attached readers.
-    pub attached: Option<Kept>,
+    pub(super) attached: Option<Kept>,
 }
 
 impl Follow {
     /// Whether nobody reads.
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.readers.is_empty()
     }
 
     /// Adds a reader of an open attempt. Its worker is to be told [`Follow::signs`].
-    pub fn watch(
+    pub(super) fn watch(
         &mut self,
         ticket: Ticket,
         target: RecordRef,
@@ -67,14 +67,19 @@ impl Follow {
     }
 
     /// Adds a reader of a run that waits for its attempt.
-    pub fn wait(&mut self, ticket: Ticket, target: RecordRef, (offset, attached): (u64, bool)) {
+    pub(super) fn wait(
+        &mut self,
+        ticket: Ticket,
+        target: RecordRef,
+        (offset, attached): (u64, bool),
+    ) {
         let taken = attached.then_some(offset);
         self.readers.insert(ticket, Reader { token: None, target, next: offset, taken });
         self.awaiting.entry(target).or_default().push(ticket);
     }
 
     /// An attempt opened: those who waited for it read it.
-    pub fn opened(&mut self, target: RecordRef, token: Token) {
+    pub(super) fn opened(&mut self, target: RecordRef, token: Token) {
         let Some(tickets) = self.awaiting.remove(&target) else { return };
         for ticket in &tickets {
             if let Some(reader) = self.readers.get_mut(ticket) {
@@ -86,7 +91,7 @@ impl Follow {
 
     /// What the worker of an attempt is to be told when somebody reads it: also one that has just
     /// connected again.
-    pub fn signs(&self, token: Token) -> impl Iterator<Item = LeaderFrame> {
+    pub(super) fn signs(&self, token: Token) -> impl Iterator<Item = LeaderFrame> {
         let readers = |attached| {
             let tickets = self.watched.get(&token).into_iter().flatten();
             let readers = tickets.filter_map(|ticket| self.readers.get(ticket));
@@ -101,7 +106,7 @@ impl Follow {
 
     /// An attached reader has everything before `offset`. Returns what to tell its worker, if that
     /// is news.
-    pub fn taken(&mut self, ticket: Ticket, offset: u64) -> Option<(Token, LeaderFrame)> {
+    pub(super) fn taken(&mut self, ticket: Ticket, offset: u64) -> Option<(Token, LeaderFrame)> {
         let reader = self.readers.get_mut(&ticket)?;
         let taken = reader.taken.as_mut()?;
         // More than it was sent it cannot have.
@@ -122,7 +127,7 @@ impl Follow {
 
     /// The worker said what its handler wrote. Each reader gets what it does not have yet: the
     /// worker may have begun anew for another reader.
-    pub fn output(&mut self, token: Token, said: Said<'_>, out: &mut Outbox<Effect>) {
+    pub(super) fn output(&mut self, token: Token, said: Said<'_>, out: &mut Outbox<Effect>) {
         let Said { offset, data, attached } = said;
         let end = offset.saturating_add(data.len() as u64);
         for ticket in self.watched.get(&token).into_iter().flatten() {
@@ -148,7 +153,7 @@ impl Follow {
     }
 
     /// The attempt has ended; `tail` is final.
-    pub fn closed(&mut self, token: Token, tail: &Bytes, out: &mut Outbox<Effect>) {
+    pub(super) fn closed(&mut self, token: Token, tail: &Bytes, out: &mut Outbox<Effect>) {
         for ticket in self.watched.remove(&token).unwrap_or_default() {
             if let Some(reader) = self.readers.remove(&ticket) {
                 let place = (reader.next, reader.taken.is_some());
@@ -158,7 +163,7 @@ impl Follow {
     }
 
     /// The run ended without another attempt: nothing will come.
-    pub fn finished(&mut self, target: RecordRef, out: &mut Outbox<Effect>) {
+    pub(super) fn finished(&mut self, target: RecordRef, out: &mut Outbox<Effect>) {
         for ticket in self.awaiting.remove(&target).unwrap_or_default() {
             if let Some(reader) = self.readers.remove(&ticket) {
                 let place = (reader.next, reader.taken.is_some());
@@ -168,7 +173,7 @@ impl Follow {
     }
 
     /// A reader has gone. Returns its attempt, and what to tell the worker about those who are left.
-    pub fn abandon(&mut self, ticket: Ticket) -> Option<(Token, LeaderFrame)> {
+    pub(super) fn abandon(&mut self, ticket: Ticket) -> Option<(Token, LeaderFrame)> {
         let reader = self.readers.remove(&ticket)?;
         let Some(token) = reader.token else {
             if let Some(tickets) = self.awaiting.get_mut(&reader.target) {
@@ -199,7 +204,7 @@ impl Follow {
     }
 
     /// Everybody who reads, when leadership ends.
-    pub fn into_readers(self) -> impl Iterator<Item = Ticket> {
+    pub(super) fn into_readers(self) -> impl Iterator<Item = Ticket> {
         self.readers.into_keys()
     }
 }
@@ -207,7 +212,7 @@ impl Follow {
 /// The last piece for a reader that has everything before `next`: what was kept behind that. One that
 /// is attached gets no more, since a tail does not tell stdout from stderr; its last piece says by its
 /// offset where the output ended.
-pub fn last_piece(
+pub(super) fn last_piece(
     ticket: Ticket,
     token: Token,
     tail: &Bytes,

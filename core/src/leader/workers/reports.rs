@@ -1,21 +1,52 @@
 //! Turns workers' reports and saved data into log commands.
 
-use super::Leader;
-use super::draft::Origin;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::leases::Leases;
 use crate::frame::Report;
+use crate::id::{SessionId, Token};
+use crate::leader::draft::Drafts;
+use crate::leader::origin::Origin;
 use crate::member::SECOND;
 use crate::spec::AttemptOutcome;
 use crate::state::{Close, Command, State};
 use crate::time::Timestamp;
 
-impl Leader {
-    pub(super) fn plan_reports(&mut self, at: Timestamp, state: &State) {
+/// The reports and checkpoints that workers have sent since the last plan.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    reports: Vec<(SessionId, Report)>,
+    /// The latest checkpoint of each attempt.
+    saves: BTreeMap<Token, Bytes>,
+}
+
+impl Reports {
+    pub(super) fn save(&mut self, token: Token, data: Bytes) {
+        self.saves.insert(token, data);
+    }
+
+    pub(super) fn push(&mut self, session: SessionId, report: Report) {
+        self.saves.extend(report.saved.clone().map(|data| (report.token, data)));
+        self.reports.push((session, report));
+    }
+
+    /// Drafts the checkpoints first, so that each is applied before its attempt is closed.
+    pub(super) fn plan(
+        &mut self,
+        at: Timestamp,
+        state: &State,
+        leases: &Leases,
+        drafts: &mut Drafts,
+    ) {
         for (token, data) in core::mem::take(&mut self.saves) {
-            self.push(at, &Command::Save { token, data: &data }, Origin::Save);
+            drafts.push(at, &Command::Save { token, data: &data }, Origin::Save);
         }
         for (session, report) in core::mem::take(&mut self.reports) {
             let token = report.token;
-            let Some(lease) = self.leases.lease(token) else { continue };
+            let Some(lease) = leases.lease(token) else { continue };
             let retry_after_ms = report.retry_after_ms.filter(|_| state.level() >= SECOND);
             let close = Close {
                 slot: lease.target.slot,
@@ -30,8 +61,8 @@ impl Leader {
                 tail: &report.tail,
                 again_after_ms: report.again_after_ms.or(retry_after_ms),
             };
-            self.drafts.reaches(state.awaiting(lease.target));
-            self.push(at, &Command::Close(close), Origin::Report { session, token });
+            drafts.reaches(state.awaiting(lease.target));
+            drafts.push(at, &Command::Close(close), Origin::Report { session, token });
         }
     }
 }

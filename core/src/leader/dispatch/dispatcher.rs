@@ -1,0 +1,115 @@
+//! Turns dispatch decisions into commands, and reserves each slot that a command is given until
+//! that command is applied or lost (P2.3).
+
+use super::begin::Starter;
+use super::{Floor, Pairing, pair};
+use crate::id::InstanceId;
+use crate::leader::draft::Drafts;
+use crate::leader::origin::Origin;
+use crate::leader::workers::Workers;
+use crate::leader::workers::sessions::Sessions;
+use crate::limits;
+use crate::spec::Profile;
+use crate::state::{Command, Open, State};
+use crate::time::{Instant, Timestamp};
+
+/// The most `Open` commands in one plan: one full entry, which keeps a turn short (P1.3).
+const OPENS_MAX: usize = limits::ENTRY_COMMANDS_MAX;
+/// Runs that wake at once and are looked at singly. More than that will take whatever is free.
+const WAKING_MAX: usize = 100;
+
+/// Assigns free worker slots: first to ready runs, then to runs that the plan creates (P2.2).
+#[derive(Debug, Default)]
+pub(in crate::leader) struct Dispatcher {
+    floor: Floor,
+    starter: Starter,
+    next_start: Option<Timestamp>,
+}
+
+impl Dispatcher {
+    /// Brings the free slots up to date at the start of a plan.
+    pub(in crate::leader) fn begin_plan(
+        &mut self,
+        now: Instant,
+        at: Timestamp,
+        state: &State,
+        sessions: &mut Sessions,
+    ) {
+        self.floor.tidy(state.classes_len());
+        self.floor.renew(now, sessions);
+        Self::mark_waking(at, state, &mut self.floor);
+    }
+
+    /// Starts ready runs on free slots, and begins workflows and broadcasts.
+    pub(in crate::leader) fn plan(
+        &mut self,
+        now: Instant,
+        at: Timestamp,
+        state: &State,
+        workers: &mut Workers,
+        drafts: &mut Drafts,
+    ) {
+        let (pairings, complete) =
+            pair(at, state, (&mut self.floor, workers.sessions()), OPENS_MAX);
+        self.starter.plan(now, at, state, &pairings, workers, drafts);
+        self.next_start = state.next_start(at);
+        let sessions = workers.sessions_mut();
+        for Pairing { target, attempt, instance, slots, .. } in pairings {
+            sessions.started(instance);
+            sessions.promise(instance, slots);
+            let command = Command::Open(Open { target, attempt, instance });
+            drafts.push(at, &command, Origin::Open { instance, slots });
+        }
+        if !complete {
+            self.withhold_for_ready(at, state);
+        }
+    }
+
+    /// Reserves a slot that no ready run can use, for a run that the next command creates. The
+    /// command's origin must name the worker, so that the slot is released again.
+    pub(in crate::leader) fn reserve(
+        &mut self,
+        profile: &Profile,
+        sessions: &mut Sessions,
+    ) -> Option<InstanceId> {
+        let instance = self.floor.take_unwanted(&profile.queue, &profile.kind)?;
+        sessions.promise(instance, 1);
+        Some(instance)
+    }
+
+    /// Keeps the slots that ready runs could use from the new runs of this plan.
+    pub(in crate::leader) fn withhold_for_ready(&mut self, at: Timestamp, state: &State) {
+        self.floor.mark_wanted(at, state);
+    }
+
+    /// Keeps all slots from the new runs of this plan.
+    pub(in crate::leader) fn withhold_all(&mut self) {
+        self.floor.close();
+    }
+
+    /// When a rate limit next lets a ready run start, as of the latest plan.
+    pub(in crate::leader) const fn next_start(&self) -> Option<Timestamp> {
+        self.next_start
+    }
+
+    /// Marks the slots that runs may want whose moment has come: the turn's first entry puts them in
+    /// line, before its commands make any run. Otherwise: one slot is free, an urgent run's moment has
+    /// come, a submit arrives before an entry wakes that run; the new task gets the slot, and the
+    /// urgent one waits for all of its time.
+    ///
+    /// Only workers that serve what wakes are kept from new runs, so that a submit beside many timers
+    /// still starts within one commit. A timer costs a look in each turn until it is applied.
+    fn mark_waking(at: Timestamp, state: &State, floor: &mut Floor) {
+        if state.next_wake().is_none_or(|due| due > at) || floor.is_full() {
+            return;
+        }
+        for (seen, class) in state.waking(at).enumerate() {
+            if seen == WAKING_MAX {
+                return floor.want_all();
+            }
+            if let Some((queue, kind)) = class {
+                floor.want(queue, kind);
+            }
+        }
+    }
+}

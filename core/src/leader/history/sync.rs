@@ -1,0 +1,238 @@
+//! Turns the history database's progress into log commands that free memory (P9.2, P9.5), and
+//! pauses a cluster whose database a restored cluster has taken over (P14.7).
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::fit::HistoryCursor;
+use super::projection::{Heard, Projection};
+use crate::effect::{Effect, Note};
+use crate::id::ClusterId;
+use crate::leader::Terms;
+use crate::leader::confirm::Confirm;
+use crate::leader::draft::Drafts;
+use crate::leader::origin::Origin;
+use crate::machine::Outbox;
+use crate::seeded_bugs::Bug;
+use crate::state::{Command, State};
+use crate::time::{Instant, Timestamp};
+use crate::{limits, stored_text};
+
+/// Changes that one HistoryStored covers (P1.5).
+const STORED_STEP: u64 = limits::ROWS_PER_COMMAND_MAX as u64;
+
+/// The leader's writer of history, and how much of its progress is proposed to the log.
+#[derive(Debug, Default)]
+pub(crate) struct HistorySync {
+    /// `None` until the leader is awake.
+    projection: Option<Projection>,
+    /// Database positions, as epoch and change number, that the next plan proposes.
+    stored: Vec<(u64, u64)>,
+    /// The last change that was proposed as stored or dropped.
+    pub(super) stored_through: u64,
+    /// The backlog is so large that changes are being dropped unstored (P9.5).
+    dropping: bool,
+    /// The restored cluster that owns the database. The next plan takes it.
+    heir: Option<ClusterId>,
+}
+
+impl HistorySync {
+    pub(in crate::leader) fn open(
+        &mut self,
+        cluster: ClusterId,
+        now: Instant,
+        out: &mut Outbox<Effect>,
+    ) {
+        self.projection = Some(Projection::open(cluster, now, out));
+    }
+
+    /// Handles an opened database. Returns a cursor that needs a ReadIndex round before it is used.
+    pub(crate) fn on_ready(
+        &mut self,
+        now: Instant,
+        cursor: HistoryCursor,
+        state: &State,
+        out: &mut Outbox<Effect>,
+    ) -> Option<Confirm> {
+        let heard = self.projection.as_mut()?.ready(now, cursor, state, out);
+        self.follow_up(heard)
+    }
+
+    /// Handles a committed transaction. The result is as for [`Self::on_ready`].
+    pub(crate) fn on_stored(
+        &mut self,
+        now: Instant,
+        cursor: HistoryCursor,
+        state: &State,
+        out: &mut Outbox<Effect>,
+    ) -> Option<Confirm> {
+        let heard = self.projection.as_mut()?.stored(now, cursor, state, out);
+        self.follow_up(heard)
+    }
+
+    fn follow_up(&mut self, heard: Heard) -> Option<Confirm> {
+        match heard {
+            Heard::Nothing => None,
+            Heard::Stored(cursor) => {
+                self.stored.push((cursor.epoch, cursor.through));
+                None
+            }
+            Heard::Confirm(cursor) => Some(Confirm::Cursor(cursor)),
+        }
+    }
+
+    pub(in crate::leader) fn on_confirmed(
+        &mut self,
+        now: Instant,
+        cursor: HistoryCursor,
+        state: &State,
+        out: &mut Outbox<Effect>,
+    ) {
+        if let Some(projection) = &mut self.projection {
+            projection.confirmed(now, cursor, state, out);
+        }
+    }
+
+    pub(crate) fn on_failed(&mut self, now: Instant, why: Box<str>) {
+        if let Some(projection) = &mut self.projection {
+            projection.failed(now, why);
+        }
+    }
+
+    /// Handles a `HistoryStored` command that `apply` refused.
+    pub(in crate::leader) fn on_refused(
+        &mut self,
+        now: Instant,
+        state: &State,
+        out: &mut Outbox<Effect>,
+    ) {
+        let Some(projection) = &mut self.projection else { return };
+        self.stored_through = state.stored();
+        let text =
+            "the position of the history database does not match the Raft log; checking it again";
+        projection.refused(now, text.into(), out);
+    }
+
+    /// Why history is not being written, if a reason is known.
+    pub(crate) fn trouble(&self) -> Option<&str> {
+        self.projection.as_ref()?.trouble()
+    }
+
+    /// Whether the node runs with `--history none`.
+    pub(in crate::leader) fn is_disabled(&self) -> bool {
+        self.projection.as_ref().is_some_and(Projection::is_nowhere)
+    }
+
+    pub(in crate::leader) fn next_deadline(&self) -> Option<Instant> {
+        self.projection.as_ref()?.next()
+    }
+
+    pub(in crate::leader) fn end_turn(
+        &mut self,
+        now: Instant,
+        state: &State,
+        out: &mut Outbox<Effect>,
+    ) {
+        if let Some(projection) = &mut self.projection {
+            projection.offer(now, state, out);
+        }
+    }
+
+    pub(in crate::leader) fn plan(
+        &mut self,
+        at: Timestamp,
+        state: &State,
+        terms: &Terms,
+        drafts: &mut Drafts,
+        out: &mut Outbox<Effect>,
+    ) {
+        self.plan_nowhere(state, terms);
+        self.plan_dropped(at, state, terms, drafts);
+        self.plan_stored(at, state, drafts);
+        self.plan_heir(at, state, drafts, out);
+    }
+
+    fn plan_stored(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
+        for (epoch, through) in core::mem::take(&mut self.stored) {
+            let mut from = self.stored_through.max(state.stored());
+            // P9.2: names the database from which history goes on.
+            if through <= from && epoch != state.history_epoch() {
+                drafts.push(at, &Command::HistoryStored { epoch, through }, Origin::Stored);
+            }
+            // P1.5: a command touches a bounded number of rows.
+            while from < through {
+                from = through.min(from + STORED_STEP);
+                let command = Command::HistoryStored { epoch, through: from };
+                drafts.reaches(limits::ROWS_PER_COMMAND_MAX);
+                drafts.push(at, &command, Origin::Stored);
+            }
+            self.stored_through = from;
+        }
+    }
+
+    /// P9.5: history never stops an accepted run. When it has been away for so long that memory
+    /// is short, the oldest changes leave memory unstored, and are counted. Each gap costs the
+    /// database a look at all tasks, so room is made for a while at once: it comes to store meanwhile.
+    fn plan_dropped(&mut self, at: Timestamp, state: &State, terms: &Terms, drafts: &mut Drafts) {
+        let percent = if self.dropping { 90 } else { 95 };
+        self.dropping = state.outbox_bytes() > terms.outbox_bytes_max / 100 * percent;
+        if !self.dropping
+            || self.stored_through > state.stored()
+            || Bug::HistoryBacklogUnbounded.is_on()
+        {
+            return;
+        }
+        let through = state.changes().min(state.stored() + STORED_STEP);
+        drafts.push(at, &Command::HistoryDropped { through }, Origin::Dropped);
+        self.stored_through = through;
+    }
+
+    /// P9.5: without history the oldest ended tasks leave memory once `ended_kept` are there, or
+    /// once they weigh so much that new work would be refused.
+    fn plan_nowhere(&mut self, state: &State, terms: &Terms) {
+        // One step at a time: what it frees is known when it is applied.
+        if !self.is_disabled() || self.stored_through > state.stored() {
+            return;
+        }
+        let (kept, ended) = (terms.ended_kept, state.ended_in_memory());
+        // A change frees at most one run and its task, so a step leaves `kept` there; several
+        // share a step.
+        let many = ended > kept + kept / 10;
+        let heavy = state.outbox_bytes() > terms.outbox_bytes_max / 2;
+        if many || heavy {
+            let step = if many { (ended - kept).clamp(1, STORED_STEP) } else { STORED_STEP };
+            self.stored.push((0, state.changes().min(state.stored() + step)));
+        }
+    }
+
+    /// The database is another cluster's. If it is the very one that the log names, a restore has brought
+    /// that about; any other is a wrong address. The host says so at each try, so nothing is kept for long.
+    pub(crate) fn on_foreign(&mut self, owner: ClusterId, epoch: u64, state: &State) {
+        self.heir = (epoch == state.history_epoch()).then_some(owner);
+    }
+
+    /// Upholds S30.
+    fn plan_heir(
+        &mut self,
+        at: Timestamp,
+        state: &State,
+        drafts: &mut Drafts,
+        out: &mut Outbox<Effect>,
+    ) {
+        let Some(heir) = self.heir.take().filter(|_| !Bug::SupersededClusterRuns.is_on()) else {
+            return;
+        };
+        let note = stored_text::superseded_note(heir);
+        if state.pause_of("").is_none_or(|pause| *pause.note != note) {
+            let text = format!(
+                "pausing the cluster: its history database now belongs to cluster {:016x}, which \
+                 was restored from a backup of this one. Stop this cluster. If this is the restored \
+                 cluster, the database was rolled back; see docs/operations/backup-restore.md",
+                heir.0
+            );
+            out.push(Effect::Note(Note::Warning { text }));
+            drafts.push(at, &Command::Valve { queue: "", pause: Some(&note) }, Origin::Heir);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The leader's entries from the end of a plan until they are applied, and the rule that at most
+//! one planning entry is in flight (P2.3).
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::draft::Draft;
+use super::origin::Origin;
+use crate::time::{Instant, Timestamp};
+
+/// The pause in planning after `apply` refused a command that it would refuse again.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// The entries of one term that are queued for Raft or in flight, with running totals over them.
+#[derive(Debug, Default)]
+pub(super) struct Pipeline {
+    /// Entries that Raft has not accepted yet, oldest first.
+    queued: VecDeque<Draft>,
+    /// Entries that are proposed but not applied, in log order.
+    in_flight: VecDeque<InFlight>,
+    /// The size of all these entries.
+    bytes: usize,
+    /// How many of their commands are [planning commands](Origin::is_planning).
+    planning: u32,
+    /// How many of their commands are [unreserved](Origin::is_loose).
+    unreserved: u32,
+    suspended: bool,
+    backoff_until: Option<Instant>,
+}
+
+/// An entry that Raft has accepted at `index` in `term`.
+#[derive(Debug)]
+pub(super) struct InFlight {
+    pub(super) term: u64,
+    pub(super) index: u64,
+    pub(super) at: Timestamp,
+    pub(super) origins: Vec<Origin>,
+    bytes: usize,
+}
+
+impl Pipeline {
+    pub(super) fn enqueue(&mut self, drafts: Vec<Draft>) {
+        for draft in drafts {
+            self.bytes += draft.data.len();
+            for origin in &draft.origins {
+                self.planning += u32::from(origin.is_planning());
+                self.unreserved += u32::from(origin.is_loose());
+            }
+            self.queued.push_back(draft);
+        }
+    }
+
+    pub(super) fn next_proposal(&self) -> Option<Bytes> {
+        self.queued.front().map(|draft| draft.data.clone())
+    }
+
+    /// Records that Raft accepted the entry from [`Self::next_proposal`].
+    pub(super) fn on_proposed(&mut self, term: u64, index: u64) {
+        let Some(Draft { data, origins, at }) = self.queued.pop_front() else { return };
+        self.in_flight.push_back(InFlight { term, index, at, origins, bytes: data.len() });
+    }
+
+    /// Removes the oldest entry in flight if the log is applied up to its index.
+    pub(super) fn pop_applied(&mut self, applied: u64) -> Option<InFlight> {
+        let entry = self.in_flight.pop_front_if(|entry| entry.index <= applied)?;
+        self.bytes -= entry.bytes;
+        for origin in &entry.origins {
+            self.planning -= u32::from(origin.is_planning());
+            self.unreserved -= u32::from(origin.is_loose());
+        }
+        Some(entry)
+    }
+
+    /// The origins of all commands, each with whether it was proposed. Proposed ones come first.
+    pub(super) fn into_origins(self) -> impl Iterator<Item = (Origin, bool)> {
+        let proposed = self.in_flight.into_iter().flat_map(|entry| entry.origins);
+        let queued = self.queued.into_iter().flat_map(|draft| draft.origins);
+        proposed.map(|origin| (origin, true)).chain(queued.map(|origin| (origin, false)))
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    pub(super) fn has_in_flight(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
+    pub(super) const fn has_planning(&self) -> bool {
+        self.planning > 0
+    }
+
+    pub(super) const fn has_unreserved(&self) -> bool {
+        self.unreserved > 0
+    }
+
+    /// Whether planning is stopped because the voters' states differ without a majority (P5.3).
+    pub(super) const fn is_suspended(&self) -> bool {
+        self.suspended
+    }
+
+    pub(super) const fn set_suspended(&mut self, suspended: bool) {
+        self.suspended = suspended;
+    }
+
+    /// Delays the next planning entry, so that a leader whose plan is refused does not spin (B4).
+    pub(super) fn back_off(&mut self, now: Instant) {
+        self.backoff_until = Some(now + BACKOFF);
+    }
+
+    /// The end of the backoff. It stays set until the next planning entry begins.
+    pub(super) const fn backoff_until(&self) -> Option<Instant> {
+        self.backoff_until
+    }
+
+    /// Whether a new planning entry may begin. If so, the backoff is cleared.
+    pub(super) fn try_begin_planning(&mut self, now: Instant) -> bool {
+        if self.suspended || self.has_planning() || self.backoff_until.is_some_and(|at| at > now) {
+            return false;
+        }
+        self.backoff_until = None;
+        true
+    }
+}

@@ -1,0 +1,68 @@
+//! Replicates each node's addresses and supported feature levels, and raises the cluster's level.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::draft::Drafts;
+use super::origin::Origin;
+use crate::id::NodeId;
+use crate::limits;
+use crate::member::{self, Member};
+use crate::state::{Command, RaiseLevel, State};
+use crate::time::Timestamp;
+
+/// The cluster's members, and their announcements that are not in the log yet.
+#[derive(Debug, Default)]
+pub(crate) struct Roster {
+    members: Vec<NodeId>,
+    announced: BTreeMap<NodeId, Member>,
+    /// A `RaiseLevel` command is in flight.
+    raising: bool,
+}
+
+impl Roster {
+    /// A node said something of itself; it repeats that until it is agreed (P3.6).
+    pub(crate) fn announced(&mut self, node: NodeId, member: Member) {
+        let fits = member.grpc.len().max(member.http.len()) <= limits::ADDRESS_BYTES_MAX;
+        if fits && !member.grpc.is_empty() {
+            self.announced.insert(node, member);
+        }
+    }
+
+    /// These belong to the cluster; where the others were reached is forgotten (P13.4).
+    pub(crate) fn know_members(&mut self, members: Vec<NodeId>, state: &State) {
+        let gone = state.members().filter(|id| !members.contains(id));
+        self.announced.extend(gone.map(|id| (id, Member::default())));
+        self.members = members;
+    }
+
+    /// P15.3: the cluster goes on to the next feature level as soon as every member has announced it.
+    /// `apply` looks again, for one may go back to an older program meanwhile; and takes it as an
+    /// entry's first command only.
+    pub(super) fn plan_level(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
+        let to = state.level() + 1;
+        if !self.raising && state.may_raise(to, &self.members) {
+            self.raising = true;
+            let (release, members) = (member::release(to), self.members.clone());
+            let command = Command::RaiseLevel(RaiseLevel { to, release, members });
+            drafts.push(at, &command, Origin::Raise);
+        }
+    }
+
+    /// Allows another `RaiseLevel` command, once the previous one is applied or lost.
+    pub(super) const fn on_raise_settled(&mut self) {
+        self.raising = false;
+    }
+
+    pub(super) fn plan_addresses(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
+        for (node, member) in core::mem::take(&mut self.announced) {
+            let known = state.member(node);
+            if known.map_or(member.grpc.is_empty(), |known| *known == member) {
+                continue;
+            }
+            let Member { grpc, http, levels } = &member;
+            let command = Command::SetAddresses { node, grpc, http, levels: *levels };
+            drafts.push(at, &command, Origin::Addresses);
+        }
+    }
+}

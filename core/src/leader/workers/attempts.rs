@@ -1,0 +1,152 @@
+//! Keeps leases and worker loads in step with the attempts in the replicated state, and proposes to
+//! end the attempts whose lease or run timeout has expired.
+
+use core::time::Duration;
+
+use super::Workers;
+use super::leases::Due;
+use crate::effect::{Effect, Note};
+use crate::frame::LeaderFrame;
+use crate::id::{InstanceId, SessionId, Token};
+use crate::leader::draft::Drafts;
+use crate::leader::origin::Origin;
+use crate::limits;
+use crate::machine::Outbox;
+use crate::seeded_bugs::Bug;
+use crate::spec::{AttemptOutcome, StopWhy};
+use crate::state::{Changes, Close, Command, State};
+use crate::stored_text;
+use crate::time::{Instant, Now, Timestamp};
+
+/// Leases and run timeouts in one planning entry.
+const DUE_MAX: usize = 512;
+
+impl Workers {
+    /// Starts a lease for each attempt that an earlier leader left open.
+    pub(in crate::leader) fn adopt_open_attempts(&mut self, now: Now, state: &State) {
+        for attempt in state.open_attempts().filter(|it| it.instance != InstanceId::SCHEDULER) {
+            // P6.4: a run timeout goes on where replicated time left it.
+            let spent = state.at().since(attempt.opened_at);
+            let left = Duration::from_millis(attempt.run_timeout_ms).saturating_sub(spent);
+            // P7.3: a full TTL from waking outlasts every fence that an earlier leader set.
+            let (token, target) = (attempt.token, attempt.target);
+            let mut lease = (attempt.instance, state.lease_of(attempt.instance));
+            if Bug::ShortestLeaseAfterElection.is_on() {
+                lease.1 = limits::LEASE_TTL_MIN;
+            }
+            self.leases.start(now.mono, token, target, lease, left);
+            if let Some(why) = attempt.stop {
+                self.leases.stop(now.mono, token, why);
+            }
+            self.sessions.opened(&attempt);
+        }
+        self.registry.wake(now.mono, state, &self.sessions);
+    }
+
+    /// Follows the attempts that an applied entry has opened, stopped or closed.
+    pub(in crate::leader) fn on_applied(
+        &mut self,
+        now: Now,
+        state: &State,
+        changes: &Changes,
+        out: &mut Outbox<Effect>,
+    ) {
+        for (token, target, instance) in &changes.opened {
+            self.follow.opened(*target, *token);
+            let Some(attempt) =
+                state.open_attempt(*token).filter(|_| *instance != InstanceId::SCHEDULER)
+            else {
+                continue;
+            };
+            let timeout = Duration::from_millis(attempt.run_timeout_ms);
+            let lease = (*instance, state.lease_of(*instance));
+            self.leases.start(now.mono, *token, *target, lease, timeout);
+            self.sessions.opened(&attempt);
+            self.send_attempt(now.mono, state, *token, *target);
+            self.tell_of_readers(*token, *instance);
+        }
+        for (token, instance, why) in &changes.stops {
+            if *why == StopWhy::Terminated {
+                self.hurry(now.mono, state, *token);
+            }
+            self.stop(now.mono, *token, *instance, *why);
+        }
+        for (token, instance) in &changes.closed {
+            self.leases.close(*token);
+            self.handout.forget(*instance, *token);
+            self.sessions.closed(*instance, *token);
+            if !self.follow.is_empty() {
+                let tail = bytes::Bytes::copy_from_slice(state.tail_of(*token));
+                self.follow.closed(*token, &tail, out);
+            }
+        }
+    }
+
+    /// A stop is agreed: the worker is told, now or when it connects again, and has the last
+    /// word (P7.6).
+    fn stop(&mut self, now: Instant, token: Token, instance: InstanceId, why: StopWhy) {
+        self.leases.stop(now, token, why);
+        if let Some(session) = self.sessions.of(instance) {
+            self.sessions.send(session, LeaderFrame::Stop { token, why });
+        }
+    }
+
+    /// Drafts a `Close` for each expired lease and a `TimeOut` for each expired run timeout.
+    pub(in crate::leader) fn plan_due(
+        &mut self,
+        now: Instant,
+        at: Timestamp,
+        state: &State,
+        drafts: &mut Drafts,
+        out: &mut Outbox<Effect>,
+    ) {
+        for due in self.leases.due(now, DUE_MAX) {
+            match due {
+                Due::Lost(token, target) => {
+                    let close = Close {
+                        slot: target.slot,
+                        token,
+                        outcome: AttemptOutcome::Lost,
+                        started_at: None,
+                        finished_at: None,
+                        exit_code: None,
+                        retryable: true,
+                        output: &[],
+                        error: stored_text::LEASE_EXPIRED,
+                        tail: &[],
+                        again_after_ms: None,
+                    };
+                    drafts.push(at, &Command::Close(close), Origin::Lost { token });
+                    let attempt = state.open_attempt(token);
+                    let worker = attempt.and_then(|attempt| state.instance(attempt.instance));
+                    let task = state.run_of(target).map(|(task, _)| task).unwrap_or_default();
+                    let worker = worker.unwrap_or_default().into();
+                    out.push(Effect::Note(Note::LeaseExpired { token, task, worker }));
+                }
+                Due::TimedOut(token, target) => {
+                    drafts.push(at, &Command::TimeOut { token, target }, Origin::TimeOut);
+                }
+            }
+        }
+    }
+
+    /// Handles the loss of a proposed `Close` for an expired lease, which then expires again.
+    pub(in crate::leader) fn on_close_lost(&mut self, token: Token) {
+        self.leases.reopen(token);
+    }
+
+    /// Handles the loss of a proposed report. The session is closed, so that the worker reconnects and
+    /// sends the report again (P7.2).
+    pub(in crate::leader) fn on_report_lost(
+        &mut self,
+        session: SessionId,
+        token: Token,
+        out: &mut Outbox<Effect>,
+    ) {
+        self.leases.reopen(token);
+        if self.sessions.session(session).is_some() {
+            self.sessions.gone(session);
+            out.push(Effect::CloseSession { session });
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Connects clients that follow an attempt's live output to the worker that runs it (P7.9).
+
+use super::{Workers, follow};
+use crate::ask::Reply;
+use crate::effect::Effect;
+use crate::frame::LeaderFrame;
+use crate::id::{InstanceId, RecordRef, Ticket, Token};
+use crate::machine::Outbox;
+use crate::state::State;
+
+impl Workers {
+    /// Begins to relay an attempt's live output to a reader.
+    pub(crate) fn follow(
+        &mut self,
+        (ticket, id, token, place): (Ticket, &str, Option<Token>, (u64, bool)),
+        state: &State,
+        out: &mut Outbox<Effect>,
+    ) {
+        let not_live = Effect::Answer { ticket, reply: Reply::missing(id, state) };
+        let Some(task) = state.find(id) else { return out.push(not_live) };
+        let Some(view) = state.task_brief(task) else { return out.push(not_live) };
+        let run = view.last_run.as_ref().and_then(|run| state.live_run(task, run.run));
+        let of = if token.is_some() { task } else { run.unwrap_or(task) };
+        // Whole, each would come with its result and the graph of its steps.
+        let attempts = state.attempt_briefs(of, |_| false);
+        let attempt = match token {
+            Some(token) => attempts.into_iter().find(|attempt| attempt.token == token),
+            None => attempts.into_iter().next_back(),
+        };
+        match (attempt, run) {
+            (Some(attempt), _) if attempt.outcome.is_some() => {
+                let tail = bytes::Bytes::copy_from_slice(state.tail_of(attempt.token));
+                out.push(follow::last_piece(ticket, attempt.token, &tail, place));
+            }
+            (Some(attempt), _) => {
+                let token = attempt.token;
+                let Some(open) = state.open_attempt(token) else { return out.push(not_live) };
+                self.follow.watch(ticket, open.target, token, place);
+                self.tell_of_readers(token, open.instance);
+            }
+            (None, Some(run)) if token.is_none() && !view.status.is_terminal() => {
+                self.follow.wait(ticket, run, place);
+            }
+            (None, _) => out.push(not_live),
+        }
+    }
+
+    /// Tells the worker of an attempt who reads it.
+    pub(super) fn tell_of_readers(&mut self, token: Token, instance: InstanceId) {
+        let Some(session) = self.sessions.of(instance) else { return };
+        for frame in self.follow.signs(token) {
+            self.sessions.send(session, frame);
+        }
+    }
+
+    /// An attached reader has everything before `offset`.
+    pub(crate) fn taken(&mut self, ticket: Ticket, offset: u64) {
+        let news = self.follow.taken(ticket, offset);
+        self.tell_worker(news);
+    }
+
+    /// A caller has gone.
+    pub(crate) fn abandon(&mut self, ticket: Ticket) {
+        let news = self.follow.abandon(ticket);
+        self.tell_worker(news);
+    }
+
+    fn tell_worker(&mut self, news: Option<(Token, LeaderFrame)>) {
+        let Some((token, frame)) = news else { return };
+        let instance = self.leases.lease(token).map(|lease| lease.instance);
+        if let Some(session) = instance.and_then(|instance| self.sessions.of(instance)) {
+            self.sessions.send(session, frame);
+        }
+    }
+
+    pub(in crate::leader) fn on_run_finished(&mut self, run: RecordRef, out: &mut Outbox<Effect>) {
+        self.follow.finished(run, out);
+    }
+}
