@@ -4,6 +4,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::fitness::{is_voter, sync_max};
 use super::{Node, clocks};
 use crate::ask::{ClusterView, NodeView, Reply, Request, TaskFilter};
 use crate::consensus::Role;
@@ -159,14 +160,14 @@ impl Node {
 
     /// The answer to [`Request::Cluster`].
     pub fn cluster_view(&self) -> ClusterView {
-        let (clocks, _) = self.vitals.clocks(self.now);
+        let (clocks, _) = self.fitness.vitals().clocks(self.now);
         let median = clocks::median(&clocks);
         let mut standing = self.consensus.standing();
         // Upholds L11: a learner never campaigns, so raft lets it believe in a dead leader for ever.
-        let learns = !self.votes(self.config.id);
+        let learns = !is_voter(&self.consensus, self.config.id);
         standing
             .leader
-            .take_if(|leader| learns && self.vitals.has_fallen_silent(self.now, *leader));
+            .take_if(|leader| learns && self.fitness.vitals().has_fallen_silent(self.now, *leader));
         let table = self.consensus.members();
         let progress = self.consensus.progress();
         let lag = self.state.changes().saturating_sub(self.state.stored());
@@ -183,7 +184,7 @@ impl Node {
             let peer = progress.iter().find(|peer| peer.id == id);
             let leads = standing.leader == Some(id);
             // Upholds L11: a follower with a slow disk delays its Raft responses, but not its vitals.
-            let answers = self.vitals.answers(self.now, id);
+            let answers = self.fitness.vitals().answers(self.now, id);
             NodeView {
                 id,
                 grpc: if grpc.is_empty() {
@@ -192,7 +193,11 @@ impl Node {
                     grpc.into()
                 },
                 http: http.into(),
-                silent_ms: self.vitals.silence(self.now, id).map(|it| it.as_millis() as u64),
+                silent_ms: self
+                    .fitness
+                    .vitals()
+                    .silence(self.now, id)
+                    .map(|it| it.as_millis() as u64),
                 role: match (leads, own) {
                     (true, _) => Role::Leader,
                     (false, true) => standing.role,
@@ -204,16 +209,20 @@ impl Node {
                 match_index: peer.map(|peer| peer.match_index),
                 behind: !own && peer.is_some_and(|peer| self.lag.is_behind(peer.match_index)),
                 alive: if own { Some(true) } else { peer.map(|peer| peer.alive || answers) },
-                clock_offset_ms: if own { Some(0) } else { self.vitals.ahead(self.now, id) }
-                    .map(|ahead| (ahead - median) / 1_000),
+                clock_offset_ms: if own {
+                    Some(0)
+                } else {
+                    self.fitness.vitals().ahead(self.now, id)
+                }
+                .map(|ahead| (ahead - median) / 1_000),
                 levels: self.state.member(id).map(|member| member.levels),
                 diverged: match own {
-                    true => self.diverged.is_some(),
-                    false => self.diverged.is_none() && self.marks.differs(id),
+                    true => self.has_diverged(),
+                    false => !self.has_diverged() && self.fitness.marks().differs(id),
                 },
             }
         };
-        let sync = self.syncs.usual(self.now.mono);
+        let sync = self.fitness.syncs().usual(self.now.mono);
         ClusterView {
             cluster: self.consensus.cluster_id(),
             node: self.config.id,
@@ -235,7 +244,7 @@ impl Node {
             attempts_opened: self.state.attempts_opened(),
             attempts_running: self.state.attempts_running(),
             unknown_calendars: self.leader.as_ref().map_or(0, |leader| leader.schedules_left()),
-            slow_sync_ms: (sync > self.sync_max()).then_some(sync.as_millis() as u64),
+            slow_sync_ms: (sync > sync_max(&self.consensus)).then_some(sync.as_millis() as u64),
             nodes: members.into_iter().map(node).collect(),
             members: table.clone(),
             at: self.state.at(),

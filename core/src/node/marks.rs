@@ -8,7 +8,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::consensus::Mark;
+use crate::consensus::{Mark, Membership};
 use crate::id::NodeId;
 use crate::seeded_bugs::Bug;
 use crate::time::Instant;
@@ -51,6 +51,10 @@ pub(super) struct Marks {
     marked: (u64, Instant),
     /// Not before this moment does a leader ask for another mark.
     ask_at: Instant,
+    /// A checkpoint has arrived since the last evaluation, or that evaluation found a problem.
+    pending: bool,
+    split: bool,
+    diverged: bool,
 }
 
 /// Voters were seen to differ, and no majority has decided since.
@@ -83,6 +87,9 @@ impl Marks {
             dispute: None,
             marked: (0, start),
             ask_at: start,
+            pending: false,
+            split: false,
+            diverged: false,
         }
     }
 
@@ -136,6 +143,7 @@ impl Marks {
 
     /// A member told its marks.
     pub(super) fn hear(&mut self, from: NodeId, marks: &[Mark]) {
+        self.pending = true;
         let known = self.peers.entry(from).or_default();
         for mark in marks.iter().take(TOLD_MAX) {
             // The newest word counts: a node that was restarted may have been mended.
@@ -147,10 +155,41 @@ impl Marks {
         }
     }
 
+    /// Compares the checkpoints if there is anything new. A split is returned only when it begins.
+    pub(super) fn evaluate(
+        &mut self,
+        now: Instant,
+        own: NodeId,
+        members: &Membership,
+    ) -> Option<Finding> {
+        if self.diverged || !self.pending {
+            return None;
+        }
+        let finding = self.judge(now, own, &members.voters().collect::<Vec<_>>());
+        self.pending = finding != Finding::Sound;
+        let was_split = core::mem::replace(&mut self.split, matches!(finding, Finding::Split(_)));
+        (!(was_split && self.split)).then_some(finding)
+    }
+
+    /// Whether voters differ without a majority. Nothing is dispatched until a majority agrees at the
+    /// same or a later index.
+    pub(super) const fn is_split(&self) -> bool {
+        self.split
+    }
+
+    /// Whether this node's state is proven wrong. That lasts until the node restarts.
+    pub(super) const fn has_diverged(&self) -> bool {
+        self.diverged
+    }
+
+    pub(super) const fn set_diverged(&mut self) {
+        self.diverged = true;
+    }
+
     /// What the marks prove: the newest index at which a majority is known to agree decides. Under
     /// load members tell of different indexes, so that only few are known of all of them, and none
     /// for long: a difference counts until a majority is known to agree there or later.
-    pub(super) fn judge(&mut self, now: Instant, own: NodeId, voters: &[NodeId]) -> Finding {
+    fn judge(&mut self, now: Instant, own: NodeId, voters: &[NodeId]) -> Finding {
         let (mut disputed, mut agreed) = (None, None);
         for mark in self.own.iter().rev() {
             match self.vote(mark, own, voters) {

@@ -13,9 +13,10 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::Node;
+use super::fitness::is_voter;
 use crate::ask::{Joined, MemberWish, Rejection, Reply};
 use crate::consensus::{Amendment, Step, other_disk, quorum};
-use crate::effect::{Effect, Links, Note, Unfit};
+use crate::effect::{Effect, Unfit};
 use crate::id::{Incarnation, NodeId, Ticket};
 use crate::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEATS_MAX};
 use crate::machine::Outbox;
@@ -32,8 +33,6 @@ const STEADY: Duration = Duration::from_secs(5);
 const ANSWERS_MAX: Duration = Duration::from_secs(3);
 /// How long another node may take to lead when it is asked to.
 const TRANSFER_MAX: Duration = Duration::from_secs(3);
-/// Between two tries to hand leadership on.
-const HAND_ON_EVERY: Duration = Duration::from_secs(3);
 
 /// What callers want of the membership, and how far that has come.
 #[derive(Debug, Default)]
@@ -259,7 +258,7 @@ impl Node {
             MemberWish::Join { incarnation, member, .. } => {
                 // P13.5: it stands where one stood that never came to vote.
                 let is_former = |id: &NodeId| {
-                    !self.vitals.is_alive(now, *id)
+                    !self.fitness.vitals().is_alive(now, *id)
                         && self.state.addresses(*id).is_some_and(|(grpc, _)| *grpc == *member.grpc)
                 };
                 match table.learners().find(is_former) {
@@ -280,7 +279,11 @@ impl Node {
                 Some(_) if now.mono.since(since.at) < ANSWERS_MAX => Next::Wait,
                 Some(detail) => Next::Refuse(Rejection::QuorumAtRisk { detail }),
                 // P13.2: it would end its own leadership, and be gone before anybody knows.
-                None if *node == self.config.id => self.leave_office(now, out),
+                None if *node == self.config.id => {
+                    let ok =
+                        self.fitness.try_transfer(now, Unfit::Leaves, &mut self.consensus, out);
+                    if ok { Next::Wait } else { Next::Refuse(nobody_fit()) }
+                }
                 None => Next::Propose(Amendment::Remove(*node)),
             },
         }
@@ -290,13 +293,16 @@ impl Node {
     /// asked, and has what was agreed by then: one that has just died was heard of late, and so is one that
     /// hears nobody, or whose disk hangs.
     fn at_risk_without(&self, now: Now, node: NodeId, since: Since) -> Option<Box<str>> {
-        if !self.votes(node) {
+        if !is_voter(&self.consensus, node) {
             return None;
         }
         let rest: Vec<NodeId> =
             self.consensus.members().voters().filter(|id| *id != node).collect();
         let progress = self.consensus.progress();
-        let answers = |id| self.vitals.has_answered(id, since.at) && self.vitals.is_alive(now, id);
+        let answers = |id| {
+            self.fitness.vitals().has_answered(id, since.at)
+                && self.fitness.vitals().is_alive(now, id)
+        };
         let alive = |&id: &NodeId| {
             if id == self.config.id {
                 return self.consensus.durable_index() >= since.agreed;
@@ -325,20 +331,6 @@ impl Node {
         })
     }
 
-    fn leave_office(&mut self, now: Now, out: &mut Outbox<Effect>) -> Next {
-        if now.mono < self.hand_on_at {
-            return Next::Wait;
-        }
-        let Some(to) = self.successor(now, Unfit::Leaves) else {
-            return Next::Refuse(nobody_fit());
-        };
-        if self.consensus.transfer_leader(Some(to)) {
-            self.hand_on_at = now.mono + HAND_ON_EVERY;
-            out.push(Effect::Note(Note::HandsOn { to, why: Unfit::Leaves }));
-        }
-        Next::Wait
-    }
-
     /// P13.5: a learner that keeps up takes a free seat. The number of those who must agree rises only when
     /// another one is ready to follow.
     fn promotion(&mut self, now: Now) -> Option<Amendment> {
@@ -355,8 +347,8 @@ impl Node {
             // In a short log one that has nothing yet would seem near.
             let near = |at: u64| at > 0 && at + BEHIND_MAX >= last;
             progress.iter().any(|peer| peer.id == *id && !peer.snapshot && near(peer.match_index))
-                && self.vitals.is_alive(now, *id)
-                && !self.marks.differs(*id)
+                && self.fitness.vitals().is_alive(now, *id)
+                && !self.fitness.marks().differs(*id)
                 && knows(self.state.level())
         };
         let ready: Vec<NodeId> = table.learners().filter(keeps_up).collect();
@@ -388,12 +380,14 @@ impl Node {
             return self.transferred(ticket, out);
         }
         let chosen = match to {
-            Some(id) if !self.votes(id) => Err(Rejection::Invalid {
+            Some(id) if !is_voter(&self.consensus, id) => Err(Rejection::Invalid {
                 field: "id".into(),
                 detail: format!("node {id} is not a voter, so it cannot become leader").into(),
             }),
-            Some(id) => Ok(self.is_fit(now, id, Unfit::Clock).then_some(id)),
-            None => Ok(self.successor(now, Unfit::Clock)),
+            Some(id) => {
+                Ok(self.fitness.is_fit(now, id, Unfit::Clock, &self.consensus).then_some(id))
+            }
+            None => Ok(self.fitness.successor(now, Unfit::Clock, &self.consensus)),
         };
         let refused = match chosen {
             Ok(Some(to)) if self.consensus.transfer_leader(Some(to)) => {
@@ -428,37 +422,5 @@ impl Node {
     fn transferred(&self, ticket: Ticket, out: &mut Outbox<Effect>) {
         let (index, changes) = (self.state.applied_index(), self.state.changes());
         out.push(Effect::Answer { ticket, reply: Reply::Applied { index, changes } });
-    }
-
-    /// Tells the host whom to keep links to, when that has changed (P13.6): the members, and whoever else of
-    /// this cluster is heard. An address is a hint: the node's own word comes first.
-    pub(super) fn tell_links(&mut self, now: Now, out: &mut Outbox<Effect>) {
-        let table = self.consensus.members();
-        let mut links = Links::new();
-        let mut may_be = |id: NodeId, address: &str| {
-            if id != self.config.id && !address.is_empty() {
-                let known: &mut Vec<Box<str>> = links.entry(id).or_default();
-                if !known.iter().any(|other| **other == *address) {
-                    known.push(address.into());
-                }
-            }
-        };
-        for (id, address) in self.vitals.heard(now) {
-            may_be(id, address);
-        }
-        for id in table.ids() {
-            may_be(id, self.state.addresses(id).map_or("", |(grpc, _)| grpc));
-        }
-        // One that is not in its own table has yet to hear who belongs to it.
-        let is_old = !table.has(self.config.id);
-        for (id, address) in &self.config.peers {
-            if is_old || table.has(*id) {
-                may_be(*id, address);
-            }
-        }
-        if links != self.links {
-            self.links.clone_from(&links);
-            out.push(Effect::Links(links));
-        }
     }
 }

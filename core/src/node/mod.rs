@@ -4,12 +4,14 @@
 //! leads, the volatile half that plans ([`Leader`]). Everything it does in a turn happens when the
 //! turn ends: plan, propose, drain raft's Ready, apply, answer, emit (P1.2).
 
+mod announcer;
 mod answers;
 mod backup;
 mod clocks;
 pub mod config;
 mod disk;
 mod fitness;
+mod health;
 mod input;
 mod lag;
 mod marks;
@@ -29,84 +31,65 @@ mod waits;
 use alloc::boxed::Box;
 use alloc::string::String;
 
-use disk::Syncs;
+use announcer::Announcer;
+use fitness::Fitness;
 use lag::Lag;
-use marks::Marks;
 use members::Wishes;
 use reads::{Question, Reads};
 use snapshots::Snapshots;
-use vitals::PeerVitals;
 use waits::Waits;
 
 use crate::ask::{RecentFailures, Rejection};
-use crate::consensus::{Consensus, Envelope, RoleChange, Turn};
-use crate::effect::{Effect, Links, Unfit};
+use crate::consensus::{Consensus, RoleChange, Turn};
+use crate::effect::{Effect, Unfit};
 use crate::frame::{LeaderFrame, WorkerFrame};
 use crate::id::{NodeId, SessionId, Ticket};
 use crate::leader::{Confirm, HistoryCursor, Leader};
 use crate::machine::{Deadline, Machine, Outbox, When};
 use crate::state::{Changes, State};
-use crate::time::{Instant, Now};
+use crate::time::Now;
 
 pub use backup::Backup;
 pub use config::{Addresses, NodeConfig};
 pub use input::Input;
 pub use start::index_key;
 
-/// One scheduler node.
+/// A scheduler node, as a sans-IO state machine that turns each [`Input`] into [`Effect`]s.
 pub struct Node {
     config: NodeConfig,
+    lifecycle: Lifecycle,
     consensus: Consensus,
     state: State,
-    /// Exists while this node leads.
+    /// Exists only while this node is the leader.
     leader: Option<Box<Leader>>,
-    /// The role that the node has acted on.
+    /// The latest Raft role that the node has acted on.
     role: RoleChange,
+    fitness: Fitness,
+    announcer: Announcer,
+    snapshots: Snapshots,
     reads: Reads,
     waits: Waits,
+    wishes: Wishes,
     failures: RecentFailures,
     sampler: samples::Sampler,
-    snapshots: Snapshots,
-    /// How old is what waits for history.
     lag: Lag,
-    /// Not before this moment does this node say again where it is reached (P3.6).
-    announce_at: Instant,
-    /// What the others say of themselves.
-    vitals: PeerVitals,
-    /// Digests, this node's and the others' (P5.3).
-    marks: Marks,
-    /// Something was heard that the marks were not judged by.
-    marks_heard: bool,
-    /// The host was told whom its door lets in.
-    doors_told: bool,
-    /// What callers want of the membership.
-    wishes: Wishes,
-    /// Where the others may be reached, as the host was last told.
-    links: Links,
-    /// Where this node's state was seen to be wrong: it serves nothing from there on.
-    diverged: Option<u64>,
-    /// Where voters were seen to differ without a majority: nothing is dispatched until one is seen
-    /// to agree there or later.
-    split: Option<u64>,
-    /// How long the own disk takes (P3.9).
-    syncs: Syncs,
-    /// What is to be added to this node's wall clock before it stamps with it, in microseconds:
-    /// zero while nothing proves the clock wrong (P6.2).
-    clock_error: i64,
-    /// Not before this moment does this node try again to hand leadership on.
-    hand_on_at: Instant,
-    /// Asked to stop leading and taking work.
-    stopping: bool,
-    /// Said `Halt`: nothing is stepped from there on.
-    halted: bool,
-    /// Why the node cannot start; said by the first step.
-    failure: Option<String>,
-    /// When the latest step was.
+    /// The time of the latest step.
     now: Now,
-    /// Scratch, kept for its allocations.
+    // Scratch buffers, kept for their allocations.
     changes: Changes,
-    /// Scratch, kept for its allocations.
     turn: Turn,
+}
+
+/// Whether a node still handles inputs and takes work.
+#[derive(Debug, PartialEq, Eq)]
+enum Lifecycle {
+    /// Recovery failed for this reason. The first step emits it as `Effect::Halt`.
+    Failed(String),
+    Running,
+    /// After `Input::Shutdown`, the node takes no new work and gives up leadership.
+    Stopping,
+    /// After `Effect::Halt`, the node ignores every input.
+    Halted,
 }
 
 impl Machine for Node {
@@ -114,11 +97,10 @@ impl Machine for Node {
     type Effect = Effect;
 
     fn step(&mut self, now: Now, input: Input, out: &mut Outbox<Effect>) {
-        if self.halted {
-            return;
-        }
-        if let Some(reason) = self.failure.take() {
-            return self.halt(reason, out);
+        match &self.lifecycle {
+            Lifecycle::Halted => return,
+            Lifecycle::Failed(reason) => return self.halt(reason.clone(), out),
+            Lifecycle::Running | Lifecycle::Stopping => {}
         }
         self.now = now;
         if let Some(leader) = &mut self.leader {
@@ -128,10 +110,13 @@ impl Machine for Node {
             Input::Wake => self.consensus.wake(now),
             Input::Flush => self.flush(now, out),
             Input::Persisted { n } => {
-                self.syncs.done(now.mono, n);
+                self.fitness.syncs_mut().done(now.mono, n);
                 self.consensus.persisted(now, n);
             }
-            Input::Peer(envelope) => self.hear_peer(now, *envelope),
+            Input::Peer(mut envelope) => {
+                self.fitness.take_vitals(now, &mut envelope, &self.consensus);
+                self.consensus.step_peer(now, *envelope);
+            }
             Input::PeerUnreachable { to } => self.consensus.unreachable(to),
             Input::SnapshotSent { to, delivered } => self.consensus.snapshot_sent(to, delivered),
             Input::SnapshotWritten { bytes } => self.snapshots.written(bytes),
@@ -182,7 +167,7 @@ impl Machine for Node {
     }
 
     fn next_deadline(&self) -> Option<Deadline> {
-        if self.halted {
+        if self.is_halted() {
             return None;
         }
         let mono = |at, why| Deadline { at: When::Mono(at), why };
@@ -208,26 +193,11 @@ impl Node {
     /// The leader counts calendar time by the stamped clock, the host sleeps by its own.
     fn leader_deadline(&self) -> Option<Deadline> {
         let leader = self.leader.as_ref()?;
-        let mut deadline = leader.next_deadline(self.stamped(self.now), &self.state)?;
+        let mut deadline = leader.next_deadline(self.fitness.stamped(self.now), &self.state)?;
         if let When::Wall(at) = &mut deadline.at {
-            *at = at.plus_micros(-self.clock_error);
+            *at = self.fitness.unstamped(*at);
         }
         Some(deadline)
-    }
-
-    fn hear_peer(&mut self, now: Now, mut envelope: Envelope) {
-        if let Some(vitals) = envelope.vitals.take() {
-            let hears = self.consensus.hears(&envelope);
-            // P13.4: who was removed and does not know it is told, so it must be reached.
-            if hears || self.consensus.was_removed(envelope.from, envelope.cluster) {
-                self.vitals.hear(now, envelope.from.0, &vitals);
-            }
-            if hears {
-                self.marks.hear(envelope.from.0, &vitals.marks);
-                self.marks_heard = true;
-            }
-        }
-        self.consensus.step_peer(now, envelope);
     }
 
     /// What is agreed, as far as this node has applied it.
@@ -257,7 +227,7 @@ impl Node {
 
     fn hear(&mut self, now: Now, session: SessionId, frame: WorkerFrame, out: &mut Outbox<Effect>) {
         match &mut self.leader {
-            Some(leader) if !self.stopping => {
+            Some(leader) if self.lifecycle != Lifecycle::Stopping => {
                 let confirm = leader.workers.hear(now, session, frame, &self.state, out);
                 self.confirm(now, confirm);
             }
@@ -277,14 +247,31 @@ impl Node {
     }
 
     fn shutdown(&mut self) {
-        self.stopping = true;
+        self.lifecycle = Lifecycle::Stopping;
         if self.leader.is_some() {
-            self.consensus.transfer_leader(self.successor(self.now, Unfit::Clock));
+            self.transfer_to_successor();
         }
     }
 
+    fn transfer_to_successor(&mut self) {
+        let successor = self.fitness.successor(self.now, Unfit::Clock, &self.consensus);
+        self.consensus.transfer_leader(successor);
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.lifecycle == Lifecycle::Stopping
+    }
+
+    fn is_halted(&self) -> bool {
+        self.lifecycle == Lifecycle::Halted
+    }
+
+    const fn has_diverged(&self) -> bool {
+        self.fitness.marks().has_diverged()
+    }
+
     fn halt(&mut self, reason: String, out: &mut Outbox<Effect>) {
-        self.halted = true;
+        self.lifecycle = Lifecycle::Halted;
         out.push(Effect::Halt { reason });
     }
 

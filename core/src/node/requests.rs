@@ -21,7 +21,7 @@ impl Node {
         (request, by): (Request, Option<Arc<Asker>>),
         out: &mut Outbox<Effect>,
     ) {
-        if self.diverged.is_some() && request != Request::Cluster {
+        if self.has_diverged() && request != Request::Cluster {
             let reply = Reply::Rejected(self.not_leader());
             return out.push(Effect::Answer { ticket, reply });
         }
@@ -75,7 +75,7 @@ impl Node {
             };
             return out.push(Effect::Answer { ticket, reply });
         }
-        if self.stopping {
+        if self.is_stopping() {
             let reason = "this node is shutting down".into();
             let reply = Reply::Rejected(Rejection::Unavailable { reason });
             return out.push(Effect::Answer { ticket, reply });

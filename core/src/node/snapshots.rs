@@ -186,7 +186,7 @@ impl Node {
             self.snapshots.replaced = None;
         }
         // P5.3: what would show how the state went wrong stays on disk.
-        if self.diverged.is_some() {
+        if self.has_diverged() {
             return self.abort_own(out);
         }
         if !self.consensus.transferring()
@@ -329,11 +329,11 @@ impl Node {
         let replaced = core::mem::replace(&mut self.state, *state);
         self.snapshots.replaced = Some(Box::new(replaced));
         self.snapshots.saved = None;
-        self.marks.forget_own();
+        self.fitness.marks_mut().forget_own();
         self.snapshots.applied = (meta.index, meta.term);
         self.snapshots.size = bytes;
         out.push(Effect::Note(Note::SnapshotInstalled { index }));
-        self.tell_door(out);
+        self.announcer.tell_door(&self.state, out);
         for (ticket, reply) in self.waits.look_at_all(&self.state) {
             if !Bug::SnapshotDropsWaiters.is_on() {
                 out.push(Effect::Answer { ticket, reply });

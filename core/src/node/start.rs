@@ -4,19 +4,20 @@ use alloc::string::String;
 
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::Node;
+use super::announcer::Announcer;
 use super::config::NodeConfig;
-use super::disk::Syncs;
+use super::fitness::Fitness;
 use super::marks::Marks;
 use super::reads::Reads;
 use super::snapshots::Snapshots;
 use super::vitals::PeerVitals;
 use super::waits::Waits;
+use super::{Lifecycle, Node};
 use crate::consensus::{Consensus, ConsensusConfig, RoleChange, Turn};
 use crate::id::{Incarnation, IndexKey, NodeId};
 use crate::log::Recovered;
 use crate::state::{Changes, State};
-use crate::time::{Instant, Now};
+use crate::time::Now;
 
 impl Node {
     /// A node that resumes what its disk holds. When that cannot be, its first step says `Halt`
@@ -32,9 +33,9 @@ impl Node {
         consensus_config.uncommitted_bytes_max = config.inflight_bytes_max;
         consensus_config.addresses.clone_from(&config.peers);
         let consensus = Consensus::new(consensus_config, &recovered);
-        let (state, failure) = match initial_state(&config, &recovered) {
-            Ok(state) => (state, None),
-            Err(reason) => (State::new(IndexKey::default()), Some(reason)),
+        let (state, lifecycle) = match initial_state(&config, &recovered) {
+            Ok(state) => (state, Lifecycle::Running),
+            Err(reason) => (State::new(IndexKey::default()), Lifecycle::Failed(reason)),
         };
         let snapshots = Snapshots::new(&config, &recovered);
         let digest_every = config.digest_every.max(1);
@@ -51,21 +52,10 @@ impl Node {
             sampler: super::samples::Sampler::default(),
             snapshots,
             lag: super::Lag::default(),
-            announce_at: Instant::default(),
-            vitals: PeerVitals::new(recovered.life),
-            marks: Marks::new(digest_every),
-            marks_heard: false,
-            doors_told: false,
+            fitness: Fitness::new(PeerVitals::new(recovered.life), Marks::new(digest_every)),
+            announcer: Announcer::default(),
             wishes: super::Wishes::default(),
-            links: crate::effect::Links::default(),
-            diverged: None,
-            split: None,
-            syncs: Syncs::default(),
-            clock_error: 0,
-            hand_on_at: Instant::default(),
-            stopping: false,
-            halted: false,
-            failure,
+            lifecycle,
             now: Now::default(),
             changes: Changes::default(),
             turn: Turn::default(),

@@ -3,7 +3,6 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -11,31 +10,26 @@ use super::reads::Question;
 use super::{Node, start};
 use crate::ask::{Rejection, Reply};
 use crate::consensus::{LogEntry, Mark, Role, RoleChange, Turn};
-use crate::effect::{Effect, Note, Unfit};
+use crate::effect::{Effect, Note};
 use crate::leader::{Leader, Terms};
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
 use crate::time::Now;
 
-/// Between two announcements of a node's addresses: a commit takes far less, a lost message may
-/// cost a caller one look-up.
-const ANNOUNCE_EVERY: Duration = Duration::from_secs(3);
-
 impl Node {
     pub(super) fn flush(&mut self, now: Now, out: &mut Outbox<Effect>) {
         self.consensus.wake(now);
-        if !self.doors_told {
-            self.tell_door(out);
-        }
+        self.announcer.start(&self.state, out);
         self.weigh(now, out);
-        self.announce(now);
+        let leader = self.leader_elsewhere();
+        self.announcer.announce(now, &self.config, &self.state, leader, &mut self.consensus);
         let applied = self.state.applied_index();
         // Ends: a proposal is committed by a later turn at the earliest, since it has to be
         // durable first (P3.1), so the second pass finds nothing more to propose or to ask.
         loop {
             let asked = self.begin_reads();
             self.drain(now, out);
-            if self.halted || !(self.plan(now, out) || asked) {
+            if self.is_halted() || !(self.plan(now, out) || asked) {
                 break;
             }
         }
@@ -53,23 +47,10 @@ impl Node {
         if self.state.applied_index() > applied {
             out.push(Effect::Note(Note::Applied { index: self.state.applied_index() }));
         }
-        if !self.halted {
-            self.tell_rest(now, out);
+        if !self.is_halted() {
+            self.fitness.tell_rest(now, &self.config.addresses.grpc, &self.consensus, out);
             self.walk(out);
         }
-    }
-
-    /// P3.6, P15.2: tells the leader what there is to know of this node, until that is agreed. The
-    /// leader's own word needs no message. raft's ticks wake often enough.
-    fn announce(&mut self, now: Now) {
-        let own = self.config.member(self.state.level());
-        let agreed = self.state.member(self.config.id) == Some(&own);
-        if agreed || own.grpc.is_empty() || now.mono < self.announce_at {
-            return;
-        }
-        let Some(leader) = self.leader_elsewhere() else { return };
-        self.announce_at = now.mono + ANNOUNCE_EVERY;
-        self.consensus.announce(leader, own);
     }
 
     /// Begins a ReadIndex round for what was asked since the last one.
@@ -91,10 +72,10 @@ impl Node {
     }
 
     fn plan(&mut self, now: Now, out: &mut Outbox<Effect>) -> bool {
-        let (stamped, still) = (self.stamped(now), self.split.is_some());
+        let (stamped, still) = (self.fitness.stamped(now), self.fitness.marks().is_split());
         let Some(leader) = &mut self.leader else { return false };
         // P5.3: an entry that says nothing is marked by all.
-        let asks = self.marks.ask(now.mono, self.state.applied_index());
+        let asks = self.fitness.marks_mut().ask(now.mono, self.state.applied_index());
         let asked = asks && self.consensus.propose(Bytes::new()).is_ok();
         leader.stand_still(still);
         let mut unknown = Vec::new();
@@ -136,7 +117,7 @@ impl Node {
             }
         }
         for persist in turn.persists.drain(..) {
-            self.syncs.asked(now.mono, persist.n);
+            self.fitness.syncs_mut().asked(now.mono, persist.n);
             out.push(Effect::Persist(persist));
         }
         for text in turn.warnings.drain(..) {
@@ -160,19 +141,19 @@ impl Node {
             self.refuse_snapshot(index, out);
         }
         for entry in turn.committed.drain(..) {
-            if self.halted {
+            if self.is_halted() {
                 return;
             }
             self.apply(now, &entry, out);
         }
         for mut send in turn.sends.drain(..) {
-            self.tell_vitals(now, &mut send);
+            self.fitness.tell_vitals(now, &self.config.addresses.grpc, &mut send);
             out.push(Effect::Send(Box::new(send)));
         }
         for send in turn.send_snapshots.drain(..) {
             let (to, index, term) = (send.to, send.index, send.term);
             // P5.3: nobody gets a state from here that may be wrong.
-            if self.diverged.is_some() {
+            if self.has_diverged() {
                 self.consensus.snapshot_sent(to, false);
                 continue;
             }
@@ -201,14 +182,14 @@ impl Node {
         if self.changes.passes
             && !(Bug::LastRevokeNotEnforced.is_on() && self.state.passes().is_empty())
         {
-            self.tell_door(out);
+            self.announcer.tell_door(&self.state, out);
         }
         self.snapshots.applied(entry);
         self.failures.record(&self.state, &self.changes);
         self.sampler.applied(entry.term, &self.state, &self.changes);
-        if self.marks.is_marked(entry.index, data) {
+        if self.fitness.marks().is_marked(entry.index, data) {
             let (level, digest) = (self.state.level(), self.state.digest());
-            self.marks.note(Mark { index: entry.index, level, digest });
+            self.fitness.marks_mut().note(Mark { index: entry.index, level, digest });
         }
         if let Some(leader) = &mut self.leader {
             leader.applied(now, (entry.term, entry.index), &self.state, &self.changes, out);
@@ -228,27 +209,17 @@ impl Node {
         }
     }
 
-    /// Whom the doors let in, for the one that the host keeps.
-    pub(super) fn tell_door(&mut self, out: &mut Outbox<Effect>) {
-        let passes = self.state.passes();
-        // At its start a host lets nobody in.
-        if self.doors_told || !passes.is_empty() {
-            out.push(Effect::Passes(Box::new(passes.clone())));
-        }
-        self.doors_told = true;
-    }
-
     fn turn_role(&mut self, now: Now, change: RoleChange, out: &mut Outbox<Effect>) {
         let leads = change.role == Role::Leader;
         let known = (self.role.term, self.role.leader);
         if known.1 != change.leader {
-            self.announce_at = now.mono;
+            self.announcer.on_leader_change(now.mono);
         }
         self.role = change;
         if self.leader.as_ref().is_some_and(|leader| !leads || leader.term() != change.term) {
             self.step_down(out);
         }
-        if leads && self.leader.is_none() && self.diverged.is_none() {
+        if leads && self.leader.is_none() && !self.has_diverged() {
             self.lead(now, change.term);
         }
         if !leads && known != (change.term, change.leader) {
@@ -271,8 +242,8 @@ impl Node {
         };
         self.sampler.lead(term);
         self.leader = Some(Box::new(Leader::new(terms, term, now)));
-        if self.stopping {
-            self.consensus.transfer_leader(self.successor(now, Unfit::Clock));
+        if self.is_stopping() {
+            self.transfer_to_successor();
         }
     }
 
@@ -294,7 +265,7 @@ impl Node {
 
     fn resolve(&mut self, now: Now, question: Question, out: &mut Outbox<Effect>) {
         match question {
-            Question::Ask(ticket, _) if self.diverged.is_some() => {
+            Question::Ask(ticket, _) if self.has_diverged() => {
                 let reply = Reply::Rejected(self.not_leader());
                 out.push(Effect::Answer { ticket, reply });
             }
