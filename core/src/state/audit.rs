@@ -12,11 +12,11 @@ use crate::state::index::table::id_hash;
 use crate::state::outbox::Pinned;
 use crate::state::rows::acts::put_act;
 use crate::state::rows::codec;
-use crate::state::rows::codec::kind;
 use crate::state::rows::course::Part;
 use crate::state::rows::limits::put_limits;
 use crate::state::rows::passes::put_named;
 use crate::state::rows::record::{Phase, Record, flag};
+use crate::state::rows::tags::kind;
 use crate::state::view::RunCause;
 
 /// Returns early with a formatted finding unless the condition holds.
@@ -350,7 +350,7 @@ impl State {
             digest.add(row);
         }
         for (name, pass) in &self.passes {
-            let row = digest.row(kind::PASS, |out| put_named(out, name, pass));
+            let row = digest.row(kind::GRANT, |out| put_named(out, name, pass));
             digest.add(row);
         }
         if let Some(settings) = &self.settings {
@@ -358,7 +358,7 @@ impl State {
             digest.add(row);
         }
         for (&number, act) in &self.acts {
-            let row = digest.row(kind::ACT, |out| put_act(out, number, act));
+            let row = digest.row(kind::AUDIT, |out| put_act(out, number, act));
             digest.add(row);
         }
         for (slot, course) in self.courses.all() {

@@ -17,12 +17,12 @@ use crate::state::index::profiles::Profiles;
 use crate::state::outbox::Change;
 use crate::state::rows::attempts::Attempt;
 use crate::state::rows::codec;
-use crate::state::rows::codec::kind;
 use crate::state::rows::course::{Course, Head, Part};
 use crate::state::rows::ended::Ended;
 use crate::state::rows::extras::{AllExtras, Extras};
 use crate::state::rows::record::{Body, Record, flag};
 use crate::state::rows::schedules::{Schedules, Series};
+use crate::state::rows::tags::kind;
 use crate::time::Timestamp;
 
 /// The sum, its key, and a buffer for one row.
@@ -79,7 +79,7 @@ impl Digest {
     }
 
     pub(crate) fn ended(&mut self, number: u64, ended: &Ended) -> u128 {
-        self.row(kind::ENDED, |out| codec::put_ended(out, number, ended))
+        self.row(kind::DEDUP, |out| codec::put_ended(out, number, ended))
     }
 
     /// The sum of a course's rows.
@@ -90,14 +90,14 @@ impl Digest {
     }
 
     fn head(&mut self, slot: u32, head: &Head) -> u128 {
-        self.row(kind::COURSE, |out| {
+        self.row(kind::CONDITIONS, |out| {
             out.put_u32(slot);
             head.put(out);
         })
     }
 
     fn part(&mut self, slot: u32, place: usize, part: &Part) -> u128 {
-        self.row(kind::PART, |out| {
+        self.row(kind::DEPENDENCY, |out| {
             out.put_u32(slot);
             out.put_u32(place as u32);
             part.put(out);

@@ -16,6 +16,7 @@ use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
 use crate::state::rows::record::{Body, NONE, Phase, Record, flag};
 use crate::state::rows::schedules::Series;
+use crate::state::rows::tags::start;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Create, Refusal, Start, State, digest};
 use crate::time::Timestamp;
@@ -310,7 +311,7 @@ impl State {
             let mut row = [0; 36];
             row[2..18].copy_from_slice(&payload.to_le_bytes());
             row[19..35].copy_from_slice(&profile.to_le_bytes());
-            (row[18], row[35]) = (priority, 1);
+            (row[18], row[35]) = (priority, start::READY);
             return xxh3_64_with_seed(&row, seed);
         }
         let mut row = Vec::with_capacity(128);
@@ -319,13 +320,13 @@ impl State {
         row.put_u8(priority);
         row.put_u128(profile);
         match when {
-            When::Now => row.put_u8(1),
+            When::Now => row.put_u8(start::READY),
             When::At(at) => {
-                row.put_u8(2);
+                row.put_u8(start::AT);
                 row.put_time(*at);
             }
             When::Recurring(recurrence) => {
-                row.put_u8(3);
+                row.put_u8(start::RECURRING);
                 put_recurrence(&mut row, recurrence);
             }
         }

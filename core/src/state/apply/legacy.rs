@@ -18,16 +18,13 @@ use crate::state::command::entry::{EntryRef, Head};
 use crate::state::index::table::id_hash;
 use crate::state::rows::meta::Dropped;
 use crate::state::rows::record::{Body, flag};
+use crate::state::rows::tags::command;
 use crate::state::view::RunCause;
 use crate::state::{Applied, Close, Command, Refusal, State};
 
 /// The marker, stored in place of the entry's feature level. Earlier releases halt at a level that
 /// they do not know, so none of them can apply a converted entry by the wrong rules.
 const MARKER: u32 = 0x0a33_e213;
-
-/// Tags of the two commands whose encoding changed after a33e213.
-const SET_ADDRESSES: u8 = 12;
-const AGAIN: u8 = 14;
 
 /// Returns whether `entry` is a converted entry of a33e213.
 pub(super) fn is_converted(entry: &[u8]) -> bool {
@@ -242,12 +239,12 @@ fn convert_entry(entry: &[u8]) -> Result<Vec<u8>, DecodeError> {
 fn put_command(out: &mut Vec<u8>, command: &[u8]) {
     match (command.first(), command.split_last_chunk::<8>()) {
         // The node's range of feature levels was added at the end.
-        (Some(&SET_ADDRESSES), _) => {
+        (Some(&command::SET_ADDRESSES), _) => {
             out.put_bytes(&[command, &FIRST.to_le_bytes(), &FIRST.to_le_bytes()].concat());
         }
         // The optional last run, which precedes the final 8 bytes, gained a fencing token and two
         // optional times. A command without a last run decodes as it is.
-        (Some(&AGAIN), Some((front, as_of))) if read_command(command).is_err() => {
+        (Some(&command::ARCHIVED), Some((front, as_of))) if read_command(command).is_err() => {
             out.put_bytes(&[front, &[0; 10], as_of].concat());
         }
         _ => out.put_bytes(command),

@@ -2,8 +2,8 @@
 
 use crate::spec::conditions::KEEP_FOREVER;
 use crate::spec::{Conditions, Event, SettingsUpdate};
-use crate::state::rows::codec::kind;
 use crate::state::rows::settings::SettingsRow;
+use crate::state::rows::tags::kind;
 use crate::state::{Applied, State};
 use crate::time::Timestamp;
 

@@ -3,8 +3,8 @@
 use crate::limits;
 use crate::state::outbox::Change;
 use crate::state::rows::acts::put_act;
-use crate::state::rows::codec::kind;
 use crate::state::rows::meta::Dropped;
+use crate::state::rows::tags::kind;
 use crate::state::{Applied, Refusal, State};
 
 impl State {
@@ -82,7 +82,7 @@ impl State {
     fn act_stored(&mut self, number: u64) {
         self.keep_act_image(number);
         let Some(act) = self.acts.remove(&number) else { return };
-        let row = self.digest.row(kind::ACT, |out| put_act(out, number, &act));
+        let row = self.digest.row(kind::AUDIT, |out| put_act(out, number, &act));
         self.digest.subtract(row);
         self.pinned.remove_attempt(act.bytes());
     }

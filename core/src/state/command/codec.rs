@@ -10,6 +10,7 @@ use crate::spec::codec::put_recurrence;
 use crate::spec::upstream::put_recalled;
 use crate::state::rows::codec::{put_hand, put_lease, put_run};
 use crate::state::rows::passes::put_pass;
+use crate::state::rows::tags::{archived, command, priority, rerun, start};
 use crate::state::{
     Close, Command, Create, Fire, Passed, Past, RequestId, Rerun, Start, Update, Wish,
 };
@@ -19,7 +20,7 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
     match command {
         Command::Create(create) => put_create(out, create),
         Command::Open(open) => {
-            out.put_u8(2);
+            out.put_u8(command::OPEN);
             put_record(out, open.target);
             out.put_u16(open.attempt);
             out.put_u64(open.instance.0);
@@ -27,61 +28,67 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
         Command::Close(close) => put_close(out, close),
         Command::Fire(fire) => put_fire(out, fire),
         Command::Reschedule(reschedule) => {
-            out.put_u8(RESCHEDULE);
+            out.put_u8(command::RESCHEDULE);
             put_record(out, reschedule.target);
             out.put_u32(reschedule.revision);
             out.put_time(reschedule.from);
             out.put_time(reschedule.to);
         }
         Command::HistoryStored { epoch, through } => {
-            out.put_u8(5);
+            out.put_u8(command::HISTORY_STORED);
             out.put_u64(*epoch);
             out.put_u64(*through);
         }
         Command::Cancel { target, key } => {
-            out.put_u8(6);
+            out.put_u8(command::CANCEL);
             put_record(out, *target);
             out.put_option(*key, put_key);
         }
         Command::TimeOut { token, target } => {
-            out.put_u8(7);
+            out.put_u8(command::TIME_OUT);
             out.put_u64(token.0);
             put_record(out, *target);
         }
         Command::Trigger { target, rerun } => {
-            out.put_u8(8);
+            out.put_u8(command::TRIGGER);
             put_record(out, *target);
             put_rerun(out, *rerun);
         }
-        Command::Again { past, rerun } => put_past(out, past, 1, |out| put_rerun(out, *rerun)),
-        Command::DeletePast { past, cancel } => put_past(out, past, 2, |out| out.put_flag(*cancel)),
-        Command::Revive { past, next } => put_past(out, past, 3, |out| out.put_time(*next)),
+        Command::Again { past, rerun } => {
+            put_past(out, past, archived::RERUN, |out| put_rerun(out, *rerun))
+        }
+        Command::DeletePast { past, cancel } => {
+            put_past(out, past, archived::DELETE, |out| out.put_flag(*cancel))
+        }
+        Command::Revive { past, next } => {
+            put_past(out, past, archived::REVIVE, |out| out.put_time(*next))
+        }
         Command::Claim { request, content } => {
-            out.put_u8(15);
+            out.put_u8(command::CLAIM);
             out.put_text(request);
             out.put_u64(*content);
         }
         Command::Delete { target, cancel } => {
-            out.put_u8(9);
+            out.put_u8(command::DELETE);
             put_record(out, *target);
             out.put_flag(*cancel);
         }
         Command::RegisterInstance { instance, name, lease_ms } => {
-            out.put_u8(10);
+            out.put_u8(command::REGISTER_INSTANCE);
             out.put_u64(instance.0);
             out.put_text(name);
             put_lease(out, *lease_ms);
         }
         Command::RetireInstance { instance } => {
-            out.put_u8(11);
+            out.put_u8(command::RETIRE_INSTANCE);
             out.put_u64(instance.0);
         }
         Command::HistoryDropped { through } => {
-            out.put_u8(13);
+            out.put_u8(command::HISTORY_DROPPED);
             out.put_u64(*through);
         }
         Command::SetAddresses { node, grpc, http, levels } => {
-            out.put_u8(12);
+            out.put_u8(command::SET_ADDRESSES);
             out.put_u64(node.0);
             out.put_text(grpc);
             out.put_text(http);
@@ -90,19 +97,19 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
         }
         Command::Update(update) => put_update(out, update),
         Command::Backfill(backfill) => {
-            out.put_u8(30);
+            out.put_u8(command::BACKFILL);
             put_record(out, backfill.target);
             out.put_u32(backfill.revision);
             out.put_option(backfill.hand.as_ref(), put_hand);
             out.put_option(backfill.key, put_key);
         }
         Command::Pause { target, note } => {
-            out.put_u8(18);
+            out.put_u8(command::PAUSE);
             put_record(out, *target);
             out.put_text(note);
         }
         Command::Resume { target, onward } => {
-            out.put_u8(19);
+            out.put_u8(command::RESUME);
             put_record(out, *target);
             out.put_option(*onward, |out, onward| {
                 out.put_u32(onward.revision);
@@ -111,50 +118,50 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             });
         }
         Command::Valve { queue, pause } => {
-            out.put_u8(20);
+            out.put_u8(command::SET_QUEUE_PAUSE);
             out.put_text(queue);
             out.put_option(*pause, Vec::put_text);
         }
-        Command::SkipAhead => out.put_u8(35),
+        Command::SkipAhead => out.put_u8(command::SKIP_AHEAD),
         Command::Limit { queue, new } => {
-            out.put_u8(21);
+            out.put_u8(command::LIMIT);
             out.put_text(queue);
             put_limits(out, new);
         }
         Command::Pass { name, pass } => {
-            out.put_u8(31);
+            out.put_u8(command::SET_GRANT);
             out.put_text(name);
             out.put_option(pass.as_deref(), put_pass);
         }
         Command::Settings(update) => {
-            out.put_u8(SETTINGS);
+            out.put_u8(command::SETTINGS);
             update.put(out);
         }
         Command::Fault { fault, active, text } => {
-            out.put_u8(FAULT);
+            out.put_u8(command::FAULT);
             fault.put(out);
             out.put_flag(*active);
             out.put_text(text);
         }
         Command::Begin { target, workers } => {
-            out.put_u8(33);
+            out.put_u8(command::BEGIN);
             put_record(out, *target);
             out.put_list(workers, |out, name| out.put_text(name));
         }
         Command::Save { token, data } => {
-            out.put_u8(34);
+            out.put_u8(command::SAVE);
             out.put_u64(token.0);
             out.put_bytes(data);
         }
         Command::By(by) => {
-            out.put_u8(32);
+            out.put_u8(command::ON_BEHALF_OF);
             out.put_option(*by, |out, by| {
                 out.put_text(by.name);
                 out.put_option(by.hash, |out, hash| out.raw(&hash));
             });
         }
         Command::RaiseLevel(raise) => {
-            out.put_u8(16);
+            out.put_u8(command::RAISE_LEVEL);
             out.put_u32(raise.to);
             out.put_text(raise.release);
             out.put_u16(u16::try_from(raise.members.len()).unwrap_or(u16::MAX));
@@ -165,29 +172,17 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
     }
 }
 
-/// The tag of [`Command::Reschedule`].
-pub(super) const RESCHEDULE: u8 = 40;
-/// The tag of [`Command::Settings`].
-pub(super) const SETTINGS: u8 = 41;
-/// The tag of [`Command::Fault`].
-pub(super) const FAULT: u8 = 42;
-
-/// Beside a priority of at most nine: the mark of a re-send (P8.2).
-pub(super) const RETRY: u8 = 0x80;
-/// A bit of the same byte: a trace context follows it.
-pub(super) const TRACED: u8 = 0x40;
-
 fn put_create(out: &mut Vec<u8>, create: &Create<'_>) {
-    out.put_u8(1);
+    out.put_u8(command::CREATE);
     out.put_text(create.id);
     out.put_text(create.name);
     out.put_bytes(create.payload);
     out.put_u16(create.profile);
-    let priority = create.priority | if create.retry { RETRY } else { 0 };
+    let priority = create.priority | if create.retry { priority::RESEND } else { 0 };
     if create.trace.is_empty() {
         out.put_u8(priority);
     } else {
-        out.put_u8(priority | TRACED);
+        out.put_u8(priority | priority::TRACED);
         out.put_text(create.trace);
     }
     put_instance(out, create.open);
@@ -196,7 +191,7 @@ fn put_create(out: &mut Vec<u8>, create: &Create<'_>) {
 }
 
 fn put_update(out: &mut Vec<u8>, update: &Update<'_>) {
-    out.put_u8(17);
+    out.put_u8(command::UPDATE);
     put_record(out, update.target);
     out.put_u32(update.revision);
     out.put_text(update.name);
@@ -214,13 +209,13 @@ fn put_passed(out: &mut Vec<u8>, passed: Passed) {
 
 fn put_start(out: &mut Vec<u8>, start: &Start) {
     match start {
-        Start::Ready => out.put_u8(1),
+        Start::Ready => out.put_u8(start::READY),
         Start::At(at) => {
-            out.put_u8(2);
+            out.put_u8(start::AT);
             out.put_time(*at);
         }
         Start::Recurring { recurrence, next } => {
-            out.put_u8(3);
+            out.put_u8(start::RECURRING);
             put_recurrence(out, recurrence);
             out.put_option(*next, Vec::put_time);
         }
@@ -229,7 +224,7 @@ fn put_start(out: &mut Vec<u8>, start: &Start) {
 
 /// What is done to it stands behind its id and serial, under a tag of its own.
 fn put_past(out: &mut Vec<u8>, past: &Past<'_>, tag: u8, deed: impl FnOnce(&mut Vec<u8>)) {
-    out.put_u8(14);
+    out.put_u8(command::ARCHIVED);
     out.put_text(past.id);
     out.put_u64(past.serial.0);
     out.put_u8(tag);
@@ -261,29 +256,20 @@ fn put_key(out: &mut Vec<u8>, key: RequestId<'_>) {
     out.put_flag(key.retry);
 }
 
-/// In the place of a wish: first comes what the run has for itself. Nearly none has anything.
-pub(super) const OWN: u8 = 9;
-
-/// The same, before what history tells of those that a run comes after.
-pub(super) const RECALLED: u8 = 0x7f;
-
-/// Precedes all other parts of a rerun: the run that a retry repeats.
-pub(super) const ORIGINAL: u8 = 0x7e;
-
 fn put_rerun(out: &mut Vec<u8>, rerun: Rerun<'_>) {
     if let Some(original) = rerun.original {
-        out.put_u8(ORIGINAL);
+        out.put_u8(rerun::ORIGINAL);
         out.put_u32(original.run.0);
         out.put_time(original.scheduled_for);
         out.put_option(original.payload, Vec::put_bytes);
         out.put_u32(original.revision);
     }
     if !rerun.recalled.is_empty() {
-        out.put_u8(RECALLED);
+        out.put_u8(rerun::ARCHIVED_UPSTREAMS);
         out.put_bytes(rerun.recalled);
     }
     if rerun.beside || rerun.payload.is_some() {
-        out.put_u8(OWN);
+        out.put_u8(rerun::OWN);
         out.put_flag(rerun.beside);
         out.put_option(rerun.payload, Vec::put_bytes);
     }
@@ -295,17 +281,17 @@ fn put_rerun(out: &mut Vec<u8>, rerun: Rerun<'_>) {
 /// Appends a wish.
 pub(crate) fn put_wish(out: &mut Vec<u8>, wish: Wish) {
     match wish {
-        Wish::Trigger => out.put_u8(1),
-        Wish::RetryLatest => out.put_u8(2),
+        Wish::Trigger => out.put_u8(rerun::TRIGGER),
+        Wish::RetryLatest => out.put_u8(rerun::RETRY_LATEST),
         Wish::Retry(run) => {
-            out.put_u8(3);
+            out.put_u8(rerun::RETRY);
             out.put_u32(run.0);
         }
     }
 }
 
 fn put_close(out: &mut Vec<u8>, close: &Close<'_>) {
-    out.put_u8(3);
+    out.put_u8(command::CLOSE);
     out.put_u32(close.slot.0);
     out.put_u64(close.token.0);
     out.put_u8(close.outcome as u8);
@@ -322,7 +308,7 @@ fn put_close(out: &mut Vec<u8>, close: &Close<'_>) {
 }
 
 fn put_fire(out: &mut Vec<u8>, fire: &Fire<'_>) {
-    out.put_u8(4);
+    out.put_u8(command::FIRE);
     put_record(out, fire.target);
     out.put_u32(fire.revision);
     out.put_time(fire.fire_time);

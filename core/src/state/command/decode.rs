@@ -2,7 +2,6 @@
 
 use alloc::boxed::Box;
 
-use super::codec::{FAULT, ORIGINAL, OWN, RECALLED, RESCHEDULE, RETRY, SETTINGS, TRACED};
 use super::limits::read_limits;
 use crate::cursor::{Cursor, DecodeError};
 use crate::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
@@ -15,6 +14,7 @@ use crate::spec::upstream::read_recalled;
 use crate::state::rows::codec::{read_hand, read_lease, read_run, read_status};
 use crate::state::rows::passes::read_pass;
 use crate::state::rows::settings::Fault;
+use crate::state::rows::tags::{archived, command, priority, rerun, start};
 use crate::state::{
     Backfill, By, Close, Command, Create, Fire, Onward, Open, Original, Passed, Past, RaiseLevel,
     RequestId, Rerun, Start, Update, Wish,
@@ -27,67 +27,81 @@ use crate::state::{
 pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
     let mut from = Cursor::new(bytes);
     let command = match from.u8()? {
-        1 => Command::Create(read_create(&mut from)?),
-        2 => Command::Open(Open {
+        command::CREATE => Command::Create(read_create(&mut from)?),
+        command::OPEN => Command::Open(Open {
             target: read_record(&mut from)?,
             attempt: from.u16()?,
             instance: InstanceId(from.u64()?),
         }),
-        3 => Command::Close(read_close(&mut from)?),
-        4 => Command::Fire(read_fire(&mut from)?),
-        5 => Command::HistoryStored { epoch: from.u64()?, through: from.u64()? },
-        6 => Command::Cancel { target: read_record(&mut from)?, key: from.option(read_key)? },
-        7 => Command::TimeOut { token: Token(from.u64()?), target: read_record(&mut from)? },
-        8 => Command::Trigger { target: read_record(&mut from)?, rerun: read_rerun(&mut from)? },
-        9 => Command::Delete { target: read_record(&mut from)?, cancel: from.flag()? },
-        10 => Command::RegisterInstance {
+        command::CLOSE => Command::Close(read_close(&mut from)?),
+        command::FIRE => Command::Fire(read_fire(&mut from)?),
+        command::HISTORY_STORED => {
+            Command::HistoryStored { epoch: from.u64()?, through: from.u64()? }
+        }
+        command::CANCEL => {
+            Command::Cancel { target: read_record(&mut from)?, key: from.option(read_key)? }
+        }
+        command::TIME_OUT => {
+            Command::TimeOut { token: Token(from.u64()?), target: read_record(&mut from)? }
+        }
+        command::TRIGGER => {
+            Command::Trigger { target: read_record(&mut from)?, rerun: read_rerun(&mut from)? }
+        }
+        command::DELETE => {
+            Command::Delete { target: read_record(&mut from)?, cancel: from.flag()? }
+        }
+        command::REGISTER_INSTANCE => Command::RegisterInstance {
             instance: InstanceId(from.u64()?),
             name: from.text()?,
             lease_ms: read_lease(&mut from)?,
         },
-        11 => Command::RetireInstance { instance: InstanceId(from.u64()?) },
-        12 => Command::SetAddresses {
+        command::RETIRE_INSTANCE => Command::RetireInstance { instance: InstanceId(from.u64()?) },
+        command::SET_ADDRESSES => Command::SetAddresses {
             node: NodeId(from.u64()?),
             grpc: from.text()?,
             http: from.text()?,
             levels: Levels { from: from.u32()?, to: from.u32()? },
         },
-        13 => Command::HistoryDropped { through: from.u64()? },
-        14 => read_again(&mut from)?,
-        15 => Command::Claim { request: from.text()?, content: from.u64()? },
-        16 => {
+        command::HISTORY_DROPPED => Command::HistoryDropped { through: from.u64()? },
+        command::ARCHIVED => read_again(&mut from)?,
+        command::CLAIM => Command::Claim { request: from.text()?, content: from.u64()? },
+        command::RAISE_LEVEL => {
             let (to, release, count) = (from.u32()?, from.text()?, from.u16()?);
             let members = (0..count).map(|_| from.u64().map(NodeId)).collect::<Result<_, _>>()?;
             Command::RaiseLevel(RaiseLevel { to, release, members })
         }
-        17 => Command::Update(Box::new(read_update(&mut from)?)),
-        18 => Command::Pause { target: read_record(&mut from)?, note: from.text()? },
-        19 => {
+        command::UPDATE => Command::Update(Box::new(read_update(&mut from)?)),
+        command::PAUSE => Command::Pause { target: read_record(&mut from)?, note: from.text()? },
+        command::RESUME => {
             Command::Resume { target: read_record(&mut from)?, onward: from.option(read_onward)? }
         }
-        20 => Command::Valve { queue: from.text()?, pause: from.option(Cursor::text)? },
-        31 => Command::Pass { name: from.text()?, pass: from.option(read_pass)?.map(Box::new) },
-        32 => Command::By(from.option(read_by)?),
-        33 => Command::Begin {
+        command::SET_QUEUE_PAUSE => {
+            Command::Valve { queue: from.text()?, pause: from.option(Cursor::text)? }
+        }
+        command::SET_GRANT => {
+            Command::Pass { name: from.text()?, pass: from.option(read_pass)?.map(Box::new) }
+        }
+        command::ON_BEHALF_OF => Command::By(from.option(read_by)?),
+        command::BEGIN => Command::Begin {
             target: read_record(&mut from)?,
             workers: from.list(limits::STEPS_MAX, Cursor::text)?,
         },
-        34 => Command::Save { token: Token(from.u64()?), data: from.bytes()? },
-        35 => Command::SkipAhead,
-        SETTINGS => Command::Settings(Box::new(SettingsUpdate::read(&mut from)?)),
-        FAULT => Command::Fault {
+        command::SAVE => Command::Save { token: Token(from.u64()?), data: from.bytes()? },
+        command::SKIP_AHEAD => Command::SkipAhead,
+        command::SETTINGS => Command::Settings(Box::new(SettingsUpdate::read(&mut from)?)),
+        command::FAULT => Command::Fault {
             fault: Fault::read(&mut from)?,
             active: from.flag()?,
             text: from.text()?,
         },
-        RESCHEDULE => Command::Reschedule(super::Reschedule {
+        command::RESCHEDULE => Command::Reschedule(super::Reschedule {
             target: read_record(&mut from)?,
             revision: from.u32()?,
             from: from.time()?,
             to: from.time()?,
         }),
-        21 => Command::Limit { queue: from.text()?, new: read_limits(&mut from)? },
-        30 => Command::Backfill(Backfill {
+        command::LIMIT => Command::Limit { queue: from.text()?, new: read_limits(&mut from)? },
+        command::BACKFILL => Command::Backfill(Backfill {
             target: read_record(&mut from)?,
             revision: from.u32()?,
             hand: from.option(read_hand)?,
@@ -117,9 +131,9 @@ fn read_create<'a>(from: &mut Cursor<'a>) -> Result<Create<'a>, DecodeError> {
         name,
         payload,
         profile,
-        priority: priority & !(RETRY | TRACED),
-        retry: priority & RETRY != 0,
-        trace: if priority & TRACED == 0 { "" } else { read_trace(from)? },
+        priority: priority & !(priority::RESEND | priority::TRACED),
+        retry: priority & priority::RESEND != 0,
+        trace: if priority & priority::TRACED == 0 { "" } else { read_trace(from)? },
         open: read_instance(from)?,
         start: read_start(from)?,
         recalled: from.last(read_recalled)?.unwrap_or_default(),
@@ -148,9 +162,9 @@ fn read_update<'a>(from: &mut Cursor<'a>) -> Result<Update<'a>, DecodeError> {
 
 fn read_start(from: &mut Cursor<'_>) -> Result<Start, DecodeError> {
     Ok(match from.u8()? {
-        1 => Start::Ready,
-        2 => Start::At(from.time()?),
-        3 => Start::Recurring {
+        start::READY => Start::Ready,
+        start::AT => Start::At(from.time()?),
+        start::RECURRING => Start::Recurring {
             recurrence: Box::new(read_recurrence(from)?),
             next: from.option(Cursor::time)?,
         },
@@ -171,9 +185,9 @@ fn read_again<'a>(from: &mut Cursor<'a>) -> Result<Command<'a>, DecodeError> {
     let (id, serial) = (from.text()?, Serial(from.u64()?));
     let past = |from: &mut Cursor<'a>| read_past(id, serial, from).map(Box::new);
     Ok(match from.u8()? {
-        1 => Command::Again { rerun: read_rerun(from)?, past: past(from)? },
-        2 => Command::DeletePast { cancel: from.flag()?, past: past(from)? },
-        3 => Command::Revive { next: from.time()?, past: past(from)? },
+        archived::RERUN => Command::Again { rerun: read_rerun(from)?, past: past(from)? },
+        archived::DELETE => Command::DeletePast { cancel: from.flag()?, past: past(from)? },
+        archived::REVIVE => Command::Revive { next: from.time()?, past: past(from)? },
         other => return Err(DecodeError::Tag("a deed", other)),
     })
 }
@@ -210,7 +224,7 @@ fn read_rerun<'a>(from: &mut Cursor<'a>) -> Result<Rerun<'a>, DecodeError> {
     let (mut tag, mut beside, mut payload) = (from.u8()?, false, None);
     let mut recalled: &[u8] = &[];
     let mut original = None;
-    if tag == ORIGINAL {
+    if tag == rerun::ORIGINAL {
         original = Some(Original {
             run: RunNumber(from.u32()?),
             scheduled_for: from.time()?,
@@ -219,20 +233,20 @@ fn read_rerun<'a>(from: &mut Cursor<'a>) -> Result<Rerun<'a>, DecodeError> {
         });
         tag = from.u8()?;
     }
-    if tag == RECALLED {
+    if tag == rerun::ARCHIVED_UPSTREAMS {
         (recalled, tag) = (from.bytes()?, from.u8()?);
         if recalled.is_empty() {
             return Err(DecodeError::Range("what is recalled"));
         }
     }
-    if tag == OWN {
+    if tag == rerun::OWN {
         (beside, payload) = (from.flag()?, from.option(Cursor::bytes)?);
         tag = from.u8()?;
     }
     let wish = match tag {
-        1 => Wish::Trigger,
-        2 => Wish::RetryLatest,
-        3 => Wish::Retry(RunNumber(from.u32()?)),
+        rerun::TRIGGER => Wish::Trigger,
+        rerun::RETRY_LATEST => Wish::RetryLatest,
+        rerun::RETRY => Wish::Retry(RunNumber(from.u32()?)),
         other => return Err(DecodeError::Tag("a wish", other)),
     };
     let (key, open) = (from.option(read_key)?, read_instance(from)?);

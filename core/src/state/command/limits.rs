@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::spec::Rate;
+use crate::state::rows::tags::{limit, patch};
 
 /// What becomes of something that may be there or not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,21 +42,17 @@ pub struct NewLimits {
     pub per_key: Becomes<u32>,
 }
 
-/// Marks what follows: what stays as it is leaves no byte.
-const RATE: u8 = 1;
-const PER_KEY: u8 = 2;
-
 pub(super) fn put_limits(out: &mut Vec<u8>, new: &NewLimits) {
     put_becomes(out, new.concurrency, Vec::put_u32);
     if new.rate != Becomes::Same {
-        out.put_u8(RATE);
+        out.put_u8(limit::RATE);
         put_becomes(out, new.rate, |out, rate| {
             out.put_u32(rate.starts);
             out.put_u64(rate.period_ms);
         });
     }
     if new.per_key != Becomes::Same {
-        out.put_u8(PER_KEY);
+        out.put_u8(limit::PER_KEY);
         put_becomes(out, new.per_key, Vec::put_u32);
     }
 }
@@ -66,12 +63,12 @@ pub(super) fn read_limits(from: &mut Cursor<'_>) -> Result<NewLimits, DecodeErro
         NewLimits { concurrency: read_becomes(from, Cursor::u32)?, ..NewLimits::default() };
     while from.remaining() > 0 {
         match from.u8()? {
-            RATE => {
+            limit::RATE => {
                 new.rate = read_becomes(from, |from| {
                     Ok(Rate { starts: from.u32()?, period_ms: from.u64()? })
                 })?;
             }
-            PER_KEY => new.per_key = read_becomes(from, Cursor::u32)?,
+            limit::PER_KEY => new.per_key = read_becomes(from, Cursor::u32)?,
             other => return Err(DecodeError::Tag("a limit", other)),
         }
     }
@@ -80,12 +77,12 @@ pub(super) fn read_limits(from: &mut Cursor<'_>) -> Result<NewLimits, DecodeErro
 
 fn put_becomes<T>(out: &mut Vec<u8>, new: Becomes<T>, put: impl FnOnce(&mut Vec<u8>, T)) {
     match new {
-        Becomes::Lifted => out.put_u8(0),
+        Becomes::Lifted => out.put_u8(patch::CLEAR),
         Becomes::Is(new) => {
-            out.put_u8(1);
+            out.put_u8(patch::SET);
             put(out, new);
         }
-        Becomes::Same => out.put_u8(2),
+        Becomes::Same => out.put_u8(patch::KEEP),
     }
 }
 
@@ -94,9 +91,9 @@ fn read_becomes<'a, T>(
     read: impl FnOnce(&mut Cursor<'a>) -> Result<T, DecodeError>,
 ) -> Result<Becomes<T>, DecodeError> {
     Ok(match from.u8()? {
-        0 => Becomes::Lifted,
-        1 => Becomes::Is(read(from)?),
-        2 => Becomes::Same,
+        patch::CLEAR => Becomes::Lifted,
+        patch::SET => Becomes::Is(read(from)?),
+        patch::KEEP => Becomes::Same,
         other => return Err(DecodeError::Tag("a limit's new value", other)),
     })
 }

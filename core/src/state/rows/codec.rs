@@ -10,35 +10,14 @@ use super::extras::{Extras, Kept};
 use super::instances::Instance;
 use super::record::{Body, NONE, Phase, Record, flag};
 use super::schedules::{Notified, Series};
+use super::tags::{self, phase, series};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{InstanceId, NodeId, RunNumber, Token};
 use crate::member::{Levels, Member};
+use crate::spec::Details;
 use crate::spec::codec::{put_recurrence, read_outcome, read_recurrence};
-use crate::spec::{Details, StopWhy};
 use crate::state::view::{BackfillView, PauseView, RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;
-
-/// What a row is, as its first byte.
-pub(crate) mod kind {
-    pub(crate) const META: u8 = 1;
-    pub(crate) const RECORD: u8 = 2;
-    pub(crate) const BODY: u8 = 3;
-    pub(crate) const ATTEMPT: u8 = 4;
-    pub(crate) const INSTANCE: u8 = 5;
-    pub(crate) const MEMBER: u8 = 6;
-    pub(crate) const ENDED: u8 = 7;
-    pub(crate) const PAUSE: u8 = 9;
-    pub(crate) const LIMIT: u8 = 10;
-    pub(crate) const PASS: u8 = 11;
-    pub(crate) const ACT: u8 = 12;
-    pub(crate) const COURSE: u8 = 13;
-    pub(crate) const PART: u8 = 14;
-    pub(crate) const RESUMED: u8 = 15;
-    pub(crate) const SKIPS: u8 = 16;
-    pub(crate) const SETTINGS: u8 = 17;
-    /// In a snapshot only: a profile, before the first record that names it.
-    pub(crate) const PROFILE: u8 = 8;
-}
 
 /// Appends a record's row without its body, its profile, and the payloads that it keeps.
 pub(crate) fn put_record(
@@ -62,22 +41,22 @@ pub(crate) fn put_record(
     });
     match record.phase {
         Phase::Waiting { until, backoff, position: _ } => {
-            out.put_u8(1);
+            out.put_u8(phase::WAITING);
             out.put_time(until);
             out.put_flag(backoff);
         }
         Phase::Ready { sequence, prev: _, next: _ } => {
-            out.put_u8(2);
+            out.put_u8(phase::READY);
             out.put_u64(sequence);
         }
-        Phase::Running => out.put_u8(3),
-        Phase::Scheduled => out.put_u8(4),
+        Phase::Running => out.put_u8(phase::RUNNING),
+        Phase::Scheduled => out.put_u8(phase::SCHEDULED),
         Phase::Done(status) => {
-            out.put_u8(5);
+            out.put_u8(phase::DONE);
             out.put_u8(status as u8);
         }
-        Phase::Held => out.put_u8(6),
-        Phase::Behind => out.put_u8(7),
+        Phase::Held => out.put_u8(phase::HELD),
+        Phase::Behind => out.put_u8(phase::BEHIND_KEY),
     }
     if let Some(schedule) = schedule {
         put_schedule(out, schedule);
@@ -112,13 +91,15 @@ pub(crate) fn read_record(from: &mut Cursor<'_>) -> Result<RecordRow, DecodeErro
         return Err(DecodeError::Range("a record"));
     }
     record.phase = match from.u8()? {
-        1 => Phase::Waiting { until: from.time()?, backoff: from.flag()?, position: NONE },
-        2 => Phase::Ready { sequence: from.u64()?, prev: NONE, next: NONE },
-        3 => Phase::Running,
-        4 => Phase::Scheduled,
-        5 => Phase::Done(read_status(from)?),
-        6 => Phase::Held,
-        7 => Phase::Behind,
+        phase::WAITING => {
+            Phase::Waiting { until: from.time()?, backoff: from.flag()?, position: NONE }
+        }
+        phase::READY => Phase::Ready { sequence: from.u64()?, prev: NONE, next: NONE },
+        phase::RUNNING => Phase::Running,
+        phase::SCHEDULED => Phase::Scheduled,
+        phase::DONE => Phase::Done(read_status(from)?),
+        phase::HELD => Phase::Held,
+        phase::BEHIND_KEY => Phase::Behind,
         other => return Err(DecodeError::Tag("a phase", other)),
     };
     let schedule = if record.has(flag::RECURRING) { Some(read_schedule(from)?) } else { None };
@@ -214,10 +195,10 @@ fn put_schedule(out: &mut Vec<u8>, schedule: &Series) {
     out.put_u8(
         flags
             | match (&schedule.recurrence, schedule.hand) {
-                (None, _) => 0,
-                (Some(_), None) => 1,
+                (None, _) => series::ONE_OFF,
+                (Some(_), None) => series::SCHEDULE,
                 // What nearly no schedule has follows at the end.
-                (Some(_), Some(_)) => 2,
+                (Some(_), Some(_)) => series::BACKFILLING,
             },
     );
     if let Some(recurrence) = &schedule.recurrence {
@@ -293,10 +274,10 @@ pub(crate) fn read_run(from: &mut Cursor<'_>) -> Result<RunView, DecodeError> {
 fn read_schedule(from: &mut Cursor<'_>) -> Result<Series, DecodeError> {
     let first = from.u8()?;
     let kind = first & !(NOTIFIED_MISSED | NOTIFIED_OVERLAP | STREAK_START);
-    if kind > 2 {
+    if kind > series::BACKFILLING {
         return Err(DecodeError::Tag("a schedule", kind));
     }
-    let recurrence = if kind > 0 { Some(read_recurrence(from)?) } else { None };
+    let recurrence = if kind != series::ONE_OFF { Some(read_recurrence(from)?) } else { None };
     let revision = from.u32()?;
     let mut schedule = Series::new(recurrence, from.option(Cursor::time)?);
     schedule.revision = revision;
@@ -312,33 +293,16 @@ fn read_schedule(from: &mut Cursor<'_>) -> Result<Series, DecodeError> {
     if is_detailed(&schedule) {
         (schedule.counted, schedule.rests) = (from.u32()?, from.flag()?);
     }
-    schedule.hand = if kind == 2 { Some(read_hand(from)?) } else { None };
+    schedule.hand = if kind == series::BACKFILLING { Some(read_hand(from)?) } else { None };
     Ok(schedule)
 }
 
 fn read_cause(from: &mut Cursor<'_>) -> Result<RunCause, DecodeError> {
-    Ok(match from.u8()? {
-        1 => RunCause::Submit,
-        2 => RunCause::Schedule,
-        3 => RunCause::Trigger,
-        4 => RunCause::Retry,
-        5 => RunCause::Backfill,
-        other => return Err(DecodeError::Tag("a cause", other)),
-    })
+    from.u8().and_then(|tag| tags::cause(tag).ok_or(DecodeError::Tag("a cause", tag)))
 }
 
-/// Reads a status (its number is the enum's own).
 pub(crate) fn read_status(from: &mut Cursor<'_>) -> Result<TaskStatus, DecodeError> {
-    Ok(match from.u8()? {
-        1 => TaskStatus::Waiting,
-        2 => TaskStatus::Ready,
-        3 => TaskStatus::Running,
-        4 => TaskStatus::Succeeded,
-        5 => TaskStatus::Failed,
-        6 => TaskStatus::Cancelled,
-        7 => TaskStatus::Skipped,
-        other => return Err(DecodeError::Tag("a status", other)),
-    })
+    from.u8().and_then(|tag| tags::status(tag).ok_or(DecodeError::Tag("a status", tag)))
 }
 
 /// Appends an attempt's row.
@@ -376,10 +340,7 @@ pub(crate) fn read_attempt(from: &mut Cursor<'_>) -> Result<(u64, Attempt), Deco
         opened_at: from.time()?,
         stop: match from.u8()? {
             0 => None,
-            1 => Some(StopWhy::Cancelled),
-            2 => Some(StopWhy::TimedOut),
-            3 => Some(StopWhy::Terminated),
-            other => return Err(DecodeError::Tag("a stop", other)),
+            tag => Some(tags::stop(tag).ok_or(DecodeError::Tag("a stop", tag))?),
         },
         change: from.u64()?,
         previous: from.u64()?,

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::seeded_bugs::Bug;
 use crate::spec::Rate;
+use crate::state::rows::tags::limit;
 use crate::time::Timestamp;
 
 /// How far ahead of its rate a queue may start: a leader need not wake for each run, and a clock that
@@ -70,22 +71,18 @@ impl Limits {
     }
 }
 
-/// Marks what follows in a row: what it does not have leaves no byte.
-const RATE: u8 = 1;
-const PER_KEY: u8 = 2;
-
 /// Appends a queue's row.
 pub(crate) fn put_limits(out: &mut Vec<u8>, queue: &str, limits: &Limits) {
     out.put_text(queue);
     out.put_u32(limits.concurrency.unwrap_or(0));
     if let Some(rate) = limits.rate {
-        out.put_u8(RATE);
+        out.put_u8(limit::RATE);
         out.put_u32(rate.starts);
         out.put_u64(rate.period_ms);
         out.put_time(limits.next_start);
     }
     if limits.per_key != 1 {
-        out.put_u8(PER_KEY);
+        out.put_u8(limit::PER_KEY);
         out.put_u32(limits.per_key);
     }
 }
@@ -97,14 +94,14 @@ pub(crate) fn read_limits<'a>(from: &mut Cursor<'a>) -> Result<(&'a str, Limits)
     let mut limits = Limits { concurrency, ..Limits::default() };
     while from.remaining() > 0 {
         match from.u8()? {
-            RATE if limits.rate.is_none() => {
+            limit::RATE if limits.rate.is_none() => {
                 let rate = Rate { starts: from.u32()?, period_ms: from.u64()? };
                 if !rate.is_bounded() {
                     return Err(DecodeError::Range("a rate"));
                 }
                 (limits.rate, limits.next_start) = (Some(rate), from.time()?);
             }
-            PER_KEY if limits.per_key == 1 => {
+            limit::PER_KEY if limits.per_key == 1 => {
                 limits.per_key = from.u32()?;
                 if limits.per_key < 2 {
                     return Err(DecodeError::Range("a key's limit"));

@@ -14,3 +14,4 @@ pub(crate) mod passes;
 pub(super) mod record;
 pub(super) mod schedules;
 pub(super) mod settings;
+pub(super) mod tags;

@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::tags;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, RunNumber, Serial, Slot};
 use crate::spec::Trace;
@@ -207,7 +208,7 @@ impl Body {
         let body = Self(bytes.into());
         let fits = if run {
             bytes.len() >= RUN_HEAD
-                && matches!(bytes[CAUSE] & !(BESIDE | RECORDED), 1..=5)
+                && tags::cause(bytes[CAUSE] & !(BESIDE | RECORDED)).is_some()
                 && core::str::from_utf8(run_tail(bytes)?.1).is_ok()
         } else {
             let mut from = Cursor::new(bytes);
@@ -287,13 +288,7 @@ impl Body {
         let serial = Serial(from.u64().unwrap_or(0));
         let number = RunNumber(from.u32().unwrap_or(0));
         let byte = from.u8().unwrap_or(0);
-        let cause = match byte & !(BESIDE | RECORDED) {
-            1 => RunCause::Submit,
-            3 => RunCause::Trigger,
-            4 => RunCause::Retry,
-            5 => RunCause::Backfill,
-            _ => RunCause::Schedule,
-        };
+        let cause = tags::cause(byte & !(BESIDE | RECORDED)).unwrap_or(RunCause::Schedule);
         let retry_of = from.u32().ok().filter(|&run| run > 0).map(RunNumber);
         let (own_payload, reason) = run_tail(&self.0).unwrap_or_default();
         let reason = core::str::from_utf8(reason).unwrap_or("");

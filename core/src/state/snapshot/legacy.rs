@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{END, Loader, SnapshotError};
+use super::{Loader, SnapshotError};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::IndexKey;
 use crate::limits::SNAPSHOT_PIECE_BYTES;
@@ -15,9 +15,9 @@ use crate::member::{FIRST, release};
 use crate::spec::codec::read_recurrence;
 use crate::state::State;
 use crate::state::digest::{Digest, seed};
-use crate::state::rows::codec::kind;
 use crate::state::rows::meta::FIRST_SEQUENCE;
 use crate::state::rows::record::flag;
+use crate::state::rows::tags::{kind, phase};
 
 /// The layout version of a33e213, which level 1 kept although the layout changed.
 const VERSION: u8 = 1;
@@ -171,12 +171,12 @@ impl Rows {
                 converted.put_u32(FIRST);
                 self.hash(kind, &[], item, &converted);
             }
-            kind::ENDED => {
+            kind::DEDUP => {
                 self.ended += 1;
                 self.hash(kind, &[], item, item);
             }
             kind::ATTEMPT | kind::INSTANCE => self.hash(kind, &[], item, item),
-            END => {}
+            kind::END => {}
             other => return Err(DecodeError::Tag("an item", other)),
         }
         self.out.put_u8(kind);
@@ -219,14 +219,10 @@ fn convert_record(row: &[u8]) -> Result<Vec<u8>, DecodeError> {
     from.take(FLAGS_AT)?;
     let flags = from.u8()?;
     let phase_bytes = match from.u8()? {
-        // Waiting.
-        1 => 9,
-        // Ready.
-        2 => shift_sequence(&mut converted, FLAGS_AT + 2).map(|()| 8)?,
-        // Running or scheduled.
-        3 | 4 => 0,
-        // Done.
-        5 => 1,
+        phase::WAITING => 9,
+        phase::READY => shift_sequence(&mut converted, FLAGS_AT + 2).map(|()| 8)?,
+        phase::RUNNING | phase::SCHEDULED => 0,
+        phase::DONE => 1,
         other => return Err(DecodeError::Tag("a phase", other)),
     };
     from.take(phase_bytes)?;

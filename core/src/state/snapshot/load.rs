@@ -4,7 +4,7 @@
 
 use alloc::vec::Vec;
 
-use super::{END, SnapshotError, VERSION};
+use super::{SnapshotError, VERSION};
 use crate::cursor::{Cursor, DecodeError};
 use crate::id::{IndexKey, InstanceId};
 use crate::member::Levels;
@@ -15,7 +15,7 @@ use crate::state::index::table::id_hash;
 use crate::state::outbox::{Change, HistoryOutbox};
 use crate::state::rows::acts::{put_act, read_act};
 use crate::state::rows::codec;
-use crate::state::rows::codec::{kind, read_lease};
+use crate::state::rows::codec::read_lease;
 use crate::state::rows::course::Course;
 use crate::state::rows::instances::Instance;
 use crate::state::rows::limits::{put_limits, read_limits};
@@ -23,6 +23,7 @@ use crate::state::rows::meta::Meta;
 use crate::state::rows::passes::{put_named, read_pass};
 use crate::state::rows::record::{Body, Phase, flag};
 use crate::state::rows::settings::SettingsRow;
+use crate::state::rows::tags::kind;
 use crate::{limits, member};
 
 /// An item's kind and length.
@@ -166,17 +167,17 @@ impl Loader {
             kind::RESUMED => self.state()?.set_resumed(from.text()?, Some(from.time()?)),
             kind::SKIPS => self.state()?.set_skips(from.time()?),
             kind::LIMIT => limit(self.state()?, &mut from)?,
-            kind::PASS => pass(self.state()?, &mut from)?,
+            kind::GRANT => pass(self.state()?, &mut from)?,
             kind::SETTINGS => {
                 let loaded = SettingsRow::read(&mut from)?;
                 self.state()?.edit_settings(|row| *row = loaded);
             }
-            kind::ACT => {
+            kind::AUDIT => {
                 let number = act(self.state()?, &mut from)?;
                 self.change(number, Change::Act)?;
             }
-            kind::ENDED => ended(self.state()?, &mut from)?,
-            END => {
+            kind::DEDUP => ended(self.state()?, &mut from)?,
+            kind::END => {
                 self.state()?;
                 self.ended = true;
             }
@@ -420,7 +421,7 @@ fn limit(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> 
 
 fn pass(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
     let (name, pass) = (from.text()?, read_pass(from)?);
-    let row = state.digest.row(kind::PASS, |out| put_named(out, name, &pass));
+    let row = state.digest.row(kind::GRANT, |out| put_named(out, name, &pass));
     state.digest.add(row);
     state.passes.insert(name.into(), pass);
     Ok(())
@@ -432,7 +433,7 @@ fn act(state: &mut State, from: &mut Cursor<'_>) -> Result<u64, SnapshotError> {
     if number <= state.outbox.stored() || state.acts.contains_key(&number) {
         return Err(SnapshotError::Inconsistent("an audit entry is out of range"));
     }
-    let row = state.digest.row(kind::ACT, |out| put_act(out, number, &act));
+    let row = state.digest.row(kind::AUDIT, |out| put_act(out, number, &act));
     state.digest.add(row);
     state.pinned.add_attempt(act.bytes());
     state.acts.insert(number, act);

@@ -22,15 +22,13 @@ use bytes::Bytes;
 use super::State;
 use crate::cursor::{DecodeError, Put};
 use crate::member::{Levels, release};
-use crate::state::rows::codec::{self, kind};
+use crate::state::rows::codec;
 use crate::state::rows::limits::put_limits;
 use crate::state::rows::passes::put_named;
+use crate::state::rows::tags::kind;
 
 /// The stream's layout version.
 const VERSION: u8 = 1;
-/// Marks the stream's end.
-const END: u8 = 0;
-
 /// A step of a walk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotStep {
@@ -116,7 +114,7 @@ impl State {
             walk.hashed_item(kind::LIMIT, |out| put_limits(out, queue, limits));
         }
         for (name, pass) in &self.passes {
-            walk.hashed_item(kind::PASS, |out| put_named(out, name, pass));
+            walk.hashed_item(kind::GRANT, |out| put_named(out, name, pass));
         }
         if let Some(settings) = &self.settings {
             walk.hashed_item(kind::SETTINGS, |out| settings.put(out));

@@ -7,15 +7,15 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::{END, SnapshotError};
+use super::SnapshotError;
 use crate::cursor::Put;
 use crate::state::State;
 use crate::state::digest::{Digest, record_hash, seed};
 use crate::state::rows::acts::put_act;
 use crate::state::rows::attempts::Attempt;
 use crate::state::rows::codec;
-use crate::state::rows::codec::kind;
 use crate::state::rows::record::Record;
+use crate::state::rows::tags::kind;
 
 /// The most room that is made ahead: twice what a step encodes.
 const ROOM_MAX: usize = 256 << 10;
@@ -86,7 +86,7 @@ impl Walk {
             } else if self.act < self.act_end {
                 self.pass_act(state);
             } else {
-                self.item(END, |_| {});
+                self.item(kind::END, |_| {});
                 return true;
             }
         }
@@ -120,7 +120,7 @@ impl Walk {
         let number = self.ended;
         self.ended += 1;
         if let Some(ended) = state.ids.ended_at(number) {
-            self.hashed_item(kind::ENDED, |out| codec::put_ended(out, number, &ended));
+            self.hashed_item(kind::DEDUP, |out| codec::put_ended(out, number, &ended));
         }
     }
 
@@ -137,7 +137,7 @@ impl Walk {
             && (self.act..self.act_end).contains(&number)
         {
             self.act = number + 1;
-            self.hashed_item(kind::ACT, |out| put_act(out, number, act));
+            self.hashed_item(kind::AUDIT, |out| put_act(out, number, act));
         }
     }
 

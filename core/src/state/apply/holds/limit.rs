@@ -7,8 +7,8 @@ use core::ops::Bound;
 
 use crate::state::command::limits::{Becomes, NewLimits};
 use crate::state::index::ready::ClassId;
-use crate::state::rows::codec::kind;
 use crate::state::rows::limits::{ANY, Limits, put_limits};
+use crate::state::rows::tags::kind;
 use crate::state::{Applied, Refusal, State};
 use crate::{limits, namespace};
 

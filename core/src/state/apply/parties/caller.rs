@@ -13,8 +13,8 @@ use crate::spec::{Profile, steps};
 use crate::state::apply::{Changes, EntryProfiles};
 use crate::state::outbox::Change;
 use crate::state::rows::acts::{Act, Verb, put_act};
-use crate::state::rows::codec::kind;
 use crate::state::rows::record::flag;
+use crate::state::rows::tags::kind;
 use crate::state::{Applied, Backfill, By, Command, Refusal, Rerun, Start, State, Wish};
 use crate::stored_text;
 
@@ -53,7 +53,7 @@ impl State {
                 act.detail = before.difference(&after).into();
             }
             let number = self.outbox.push(Change::Act);
-            let row = self.digest.row(kind::ACT, |out| put_act(out, number, &act));
+            let row = self.digest.row(kind::AUDIT, |out| put_act(out, number, &act));
             self.digest.add(row);
             self.pinned.add_attempt(act.bytes());
             self.acts.insert(number, act);

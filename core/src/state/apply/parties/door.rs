@@ -3,8 +3,8 @@
 use crate::limits;
 use crate::pass::Pass;
 use crate::state::apply::Changes;
-use crate::state::rows::codec::kind;
 use crate::state::rows::passes::put_named;
+use crate::state::rows::tags::kind;
 use crate::state::{Applied, Refusal, State};
 
 impl State {
@@ -29,11 +29,11 @@ impl State {
             (None, Some(_)) | (_, None) => {}
         }
         if let Some(gone) = self.passes.remove(name) {
-            let row = self.digest.row(kind::PASS, |out| put_named(out, name, &gone));
+            let row = self.digest.row(kind::GRANT, |out| put_named(out, name, &gone));
             self.digest.subtract(row);
         }
         if let Some(pass) = pass {
-            let row = self.digest.row(kind::PASS, |out| put_named(out, name, pass));
+            let row = self.digest.row(kind::GRANT, |out| put_named(out, name, pass));
             self.digest.add(row);
             self.passes.insert(name.into(), pass.clone());
         }

@@ -6,8 +6,8 @@ use crate::id::{InstanceId, NodeId};
 use crate::limits;
 use crate::member::{Levels, Member};
 use crate::state::rows::codec;
-use crate::state::rows::codec::kind;
 use crate::state::rows::instances::Instance;
+use crate::state::rows::tags::kind;
 use crate::state::{Applied, Refusal, State};
 
 impl State {
