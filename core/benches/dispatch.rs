@@ -1,7 +1,7 @@
-//! What one plan costs that finds a free slot: it must not matter how many queues there are, nor how
-//! many runs stand in a queue that is full. Whoever stands in line while his key is full costs a look.
+//! Measures the cost of one dispatch plan. It must not depend on the number of queues or on the
+//! length of a full queue. Each queued run whose concurrency key is at its limit costs one check.
 //!
-//! `cargo bench -p dtask-core --bench dispatch` prints CPU time of this process a plan.
+//! `cargo bench -p dtask-core --bench dispatch` prints the CPU time per plan.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use dtask_core::time::{Instant, Timestamp};
 
 const NOW: Instant = Instant::from_micros(0);
 const START: Timestamp = Timestamp::from_seconds(1_000_000);
-/// The scheduler counts CPU time by its ticks: a case runs for many of them.
+/// The kernel counts CPU time in ticks, so each case runs for many of them.
 const LONG: Duration = Duration::from_millis(500);
 
 fn profile(queue: &str) -> Profile {
@@ -43,7 +43,7 @@ fn profile(queue: &str) -> Profile {
     }
 }
 
-/// A state with so many queues, so many runs in each, and perhaps a limit of each.
+/// Builds a state with `queues` queues of `runs` runs each, and an optional concurrency limit.
 fn state(queues: usize, runs: usize, most: Option<u32>) -> State {
     let (mut state, mut changes, mut index) =
         (State::new(IndexKey([3; 16])), Changes::default(), 0);
@@ -100,8 +100,8 @@ fn create(id: &str, priority: u8) -> Command<'_> {
     })
 }
 
-/// A state in which an attempt of each of so many keys is open, and a less urgent run of each stands in
-/// line before ten others.
+/// Builds a state in which each key has a running attempt and a lower-priority run that is queued
+/// ahead of ten runs without a key.
 fn full_keys(keys: usize) -> State {
     let (mut state, mut changes) = (State::new(IndexKey([3; 16])), Changes::default());
     let instance = InstanceId(1_000);
@@ -129,7 +129,7 @@ fn full_keys(keys: usize) -> State {
     state
 }
 
-/// So many runs in one queue that belong to so many keys by turns, of which one may run at a time.
+/// Builds one queue whose runs are spread round-robin over `keys` keys, each with a limit of 1.
 fn many_keys(keys: usize, runs: usize) -> State {
     let (mut state, mut changes) = (State::new(IndexKey([3; 16])), Changes::default());
     let mut apply = |entry: EntryBuilder| {
@@ -154,7 +154,7 @@ fn many_keys(keys: usize, runs: usize) -> State {
     state
 }
 
-/// Ten workers of different crews, with a slot each.
+/// Ten workers with one slot each, in different worker groups.
 fn workers() -> Sessions {
     let mut sessions = Sessions::default();
     for worker in 1..=10 {
@@ -175,7 +175,7 @@ fn workers() -> Sessions {
     sessions
 }
 
-/// CPU time that this process has used, by the scheduler's count.
+/// The CPU time that this process has used, according to the kernel.
 fn cpu() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/schedstat").unwrap_or_default();
     let nanos = stat.split_whitespace().next().and_then(|nanos| nanos.parse().ok());

@@ -1,9 +1,8 @@
-//! What a waiting task weighs, and what the steps of a task's life cost in `apply` alone.
+//! Measures the memory of a waiting task and the cost of each lifecycle step in `apply`.
 //!
-//! `cargo bench -p dtask-core --bench state` prints the weights first (bytes asked of the
-//! allocator, and the process's resident memory), then criterion's timings. All times are CPU time
-//! of this process, so that other work on the machine changes them little; it is counted by the
-//! kernel's tick, so a single pause is known to a few milliseconds only.
+//! `cargo bench -p dtask-core --bench state` prints allocated and resident bytes, then criterion's
+//! timings. All times are process CPU time, so other load has little effect. The kernel counts it
+//! in ticks, so a single pause is accurate only to a few milliseconds.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::hint::black_box;
@@ -24,7 +23,7 @@ const TASKS: usize = 1_000_000;
 const WORKER: InstanceId = InstanceId(1);
 const START: Timestamp = Timestamp::from_seconds(1_000_000);
 
-/// Counts what is asked of the system's allocator.
+/// An allocator that counts the bytes currently allocated.
 struct Counting;
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
@@ -66,7 +65,7 @@ fn profile() -> Profile {
     }
 }
 
-/// A state, and entries for it.
+/// A state, with helpers that build and apply entries.
 struct Bench {
     state: State,
     index: u64,
@@ -129,7 +128,7 @@ impl Bench {
         }
     }
 
-    /// `count` tasks from submit to stored, in entries of `count` commands.
+    /// Takes `count` tasks from submit to stored in history, in entries of `count` commands.
     fn live(&mut self, count: usize) {
         let submit = self.creates(count, |_| Start::Ready);
         self.apply(&submit);
@@ -186,7 +185,7 @@ fn resident() -> usize {
     kib.unwrap_or(0) * 1_024
 }
 
-/// CPU time that this process has used, by the scheduler's count.
+/// The CPU time that this process has used, according to the kernel.
 fn cpu() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/schedstat").unwrap_or_default();
     let nanos = stat.split_whitespace().next().and_then(|nanos| nanos.parse().ok());
@@ -202,7 +201,8 @@ fn timed(iterations: u64, mut call: impl FnMut()) -> Duration {
     cpu() - begun
 }
 
-/// What to weigh: its name, when a task starts, whether history has it.
+/// A memory measurement: its name, each task's start time, and whether history has stored the
+/// tasks.
 type Kind = (&'static str, fn(u64) -> Start, bool);
 
 fn weigh() {
@@ -229,7 +229,7 @@ fn weigh() {
     }
 }
 
-/// The longest pauses while a million tasks are there, which no average shows.
+/// Prints the longest pauses with a million tasks, which averages hide.
 fn pauses() {
     let mut bench = Bench::new();
     let mut worst = Duration::ZERO;
@@ -328,7 +328,8 @@ criterion_group! {
     targets = lives, timers, encoding
 }
 
-/// With `--lives` nothing but 100,000 plain lives, for a counter of instructions (docs/internals/profiling.md).
+/// With `--lives`, runs only 100,000 task lifecycles, for an instruction counter
+/// (docs/internals/profiling.md).
 fn main() {
     if std::env::args().any(|word| word == "--lives") {
         let mut bench = Bench::new();

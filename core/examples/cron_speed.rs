@@ -1,5 +1,5 @@
-//! How long a calendar takes to parse and to search: `cargo run --release -p dtask-core --example
-//! cron_speed`.
+//! Measures how long a cron schedule takes to parse and to search: `cargo run --release -p
+//! dtask-core --example cron_speed`.
 
 use std::hint::black_box;
 use std::time::Instant;

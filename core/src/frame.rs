@@ -1,4 +1,5 @@
-//! What a worker and the leader say to each other over a session.
+//! The messages (frames) of the worker protocol, which a worker and the leader exchange over a
+//! session. `wire::worker` converts them to and from protobuf.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,141 +14,133 @@ use crate::spec::task::defaults;
 use crate::spec::{AttemptOutcome, StopWhy};
 use crate::time::Timestamp;
 
-/// From the worker to the leader.
+/// A message from a worker to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WorkerFrame {
-    /// The first frame of a session. Answered only after a ReadIndex round begun after its
-    /// receipt (P7.3).
+    /// The first frame of a session. The leader replies only after a ReadIndex round that began
+    /// after the frame arrived (P7.3).
     Hello(Hello),
-    /// Renews leases.
+    /// Asks the leader to renew the worker's leases.
     Heartbeat {
-        /// Rises by one with each heartbeat of a worker's life.
+        /// Increases by one with each heartbeat of a worker instance.
         seq: u64,
-        /// Every attempt that the worker holds: running, fenced or declined and unacknowledged.
+        /// Every attempt that the worker holds: running, or fenced or declined but not yet
+        /// acknowledged.
         tokens: Vec<Token>,
     },
-    /// Handlers that have started (the worker's acknowledgement).
+    /// Confirms that these attempts' handlers have started, with their start times.
     Started(Vec<(Token, Timestamp)>),
-    /// Attempts that have ended; kept by the worker until acknowledged (P7.2).
+    /// Results of finished attempts. The worker keeps each until it is acknowledged (P7.2).
     Reports(Vec<Report>),
-    /// Live output that a reader asked for.
+    /// A chunk of live output that the leader requested with `Follow`.
     Output {
-        /// Whose.
         token: Token,
-        /// Where in the attempt's output this begins.
+        /// The position of `data` in the attempt's output.
         offset: u64,
-        /// What was written.
         data: Bytes,
-        /// Nothing further will come.
+        /// True if this is the last chunk.
         end: bool,
-        /// For the reader that the output waits for.
+        /// Set if the chunk is for an attached reader, which applies backpressure to the handler.
         attached: Option<Kept>,
     },
-    /// No new attempts, please: the worker is shutting down.
+    /// The worker is shutting down and wants no new attempts.
     Draining,
-    /// What the next attempt of the run is to get; at most one in [`limits::SAVE_PERIOD`].
+    /// Checkpoint data for the run's next attempt. Sent at most once per [`limits::SAVE_PERIOD`].
     Save {
-        /// Whose.
         token: Token,
-        /// At most [`limits::SAVED_BYTES_MAX`].
+        /// The length is at most [`limits::SAVED_BYTES_MAX`].
         data: Bytes,
     },
-    /// How far handlers have come. Goes with heartbeats, and no further than the leader.
+    /// Handler progress. It is sent with heartbeats and is not replicated.
     Progress(Vec<(Token, Progress)>),
 }
 
-/// How far a handler has come, by its own word.
+/// Progress as reported by a handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// 0 to 100.
+    /// From 0 to 100.
     pub percent: u8,
-    /// For people.
     pub note: Box<str>,
 }
 
 impl Progress {
-    /// Cuts both to their bounds.
+    /// Clamps `percent` and truncates `note` to their limits.
     pub fn new(percent: u32, note: &str) -> Self {
         let note = &note[..note.floor_char_boundary(limits::NOTE_BYTES_MAX)];
         Self { percent: percent.min(100) as u8, note: note.into() }
     }
 }
 
-/// What is said of a piece that waits for its reader.
+/// Extra information on an output chunk that is sent to an attached reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kept {
-    /// Where it was written.
     pub pipe: Pipe,
-    /// The worker has everything from here on, and sends it again when asked.
+    /// The worker retains all output from this offset on, and resends it on request.
     pub from: u64,
 }
 
-/// Where a handler writes.
+/// One of a handler's two output streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pipe {
-    /// Its results and what it has to say.
     Stdout,
-    /// What it has to say about that.
     Stderr,
 }
 
-/// The introduction of a worker.
+/// The handshake in which a worker describes itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// The worker's name; executions show it.
+    /// The worker's name, which is shown in its executions.
     pub name: Box<str>,
-    /// This life of the process.
     pub instance: InstanceId,
-    /// How many attempts it runs at once.
+    /// The number of attempts that the worker runs concurrently.
     pub slots: u32,
-    /// Types that it can run.
+    /// The task types that the worker can run.
     pub kinds: Vec<Box<str>>,
-    /// Queues that it serves; empty means all.
+    /// The queues that the worker serves. Empty means all.
     pub queues: Vec<Box<str>>,
-    /// `k=v` labels, for people today.
+    /// Labels in the form `key=value`.
     pub labels: Vec<Box<str>>,
-    /// Every attempt that it holds; the leader re-sends those it should hold and does not.
+    /// Every attempt that the worker holds. The leader resends any assigned attempt that is
+    /// missing.
     pub tokens: Vec<Token>,
-    /// It takes no new attempts.
+    /// True if the worker accepts no new attempts.
     pub draining: bool,
-    /// How long its leases are to last; the same for all of its life.
+    /// The requested lease duration, which is constant for an instance.
     pub lease: Duration,
 }
 
-/// How an attempt ended, by the worker's word.
+/// The result of an attempt, as reported by the worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Which attempt.
     pub token: Token,
-    /// How.
     pub outcome: AttemptOutcome,
-    /// When the handler started, by the worker's clock; `None` if it never did, or the time is unknown.
+    /// When the handler started, by the worker's clock. `None` if it never did or the time is
+    /// unknown.
     pub started_at: Option<Timestamp>,
-    /// When it ended, by the worker's clock.
+    /// When the handler finished, by the worker's clock.
     pub finished_at: Option<Timestamp>,
     /// The process's exit code, negative for a signal.
     pub exit_code: Option<i32>,
-    /// False when another attempt is pointless.
+    /// False if the failure is permanent.
     pub retryable: bool,
-    /// The result.
+    /// The handler's return value.
     pub output: Bytes,
-    /// What went wrong, for people.
     pub error: Box<str>,
-    /// What is kept of the live output ([`tail`](crate::tail)).
+    /// The retained end of the live output (see [`tail`](crate::tail)).
     pub tail: Bytes,
-    /// With `Interrupted` alone: the handler asks to be run again after so long.
+    /// Only with `Interrupted`: the handler asks to run again after this delay.
     pub again_after_ms: Option<u64>,
-    /// The last that the handler saved; `None` leaves the run what it has.
+    /// The handler's latest checkpoint. `None` keeps the run's existing one.
     pub saved: Option<Bytes>,
-    /// With `Failed` alone: the shortest wait before the retry.
+    /// Only with `Failed`: the minimum delay before the retry.
     pub retry_after_ms: Option<u64>,
     /// The worker knows that it never invoked the handler.
     pub not_started: bool,
 }
 
 impl Report {
-    /// Cuts the report to the bounds of `limits.rs`. A result that is too large makes the attempt
-    /// fail for good; the tail is kept (P7.8).
+    /// Enforces the limits of `limits.rs`. An oversized result fails the attempt permanently, but
+    /// the output tail is kept (P7.8).
     pub fn bound(&mut self) {
         if self.output.len() > limits::RESULT_BYTES_MAX {
             self.outcome = AttemptOutcome::Failed;
@@ -173,7 +166,8 @@ impl Report {
         }
         let asked = self.again_after_ms.filter(|_| self.outcome == AttemptOutcome::Interrupted);
         if self.outcome == AttemptOutcome::Interrupted {
-            // It costs no attempt, and so could fill history with results that nobody is given.
+            // An interruption uses up no attempt, so its results could fill history although no
+            // client ever receives them.
             self.output = Bytes::new();
         }
         self.again_after_ms = asked.map(|ms| ms.min(limits::DURATION_MS_MAX));
@@ -190,80 +184,65 @@ impl Report {
     }
 }
 
-/// From the leader to the worker.
+/// A message from the leader to a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderFrame {
     /// The session is accepted.
     Welcome {
-        /// Every later frame of the session belongs to it.
         session: SessionId,
-        /// How long a lease lasts, in milliseconds.
         lease_ttl_ms: u64,
-        /// How often to renew, in milliseconds.
         heartbeat_ms: u64,
-        /// Of the tokens in the Hello: those that are still the worker's; the others are to be
-        /// aborted (their reports, if any, are acknowledged).
+        /// The tokens of the `Hello` that the worker still owns. It must abort the other attempts,
+        /// and their reports count as acknowledged.
         extends: Vec<Token>,
     },
-    /// This node does not lead.
+    /// This node is not the leader.
     NotLeader {
-        /// The leader's gRPC address, if it is known.
+        /// The leader's id and gRPC address, if known.
         leader: Option<(NodeId, Box<str>)>,
     },
-    /// The session is refused for good (a name or type out of bounds, …).
-    Refused {
-        /// For people.
-        reason: Box<str>,
-    },
-    /// Attempts to run.
+    /// The session is refused permanently, for example because a name or type is invalid.
+    Refused { reason: Box<str> },
+    /// New attempts for the worker to run.
     Open(Vec<Assignment>),
-    /// The answer to a heartbeat: a confirmed leader extends these leases (P7.3).
+    /// The reply to a heartbeat, sent once leadership is confirmed (P7.3).
     Renewed {
-        /// The heartbeat's number.
+        /// The `seq` of the heartbeat.
         seq: u64,
-        /// Leases that now last a full TTL from the heartbeat's sending; any token of the
-        /// heartbeat that is missing here is not extended, and its handler is to be aborted.
+        /// The leases that last a full TTL from the time the heartbeat was sent. The worker must
+        /// abort the handler of any token that was in the heartbeat but is missing here.
         extends: Vec<Token>,
     },
-    /// Take nothing new, finish what runs, and end: somebody wants the machine. Only after a Welcome.
+    /// Asks the worker to drain and exit. Sent only after `Welcome`.
     Dismiss,
-    /// Stop an attempt; remembered also for a token not seen yet (P7.6).
+    /// Stops an attempt. The worker remembers the request if it has not seen the token yet (P7.6).
     Stop {
-        /// Which.
         token: Token,
-        /// Why: decides the outcome that the worker reports.
+        /// Determines the outcome that the worker reports.
         why: StopWhy,
     },
-    /// Reports whose closing is committed (or that were stale): the worker forgets them. Ranges
-    /// of tokens, both ends included.
+    /// Inclusive token ranges of reports that were committed or were stale. The worker forgets
+    /// them.
     Acknowledged(Vec<(Token, Token)>),
-    /// Send live output of an attempt from `offset` on.
+    /// Requests an attempt's live output from `offset` on.
     Follow {
-        /// Which.
         token: Token,
-        /// Where to begin.
         offset: u64,
-        /// The output waits for this reader (P7.9).
+        /// True if the reader applies backpressure to the handler (P7.9).
         attached: bool,
     },
-    /// No reader is left.
+    /// Ends a `Follow`, because no reader is left.
     Unfollow {
-        /// Which.
         token: Token,
-        /// As in the `Follow`.
+        /// The same value as in the `Follow`.
         attached: bool,
     },
-    /// The attached reader has everything before `offset`.
-    Taken {
-        /// Which.
-        token: Token,
-        /// How far it has come.
-        offset: u64,
-    },
+    /// The attached reader has consumed all output before `offset`.
+    Taken { token: Token, offset: u64 },
 }
 
 impl LeaderFrame {
-    /// About what it takes of memory.
+    /// The approximate size of the frame in memory, in bytes.
     pub fn weight(&self) -> usize {
         const REST: usize = 128;
         REST + match self {
@@ -283,32 +262,29 @@ impl LeaderFrame {
     }
 }
 
-/// An attempt for a worker.
+/// An attempt that the leader assigns to a worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
-    /// The fencing token; also the execution's id.
+    /// The fencing token, which is also the execution id.
     pub token: Token,
-    /// The task's id.
     pub task_id: Box<str>,
-    /// The task's display name.
     pub task_name: Box<str>,
-    /// Which run of the task.
     pub run: RunNumber,
-    /// Which attempt of the run, from 1.
+    /// The attempt number within the run, starting at 1.
     pub attempt: u16,
-    /// The handler's name.
+    /// The task type, which selects the handler.
     pub kind: Box<str>,
-    /// For the handler.
     pub payload: Bytes,
-    /// The fire time, or when the run was asked for.
+    /// The fire time, or the time at which the run was requested.
     pub scheduled_for: Timestamp,
-    /// How long the handler may run, in milliseconds, by the worker's clock.
+    /// The handler's time limit, measured by the worker's clock.
     pub run_timeout_ms: u64,
-    /// The step's name; empty unless the task is made of steps.
+    /// The step's name. Empty unless the task is a workflow.
     pub step: Box<str>,
-    /// How those ended that it waited for, as the JSON that `worker.proto` describes; or empty.
+    /// The results of the run's dependencies, as the JSON that `worker.proto` describes. May be
+    /// empty.
     pub upstreams: Bytes,
-    /// What an earlier attempt of the run saved; or empty.
+    /// The checkpoint that an earlier attempt of the run saved. May be empty.
     pub saved: Bytes,
     /// The IANA time zone of the task's cron schedule; empty if it has none.
     pub timezone: Box<str>,
@@ -321,7 +297,7 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// The bytes of what may be large.
+    /// The total size in bytes of the fields that can be large.
     pub fn weight(&self) -> usize {
         let tags: usize = self.tags.iter().map(|(name, value)| name.len() + value.len()).sum();
         self.payload.len()

@@ -1,4 +1,4 @@
-//! Identities. Each is a type of its own: two `u64`s never meet in one signature.
+//! Identifier types. Each is a newtype, so that two kinds of id cannot be confused.
 
 use core::fmt;
 
@@ -17,16 +17,17 @@ macro_rules! number {
 }
 
 number!(
-    /// A raft group. One group serves one cluster today; the id is on disk, on the wire and in
-    /// recordings so that many can later share nodes (design: scale).
+    /// Identifies a Raft group. A cluster has one group, but the id is stored and sent so that
+    /// several groups could share nodes.
     GroupId(u64)
 );
 number!(
-    /// A scheduler node, as `--id` names it. Never zero (raft's "none").
+    /// Identifies a scheduler node (`--id`). Never zero, which raft-rs uses for "none".
     NodeId(u64)
 );
 number!(
-    /// One life of a node's disk: drawn at random before the node sends anything (P4.1).
+    /// Identifies one lifetime of a node's data directory. It is drawn at random before the node
+    /// sends anything (P4.1).
     Incarnation(u64)
 );
 number!(
@@ -34,56 +35,56 @@ number!(
     ClusterId(u64)
 );
 number!(
-    /// A place in the paged slab of records. Reused; meaningless without its [`Serial`].
+    /// The index of a record in the slab. Slots are reused, so a reference also needs a [`Serial`].
     Slot(u32)
 );
 number!(
-    /// Which creation of a record: increasing, never reused (P8.1). Of a task, its incarnation.
+    /// A record's creation number, which increases and is never reused (P8.1). For a task, this is
+    /// its incarnation.
     Serial(u64)
 );
 number!(
-    /// The fencing token: strictly increasing, taken when an attempt opens in `apply`, and at the
-    /// same time the execution's id. Below 2^53 (P7.1).
+    /// An attempt's fencing token, which is also its execution id. `apply` assigns strictly
+    /// increasing tokens as attempts open. Always below 2^53 (P7.1).
     Token(u64)
 );
 number!(
-    /// The number of a run within its task; a one-shot task's only run is 1.
+    /// The number of a run within its task. A one-off task's only run is number 1.
     RunNumber(u32)
 );
 number!(
-    /// One life of a worker process: random at its start (P7.2).
+    /// Identifies one lifetime of a worker process. It is drawn at random at startup (P7.2).
     InstanceId(u64)
 );
 
 impl InstanceId {
-    /// In the place of a worker: the attempt of a run with steps, which `apply` itself carries out.
+    /// The pseudo-worker that owns the attempt of a workflow run, which `apply` itself drives.
     pub const SCHEDULER: Self = Self(u64::MAX);
 }
 
 number!(
-    /// One life of a worker's connection; every frame carries it. Unique within a node's life,
-    /// given by the host.
+    /// Identifies one connection of a worker. The host assigns it, and it is unique until the node
+    /// restarts.
     SessionId(u64)
 );
 number!(
-    /// A caller's question, until it is answered. Given by the host, unique within a node's life.
+    /// Identifies a client request until its reply is sent. The host assigns it, and it is unique
+    /// until the node restarts.
     Ticket(u64)
 );
 number!(
-    /// The number of a change in the history outbox: increasing without gaps (P9.1).
+    /// The sequence number of a change in the history outbox. The sequence has no gaps (P9.1).
     ChangeNumber(u64)
 );
 
-/// A record and which creation of it: how commands and changes name tasks and runs.
+/// A reference to a task or run that cannot be confused with a later record in the same slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordRef {
-    /// Where it is.
     pub slot: Slot,
-    /// Which creation.
     pub serial: Serial,
 }
 
-/// 16 random bytes, drawn once at bootstrap and replicated: they key the id index, the digest and
-/// the jitter, so that users who choose ids cannot choose collisions.
+/// 16 random bytes that are drawn at bootstrap and replicated. They key the hashes of the id index,
+/// the digest and the jitter, so that users who choose ids cannot cause collisions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexKey(pub [u8; 16]);

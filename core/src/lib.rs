@@ -1,11 +1,10 @@
 #![no_std]
 #![forbid(unsafe_code)]
-//! The pure machines of DTask: raft handling, scheduling and dispatch as event processing.
+//! The deterministic, sans-IO state machines of DTask: [`node`], [`worker`] and [`client`].
 //!
-//! Five questions in five directories: what users **ask** ([`spec`]), what nodes have **agreed**
-//! ([`state`]), how they **come to agree** ([`consensus`]), what only a **leader** does
-//! (`leader`), what is **local** ([`node`], [`worker`], [`client`]). Nothing here reads a clock,
-//! draws entropy, opens a file or starts a thread; hosts pass all of it in.
+//! A node validates task definitions (`spec`), plans commands (`leader`), replicates them with Raft
+//! (`consensus`, `log`) and applies them (`state`). Nothing here reads a clock, draws entropy,
+//! opens a file or starts a thread. The host does all of that.
 
 extern crate alloc;
 

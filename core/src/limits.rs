@@ -3,249 +3,253 @@
 use core::ops::RangeInclusive;
 use core::time::Duration;
 
-/// A task's payload, in bytes: larger data belongs in a store, with its address as the payload.
+/// A task's payload. Larger data belongs in external storage, with a reference as the payload.
 pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
-/// A run's result, in bytes: as the payload.
+/// A run's result, for the same reason as the payload.
 pub const RESULT_BYTES_MAX: usize = 1 << 20;
-/// The kept tail of an attempt's output, in bytes: what fits a screen many times over.
+/// The retained tail of an attempt's output: many screens of text.
 pub const OUTPUT_TAIL_BYTES_MAX: usize = 64 << 10;
-/// An error text, in bytes: one paragraph.
+/// An error message: about one paragraph.
 pub const ERROR_BYTES_MAX: usize = 4 << 10;
-/// What a handler saves for the next attempt, in bytes: a place to go on from, kept by every node.
+/// A handler's checkpoint for the next attempt. Every node keeps it in memory.
 pub const SAVED_BYTES_MAX: usize = 16 << 10;
-/// The shortest time between two saves of an attempt that reach the leader: each costs a command.
+/// The minimum interval between two checkpoints of an attempt, because each costs a command.
 pub const SAVE_PERIOD: Duration = Duration::from_secs(10);
-/// Tasks in one submit: ten entries' worth.
+/// Tasks in one submit request: ten full log entries.
 pub const BATCH_TASKS_MAX: usize = 10_000;
-/// Bytes in one submit.
+/// Bytes in one submit request.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Ids, names, queues and types, in characters: fits a database index and a terminal.
+/// Ids, names, queues and types. This length fits a database index and a terminal.
 pub const NAME_CHARS_MAX: usize = 128;
-/// Characters of a namespace. They count among those of an id or a queue, which keeps room for two UUIDs.
+/// A namespace. It counts towards the length of an id or queue, and leaves room for two UUIDs.
 pub const NAMESPACE_CHARS_MAX: usize = 32;
-/// A cron expression, in characters.
+/// The length of a cron expression.
 pub const CRON_CHARS_MAX: usize = 256;
-/// Cron expressions of one schedule: each is asked for every fire time.
+/// Cron expressions in one schedule. Each is evaluated for every fire time.
 pub const EXPRESSIONS_MAX: usize = 8;
-/// Expressions that a leader reads between two applied entries for new tasks, again for changes, and in one turn for
-/// fire times. Each takes tens of microseconds, and up to half a millisecond when clocks skip all that it names. A table
-/// of steps by which a token's command is judged counts as one.
+/// Cron expressions that a leader parses between two applied entries for new tasks, again for
+/// edits, and in one event-loop iteration for fire times. Each takes tens of microseconds, or up to
+/// 0.5 ms if daylight saving skips all its times. A workflow's step table that is checked against
+/// an access token counts as one expression.
 pub const EXPRESSIONS_OF_TURN_MAX: u32 = 128;
-/// Days on which a schedule does not fire: as many as a year has.
+/// Excluded dates of a schedule: a full year.
 pub const EXCEPT_MAX: usize = 366;
-/// Missed fire times that `fire_all` runs, the newest of them: as many runs as may wait and be seen
-/// through.
+/// The most recent missed fire times that `fire_all` runs. More would be hard to review.
 pub const FIRE_ALL_MAX: u32 = 100;
-/// Runs of a backfill that may be unfinished at once: a quarter of what a task may have.
+/// Unfinished runs of one backfill: a quarter of the limit for a task.
 pub const BACKFILL_PARALLEL_MAX: u32 = 100;
-/// Fire times of one backfill: nearly a week of minutes. A typing error asks for half a million.
+/// Fire times in one backfill: nearly a week of minutes. A mistyped year asks for half a million.
 pub const BACKFILL_FIRES_MAX: u32 = 10_000;
-/// Any duration of a spec, in milliseconds: ten years, so that no sum of moments and durations
-/// comes near the end of what a timestamp can hold.
+/// Any duration in a task definition: ten years, so that timestamp arithmetic cannot overflow.
 pub const DURATION_MS_MAX: u64 = 3_650 * 24 * 3_600 * 1_000;
-/// The shortest period of an `every` schedule, in milliseconds: one fire costs an entry.
+/// The shortest period of an `every` schedule, because each fire costs a log entry.
 pub const EVERY_MS_MIN: u64 = 1_000;
-/// Further attempts after the first: attempts are counted in 16 bits.
+/// Retries after the first attempt. Attempts are counted in 16 bits.
 pub const RETRIES_MAX: u16 = 10_000;
-/// Exit codes that fail for good: a profile is compared at each create.
+/// Non-retryable exit codes of a task. Profiles are compared on every create.
 pub const NO_RETRY_EXIT_MAX: usize = 64;
-/// Tags of a task: a profile is compared at each create.
+/// Tags of a task. Profiles are compared on every create.
 pub const TAGS_MAX: usize = 32;
 /// The longest `tracestate` of a task: the length that the W3C standard asks systems to propagate.
 pub const TRACESTATE_BYTES_MAX: usize = 512;
-/// How a process ends: its exit code, or a signal as its negative.
+/// Valid exit codes. A negative value is a signal number.
 pub const EXIT_CODES: RangeInclusive<i32> = -64..=255;
-/// The highest priority; 0 is the lowest.
+/// The highest priority. The lowest is 0.
 pub const PRIORITY_MAX: u8 = 9;
 /// Live tasks in a cluster: a few GB per node (docs/reference/performance.md has the size of one).
 pub const LIVE_TASKS_MAX: u64 = 10_000_000;
-/// What a namespace may weigh before it takes nothing new: a million small tasks, a tenth of the cluster's.
-/// At twice as much its fire times are skipped and its steps fail.
+/// A namespace's quota: a million small tasks, or a tenth of the cluster's limit. Above it, the
+/// namespace accepts no new work. At twice the quota, its fire times are skipped and its steps
+/// fail.
 pub const NAMESPACE_WEIGHT_MAX: u64 = 512 << 20;
-/// What a task or a run weighs there beside its id, its name and its payload.
+/// The quota charge for a task or run, in addition to its id, name and payload.
 pub const RECORD_WEIGHT: u64 = 512;
-/// The same of a schedule that may fire more than once a minute. So a namespace makes some 16,000 runs a second
-/// at most, which history keeps up with.
+/// The quota charge for a schedule that can fire more than once a minute. It limits a namespace to
+/// about 16,000 runs per second, which the history database can sustain.
 pub const FREQUENT_WEIGHT: u64 = 60 * RECORD_WEIGHT;
-/// What each combination of queue, type and needs weighs there: every plan looks at it, so that 5,000 fit.
+/// The quota charge for each combination of queue, type and required labels. Every plan visits each
+/// of them, so the charge limits a namespace to about 5,000.
 pub const CLASS_WEIGHT: u64 = 100 << 10;
-/// Proposed and not yet applied bytes on a node: bounds memory and the time to drain.
+/// Bytes that are proposed but not yet applied. This limits memory and the time to drain.
 pub const INFLIGHT_BYTES_MAX: usize = 64 << 20;
-/// Attempts that a leader puts together in one turn: up to twenty milliseconds, where all is escaped.
+/// Bytes of assignments that a leader builds in one event-loop iteration: up to 20 ms if all of it
+/// needs JSON escaping.
 pub const HANDOUT_BYTES_MAX: usize = 4 << 20;
-/// The history outbox, in bytes of what its records pin.
+/// The history outbox, measured by the bytes that its records keep in memory.
 pub const OUTBOX_BYTES_MAX: u64 = 1 << 30;
-/// The smallest bound of the history outbox that makes sense: between three quarters of it and 95 %
-/// there is room for one of the largest tasks with its result.
+/// The smallest useful outbox limit: the largest task and its result fit between 75% and 95% of it.
 pub const OUTBOX_BYTES_MIN: u64 = 16 << 20;
-/// Ended tasks and runs that `--history none` keeps in memory (P9.5).
+/// Finished tasks and runs that `--history none` keeps in memory (P9.5).
 pub const ENDED_KEPT: u64 = 10_000;
-/// Commands in an entry: with the bytes below, bounds a turn to 1–2 ms (P1.3).
+/// Commands in a log entry. With the byte limit, it keeps an event-loop iteration to 1–2 ms (P1.3).
 pub const ENTRY_COMMANDS_MAX: usize = 1_000;
-/// Bytes in an entry; one larger command goes alone (P1.3).
+/// Bytes in a log entry. A larger command gets an entry of its own (P1.3).
 pub const ENTRY_BYTES_MAX: usize = 256 << 10;
 /// Records that the commands of one entry may touch (P1.5): some tens of milliseconds.
 pub const ENTRY_RECORDS_MAX: usize = 20_000;
 /// Rows that one command may touch (P1.5), and runs that one entry may wake (P2.1).
 pub const ROWS_PER_COMMAND_MAX: usize = 1_000;
-/// Unfinished runs of one recurring task: stopping it touches two rows each, in one command (P1.5).
+/// Unfinished runs of one recurring task. Stopping it touches two rows per run in one command
+/// (P1.5).
 pub const UNFINISHED_RUNS_MAX: usize = 400;
-/// Registered worker instances: those connected, and as many again that were restarted meanwhile.
+/// Registered worker instances: all connected ones, and as many again that have restarted.
 pub const INSTANCES_MAX: usize = 2 * WORKERS_MAX;
-/// Members of a cluster, learners too: far more than any quorum wants.
+/// Members of a cluster, including learners.
 pub const NODES_MAX: usize = 64;
-/// Voters that a cluster may be told to have: each further pair costs every commit.
+/// The largest target number of voters. Additional voters slow down every commit.
 pub const SEATS_MAX: u32 = 7;
-/// An address, in bytes: a DNS name and a port.
+/// A network address: a DNS name and a port.
 pub const ADDRESS_BYTES_MAX: usize = 264;
-/// A gRPC message: a full entry, or a full batch, with room.
+/// A gRPC message. It fits a full log entry or a full batch, with a margin.
 pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// A piece of a snapshot on the wire: small beside a heartbeat's deadline.
+/// A snapshot chunk on the wire. It must be small enough not to delay heartbeats.
 pub const SNAPSHOT_PIECE_BYTES: usize = 1 << 20;
-/// Snapshot bytes handed to the disk and not yet taken by it: a walk goes on while one part of its
-/// file is synced, and a slow disk costs no memory.
+/// Snapshot bytes that are queued for the disk. Encoding can continue while part of the file is
+/// synced, and a slow disk cannot exhaust memory.
 pub const SNAPSHOT_AHEAD_BYTES_MAX: usize = 16 << 20;
-/// Ended ids that stay reserved: 48 MB a node (P8.2).
+/// Ids of finished tasks that stay reserved for deduplication: 48 MB per node (P8.2).
 pub const DEDUP_IDS_MAX: usize = 1_000_000;
-/// How long an ended id stays reserved (P8.2).
+/// How long the id of a finished task stays reserved (P8.2).
 pub const DEDUP_WINDOW: Duration = Duration::from_secs(3_600);
-/// A caller's request id (P8.3): as long as a task's id may be.
+/// A client's request id (P8.3). It can be as long as a task id.
 pub const REQUEST_ID_BYTES_MAX: usize = 128;
-/// Callers that wait on one node.
+/// Clients that wait for a task on one node.
 pub const WAITERS_MAX: usize = 100_000;
-/// Slots of one worker: an acknowledgement frame names them all.
+/// Slots of one worker. One acknowledgement frame can name all their attempts.
 pub const WORKER_SLOTS_MAX: u32 = 10_000;
-/// Attempts that a worker holds, running or unacknowledged, and what one frame may name: two full
-/// sets of slots, since results of the one may wait while the next one runs.
+/// Running or unacknowledged attempts on one worker, and attempts in one frame. It is twice the
+/// slots, because one set of results can be unacknowledged while the next set runs.
 pub const WORKER_HELD_MAX: usize = 2 * WORKER_SLOTS_MAX as usize;
-/// Types, and queues, that one worker names: a program with more of them has another problem.
+/// Task types that one worker lists, and likewise queues.
 pub const WORKER_KINDS_MAX: usize = 1_000;
-/// Labels of one worker: people read them in one table cell.
+/// Labels of one worker. They are displayed in one table cell.
 pub const WORKER_LABELS_MAX: usize = 64;
-/// A worker's types, queues and labels together.
+/// The total size of a worker's types, queues and labels.
 pub const WORKER_NAMES_BYTES_MAX: usize = 64 << 10;
-/// Connected workers.
+/// Workers that are connected at one time.
 pub const WORKERS_MAX: usize = 10_000;
-/// Connections of one node: all workers, and twice as many callers.
+/// Connections to one node: all workers, and twice as many clients.
 pub const CONNECTIONS_MAX: usize = 3 * WORKERS_MAX;
-/// Open files that no connection takes from a node: its log and snapshots (a dozen), the history
-/// database (some forty), the streams to other nodes, and as much again.
+/// File descriptors that connections cannot use: about 12 for the log and snapshots, 40 for the
+/// history database, the peer streams, and as many again as a margin.
 pub const FILES_RESERVED: usize = 128;
-/// What the requests of all callers may weigh together on one node, in bytes, while they are received
-/// and answered: four of the largest, or a burst of small ones.
+/// The total size of the requests that one node is receiving or processing: four of the largest, or
+/// a burst of small ones.
 pub const REQUESTS_BYTES_MAX: usize = 64 << 20;
-/// What the calls of one token may keep in a node's memory, with all that waits for them to read it. Beyond
-/// that its heaviest connections are ended.
+/// Memory that the calls of one access token can hold on a node, including unread responses. Above
+/// it, the token's largest connections are closed.
 pub const TOKEN_HELD_BYTES_MAX: usize = 256 << 20;
-/// The same of a token of workers: hundreds may each have had payloads and results of megabytes.
+/// The same limit for a worker token. Hundreds of workers can share it, each with payloads and
+/// results of several megabytes.
 pub const WORKERS_HELD_BYTES_MAX: usize = 2 << 30;
-/// Logs and events that one token follows at one node.
+/// Log and event streams of one access token on one node.
 pub const TOKEN_STREAMS_MAX: usize = 1_000;
-/// Of those, events: half of what a node takes at one port.
+/// Event streams among those: half of what a node accepts on one port.
 pub const TOKEN_EVENTS_MAX: usize = 50;
-/// Questions of one token that a node works at together: each answer may be a megabyte.
+/// Concurrent queries of one access token on one node. Each response can be 1 MB.
 pub const TOKEN_QUESTIONS_MAX: usize = 32;
-/// A request of a call that takes no payload.
+/// The size of a request that carries no payload.
 pub const PLAIN_REQUEST_BYTES_MAX: usize = 1 << 20;
-/// How long a connection may take to begin, and over HTTP/1 to say the head of its next request.
+/// The time limit for a connection's handshake and, in HTTP/1, for the next request's headers.
 pub const HEADERS_MAX: Duration = Duration::from_secs(30);
-/// How long a request's body may take: a full batch over a slow line.
+/// The time limit for a request body: a full batch over a slow link.
 pub const BODY_MAX: Duration = Duration::from_secs(60);
-/// Changes in one history transaction: large enough that the commit is a small part.
+/// Changes in one history transaction: enough to amortize the commit.
 pub const HISTORY_BATCH_CHANGES_MAX: usize = 2_000;
-/// What payloads and texts weigh in one history transaction; one larger row goes alone. Two
-/// thousand of the largest would be gigabytes, which no database stores in the time that it has.
+/// Payload and text bytes in one history transaction. A larger row gets its own. Without this
+/// limit, 2,000 of the largest rows would be gigabytes, and the transaction would time out.
 pub const HISTORY_BATCH_BYTES_MAX: usize = 32 << 20;
-/// The smallest log that is worth a snapshot (P10.3). Each snapshot walks all rows, up to a million
-/// ended ids among them: at a third of this, the walks took a sixth of a busy node's time. The log
-/// stays in memory, and a node that starts applies so much in about a second.
+/// The log size below which no snapshot is taken (P10.3). A snapshot visits all rows, including up
+/// to a million reserved ids. At a third of this value, snapshots took a sixth of a busy node's
+/// time. The log stays in memory, and a starting node applies this much in about a second.
 pub const SNAPSHOT_LOG_BYTES_MIN: u64 = 48 << 20;
-/// Nodes compare their digests at indexes divisible by this, some times a minute under load, and at
-/// entries that say nothing.
+/// Nodes compare digests at indexes divisible by this (a few times a minute under load), and at
+/// empty entries.
 pub const DIGEST_EVERY: u64 = 1_024;
-/// A log segment (P4.3).
+/// The size of a log segment file (P4.3).
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 
-/// A fire time that is late by no more than this is on time, whatever the misfire policy: a
-/// leader may be busy, or just elected.
+/// A fire that is at most this late counts as on time under every misfire policy, because the
+/// leader may be busy or newly elected.
 pub const FIRE_ON_TIME_MS: u64 = 10_000;
-/// Missed fire times of a calendar that one decision counts, at some microseconds each; the rest
-/// are left to the next decision.
+/// Missed cron fire times that one decision counts, at a few microseconds each. The next decision
+/// counts the rest.
 pub const FIRES_COUNTED_MAX: u32 = 200;
 
-/// A raft tick (P3.5).
+/// The length of a Raft tick (P3.5).
 pub const TICK: Duration = Duration::from_millis(50);
 /// Ticks between heartbeats (P3.5).
 pub const HEARTBEAT_TICKS: usize = 2;
-/// The shortest election timeout, in ticks; the longest is below twice this (P3.5).
+/// The minimum election timeout in ticks. The maximum is just below twice this (P3.5).
 pub const ELECTION_TICKS: usize = 10;
 
-/// How long a lease lasts unless its worker says otherwise (P7.4): handlers outlive a minute without
-/// schedulers, and what a machine ran that vanished starts elsewhere after as long as this.
+/// The default lease duration (P7.4). Handlers survive a minute without schedulers, and the work of
+/// a lost machine restarts elsewhere after this long.
 pub const LEASE_TTL: Duration = Duration::from_secs(90);
-/// The shortest lease: five heartbeats, so that one or two may be lost.
+/// The shortest lease: five heartbeats, so that one or two can be lost.
 pub const LEASE_TTL_MIN: Duration = Duration::from_secs(15);
-/// The longest lease: whoever loses a machine waits for it.
+/// The longest lease. The work of a lost machine waits this long.
 pub const LEASE_TTL_MAX: Duration = Duration::from_secs(3_600);
-/// How often a worker renews (P7.4).
+/// How often a worker renews its leases (P7.4).
 pub const LEASE_HEARTBEAT: Duration = Duration::from_secs(3);
-/// Between asking a stopped handler to end and killing it (P7.6).
+/// The default time between asking a handler to stop and killing it (P7.6).
 pub const STOP_GRACE: Duration = Duration::from_secs(5);
-/// Terms rise by one an election and never come so far. One beyond it is damage, or a peer that is
-/// out of its mind.
+/// Terms increase by one per election and never reach this. A larger term means corruption or a
+/// faulty peer.
 pub const TERM_MAX: u64 = 1 << 56;
-/// How far ahead another node's term may be: a century of elections. One message must not use up all terms.
+/// How far ahead a peer's term can be: a century of elections. One message must not be able to
+/// exhaust the terms.
 pub const TERMS_AHEAD_MAX: u64 = 1 << 32;
-/// Numbers that rise by one a time (indexes, lives, offsets, segments) never come so far. One
-/// beyond it is damage that a checksum does not show, and no sum may overflow over it.
+/// Counters such as indexes, boot counts, offsets and segment numbers never reach this. A larger
+/// value is corruption that the checksum missed, and rejecting it prevents overflow.
 pub const NUMBER_MAX: u64 = 1 << 62;
 
-/// Why something is paused, in words.
+/// A free-text note, such as the reason for a pause.
 pub const NOTE_BYTES_MAX: usize = 1_000;
-/// Queues that are paused at a time: each is a row that every plan may look at.
+/// Queues that are paused at one time. Each is a row that every plan may visit.
 pub const QUEUES_PAUSED_MAX: usize = 10_000;
-/// Tokens that open doors: each node keeps them all in mind.
+/// Access tokens in a cluster. Every node keeps them all in memory.
 pub const PASSES_MAX: usize = 10_000;
-/// Types and queues of one of them.
+/// Task types and queues in the scope of one access token.
 pub const PASS_WORDS_MAX: usize = 100;
-/// How far a run's place in its line is counted, for whoever asks.
+/// The largest queue position that is counted for a status query.
 pub const POSITION_MAX: usize = 1_000;
-/// Queues with a limit of their own.
+/// Queues that have their own limits.
 pub const QUEUES_SET_MAX: usize = 10_000;
-/// Of those that are paused, and of those with a limit, in one namespace: others need some too.
+/// Paused queues in one namespace, and likewise limited queues, so that other namespaces get some.
 pub const QUEUES_OF_NAMESPACE_MAX: usize = 1_000;
-/// The shortest time between two starts of a queue with a rate, in microseconds: 10,000 a second. Faster
-/// ones would be rounded to something else.
+/// The shortest interval between two starts in a rate-limited queue: 10,000 per second. Higher
+/// rates would be distorted by rounding.
 pub const RATE_GAP_MICROS_MIN: i64 = 100;
-/// The longest period of a rate: a year, in milliseconds.
+/// The longest period of a rate limit: a year.
 pub const RATE_PERIOD_MS_MAX: u64 = 366 * 24 * 3_600_000;
-/// Payloads of earlier specs of one task, for the runs that had begun with them: they travel with its
-/// record.
+/// Bytes of superseded payloads that an edited task keeps for runs that started with them. They are
+/// stored in the task's record.
 pub const KEPT_PAYLOADS_MAX: u64 = 4 << 20;
 
-/// Steps of a run, and workers of a broadcast: they begin, and are stopped, in one go (P1.5).
+/// Steps of a workflow, and workers of a broadcast. One command starts or stops them all (P1.5).
 pub const STEPS_MAX: usize = 1_000;
-/// Steps that steps come after, all together: they are walked whenever one ends.
+/// Dependency edges in a workflow. They are traversed whenever a step finishes.
 pub const STEP_EDGES_MAX: usize = 10_000;
-/// A step's name: the largest graph is told in less than a result's megabyte.
+/// A step's name. The description of the largest workflow then fits the result limit of 1 MB.
 pub const STEP_NAME_CHARS_MAX: usize = 40;
-/// The payload of a broadcast, in bytes: each worker's step has a copy.
+/// The payload of a broadcast. Each worker's step holds a copy.
 pub const BROADCAST_PAYLOAD_BYTES_MAX: usize = 16 << 10;
-/// Tasks that one task comes after.
+/// Dependencies of one task.
 pub const UPSTREAMS_MAX: usize = 100;
-/// Runs that wait for one task: its end touches them all (P1.5).
+/// Runs that depend on one task. All of them are touched when it finishes (P1.5).
 pub const AWAITING_MAX: usize = 1_000;
-/// A result that is handed on by value, in bytes; of a larger one the execution's id is.
+/// A result that is passed downstream by value. A larger one is passed as its execution id.
 pub const HANDED_BYTES_MAX: usize = 64 << 10;
-/// All such results of one run: they travel with its record, and to the step that joins them.
+/// All results passed to one run. They are stored in its record and sent to the joining step.
 pub const HANDED_OF_RUN_BYTES_MAX: usize = 1 << 20;
-/// All such results of a cluster.
+/// All results that are being passed downstream in a cluster.
 pub const HANDED_ALL_BYTES_MAX: usize = 256 << 20;
-/// All such results of one namespace.
+/// All results that are being passed downstream in one namespace.
 pub const HANDED_OF_NAMESPACE_BYTES_MAX: usize = HANDED_ALL_BYTES_MAX / 4;
-/// Labels that a task requires, and that it prefers.
+/// Labels that a task requires, and likewise labels that it prefers.
 pub const TASK_LABELS_MAX: usize = 16;
-/// Where a notification goes, in bytes.
+/// The length of a notification URL.
 pub const URL_BYTES_MAX: usize = 2_000;
 /// The period for which default notifications are limited.
 pub const NOTIFY_WINDOW: Duration = Duration::from_secs(600);

@@ -1,6 +1,6 @@
-//! What a machine is, and the one driver that every host uses.
+//! The [`Machine`] trait for sans-IO state machines, and the [`Driver`] that every host uses.
 //!
-//! A machine is told things and asks for things; it touches nothing. Hosts (the tokio shell, the
+//! A machine receives inputs and emits effects, but performs no I/O. Hosts (tokio and the
 //! simulators) differ only in how they wait and how they perform effects.
 
 use alloc::vec::Vec;
@@ -10,38 +10,38 @@ use crate::time::{Instant, Now, Timestamp};
 
 /// A deterministic state machine: its behaviour is a function of its fields, `now` and the input.
 pub trait Machine {
-    /// What enters: plain data, so that a life can be recorded and replayed (P1.1).
+    /// An event for the machine. Inputs are plain data, so a run can be recorded and replayed
+    /// (P1.1).
     type Input;
-    /// What the machine asks of its host.
+    /// An action that the machine asks its host to perform.
     type Effect;
 
-    /// Takes one input in. Never fails, blocks or looks around.
+    /// Handles one input. It never fails, blocks or reads anything but its arguments.
     fn step(&mut self, now: Now, input: Self::Input, out: &mut Outbox<Self::Effect>);
 
-    /// When the machine wants to be woken although nothing arrived. Early and repeated wake-ups
-    /// are harmless (P1.4).
+    /// When to wake the machine if no input arrives. Early and repeated wake-ups are harmless
+    /// (P1.4).
     fn next_deadline(&self) -> Option<Deadline>;
 
-    /// The input that says only that time has passed.
+    /// The input that signals only that time has passed.
     fn wake() -> Self::Input;
 
-    /// The input that ends a turn: plan, propose and emit (P1.2).
+    /// The input that ends a turn (an event-loop iteration), so that the machine plans, proposes
+    /// and emits its batched work (P1.2).
     fn flush() -> Self::Input;
 }
 
-/// Effects in the order of their emission.
+/// A buffer of effects, in the order in which they were emitted.
 #[derive(Debug)]
 pub struct Outbox<E> {
     effects: Vec<E>,
 }
 
 impl<E> Outbox<E> {
-    /// An empty outbox.
     pub const fn new() -> Self {
         Self { effects: Vec::new() }
     }
 
-    /// Appends an effect.
     pub fn push(&mut self, effect: E) {
         self.effects.push(effect);
     }
@@ -51,12 +51,10 @@ impl<E> Outbox<E> {
         self.effects.drain(..)
     }
 
-    /// Tells whether no effect waits.
     pub fn is_empty(&self) -> bool {
         self.effects.is_empty()
     }
 
-    /// How many effects wait.
     pub fn len(&self) -> usize {
         self.effects.len()
     }
@@ -68,21 +66,20 @@ impl<E> Default for Outbox<E> {
     }
 }
 
-/// A wish to be woken, and why: the reason makes a stuck trace readable.
+/// The time at which a machine wants to be woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadline {
-    /// The moment.
     pub at: When,
-    /// What falls due then.
+    /// The reason, which helps to read the trace of a stuck machine.
     pub why: &'static str,
 }
 
-/// A moment on one of the two clocks.
+/// A time on the monotonic clock or on the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// On the monotonic clock.
     Mono(Instant),
-    /// On the wall clock, which may step: hosts sleep at most one second towards it (P1.4).
+    /// The wall clock can jump, so hosts sleep towards this for at most one second at a time
+    /// (P1.4).
     Wall(Timestamp),
 }
 
@@ -98,7 +95,7 @@ impl Deadline {
         }
     }
 
-    /// Of two wishes, the one that is nearer from `now`.
+    /// Returns whichever deadline comes first, as seen from `now`.
     pub fn nearer(self, other: Option<Self>, now: Now) -> Self {
         match other {
             Some(other) if other.sleep_from(now) < self.sleep_from(now) => other,
@@ -107,7 +104,8 @@ impl Deadline {
     }
 }
 
-/// The driver: feeds inputs, ends turns, and hands effects to the host in order.
+/// Owns a machine and its outbox. A host feeds it inputs, ends turns and takes the effects in
+/// order.
 #[derive(Debug)]
 pub struct Driver<M: Machine> {
     machine: M,
@@ -115,37 +113,35 @@ pub struct Driver<M: Machine> {
 }
 
 impl<M: Machine> Driver<M> {
-    /// Drives `machine`.
     pub const fn new(machine: M) -> Self {
         Self { machine, out: Outbox::new() }
     }
 
-    /// Takes one input in; the turn stays open.
+    /// Handles one input without ending the turn.
     pub fn feed(&mut self, now: Now, input: M::Input) {
         self.machine.step(now, input, &mut self.out);
     }
 
-    /// Says that time has passed; the turn stays open.
+    /// Signals that time has passed, without ending the turn.
     pub fn wake(&mut self, now: Now) {
         self.feed(now, M::wake());
     }
 
-    /// Ends the turn.
+    /// Ends the current turn (event-loop iteration).
     pub fn flush(&mut self, now: Now) {
         self.feed(now, M::flush());
     }
 
-    /// Effects since the last call, oldest first.
+    /// Takes the effects emitted since the last call, oldest first.
     pub fn effects(&mut self) -> alloc::vec::Drain<'_, M::Effect> {
         self.out.drain()
     }
 
-    /// How long the host may sleep from `now`; `None` sleeps until something arrives.
+    /// How long the host may sleep from `now`. `None` means until an input arrives.
     pub fn sleep(&self, now: Now) -> Option<Duration> {
         self.machine.next_deadline().map(|deadline| deadline.sleep_from(now))
     }
 
-    /// The machine, to look at.
     pub const fn machine(&self) -> &M {
         &self.machine
     }

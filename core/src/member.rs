@@ -1,50 +1,47 @@
-//! What a scheduler node says of itself, and has agreed: where it is reached, and which feature
-//! levels its program knows (P15.2).
+//! A node's advertised addresses and supported feature levels (P15.2).
 //!
-//! A level names everything that `apply` may do and that encoders may write. The cluster agrees on
-//! one, in the replicated state, and that one alone decides: a newer program behaves as the older
-//! ones do until all members know the next level. So programs can be changed one by one, and back.
+//! A feature level defines everything that `apply` may do and that encoders may write. The
+//! cluster's level is part of the replicated state. A newer release behaves like the older ones
+//! until all members support the next level, which allows rolling upgrades and rollbacks.
 
 use alloc::boxed::Box;
 use core::fmt;
 
-/// What helps a node whose disk has lost what it confirmed: as the one that it was it must not vote again.
+/// The advice in errors about a disk that has lost acknowledged data. Such a node must not vote
+/// again under the same identity.
 pub const REPLACE: &str = "repair the disk (never put back an older copy of the data directory), or replace the node: \
      run `dtask cluster remove`, then start it with an empty data directory to join as a new \
      member";
 
-/// The feature levels that a program knows.
+/// The inclusive range of feature levels that a release supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Levels {
-    /// The oldest state that it can go on from.
     pub from: u32,
-    /// The newest one.
     pub to: u32,
 }
 
 impl Levels {
-    /// Those of this program.
+    /// The levels that this release supports.
     pub const OWN: Self = Self { from: FIRST, to: SECOND };
 
-    /// Whether a state at `level` can be gone on from.
     pub const fn know(self, level: u32) -> bool {
         self.from <= level && level <= self.to
     }
 }
 
-/// The level at which a new cluster begins.
+/// The feature level of release 0.1.0.
 pub const FIRST: u32 = 1;
 
 /// The level of release 0.2.0. docs/operations/upgrades.md lists what it changes. Level 1 is frozen: any change to
 /// `apply` or to stored bytes must check for this level.
 pub const SECOND: u32 = 2;
 
-/// A level that no program has: tests and simulators raise a cluster to it, so that raising is
-/// exercised before the next real level exists. Its one difference is that the state counts the entries
-/// that it applied at this level.
+/// A level that no release has. Tests and simulators raise a cluster to it, to exercise upgrades
+/// before the next real level exists. Its only difference is that the state counts the entries
+/// applied at this level.
 pub const REHEARSAL: u32 = Levels::OWN.to + 1;
 
-/// The first release that knows a level.
+/// The first release that supports `level`.
 pub const fn release(level: u32) -> &'static str {
     match level {
         FIRST => "0.1.0",
@@ -69,13 +66,12 @@ impl fmt::Display for Levels {
     }
 }
 
-/// What a node says of itself.
+/// The addresses and feature levels that a node advertises to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// gRPC `host:port`.
+    /// The gRPC address, as `host:port`.
     pub grpc: Box<str>,
-    /// HTTP `host:port`; empty if it serves none.
+    /// The HTTP address, as `host:port`. Empty if the node serves no HTTP.
     pub http: Box<str>,
-    /// What its program knows.
     pub levels: Levels,
 }

@@ -1,5 +1,5 @@
-//! Who may come in, and what he may do: the cluster agrees on passes, and the doors of all nodes judge
-//! by them (P12.1).
+//! Access tokens and roles. The grants are replicated, and every node authorizes requests against
+//! them (P12.1).
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -8,32 +8,31 @@ use alloc::vec::Vec;
 use crate::time::Timestamp;
 use crate::{limits, namespace};
 
-/// Passes by their names.
+/// All token grants, keyed by the token's name.
 pub type Passes = BTreeMap<Box<str>, Pass>;
 
 /// What a caller may do. The position of a variant is stored, so add new ones at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Runs tasks, and asks nothing.
+    /// Runs tasks, and cannot call the client API.
     Worker,
-    /// Looks at everything.
+    /// Can read tasks and the cluster's status.
     Read,
-    /// Submits, changes and stops tasks.
+    /// Can also submit, edit and stop tasks.
     Submit,
-    /// Pauses and limits queues, lets workers leave.
+    /// Can also pause and limit queues, and dismiss workers.
     Operate,
-    /// Makes passes.
+    /// Can also manage access tokens.
     Admin,
     /// Reads `/metrics` and nothing else. Requires feature level 2.
     Metrics,
 }
 
 impl Role {
-    /// All of them.
     pub const ALL: [Self; 6] =
         [Self::Worker, Self::Read, Self::Submit, Self::Operate, Self::Admin, Self::Metrics];
 
-    /// As people write it.
+    /// The role's name in the CLI and API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Worker => "worker",
@@ -45,7 +44,7 @@ impl Role {
         }
     }
 
-    /// Whether it may do what takes `least`.
+    /// Whether this role may do something that needs the role `required`.
     pub fn includes(self, least: Self) -> bool {
         let rank = |role| match role {
             Self::Worker => None,
@@ -59,80 +58,80 @@ impl Role {
     }
 }
 
-/// Who asks something of a closed cluster.
+/// The authenticated sender of a request to a secured cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asker {
-    /// The name of his pass.
+    /// The name of the sender's access token.
     pub name: Box<str>,
-    /// SHA-256 of his token; `None`: he has the cluster's key.
+    /// The SHA-256 hash of the access token, or `None` if the sender presented the cluster key.
     pub hash: Option<[u8; 32]>,
 }
 
-/// The types whose payload is a command or a request: whoever may submit them runs what he likes, or
-/// speaks with a worker's signature, so a pass must name them.
+/// Task types whose payload is a shell command or an HTTP request. Submitting one runs arbitrary
+/// code or sends a request with a worker's signature, so a grant must list them explicitly.
 const COMMANDS: [&str; 2] = ["exec", "http"];
 
-/// In the place of a type: all of them, commands among them.
+/// The wildcard for all task types, including the privileged ones.
 const ALL: &str = "*";
 
-/// What is known of a token, which itself is known to its holder alone.
+/// The hash and permissions of an access token. The token itself is never stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pass {
-    /// SHA-256 of the token.
+    /// The SHA-256 hash of the token.
     pub hash: [u8; 32],
-    /// What its holder may do.
     pub role: Role,
-    /// The only types that it reaches; none means all.
+    /// The task types in the token's scope. Empty means all.
     pub kinds: Vec<Box<str>>,
-    /// The only queues that it reaches, which share a namespace: `shop/*` is all of one. None means all.
+    /// The queues in the token's scope, all in one namespace. `shop/*` matches a whole namespace,
+    /// and an empty list means all queues.
     pub queues: Vec<Box<str>>,
-    /// Its holder is inside their namespace. Queues had slashes before there were any: those passes stay outside.
+    /// True if the token operates inside the namespace of its queues. False for tokens that predate
+    /// namespaces, whose queue names could already contain slashes.
     pub inside: bool,
-    /// When it was made.
     pub made_at: Timestamp,
-    /// From when on it opens nothing.
     pub until: Option<Timestamp>,
 }
 
 impl Pass {
-    /// Whether its lists and their words are as long as they may be at most.
+    /// Whether the scope's lists and names are within their length limits.
     pub fn is_bounded(&self) -> bool {
         let words = self.kinds.iter().chain(&self.queues);
         self.kinds.len() + self.queues.len() <= limits::PASS_WORDS_MAX
             && words.into_iter().all(|word| word.len() <= 4 * limits::NAME_CHARS_MAX)
     }
 
-    /// The types that it is confined to; none if it is not.
+    /// The task types that the token is restricted to. Empty if it is unrestricted.
     pub fn only_kinds(&self) -> &[Box<str>] {
         if self.names(ALL) { &[] } else { &self.kinds }
     }
 
-    /// Whether it reaches some tasks and not others.
+    /// Whether the token is restricted to certain task types or queues.
     pub fn is_confined(&self) -> bool {
         !self.only_kinds().is_empty() || !self.queues.is_empty()
     }
 
-    /// Whether it reaches tasks of this queue.
     pub fn covers_queue(&self, queue: &str) -> bool {
         namespace::covers(&self.queues, queue)
     }
 
-    /// The only namespace that it reaches, that of its queues; it may be the one without a name.
+    /// The namespace that the token is restricted to, if any. An empty string is the default
+    /// namespace.
     pub fn namespace(&self) -> Option<&str> {
         self.queues.first().map(|queue| if self.inside { namespace::of(queue) } else { "" })
     }
 
-    /// Whether its holder may use this id, of a task or of a request.
+    /// Whether the token may use this task id or request id.
     pub fn covers_id(&self, id: &str) -> bool {
         self.namespace().is_none_or(|own| own == namespace::of(id))
     }
 
-    /// Whether its holder may look at tasks of this queue and type, and stop them.
+    /// Whether the token may read and stop tasks of this queue and type.
     pub fn sees(&self, queue: &str, kind: &str) -> bool {
         self.covers_queue(queue) && (self.only_kinds().is_empty() || self.names(kind))
     }
 
-    /// Whether tasks of this type may start by it. Commands must be named, but for an administrator.
+    /// Whether the token may start tasks of this type. Unless it is an admin token, it must list a
+    /// privileged type explicitly.
     pub fn starts(&self, kind: &str) -> bool {
         let free = !COMMANDS.contains(&kind) || self.role == Role::Admin;
         self.names(kind) || self.names(ALL) || self.kinds.is_empty() && free
@@ -142,7 +141,7 @@ impl Pass {
         self.kinds.iter().any(|own| **own == *kind)
     }
 
-    /// Whether it still opens something.
+    /// Whether the token has not expired yet.
     pub fn is_valid(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now < until)
     }
@@ -153,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pass_reaches_what_it_names_and_commands_only_so() {
+    fn privileged_types_must_be_listed_explicitly() {
         let pass = |role, kinds: &[&str]| Pass {
             hash: [0; 32],
             role,
@@ -177,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_includes_those_before_it_and_a_workers_is_apart() {
+    fn role_permits_lower_roles_except_worker() {
         for role in Role::ALL {
             assert!(role.includes(role));
             assert_eq!(role.includes(Role::Worker), role == Role::Worker);

@@ -1,4 +1,4 @@
-//! Seeded chance. It may choose what is proposed, never what is applied.
+//! A seeded random number generator. It may influence what is proposed, but never what is applied.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -9,17 +9,16 @@ pub struct Rng {
 }
 
 impl Rng {
-    /// A generator whose draws depend on `seed` alone.
     pub const fn new(seed: u64) -> Self {
         Self { state: seed }
     }
 
-    /// A generator of its own for `label`, so that a new draw here does not move another there.
+    /// Derives an independent generator for `label`, so that adding a draw to one does not shift
+    /// the other.
     pub fn fork(&self, label: &str) -> Self {
         Self::new(xxh3_64_with_seed(label.as_bytes(), self.state))
     }
 
-    /// The next 64 bits.
     pub fn next_u64(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.state)
@@ -35,7 +34,7 @@ impl Rng {
         low + self.below(high.saturating_sub(low))
     }
 
-    /// True `parts` times in `whole`.
+    /// Returns true with probability `parts / whole`.
     pub fn chance(&mut self, parts: u64, whole: u64) -> bool {
         self.below(whole) < parts
     }

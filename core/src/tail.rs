@@ -1,5 +1,5 @@
-//! What is kept of an attempt's output once it has ended: the last of it, and in its first line how
-//! much is not there. So whoever reads it, by whatever way, is told.
+//! The stored tail of a finished attempt's output. If the output was truncated, the first line of
+//! the tail says how many bytes are missing, so every reader sees that.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,16 +9,17 @@ use bytes::Bytes;
 
 use crate::limits::{self, OUTPUT_TAIL_BYTES_MAX};
 
-const BEFORE: &str = "[";
-const BEHIND: &str = " bytes before this were not kept]\n";
+const NOTICE_PREFIX: &str = "[";
+const NOTICE_SUFFIX: &str = " bytes before this were not kept]\n";
 
-/// The kept tail of `written` bytes, of which `last` are the newest; `last` holds all of them or at
-/// least as many as a tail may.
+/// Builds the tail of an output of `written` bytes. `last` holds the newest bytes: all of them, or
+/// at least a full tail.
 pub(super) fn keep(written: u64, mut last: Vec<u8>) -> Bytes {
     if written <= OUTPUT_TAIL_BYTES_MAX as u64 {
         return last.into();
     }
-    // The notice takes its room from the output that it counts. It begins too long and only shrinks.
+    // The notice displaces output, which changes the number in the notice. Start with the longest
+    // possible notice and shrink it until its length is stable.
     let mut line = notice(written);
     loop {
         let fits = notice(written - (OUTPUT_TAIL_BYTES_MAX - line.len()) as u64);
@@ -34,25 +35,26 @@ pub(super) fn keep(written: u64, mut last: Vec<u8>) -> Bytes {
     last.into()
 }
 
-/// Takes a kept tail apart: where in the output it begins, and what was written from there on.
+/// Splits a stored tail into its offset in the full output and the output from that offset on.
 pub fn read(tail: &Bytes) -> (u64, Bytes) {
     let cut = (tail.len() == OUTPUT_TAIL_BYTES_MAX).then(|| missing(tail)).flatten();
     cut.map_or_else(|| (0, tail.clone()), |(missing, len)| (missing, tail.slice(len..)))
 }
 
-/// The line that says how much is not there.
+/// The first line of a truncated tail.
 pub fn notice(missing: u64) -> String {
-    format!("{BEFORE}{missing}{BEHIND}")
+    format!("{NOTICE_PREFIX}{missing}{NOTICE_SUFFIX}")
 }
 
-/// The number in the first line, and that line's length.
+/// Parses the notice, and returns the number of missing bytes and the line's length.
 fn missing(tail: &[u8]) -> Option<(u64, usize)> {
-    let digits = tail.strip_prefix(BEFORE.as_bytes())?;
+    let digits = tail.strip_prefix(NOTICE_PREFIX.as_bytes())?;
     let len = digits.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let missing = core::str::from_utf8(&digits[..len]).ok()?.parse().ok()?;
-    let said = digits[len..].starts_with(BEHIND.as_bytes());
-    // Whatever a handler prints, no sum overflows.
-    (said && missing < limits::NUMBER_MAX).then_some((missing, BEFORE.len() + len + BEHIND.len()))
+    let said = digits[len..].starts_with(NOTICE_SUFFIX.as_bytes());
+    // A handler can print a fake notice. The limit keeps later sums from overflowing.
+    (said && missing < limits::NUMBER_MAX)
+        .then_some((missing, NOTICE_PREFIX.len() + len + NOTICE_SUFFIX.len()))
 }
 
 #[cfg(test)]
@@ -62,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tail_says_what_was_cut_and_is_read_as_it_was_written() {
+    fn truncated_tail_has_a_notice_and_round_trips() {
         // Around the lengths at which the number gains a digit.
         for written in [65_537_u64, 66_535, 75_500, 75_501, 75_502, 165_499, 165_500, 1 << 40] {
             let last: Vec<u8> = (0..OUTPUT_TAIL_BYTES_MAX).map(|at| (at % 251) as u8).collect();
@@ -76,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_output_is_kept_as_it_is() {
+    fn short_output_is_stored_unchanged() {
         for output in
             [vec![], b"[5 bytes before this were not kept]\n".to_vec(), vec![b'a'; 65_536]]
         {

@@ -1,22 +1,20 @@
-//! Time as an argument: what a machine may know about clocks.
+//! Time types. State machines cannot read a clock, so hosts pass [`Now`] into every step.
 //!
-//! Two clocks never mix. [`Instant`] measures (raft ticks, leases, resends); [`Timestamp`] names
-//! calendar moments. Neither can be read here: hosts pass [`Now`] into every step.
+//! [`Instant`] is monotonic and measures intervals such as Raft ticks, leases and resends.
+//! [`Timestamp`] is wall-clock time. The two are never mixed.
 
 use core::{fmt, ops::Add, ops::RangeInclusive, ops::Sub, time::Duration};
 
 /// A reading of the host's monotonic clock (CLOCK_BOOTTIME), in microseconds since an unspecified
-/// start. Comparable only with readings of the same process life.
+/// start. It is comparable only with readings of the same process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(u64);
 
 impl Instant {
-    /// The instant `micros` microseconds after the clock's start.
     pub const fn from_micros(micros: u64) -> Self {
         Self(micros)
     }
 
-    /// Microseconds since the clock's start.
     pub const fn as_micros(self) -> u64 {
         self.0
     }
@@ -43,37 +41,33 @@ impl Sub<Duration> for Instant {
     }
 }
 
-/// A calendar moment: microseconds since 1970-01-01T00:00:00Z, leap seconds ignored.
+/// A wall-clock time: microseconds since 1970-01-01T00:00:00Z, ignoring leap seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(i64);
 
 impl Timestamp {
-    /// The latest moment that can be written.
     pub const MAX: Self = Self(i64::MAX);
 
-    /// The calendar, from 0001-01-01 to 9998-12-31: what RFC 3339 and every database can write, in
-    /// any zone. What callers and workers name lies in it; a node's own sums of such moments and
-    /// bounded durations stay near enough to be shown.
+    /// The range from 0001-01-01 to 9998-12-31, which RFC 3339 and every database can represent in
+    /// any zone. Times from clients and workers must lie in it. A node adds only limited durations
+    /// to them, so its results can still be displayed.
     pub const CALENDAR: RangeInclusive<Self> =
         Self(-62_135_596_800_000_000)..=Self(253_370_764_799_999_999);
 
-    /// The moment `micros` microseconds after the epoch.
     pub const fn from_micros(micros: i64) -> Self {
         Self(micros)
     }
 
-    /// The moment of the calendar that is nearest to this one.
+    /// Clamps the timestamp to the valid range.
     #[must_use]
     pub fn in_calendar(self) -> Self {
         self.clamp(*Self::CALENDAR.start(), *Self::CALENDAR.end())
     }
 
-    /// The moment `seconds` seconds after the epoch.
     pub const fn from_seconds(seconds: i64) -> Self {
         Self(seconds.saturating_mul(1_000_000))
     }
 
-    /// Microseconds since the epoch.
     pub const fn as_micros(self) -> i64 {
         self.0
     }
@@ -84,7 +78,7 @@ impl Timestamp {
         Duration::from_micros(if micros < 0 { 0 } else { micros as u64 })
     }
 
-    /// This moment moved by `micros`, saturating.
+    /// Adds `micros`, saturating on overflow.
     pub const fn plus_micros(self, micros: i64) -> Self {
         Self(self.0.saturating_add(micros))
     }
@@ -111,8 +105,7 @@ impl fmt::Display for Timestamp {
 /// Both clocks as the host read them just before a step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Measures.
     pub mono: Instant,
-    /// Names calendar moments; may step in either direction.
+    /// The wall clock, which can jump in either direction.
     pub wall: Timestamp,
 }

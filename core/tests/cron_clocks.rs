@@ -1,10 +1,10 @@
-//! What the nights on which clocks change make of fire times.
+//! Tests how fire times are annotated around daylight saving transitions.
 
 use dtask_core::spec::cron::{Calendar, Mark, MarkedFire};
 use dtask_core::spec::text::parse_time;
 use dtask_core::spec::{DstFold, DstGap};
 
-/// The first fire times from a moment on, in Paris, a line each.
+/// The first fire times in Paris from `from` on, one line each.
 fn fires(expr: &str, gap: DstGap, fold: DstFold, from: &str, count: usize) -> Vec<String> {
     let calendar = Calendar::parse(expr, "Europe/Paris", gap, fold).expect(expr);
     let from = parse_time("from", from, None).expect("a moment").plus_micros(-1);
@@ -17,13 +17,13 @@ fn line(fire: &MarkedFire) -> String {
         Some(Mark::Moved) => format!(" for {}", fire.named.as_deref().expect("a moved one")),
         Some(Mark::FirstPass) => " first".to_owned(),
         Some(Mark::SecondPass) => " second".to_owned(),
-        Some(Mark::Skipped) => "swallowed".to_owned(),
+        Some(Mark::Skipped) => "skipped".to_owned(),
     };
     format!("{} {}{mark}", fire.reading.local, fire.reading.abbreviation)
 }
 
 #[test]
-fn a_time_that_spring_skips_is_moved_or_swallowed() {
+fn time_in_the_spring_gap_is_moved_or_skipped() {
     let from = "2026-03-28T00:00:00Z";
     assert_eq!(
         fires("30 2 * * *", DstGap::Auto, DstFold::Auto, from, 3),
@@ -35,17 +35,17 @@ fn a_time_that_spring_skips_is_moved_or_swallowed() {
     );
     assert_eq!(
         fires("30 2 * * *", DstGap::Skip, DstFold::Auto, from, 3),
-        ["2026-03-28T02:30:00 CET", "2026-03-29T02:30:00 swallowed", "2026-03-30T02:30:00 CEST"]
+        ["2026-03-28T02:30:00 CET", "2026-03-29T02:30:00 skipped", "2026-03-30T02:30:00 CEST"]
     );
-    // What fires in the very moment is told beside what is swallowed.
+    // A fire time at the instant of the transition is listed after the skipped one.
     assert_eq!(
         fires("0,30 2,3 * * *", DstGap::Skip, DstFold::Auto, "2026-03-29T00:30:00Z", 3),
-        ["2026-03-29T02:00:00 swallowed", "2026-03-29T03:00:00 CEST", "2026-03-29T03:30:00 CEST"]
+        ["2026-03-29T02:00:00 skipped", "2026-03-29T03:00:00 CEST", "2026-03-29T03:30:00 CEST"]
     );
 }
 
 #[test]
-fn what_follows_real_time_misses_nothing_in_spring_and_passes_twice_in_autumn() {
+fn wildcard_skips_nothing_in_spring_and_fires_twice_in_autumn() {
     assert_eq!(
         fires("*/30 * * * *", DstGap::Auto, DstFold::Auto, "2026-03-29T00:30:00Z", 2),
         ["2026-03-29T01:30:00 CET", "2026-03-29T03:00:00 CEST"]
@@ -62,10 +62,10 @@ fn what_follows_real_time_misses_nothing_in_spring_and_passes_twice_in_autumn() 
 }
 
 #[test]
-fn the_only_fire_time_of_a_schedule_may_be_swallowed() {
+fn the_only_fire_time_of_a_schedule_may_be_skipped() {
     let from = "2026-01-01T00:00:00Z";
     assert_eq!(
         fires("0 30 2 29 3 ? 2026", DstGap::Skip, DstFold::Auto, from, 5),
-        ["2026-03-29T02:30:00 swallowed"]
+        ["2026-03-29T02:30:00 skipped"]
     );
 }

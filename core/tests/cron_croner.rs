@@ -1,6 +1,5 @@
-//! Fire times against `croner`, a scheduler's engine written by others, around each change of
-//! clocks of each zone in the tables. Where the two engines differ by rule, the rule is named and
-//! pinned here.
+//! Compares fire times with the independent `croner` crate around every transition of every time
+//! zone. Each intended difference between the two has its own test.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -16,7 +15,7 @@ use dtask_core::time::Timestamp;
 use jiff::SignedDuration;
 use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 
-/// croner walks jiff's clocks, so that both engines read the same tables.
+/// Adapts jiff's time zones to croner, so that both engines use the same database.
 #[derive(Clone)]
 struct Clock {
     stamp: jiff::Timestamp,
@@ -83,7 +82,7 @@ impl CronDateTime for Clock {
     }
 }
 
-/// Fixed times and wildcards around the hours at which clocks change, and each kind of day.
+/// Fixed times and wildcards around the usual transition hours, and each kind of day term.
 const EXPRESSIONS: [&str; 14] = [
     "30 2 * * *",
     "0 0 * * *",
@@ -132,8 +131,8 @@ fn stamp(second: i64) -> jiff::Timestamp {
 
 const AUTO: (DstGap, DstFold) = (DstGap::Auto, DstFold::Auto);
 
-/// Rule 1: croner calls fixed only what names a single second, minute and hour; a list or a range
-/// makes it follow real time. Ours (Debian cron's) asks whether minute or hour begins with `*`.
+/// Rule 1: croner treats only a single second, minute and hour as a fixed time, so a list or range
+/// follows real time. DTask, like Debian cron, checks whether the minute or hour starts with `*`.
 fn rules_of(cron: &Cron) -> (DstGap, DstFold) {
     match cron.determine_job_type() {
         JobType::FixedTime => AUTO,
@@ -145,7 +144,7 @@ fn rules_of(cron: &Cron) -> (DstGap, DstFold) {
 fn both_engines_agree_at_each_change_of_clocks_of_each_zone() {
     let database = TimeZoneDatabase::bundled();
     let (start, end) = (stamp(1_704_067_200), stamp(1_830_297_600));
-    // Zones that share a change are compared once.
+    // Zones with the same transition are compared once.
     let mut walked = BTreeSet::new();
     let (mut compared, mut fires) = (0, 0);
     for name in database.available() {
@@ -169,7 +168,7 @@ fn both_engines_agree_at_each_change_of_clocks_of_each_zone() {
     assert!(compared > 1_000 && fires > 10_000, "{compared} windows, {fires} fire times");
 }
 
-/// The two answers for one window of days, as text.
+/// The fire times of both engines in one window, as text.
 fn both(expr: &str, name: &str, from: &str, hours: i64) -> [Vec<String>; 2] {
     let zone = TimeZoneDatabase::bundled().get(name).expect("it is in the tables");
     let from = from.parse::<jiff::Timestamp>().expect("a time").as_second();

@@ -1,4 +1,4 @@
-//! What expressions mean, one line each: days, names, nicknames, errors, sentences.
+//! Tests of cron syntax: fields, names, shorthands, error messages and English descriptions.
 
 use dtask_core::spec::cron::{Calendar, Expression, Part, explain};
 use dtask_core::spec::{DstFold, DstGap};
@@ -11,7 +11,7 @@ fn fires(expr: &str, count: usize) -> Vec<String> {
     calendar.after(after).take(count).map(|moment| moment.to_string()).collect()
 }
 
-/// The same, days only.
+/// Like `fires`, but only the month and day.
 fn days(expr: &str, count: usize) -> Vec<String> {
     fires(expr, count).into_iter().map(|text| text[5..10].to_owned()).collect()
 }
@@ -25,7 +25,7 @@ fn five_six_and_seven_fields_are_read() {
 }
 
 #[test]
-fn nicknames_stand_for_their_fields() {
+fn shorthands_equal_their_expansions() {
     for (nickname, fields) in [
         ("@hourly", "0 * * * *"),
         ("@daily", "0 0 * * *"),
@@ -110,7 +110,7 @@ fn rare_days_are_found_and_impossible_ones_refused() {
 }
 
 #[test]
-fn an_error_names_the_field_its_place_and_a_remedy() {
+fn error_has_field_span_and_hint() {
     for (expr, part, span, detail) in [
         ("61 * * * *", Part::Minute, 0..2, "minute (field 1): 61 is above 59"),
         ("0 25 * * *", Part::Hour, 2..4, "hour (field 2): 25 is above 23"),
@@ -173,7 +173,7 @@ fn an_expression_of_the_wrong_shape_is_refused_as_a_whole() {
 }
 
 #[test]
-fn expressions_are_told_in_plain_english() {
+fn expressions_are_explained_in_english() {
     for (expr, sentence) in [
         ("* * * * *", "Every minute."),
         ("*/5 * * * *", "Every 5th minute."),

@@ -1,5 +1,5 @@
-//! Fire times against an oracle that shares nothing with them: a walk over real time, minute by
-//! minute, that looks at the zone's clock and knows of gaps and folds only what it sees there.
+//! Compares fire times with an independent brute-force oracle, which visits every minute and reads
+//! the zone's local time.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
-/// Ordinary zones, and every odd kind: half-hour and two-hour shifts, changes at midnight and
-/// before it, Ramadan, negative summer time, a skipped day, quarter-hour offsets, no DST.
+/// Ordinary zones and unusual ones: half-hour and two-hour shifts, transitions at or before
+/// midnight, Ramadan, negative summer time, a skipped day, quarter-hour offsets, and no DST.
 const ZONES: [(&str, &str); 15] = [
     ("Europe/Paris", "2026-03-29"),
     ("Europe/Paris", "2026-10-25"),
@@ -39,7 +39,7 @@ struct Minutely {
     weekday: Option<i8>,
 }
 
-/// What a human would do with a calendar and a pencil.
+/// The oracle: finds the fire times in `from..to` by checking every minute.
 fn walk(
     rule: &Minutely,
     zone: &TimeZone,
@@ -109,7 +109,7 @@ fn field(max: i8) -> impl Strategy<Value = (String, Vec<i8>)> {
     ]
 }
 
-/// Most of the hours are small, where the changes of clocks are.
+/// Prefers early hours, when transitions happen.
 fn hour_field() -> impl Strategy<Value = (String, Vec<i8>)> {
     prop_oneof![
         1 => field(23),
@@ -141,7 +141,7 @@ fn choice() -> impl Strategy<Value = (DstGap, DstFold)> {
     )
 }
 
-/// A fixed seed: the same cases at every run; `PROPTEST_CASES` widens them.
+/// A runner with a fixed seed. `PROPTEST_CASES` sets the number of cases.
 fn runner(cases: u32) -> TestRunner {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(cases);
     let config = Config { cases, failure_persistence: None, ..Config::default() };
@@ -149,7 +149,7 @@ fn runner(cases: u32) -> TestRunner {
 }
 
 #[test]
-fn every_fire_time_near_a_change_of_clocks_is_where_a_minute_walk_finds_it() {
+fn fire_times_around_transitions_match_the_oracle() {
     let database = TimeZoneDatabase::bundled();
     let strategy = (rule(), choice(), prop::sample::select(ZONES.to_vec()));
     runner(300)
@@ -168,7 +168,7 @@ fn every_fire_time_near_a_change_of_clocks_is_where_a_minute_walk_finds_it() {
                 .take_while(|moment| *moment < to)
                 .collect();
             prop_assert_eq!(&found, &expected, "{} in {} {:?} {:?}", rule.text, name, gap, fold);
-            // Asked from anywhere, not only from fire time to fire time.
+            // A search can start at any time, not only at a fire time.
             for start in (from..to - 86_400).step_by(47 * 60 + 13) {
                 let next = calendar.next_after(Timestamp::from_seconds(start));
                 let first = expected.iter().find(|moment| **moment > start);
@@ -182,7 +182,7 @@ fn every_fire_time_near_a_change_of_clocks_is_where_a_minute_walk_finds_it() {
 }
 
 #[test]
-fn a_microsecond_before_a_fire_time_it_is_still_to_come() {
+fn next_fire_time_is_exact_to_the_microsecond() {
     let calendar =
         Calendar::parse("30 2 * * *", "Europe/Paris", DstGap::Auto, DstFold::Auto).expect("valid");
     let fire = calendar.next_after(Timestamp::from_seconds(1_780_000_000)).expect("daily");

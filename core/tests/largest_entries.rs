@@ -1,4 +1,4 @@
-//! P1.3: the largest legal entries go through every path that an entry takes in the core.
+//! P1.3: the largest valid entries can be applied, sent to a peer and recovered from the log.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use dtask_core::wire::peer::{decode_envelope, encode_envelope};
 use dtask_proto::v1 as pb;
 use prost::Message as _;
 
-/// Two commands with the largest payload, then as many commands as an entry takes, and one more.
+/// Two commands with the largest payload, then one command more than fits in an entry.
 fn entries() -> Vec<Bytes> {
     let at = Timestamp::from_seconds(1);
     let mut drafts = Drafts::new(FIRST);
@@ -103,7 +103,7 @@ fn largest_entries_fit_a_message_between_peers() {
     assert_eq!(decode_envelope(message), Ok(envelope));
 }
 
-/// A disk that never loses anything.
+/// An in-memory disk without faults.
 type Disk = BTreeMap<File, Vec<u8>>;
 
 fn perform(disk: &mut Disk, ops: &[DiskOp]) {

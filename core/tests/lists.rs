@@ -1,5 +1,5 @@
-//! What a list costs on the node's thread, in bytes: a leader that copies payloads for a caller is
-//! deposed while it does.
+//! Checks that listing tasks does not copy their payloads. That would block the node's thread long
+//! enough for a leader to be deposed.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -17,14 +17,14 @@ use dtask_core::spec::{About, Backoff, NewTask, Profile, Retry, Schedule};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::{Instant, Now, Timestamp};
 
-/// Counts what is allocated; everything else is the system's.
+/// Wraps the system allocator, and counts the allocated bytes.
 struct Counting;
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
 thread_local! {
-    /// Bytes that this thread has ever allocated.
+    /// The total bytes that this thread has allocated.
     static ALLOCATED: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -33,17 +33,17 @@ thread_local! {
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATED.set(ALLOCATED.get() + layout.size());
-        // SAFETY: the caller's promise is handed on.
+        // SAFETY: the caller upholds `alloc`'s contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise is handed on.
+        // SAFETY: the caller upholds `dealloc`'s contract.
         unsafe { System.dealloc(place, layout) }
     }
 }
 
-/// A node that is a cluster by itself, on a disk that syncs at once.
+/// A single-node cluster whose disk syncs instantly.
 struct Sole {
     driver: Driver<Node>,
     now: Now,
@@ -89,7 +89,7 @@ impl Sole {
         }
     }
 
-    /// The answer, and how many bytes were allocated until it was there.
+    /// Sends a request, and returns the reply and the bytes allocated to produce it.
     fn ask(&mut self, request: Request) -> (Reply, usize) {
         let before = ALLOCATED.get();
         let ask = Input::Ask { ticket: Ticket(1), request, by: None };
@@ -129,7 +129,7 @@ fn large(number: usize) -> NewTask {
 }
 
 #[test]
-fn a_list_of_large_tasks_costs_what_one_of_small_tasks_does() {
+fn listing_large_tasks_does_not_copy_payloads() {
     const TASKS: usize = 60;
     let mut node = Sole::leading();
     for number in 0..TASKS {

@@ -1,4 +1,4 @@
-//! What becomes of fire times that passed: each is run or recorded as skipped, exactly once.
+//! Tests of fire times and misfire policies. Each missed fire time is run or skipped exactly once.
 
 use dtask_core::limits::{FIRE_ALL_MAX, FIRE_ON_TIME_MS};
 use dtask_core::spec::schedule::{Clock, Clockwork, Decision, decide};
@@ -25,7 +25,7 @@ fn cron(expr: &str) -> Rule {
     Rule::Cron { expr: expr.into(), zone, gap: DstGap::Auto, fold: DstFold::Auto }
 }
 
-/// Takes decisions until nothing is due, as a leader does.
+/// Makes decisions until nothing is due, as a leader does.
 fn catch_up(recurrence: &Recurrence, due: Timestamp, now: Timestamp) -> Vec<Decision> {
     let clockwork = Clockwork::new(&recurrence.rule).expect("valid");
     let mut decisions = Vec::new();
@@ -100,7 +100,7 @@ fn fire_all_runs_the_newest_hundred_of_a_schedule_that_has_ended_meanwhile() {
 }
 
 #[test]
-fn the_first_fire_time_follows_the_acceptance_and_keeps_a_named_origin() {
+fn first_fire_time_counts_from_acceptance_or_explicit_start() {
     let first = |start, accepted| {
         let rule = Rule::Every { period_ms: 60_000, start };
         let work = Clockwork::new(&rule).expect("valid");
@@ -115,7 +115,7 @@ fn the_first_fire_time_follows_the_acceptance_and_keeps_a_named_origin() {
     assert_eq!(Clock::new(&daily, &details).first(at(5)), Some(at(86_400)));
 }
 
-/// The fire times after the year's beginning, as far as they are asked for.
+/// The first `count` fire times of 2026.
 fn fires(rule: Rule, details: &Details, count: usize) -> Vec<String> {
     let work = Clockwork::new(&rule).expect("valid");
     let clock = Clock::new(&work, details);
@@ -151,7 +151,7 @@ fn a_schedule_fires_on_no_excluded_day_and_not_outside_its_bounds() {
     assert_eq!(fires(cron("0 0 * * *"), &details, 9), expected);
     let details = Details { ends_at: Some(at(150)), ..Details::default() };
     assert_eq!(fires(every(60), &details, 9).len(), 2);
-    // Each day is excluded: there is no next one, and nobody looks for it for ever.
+    // If every day is excluded, the search ends without a result.
     let every_day = (1..=12).flat_map(|month| (1..=31).map(move |day| (month, day)));
     let every_day = every_day.map(|(month, day)| Day { year: 0, month, day }).collect();
     let details = Details { except: every_day, ..Details::default() };
@@ -159,8 +159,8 @@ fn a_schedule_fires_on_no_excluded_day_and_not_outside_its_bounds() {
 }
 
 #[test]
-fn the_date_that_clocks_show_decides_whether_a_day_is_excluded() {
-    // 23:30 in Paris on the 24th is 22:30 of the same day in UTC, and 00:30 on the 25th that of the 24th.
+fn local_date_decides_whether_a_day_is_excluded() {
+    // 00:30 in Paris on the 25th is still the 24th in UTC, and is excluded by its local date.
     let rule = |expr: &str| Rule::Cron {
         expr: expr.into(),
         zone: "Europe/Paris".into(),
@@ -178,8 +178,8 @@ fn the_date_that_clocks_show_decides_whether_a_day_is_excluded() {
             "2026-12-26T22:30:00Z",
         ]
     );
-    // In Santiago midnight of the 6th of September 2026 does not exist: 00:30 fires at 01:00, and that day
-    // counts.
+    // In Santiago, midnight on 6 September 2026 does not exist. 00:30 fires at 01:00 on the same
+    // date.
     let zone = "America/Santiago".into();
     let (gap, fold) = (DstGap::Auto, DstFold::Auto);
     let night = Rule::Cron { expr: "30 0 6,7 9 *".into(), zone, gap, fold };
@@ -190,7 +190,7 @@ fn the_date_that_clocks_show_decides_whether_a_day_is_excluded() {
 }
 
 #[test]
-fn what_counts_from_the_end_of_a_run_has_no_fire_time_before_it() {
+fn interval_from_finish_has_no_next_fire_time_during_a_run() {
     let details = Details { from_finish: true, ..Details::default() };
     let work = Clockwork::new(&every(60)).expect("valid");
     let clock = Clock::new(&work, &details);
@@ -224,7 +224,7 @@ proptest! {
         let now = at(outage_s);
         let decisions = catch_up(&recurrence, due, now);
 
-        // The same by listing every fire time.
+        // Compare with a list of every fire time.
         let all: Vec<Timestamp> =
             std::iter::successors(Some(due), |fire| clock.next_after(due, *fire))
                 .take_while(|fire| *fire <= now)

@@ -1,4 +1,4 @@
-//! Submitted tasks, field by field: what is accepted, with which defaults, and what is refused.
+//! Tests of task validation: accepted values, defaults and error messages.
 
 use bytes::Bytes;
 use dtask_core::spec::draft::{parse_word, words};
@@ -19,7 +19,7 @@ fn only_fault(draft: Draft<'_>) -> FieldError {
 }
 
 #[test]
-fn what_is_left_out_takes_the_documented_defaults() {
+fn omitted_fields_take_the_documented_defaults() {
     let task = draft().check().expect("valid");
     assert_eq!((&*task.id, &*task.name, task.priority), ("nightly", "", 5));
     assert_eq!(task.schedule, Schedule::Now);
@@ -58,7 +58,7 @@ fn a_repeated_every_task_without_an_origin_is_the_same_spec() {
 }
 
 #[test]
-fn each_bound_is_refused_with_its_field_and_its_number() {
+fn each_limit_error_names_field_and_value() {
     let long = "x".repeat(129);
     let codes: Vec<i32> = (0..65).collect();
     let cases: Vec<(Draft<'_>, &str, &str)> = vec![
@@ -146,7 +146,7 @@ fn only_one_schedule_may_be_given() {
 }
 
 #[test]
-fn all_faults_are_reported_at_once() {
+fn all_errors_are_reported_at_once() {
     let faults =
         Draft { id: "", kind: "", priority: Some(99), cron: Some("x"), ..Draft::default() }
             .check()
@@ -156,13 +156,13 @@ fn all_faults_are_reported_at_once() {
 }
 
 #[test]
-fn a_large_base_of_the_backoff_lifts_the_default_of_its_bound() {
+fn large_backoff_base_raises_the_default_maximum() {
     let task = Draft { backoff_base_ms: Some(3_600_000), ..draft() }.check().expect("valid");
     assert_eq!(task.profile.retry.backoff_max_ms, 3_600_000);
 }
 
 #[test]
-fn a_word_that_is_none_of_the_choices_is_refused_with_the_list() {
+fn unknown_keyword_error_lists_the_choices() {
     assert_eq!(parse_word("misfire", "skip", &words::MISFIRE), Ok(Misfire::Skip));
     let fault = parse_word("misfire", "fire_twice", &words::MISFIRE).expect_err("no choice");
     assert_eq!(
@@ -172,7 +172,7 @@ fn a_word_that_is_none_of_the_choices_is_refused_with_the_list() {
 }
 
 #[test]
-fn a_time_that_no_calendar_has_is_refused() {
+fn out_of_range_time_is_refused() {
     for micros in [i64::MIN, i64::MAX, 253_370_764_800_000_000] {
         let moment = Some(Timestamp::from_micros(micros));
         assert_eq!(only_fault(Draft { at: moment, ..draft() }).field, "at");
@@ -196,7 +196,7 @@ fn zone_without_a_cron_expression_is_checked_and_ignored() {
 }
 
 #[test]
-fn a_task_that_runs_once_has_two_words_for_others_of_its_key() {
+fn one_off_task_accepts_only_the_two_debounce_policies() {
     let event = |overlap| Draft { key: "customer-7", overlap: Some(overlap), ..draft() };
     let latest = || event(Overlap::BufferLatest);
     let said = |draft: Draft<'_>| draft.check().expect("valid").profile.debounce;

@@ -1,7 +1,8 @@
-//! Transcripts: dialogues with real nodes, as text that reads like a lab notebook.
+//! Transcript tests: scripts in `transcripts/*.txt` that drive real nodes.
 //!
-//! A line is a command; the lines `-> …` below it say what was seen until everything was quiet
-//! again. `UPDATE_TRANSCRIPTS=1 cargo test -p dtask-core --test transcripts` writes what is seen.
+//! Each line is a command, and the `-> …` lines below it are the expected output until the cluster
+//! is idle again. `UPDATE_TRANSCRIPTS=1 cargo test -p dtask-core --test transcripts` rewrites the
+//! expected output.
 
 #[path = "transcripts/chance.rs"]
 mod chance;
@@ -13,22 +14,24 @@ mod member;
 mod script;
 #[path = "transcripts/words.rs"]
 mod words;
+#[path = "transcripts/worker.rs"]
+mod worker;
 #[path = "transcripts/world.rs"]
 mod world;
 
 use std::path::PathBuf;
 
-/// Plays a dialogue and compares.
+/// Runs a transcript, and compares the output with the file.
 fn play(name: &str) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .join("tests/transcripts")
         .join(format!("{name}.txt"));
-    let text = std::fs::read_to_string(&path).expect("the dialogue is committed");
+    let text = std::fs::read_to_string(&path).expect("the transcript is committed");
     let seen = script::play(&text);
     if std::env::var_os("UPDATE_TRANSCRIPTS").is_some() {
         std::fs::write(&path, seen).expect("the working tree is writable");
     } else {
-        assert_eq!(seen, text, "{name}: what is seen differs from what is written");
+        assert_eq!(seen, text, "{name}: the output differs from the transcript");
     }
 }
 
@@ -50,9 +53,9 @@ fn an_idle_cluster_writes_nothing_and_sleeps_between_ticks() {
     assert!(world.wakes - wakes <= 3 * 60 * 20, "{} wakes", world.wakes - wakes);
 }
 
-/// Nothing was written since that disk began to hang, so that its node has all there is.
+/// Nothing is written after the disk hangs, so its node still looks fully caught up.
 #[test]
-fn no_voter_is_removed_beside_one_whose_disk_hangs_nor_is_that_one_counted_on() {
+fn voter_with_a_hung_disk_does_not_count_towards_quorum_for_a_removal() {
     use dtask_core::ask::{MemberWish, Rejection, Reply, Request};
     use dtask_core::id::NodeId;
 
@@ -75,14 +78,14 @@ fn no_voter_is_removed_beside_one_whose_disk_hangs_nor_is_that_one_counted_on() 
 }
 
 #[test]
-fn whatever_happens_every_accepted_task_ends_once_all_is_well() {
+fn every_accepted_task_finishes_after_random_faults() {
     let seeds = std::env::var("SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(12);
     for seed in 0..seeds {
         chance::play(seed);
     }
 }
 
-macro_rules! dialogues {
+macro_rules! transcripts {
     ($($name:ident),* $(,)?) => {
         $(#[test]
         fn $name() {
@@ -90,7 +93,7 @@ macro_rules! dialogues {
         })*
 
         #[test]
-        fn every_dialogue_is_played() {
+        fn every_transcript_file_has_a_test() {
             let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/transcripts");
             let mut files: Vec<String> = std::fs::read_dir(folder)
                 .expect("the folder is committed")
@@ -106,7 +109,7 @@ macro_rules! dialogues {
     };
 }
 
-dialogues!(
+transcripts!(
     a_task_runs_from_submit_to_result,
     at_most_once_needs_proof_of_no_start,
     retry_after_lengthens_the_backoff,

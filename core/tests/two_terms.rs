@@ -1,8 +1,9 @@
-//! Can the acknowledgement of an entry that was cut before it reached the disk complete a majority
-//! (docs/internals/decisions/0011-stale-term-acknowledgements.md)?
+//! A model check: can acknowledging an entry that was truncated before it reached the disk complete
+//! a majority (docs/internals/decisions/0011-stale-term-acknowledgements.md)?
 //!
-//! A model of raft, since the machines no longer send such acknowledgements: three nodes, two terms, logs of
-//! two entries, one crash, every order. What was sent stays, so it may arrive late, twice or never.
+//! The real nodes never send such acknowledgements, so this uses a model of Raft with three nodes,
+//! two terms, two entries and one crash. Sent messages are never removed, so each can arrive late,
+//! twice or never.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ enum Word {
         term: u8,
         log: Log,
     },
-    /// Of term 1: what the next leader commits is not asked here.
+    /// An acknowledgement in term 1. The model ignores what the next leader commits.
     Took {
         node: usize,
         entries: usize,
@@ -30,7 +31,7 @@ enum Word {
     Votes,
 }
 
-/// What a disk keeps. One node stands for term 2, so no vote needs keeping.
+/// A node's persistent state. Only one node campaigns in term 2, so votes need not be stored.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Kept {
     term: u8,
@@ -41,7 +42,7 @@ struct Kept {
 struct Node {
     memory: Kept,
     disk: Kept,
-    /// What waits for the next sync.
+    /// Messages that wait for the next sync.
     held: BTreeSet<Word>,
     leads: bool,
 }
@@ -51,21 +52,21 @@ struct Moment {
     nodes: [Node; NODES],
     sent: BTreeSet<Word>,
     crashed: bool,
-    /// How many entries term 1's leader has called committed.
+    /// The number of entries that the leader of term 1 has declared committed.
     committed: usize,
-    /// How many entries of term 1 the next leader had when it was elected.
+    /// The number of term 1 entries that the next leader had when it was elected.
     inherited: Option<usize>,
 }
 
 struct Search {
     candidate: usize,
     waits_for_disk: bool,
-    /// Syncs that let go the acknowledgement of an entry that they did not write.
+    /// The number of syncs that released an acknowledgement for an entry that they did not write.
     hollow: usize,
 }
 
 impl Search {
-    /// Whether any order of events loses a committed entry.
+    /// Whether any interleaving loses a committed entry.
     fn loses(&mut self) -> bool {
         let kept = Kept { term: 1, log: Log::new() };
         let node = |at| Node {
@@ -106,11 +107,11 @@ impl Search {
         next
     }
 
-    /// A leader proposes, and does not wait for its own disk; the candidate stands.
+    /// A leader proposes without waiting for its own disk, or the candidate starts its election.
     fn acts(&self, moment: &Moment, at: usize) -> Moment {
         let mut next = moment.clone();
         let Node { memory: Kept { term, log }, held, leads, .. } = &mut next.nodes[at];
-        // One entry of term 2 cuts all that two would.
+        // One entry of term 2 truncates everything that two would.
         if *leads && log.len() < ENTRIES_MAX && log.last() != Some(&2) {
             log.push(*term);
             next.sent.insert(Word::Append { term: *term, log: log.clone() });
@@ -141,7 +142,7 @@ impl Search {
                     held.insert(Word::Votes);
                 }
             }
-            // With its own, one vote is a majority.
+            // Together with the candidate's own, one vote is a majority.
             Word::Votes if at == self.candidate && next.inherited.is_none() => {
                 (*leads, next.inherited) = (true, Some(memory.log.len()));
             }
@@ -151,7 +152,7 @@ impl Search {
     }
 }
 
-/// Term 1's leader counts its own disk and the acknowledgements of its term.
+/// The leader of term 1 advances its commit index from its own disk and its acknowledgements.
 fn counts(moment: &Moment, at: usize) -> Moment {
     let mut next = moment.clone();
     let leader = &moment.nodes[at];
@@ -180,7 +181,7 @@ fn crashes(moment: &Moment, at: usize) -> Moment {
 }
 
 #[test]
-fn an_entry_that_was_cut_completes_no_majority_though_it_is_acknowledged() {
+fn acknowledgement_of_a_truncated_entry_completes_no_majority() {
     // The first leader itself after its crash, or one of the two others, which are alike.
     for candidate in [0, 1] {
         let mut search = Search { candidate, waits_for_disk: true, hollow: 0 };

@@ -1,116 +1,101 @@
-//! What enters a call and what it asks of its host.
+//! The configuration, inputs and effects of the client state machine.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// One call, as its caller wants it made. The request itself stays with the host.
+/// The retry policy of one call. The host keeps the request itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallConfig {
-    /// gRPC `host:port` of the nodes to ask, at least one; the likely leader first.
+    /// The gRPC addresses of the nodes to try, with the likely leader first. At least one.
     pub servers: Vec<Box<str>>,
-    /// What may be done when an answer is missing.
     pub repeat: Repeat,
-    /// How long the call may take altogether.
+    /// The time limit for the whole call.
     pub patience: Duration,
-    /// How long one node may take to answer.
+    /// The time limit for one try.
     pub try_timeout: Duration,
-    /// When no node can even be connected to, how often all are tried before the call gives up;
-    /// zero means until patience ends.
+    /// The number of rounds over all servers after which the call fails if none is reachable. Zero
+    /// means until the call times out.
     pub rounds_max: u32,
-    /// Spreads the retries of many callers.
+    /// Seeds the backoff jitter.
     pub seed: u64,
 }
 
-/// What may be done when an answer is missing.
+/// Whether a request can be resent when its reply is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Repeat {
-    /// It changes nothing: asked again as often as needed, and a missing answer means that
-    /// nothing was done.
+    /// The request changes nothing, so it can be resent freely.
     Read,
-    /// It changes something and carries an id that makes repeats harmless (P8.2): sent again with
-    /// the same id; if no answer comes in time, the outcome is unknown.
+    /// The request has an id that makes it idempotent (P8.2), and is resent with the same id. If no
+    /// reply arrives in time, the outcome is unknown.
     SameId,
-    /// A repeat would do it twice: sent again only while nothing can have been done.
+    /// The request is not idempotent, so it is resent only if it certainly had no effect.
     Once,
 }
 
-/// Names one sending of the request; rises within a call.
+/// Identifies one try, that is, one transmission of the request. It increases within a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TryId(pub u32);
 
-/// What enters a call. Plain data (P1.1).
+/// An input of the client state machine (P1.1).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Time has passed. The first input, too: it sends the request.
+    /// Time has passed. The first `Wake` sends the request.
     Wake,
-    /// The turn ends (P1.2). A call decides at once, so nothing waits for it.
+    /// The event-loop iteration ends (P1.2). The client batches nothing, so this has no special
+    /// effect.
     Flush,
-    /// A sending has ended. Answers every `Send` that was not abandoned, once.
-    Ended {
-        /// Which.
-        attempt: TryId,
-        /// How.
-        verdict: Verdict,
-    },
+    /// A try has finished. The host sends this once for every `Send` that was not abandoned.
+    Ended { attempt: TryId, verdict: Verdict },
 }
 
-/// How a sending ended, as the host reads it from the reply or the transport.
+/// The result of one try, as the host classifies it from the reply or the transport error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The final answer, a refusal included; the host keeps the reply.
+    /// The node sent a final reply, which may be a refusal. The host keeps the reply.
     Answered,
-    /// The node does not lead and has done nothing; it may know who leads.
+    /// The node is not the leader and did nothing.
     NotLeader {
-        /// The leader's gRPC address.
+        /// The leader's gRPC address, if known.
         leader: Option<Box<str>>,
     },
-    /// The node has done nothing: a bound is reached, or it is starting or stopping.
-    Busy {
-        /// When to try again, by its word.
-        retry_after_ms: u64,
-    },
+    /// The node did nothing because it is overloaded, starting or stopping.
+    Busy { retry_after_ms: u64 },
     /// The request never reached the node.
     Unreachable,
-    /// The request may have reached the node; what became of it is not known.
+    /// The request may have reached the node, and its result is unknown.
     Unknown,
 }
 
-/// What a call asks of its host.
+/// An action that the client asks its host to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Send the request; answered by `Ended`, once.
+    /// Send the request, and report the result with one `Input::Finished`.
     Send {
-        /// Names the sending.
         attempt: TryId,
-        /// Where.
         server: Box<str>,
-        /// An earlier sending may have been done: the request is to be marked as a re-send (P8.2).
+        /// An earlier try may have taken effect, so the request must be marked as a resend (P8.2).
         again: bool,
     },
-    /// Nobody waits for this sending any more.
-    Abandon {
-        /// Which.
-        attempt: TryId,
-    },
-    /// The call is over. The last effect.
+    /// The try has timed out, and its result is no longer needed.
+    Abandon { attempt: TryId },
+    /// The call is over. This is the last effect.
     Done(Outcome),
 }
 
-/// How a call ended.
+/// The result of a whole call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The final answer came; the reply is the host's.
+    /// A final reply arrived, and the host has it.
     Answered {
-        /// Of which sending.
         attempt: TryId,
-        /// By whom: a good first server for the next call.
+        /// The server that replied, which the next call should try first.
         server: Box<str>,
     },
-    /// Nothing was done, and the nodes said when it may work (exit code 4).
+    /// Nothing was done, and the last node to reply was busy (exit code 4).
     Busy,
-    /// Nothing was done: no node could be reached, or none led (exit code 5).
+    /// Nothing was done, because no leader was reachable (exit code 5).
     Unreachable,
-    /// The request may have been done; repeat it with the same id (exit code 6).
+    /// The request may have taken effect. Repeat it with the same id (exit code 6).
     Unknown,
 }

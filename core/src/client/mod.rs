@@ -1,8 +1,8 @@
-//! One caller's call: finds the leader, repeats with the same id, and tells "nothing was done"
-//! from "the outcome is unknown".
+//! The state machine of one client call. It finds the leader, retries with backoff, and
+//! distinguishes "nothing was done" from "the outcome is unknown".
 //!
-//! The request is opaque here: the host sends it, keeps the reply, and says how a sending ended.
-//! The command line and the simulators drive the same machine.
+//! The request is opaque here: the host sends it, keeps the reply and reports the result of each
+//! try. The CLI and the simulators drive the same machine.
 
 pub mod io;
 #[cfg(test)]
@@ -17,35 +17,35 @@ use crate::machine::{Deadline, Machine, Outbox, When};
 use crate::rng::Rng;
 use crate::time::{Instant, Now};
 
-/// The first wait between two rounds over the servers.
+/// The initial backoff between two rounds over the servers.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// The longest wait between two tries: a new leader is found within it.
+/// The maximum backoff, and so the longest delay in finding a new leader.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// The longest wait that a busy node may ask for.
+/// The longest delay that a busy node can request.
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Hints followed without a wait.
+/// The number of leader redirects that are followed without a backoff.
 const HOPS_MAX: u8 = 2;
 
-/// The machine of one call.
+/// The state machine of one call.
 #[derive(Debug)]
 pub struct Client {
     config: CallConfig,
     rng: Rng,
-    /// When patience ends; known from the first step on.
+    /// The call's deadline, set by the first step.
     until: Option<Instant>,
     state: State,
     attempt: TryId,
-    /// Which of the servers is asked next, when there is no hint.
+    /// The index of the server to try next if there is no leader hint.
     next: usize,
     hint: Option<Box<str>>,
     hops: u8,
-    /// Waits so far, for the backoff.
+    /// The number of backoffs so far.
     waits: u32,
-    /// Sendings in a row that did not reach their node.
+    /// Consecutive tries that did not reach their node.
     unreached: u32,
-    /// A sending may have been done.
+    /// An earlier try may have taken effect.
     perhaps_done: bool,
-    /// The newest word of a node was that it is busy.
+    /// The latest try found its node busy.
     busy: bool,
 }
 
@@ -57,7 +57,6 @@ enum State {
 }
 
 impl Client {
-    /// A call that is not sent yet.
     pub const fn new(config: CallConfig) -> Self {
         let rng = Rng::new(config.seed);
         Self {
@@ -76,7 +75,6 @@ impl Client {
         }
     }
 
-    /// Tells whether `Done` was emitted.
     pub const fn is_done(&self) -> bool {
         matches!(self.state, State::Done)
     }
@@ -139,7 +137,7 @@ impl Client {
                 if self.config.rounds_max > 0 && rounds >= self.config.rounds_max {
                     return self.give_up(out);
                 }
-                // A whole round is tried before the first wait: one dead node costs nothing.
+                // Try every server before the first backoff, so that one dead node adds no delay.
                 if self.unreached.is_multiple_of(servers) {
                     self.wait(now);
                 } else {

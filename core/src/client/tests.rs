@@ -1,4 +1,4 @@
-//! Calls, told as facts.
+//! Tests of the client's retries, redirects and timeouts.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -41,7 +41,7 @@ impl Call {
         self.wake()
     }
 
-    /// Sleeps as the call wants until it does something.
+    /// Advances to each deadline until the call emits an effect.
     fn sleep(&mut self) -> Vec<Effect> {
         for _ in 0..10 {
             let span = self.driver.sleep(self.now).expect("the call is not over");
@@ -58,7 +58,7 @@ fn sent(attempt: u32, server: &str) -> Vec<Effect> {
     vec![Effect::Send { attempt: TryId(attempt), server: server.into(), again: false }]
 }
 
-/// The same, marked as a re-send (P8.2).
+/// Like `sent`, but marked as a resend (P8.2).
 fn sent_again(attempt: u32, server: &str) -> Vec<Effect> {
     vec![Effect::Send { attempt: TryId(attempt), server: server.into(), again: true }]
 }
@@ -68,7 +68,7 @@ fn done(outcome: Outcome) -> Vec<Effect> {
 }
 
 #[test]
-fn an_answer_ends_the_call() {
+fn reply_ends_the_call() {
     let mut call = Call::new(Repeat::Once);
     assert_eq!(call.wake(), sent(1, "a:1"));
     let outcome = Outcome::Answered { attempt: TryId(1), server: "a:1".into() };
@@ -77,7 +77,7 @@ fn an_answer_ends_the_call() {
 }
 
 #[test]
-fn a_hint_is_followed_at_once() {
+fn leader_hint_is_followed_immediately() {
     let mut call = Call::new(Repeat::Once);
     call.wake();
     let effects = call.end(1, Verdict::NotLeader { leader: Some("c:1".into()) });
@@ -85,7 +85,7 @@ fn a_hint_is_followed_at_once() {
 }
 
 #[test]
-fn nodes_that_point_at_each_other_are_asked_ever_later() {
+fn redirect_loop_backs_off() {
     let mut call = Call::new(Repeat::Once);
     let mut effects = call.wake();
     let mut tries = 0;
@@ -100,7 +100,7 @@ fn nodes_that_point_at_each_other_are_asked_ever_later() {
 }
 
 #[test]
-fn when_no_node_is_reached_the_call_gives_up_after_its_rounds_and_nothing_was_done() {
+fn call_gives_up_after_max_rounds_if_no_node_is_reachable() {
     let mut call = Call::new(Repeat::Once);
     assert_eq!(call.wake(), sent(1, "a:1"));
     assert_eq!(call.end(1, Verdict::Unreachable), sent(2, "b:1"), "no wait within a round");
@@ -111,14 +111,14 @@ fn when_no_node_is_reached_the_call_gives_up_after_its_rounds_and_nothing_was_do
 }
 
 #[test]
-fn a_lost_answer_to_a_request_without_an_id_leaves_the_outcome_unknown() {
+fn lost_reply_without_request_id_is_an_unknown_outcome() {
     let mut call = Call::new(Repeat::Once);
     call.wake();
     assert_eq!(call.end(1, Verdict::Unknown), done(Outcome::Unknown));
 }
 
 #[test]
-fn a_lost_answer_to_a_request_with_an_id_is_asked_for_again() {
+fn lost_reply_with_request_id_is_resent() {
     let mut call = Call::new(Repeat::SameId);
     call.wake();
     assert_eq!(call.end(1, Verdict::Unknown), []);
@@ -128,7 +128,7 @@ fn a_lost_answer_to_a_request_with_an_id_is_asked_for_again() {
 }
 
 #[test]
-fn once_an_answer_was_lost_the_outcome_stays_unknown_however_the_rest_ends() {
+fn outcome_stays_unknown_after_a_lost_reply() {
     let mut call = Call::new(Repeat::SameId);
     call.wake();
     call.end(1, Verdict::Unknown);
@@ -141,7 +141,7 @@ fn once_an_answer_was_lost_the_outcome_stays_unknown_however_the_rest_ends() {
 }
 
 #[test]
-fn a_read_without_an_answer_has_done_nothing() {
+fn read_without_reply_is_unreachable_not_unknown() {
     let mut call = Call::new(Repeat::Read);
     call.wake();
     let mut all = vec![];
@@ -152,16 +152,16 @@ fn a_read_without_an_answer_has_done_nothing() {
 }
 
 #[test]
-fn a_node_that_takes_too_long_is_abandoned_for_the_next() {
+fn slow_node_is_abandoned_for_the_next() {
     let mut call = Call::new(Repeat::SameId);
     call.wake();
     assert_eq!(call.advance(Duration::from_secs(3)), [Effect::Abandon { attempt: TryId(1) }]);
     assert_eq!(call.sleep(), sent_again(2, "b:1"));
-    assert_eq!(call.end(1, Verdict::Answered), [], "its late answer is another sending's");
+    assert_eq!(call.end(1, Verdict::Answered), [], "the late reply belongs to an earlier try");
 }
 
 #[test]
-fn patience_ends_the_call_exactly() {
+fn call_ends_exactly_at_its_timeout() {
     let mut call = Call::new(Repeat::SameId);
     let begin = call.now.mono;
     call.wake();
@@ -172,7 +172,7 @@ fn patience_ends_the_call_exactly() {
 }
 
 #[test]
-fn a_busy_node_is_asked_again_when_it_says() {
+fn busy_node_is_retried_after_the_requested_delay() {
     let mut call = Call::new(Repeat::Once);
     call.wake();
     assert_eq!(call.end(1, Verdict::Busy { retry_after_ms: 700 }), []);

@@ -1,11 +1,11 @@
-//! The first start: voters exchange incarnations until the cluster can be formed (P4.1).
+//! Cluster bootstrap: the initial voters exchange incarnations before Raft starts (P4.1).
 //!
-//! 1. A new node has synced its incarnation before it is constructed here.
-//! 2. It introduces itself to every voter until each has told its own incarnation.
-//! 3. It makes that list durable; the hash of the list is the cluster id; raft starts.
-//! 4. Whoever introduces itself to a formed node is told that list, if it is on it and was stopped
-//!    before it knew. With another incarnation than the table has it comes with an empty disk where
-//!    there was a full one, and is told to halt: an emptied disk that votes again loses committed data.
+//! 1. A new node syncs its incarnation to disk before it gets here.
+//! 2. It introduces itself to every voter until it knows all their incarnations.
+//! 3. It persists that list, whose hash is the cluster id, and starts Raft.
+//! 4. A bootstrapped node sends the list to any founder that introduces itself, since that founder
+//!    may have stopped before step 3. A founder with a different incarnation has lost its disk and
+//!    is told to halt, because voting with an emptied disk can lose committed data.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -19,10 +19,10 @@ use super::membership::{Membership, Standing};
 use super::message::{Body, Envelope};
 use crate::id::{ClusterId, Incarnation, NodeId};
 
-/// Ticks between introductions to a voter that has not answered.
+/// Ticks between introductions to a voter that has not replied.
 const REPEAT_TICKS: u64 = 10;
 
-/// The cluster's id: a hash of the sorted pairs.
+/// Computes the cluster id, a hash of the sorted founders.
 pub fn cluster_id(voters: &[(NodeId, Incarnation)]) -> ClusterId {
     let mut hash = Xxh3::with_seed(0x4454_6173_6b20_6964);
     for (id, incarnation) in voters {
@@ -32,24 +32,23 @@ pub fn cluster_id(voters: &[(NodeId, Incarnation)]) -> ClusterId {
     ClusterId(hash.digest())
 }
 
-/// A node that does not belong to a cluster yet.
+/// The bootstrap state of a node that does not belong to a cluster yet.
 pub(super) struct Bootstrap {
     known: BTreeMap<NodeId, Incarnation>,
     introduced_at: Option<u64>,
-    /// The list that is being made durable.
+    /// The founder list while it is being persisted.
     pub(super) forming: Option<Vec<(NodeId, Incarnation)>>,
 }
 
-/// What an introduction leads to.
+/// How to respond to a peer's introduction.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Met {
-    /// Nothing to say.
     Noted,
     /// Introduce this node in return.
     Answer,
     /// Tell the sender to halt.
     Reject(String),
-    /// One line for the operator.
+    /// Log this warning for the operator.
     Odd(String),
 }
 
@@ -59,7 +58,7 @@ impl Bootstrap {
         Self { known, introduced_at: None, forming: None }
     }
 
-    /// Another voter told its incarnation.
+    /// Handles another voter's introduction.
     pub(super) fn meet(
         &mut self,
         config: &ConsensusConfig,
@@ -76,7 +75,7 @@ impl Bootstrap {
             ));
         }
         if voters != config.voters {
-            // The list is no fault of the one that has been known by this id, nor of its address.
+            // A different incarnation sent this list, so do not blame the node known by this id.
             if self.known.get(&from.0).is_some_and(|earlier| *earlier != from.1) {
                 return two_of(from.0);
             }
@@ -88,18 +87,20 @@ impl Bootstrap {
                 list(&config.voters)
             ));
         }
-        // The list that is on its way to the disk is not changed any more.
+        // The list must not change while it is being persisted.
         if self.forming.is_none()
             && let Some(earlier) = self.known.insert(from.0, from.1)
             && earlier != from.1
         {
-            // Once: its directory was emptied. Again and again: there are two.
+            // If this happens once, the directory was emptied. If it repeats, two nodes share an
+            // id.
             return two_of(from.0);
         }
         if ask { Met::Answer } else { Met::Noted }
     }
 
-    /// The cluster is there: its founders, this node among them, if they are whom it was to form it with.
+    /// Adopts the founder list of an existing cluster, if it matches this node's configuration and
+    /// incarnation.
     pub(super) fn told(&mut self, config: &ConsensusConfig, founders: Vec<(NodeId, Incarnation)>) {
         if self.forming.is_none()
             && founders.iter().map(|(id, _)| id).eq(&config.voters)
@@ -109,7 +110,7 @@ impl Bootstrap {
         }
     }
 
-    /// The whole list, as soon as it is known.
+    /// The founder list, once it is complete and not yet being persisted.
     pub(super) fn complete(&self, config: &ConsensusConfig) -> Option<Vec<(NodeId, Incarnation)>> {
         if self.forming.is_some() || self.known.len() < config.voters.len() {
             return None;
@@ -117,7 +118,7 @@ impl Bootstrap {
         Some(self.known.iter().map(|(id, incarnation)| (*id, *incarnation)).collect())
     }
 
-    /// Introductions that are due.
+    /// Returns the introductions that are due to be sent.
     pub(super) fn introductions(&mut self, config: &ConsensusConfig, tick: u64) -> Vec<Envelope> {
         if self.introduced_at.is_some_and(|at| tick < at + REPEAT_TICKS) {
             return Vec::new();
@@ -136,8 +137,8 @@ fn two_of(id: NodeId) -> Met {
     Met::Odd(format!("two nodes claim to be node {id}; give each node a unique --id"))
 }
 
-/// Judges an introduction to a node whose cluster is formed. Who may come in asks for that (P13.5), and
-/// is not there by the word of its own list.
+/// Handles an introduction after bootstrap. A new node must ask to join (P13.5), so its own
+/// `--peer` list does not make it a member.
 pub(super) fn meet_formed(members: &Membership, from: (NodeId, Incarnation), ask: bool) -> Met {
     let id = from.0;
     match members.standing(from) {
@@ -152,7 +153,7 @@ pub(super) fn meet_formed(members: &Membership, from: (NodeId, Incarnation), ask
     }
 }
 
-/// What a node is told whose id another disk has.
+/// The error for a node whose id is registered with another data directory.
 pub fn other_disk(id: NodeId) -> String {
     format!(
         "node {id} is registered with a different data directory. Mount the original directory \
@@ -162,7 +163,6 @@ pub fn other_disk(id: NodeId) -> String {
     )
 }
 
-/// This node's introduction.
 pub(super) fn introduction(config: &ConsensusConfig, to: NodeId, ask: bool) -> Envelope {
     Envelope {
         group: config.group,

@@ -1,4 +1,4 @@
-//! What a node's consensus must be told at start.
+//! The startup configuration of a node's Raft instance.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -9,33 +9,31 @@ use core::time::Duration;
 use crate::id::{GroupId, Incarnation, NodeId};
 use crate::limits;
 
-/// The fixed facts of one node's consensus.
+/// The identity and Raft timing of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsensusConfig {
-    /// The raft group.
     pub group: GroupId,
-    /// This node.
     pub id: NodeId,
-    /// Every voter that `--peer` names, this node included; ascending, without repeats.
+    /// Every voter that `--peer` names, including this node. Sorted and unique.
     pub voters: Vec<NodeId>,
-    /// Which life of this node's disk: already synced (P4.1).
+    /// The incarnation of the data directory, which must already be synced (P4.1).
     pub incarnation: Incarnation,
-    /// Chooses election timeouts, nothing else.
+    /// Used only to choose election timeouts.
     pub seed: u64,
-    /// A raft tick (P3.5).
+    /// The length of a Raft tick (P3.5).
     pub tick: Duration,
-    /// Ticks between heartbeats.
     pub heartbeat_ticks: usize,
-    /// The shortest election timeout in ticks; the longest is below twice this.
+    /// The minimum election timeout in ticks. The maximum is just below twice this.
     pub election_ticks: usize,
-    /// Proposed and not yet committed bytes; one larger entry goes alone.
+    /// The limit on proposed but uncommitted bytes. A larger entry is accepted if it is the only
+    /// one.
     pub uncommitted_bytes_max: usize,
-    /// Where `--peer` says that the voters are: for lines that people read.
+    /// The voters' addresses from `--peer`, used only in messages for the operator.
     pub addresses: Vec<(NodeId, Box<str>)>,
 }
 
 impl ConsensusConfig {
-    /// The configuration with the timing of `limits`; `voters` is sorted and completed by `id`.
+    /// Creates a configuration with the timing of `limits`. Adds `id` to `voters` and sorts them.
     pub fn new(
         group: GroupId,
         id: NodeId,
@@ -60,7 +58,7 @@ impl ConsensusConfig {
         }
     }
 
-    /// A node as people know it.
+    /// Formats a node's id and address for a message.
     pub(super) fn describe(&self, id: NodeId) -> String {
         match self.addresses.iter().find(|(known, _)| *known == id) {
             Some((_, address)) => format!("node {id} at {address}"),

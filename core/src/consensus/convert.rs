@@ -1,4 +1,5 @@
-//! raft-rs's types to ours and back, field by field, so that its parser never sees the network.
+//! Converts between raft-rs's types and ours, field by field, so that its protobuf parser never
+//! reads network input. `*_in` converts to raft-rs, and `*_out` from it.
 
 use alloc::vec::Vec;
 
@@ -54,7 +55,7 @@ pub(super) fn conf_in(members: &Membership) -> eraftpb::ConfState {
     }
 }
 
-/// What raft is told when `next` follows on `before`, which differ in one member at most.
+/// The raft-rs configuration change from `before` to `next`, which differ in at most one member.
 pub(super) fn change_in(before: &Membership, next: &Membership) -> Option<eraftpb::ConfChangeV2> {
     let gone = before.ids().find(|id| !next.has(*id));
     let changed = next.nodes.iter().find(|place| before.place(place.id) != Some(place));
@@ -72,7 +73,7 @@ pub(super) fn change_in(before: &Membership, next: &Membership) -> Option<eraftp
     Some(change)
 }
 
-/// The table travels in the place of the snapshot's data, which raft hands on unread.
+/// The membership is carried in the snapshot's `data` field, which raft-rs does not read.
 pub(super) fn snapshot_in(meta: &SnapshotMeta) -> eraftpb::Snapshot {
     let mut data = Vec::with_capacity(meta.members.len());
     meta.members.put(&mut data);
@@ -86,7 +87,7 @@ pub(super) fn snapshot_in(meta: &SnapshotMeta) -> eraftpb::Snapshot {
 
 pub(super) fn snapshot_out(snapshot: &eraftpb::Snapshot) -> SnapshotMeta {
     let meta = snapshot.get_metadata();
-    // It was written by `snapshot_in`.
+    // `snapshot_in` wrote this data, so it is valid.
     let members = Membership::read(&mut Cursor::new(&snapshot.data)).unwrap_or_default();
     SnapshotMeta { index: meta.index, term: meta.term, members }
 }
@@ -109,7 +110,7 @@ pub(super) fn message_out(message: eraftpb::Message) -> RaftMessage {
     }
 }
 
-/// `kind` was checked by the guard; an unknown number yields `None`.
+/// Returns `None` for an unknown `kind`, which validation has already rejected.
 pub(super) fn message_in(
     from: NodeId,
     to: NodeId,

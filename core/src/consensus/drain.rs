@@ -1,4 +1,5 @@
-//! The end of a turn: raft's Ready drained completely, by the asynchronous API (P3.1).
+//! Processes raft-rs's `Ready`s at the end of a turn (an event-loop iteration), using its
+//! asynchronous API (P3.1).
 
 use alloc::vec::Vec;
 
@@ -16,14 +17,15 @@ use crate::id::NodeId;
 use crate::seeded_bugs::Bug;
 
 impl Group {
-    /// Everything that follows; messages are appended to `mail`.
+    /// Processes every pending `Ready`. Outgoing messages are appended to `outgoing`, and all other
+    /// work to `turn`.
     pub(super) fn drain(&mut self, turn: &mut Turn, mail: &mut Vec<(NodeId, RaftMessage)>) {
         self.try_reads();
         self.release_held(mail);
         while self.raw.has_ready() {
             self.drain_ready(turn, mail);
             self.settle_reads();
-            // A leader, or its first commit, may have become known: a dropped read succeeds now.
+            // The leader or its first commit may have become known, so a dropped read can succeed.
             self.try_reads();
         }
         self.record_compaction(turn);
@@ -59,7 +61,8 @@ impl Group {
         let after_persist = ready.take_persisted_messages();
         self.call(|raw| raw.advance_append_async(ready));
         if self.unsynced.is_empty() {
-            // Nothing waits for the disk: raft's book of Readies would grow for ever.
+            // No write is pending. Without this call, raft-rs's list of `Ready`s would grow
+            // forever.
             let number = self.last_ready;
             self.call(|raw| raw.on_persist_ready(number));
         }
@@ -67,18 +70,19 @@ impl Group {
         for ReadState { index, request_ctx } in reads {
             self.reads.answered(&request_ctx, index, &mut turn.reads);
         }
-        // P3.3: a leader's appends may overtake its own fsync, never that of its term and vote.
+        // P3.3: a leader may send appends before its own fsync, but not before its term and vote
+        // are durable.
         self.post(self.unsynced.newest_vote(), at_once, turn, mail);
-        // P3.2, upholds S4: whatever a follower or candidate says waits for every earlier Persist,
-        // also when its own Ready wrote nothing. A repeated append during the fsync of its first
-        // copy yields an empty Ready whose acknowledgement is not true yet.
+        // P3.2, upholds S4: a follower's or candidate's messages wait for every earlier `Persist`,
+        // even if their own `Ready` wrote nothing. An append that is repeated during the fsync of
+        // its first copy yields an empty `Ready` whose acknowledgement is not true yet.
         let until =
             self.unsynced.newest_of_raft().filter(|_| !Bug::FollowerRepliesBeforeFsync.is_on());
         self.post(until, after_persist, turn, mail);
     }
 
-    /// The record of a Ready that must be synced. A commit-only Ready writes nothing; its commit
-    /// rides in the next record (P3.1).
+    /// Emits the log record for a `Ready` that must be synced. A `Ready` that only advances the
+    /// commit index writes nothing, and the next record carries that index (P3.1).
     fn record(&mut self, ready: &Ready, before: HardState, turn: &mut Turn) {
         let meta = (!ready.snapshot().is_empty()).then(|| convert::snapshot_out(ready.snapshot()));
         if let Some(meta) = &meta {
@@ -100,12 +104,13 @@ impl Group {
         self.persist(written, entries, meta.map(LogFact::Reset), turn);
     }
 
-    /// The record that lets older segments go, after everything that this turn has written.
+    /// Emits the record that allows older segments to be deleted, after all other records of this
+    /// turn.
     fn record_compaction(&mut self, turn: &mut Turn) {
         let Some(meta) = self.compacted.take() else { return };
         if meta.index < self.raw.store().snapshot_index() {
-            // Upholds S25: a newer snapshot was installed in this very turn. Its record stands
-            // already, and the log must not be said to begin before it again.
+            // Upholds S25: a newer snapshot was installed in this turn and its record is already
+            // emitted. The start of the log must not move back.
             return;
         }
         self.persist(Written::Compaction, Vec::new(), Some(LogFact::Compacted(meta)), turn);
@@ -144,7 +149,7 @@ impl Group {
         }
     }
 
-    /// Tells reads when they may succeed.
+    /// Retries pending reads early when the leader changes or first commits in its term.
     fn settle_reads(&mut self) {
         let raft = &self.raw.raft;
         let committed_own = raft.state == StateRole::Leader
@@ -160,7 +165,7 @@ impl Group {
         }
     }
 
-    /// Puts messages into the mail, or holds them until that `Persist` is durable.
+    /// Queues messages for sending, or holds them until the `Persist` numbered `until` is durable.
     fn post(
         &mut self,
         until: Option<u64>,
@@ -182,8 +187,11 @@ impl Group {
         }
     }
 
-    /// Upholds S4: an acknowledgement of an older term than this node's stays unsaid. Within one turn
-    /// the next term's leader may have cut what it is for, which then never was on disk (decision 11).
+    /// Releases held messages whose `Persist` is durable.
+    ///
+    /// Upholds S4: an append response from an older term is dropped. Within one turn, the next
+    /// leader may have truncated the acknowledged entries, which then never reached the disk
+    /// (decision 11).
     fn release_held(&mut self, mail: &mut Vec<(NodeId, RaftMessage)>) {
         let (durable, term) = (self.durable, self.raw.raft.term);
         let released = self.held.extract_if(.., |held| held.until <= durable);

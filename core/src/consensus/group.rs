@@ -1,13 +1,12 @@
-//! One raft group in operation: the only place that calls `RawNode`.
+//! A running Raft group: the wrapper around raft-rs's `RawNode`.
 //!
-//! Messages that promise something are held until the promise is durable, elections wait for the
-//! disk, and the election timeout is ours after every call.
+//! It holds votes and acknowledgements until they are durable, delays elections while the log is
+//! being synced, and makes the election timeout deterministic.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use raft::eraftpb::{Message, MessageType};
 use raft::{Config, RawNode, SnapshotStatus, StateRole};
 
 use super::config::ConsensusConfig;
@@ -21,57 +20,58 @@ use super::outbound::OutboundSnapshots;
 use super::reads::Rounds;
 use super::storage::MemoryLog;
 use super::timeout::election_timeout;
-use super::turn::{PeerProgress, ProposeError, RoleChange};
+use super::turn::RoleChange;
 use super::unsynced::Unsynced;
 use crate::consensus::Recovered;
 use crate::consensus::Role;
 use crate::id::{Incarnation, NodeId};
 use crate::member::REPLACE;
 
-/// Bytes of entries in one append: what a follower writes with one fsync.
+/// Entry bytes in one append message, which a follower writes with one fsync.
 const APPEND_BYTES_MAX: u64 = 1 << 20;
-/// Appends that may be under way to a follower before the first is answered.
+/// Unacknowledged append messages per follower.
 const APPENDS_MAX: usize = 256;
-/// Bytes of committed entries that one Ready hands out; a drain takes several.
+/// Committed entry bytes in one `Ready`. A drain can process several.
 const COMMITTED_BYTES_MAX: u64 = 4 << 20;
 
-/// A reluctant node waits this many of the shortest election timeouts longer for somebody else.
+/// The extra wait of a node that defers elections, in minimum election timeouts.
 const RELUCTANT_TIMEOUTS: usize = 8;
 
-/// A message that promises what is not durable yet.
+/// An outgoing message that depends on state that is not durable yet.
 pub(super) struct Held {
-    /// The `Persist` that it waits for.
+    /// The number of the `Persist` that must be durable first.
     pub(super) until: u64,
     pub(super) to: NodeId,
     pub(super) message: RaftMessage,
 }
 
+/// The Raft state of a node whose cluster is bootstrapped.
 pub(super) struct Group {
     pub(super) raw: RawNode<MemoryLog>,
-    /// Who belongs to the cluster, by the entries handed out.
+    /// The membership as of the last delivered entry.
     pub(super) members: Membership,
     seed: u64,
-    id: NodeId,
+    pub(super) id: NodeId,
     incarnation: Incarnation,
     election_ticks: usize,
     campaigns: u64,
-    /// Others should campaign first.
+    /// Let other nodes campaign first.
     pub(super) reluctant: bool,
-    /// It never campaigns (P5.3).
+    /// Set once the node's state has diverged (P5.3).
     pub(super) barred: bool,
-    /// Ticks withheld out of reluctance since a leader was heard.
+    /// Ticks skipped to defer an election since this node last had a leader.
     withheld: usize,
     pub(super) tick: u64,
-    liveness: Liveness,
+    pub(super) liveness: Liveness,
     pub(super) next_persist: u64,
     /// Every `Persist` up to this one is durable.
     pub(super) durable: u64,
     pub(super) unsynced: Unsynced,
     pub(super) held: Vec<Held>,
     pub(super) last_ready: u64,
-    /// The newest hard state that a Ready has shown.
+    /// The hard state of the latest `Ready`.
     pub(super) hard_state: HardState,
-    /// The last index handed out (or installed).
+    /// The last index that was delivered for applying, or installed by a snapshot.
     pub(super) handed: u64,
     timeout_now: Option<Message>,
     pub(super) reads: Rounds,
@@ -79,9 +79,10 @@ pub(super) struct Group {
     pub(super) inbound: InboundSnapshot,
     pub(super) compacted: Option<SnapshotMeta>,
     pub(super) role: RoleChange,
-    /// The leader has committed an entry of its own term: ReadIndex answers from here on.
+    /// The latest term in which this node, as leader, committed an entry. ReadIndex needs such an
+    /// entry.
     pub(super) settled_term: u64,
-    /// The leader that reads were last told of.
+    /// The leader at the time that pending reads were last retried.
     pub(super) read_leader: u64,
 }
 
@@ -106,7 +107,7 @@ impl Group {
         );
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&raft_config(config, applied), storage, &logger)
-            .expect("the configuration is a constant and recovery yields a sound log");
+            .expect("the configuration is a constant and recovery yields a valid log");
         let term = raw.raft.term;
         let mut group = Self {
             raw,
@@ -141,7 +142,7 @@ impl Group {
         group
     }
 
-    /// Calls into raft; the election timeout that it may have drawn is replaced (P3.5).
+    /// Calls into raft-rs, then replaces any election timeout that it drew at random (P3.5).
     pub(super) fn call<R>(&mut self, act: impl FnOnce(&mut RawNode<MemoryLog>) -> R) -> R {
         let result = act(&mut self.raw);
         self.impose();
@@ -164,7 +165,6 @@ impl Group {
         )
     }
 
-    /// One tick.
     pub(super) fn tick(&mut self) {
         self.tick += 1;
         self.liveness.expire(self.tick);
@@ -172,8 +172,8 @@ impl Group {
         let waits = raft.state != StateRole::Leader && raft.promotable();
         let elects = waits && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
         if self.reluctant && waits && (elects || raft.leader_id == 0) {
-            // From its first moment without a leader on, or all who wait for the same cause would
-            // campaign together when that ends.
+            // Count from the moment the leader is lost. Otherwise all nodes that defer for the same
+            // reason would campaign together when the reason ends.
             if self.withheld < RELUCTANT_TIMEOUTS * self.election_ticks {
                 self.withheld += 1;
                 return;
@@ -185,8 +185,8 @@ impl Group {
             return;
         }
         if elects {
-            // P3.4: raft-rs panics when a campaign meets entries or a snapshot in mid-fsync. The
-            // tick is withheld, so the campaign begins once the disk has answered.
+            // P3.4: raft-rs panics if it campaigns while entries or a snapshot are being synced.
+            // Skip the tick, so that the campaign starts after the sync.
             if !self.disk_is_still() {
                 return;
             }
@@ -198,13 +198,13 @@ impl Group {
         }
     }
 
-    /// No entry or snapshot is on its way to the disk.
+    /// Whether all entries and snapshots are durable.
     pub(super) fn disk_is_still(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         log.persisted == log.last_index() && !self.unsynced.adds_to_log()
     }
 
-    /// A message of a member, or why it was not stepped.
+    /// Validates a member's message and passes it to raft-rs.
     pub(super) fn step(&mut self, from: NodeId, message: RaftMessage) -> Result<(), Stop> {
         let Some(kind) = guard::kind_of(message.kind) else {
             return Err(Stop::Hostile(alloc::format!("a message of kind {}", message.kind)));
@@ -245,17 +245,17 @@ impl Group {
         Ok(())
     }
 
-    /// The log reaches what the snapshot stands for: raft only answers, and needs no state. The
-    /// leader, whose log begins after what it knows of this node, waits for that answer.
+    /// Whether the log already covers the snapshot in `message`. Then raft-rs needs no snapshot
+    /// data and only replies. The leader waits for that reply, because its log starts after this
+    /// node's known match index.
     fn holds(&self, message: &Message) -> bool {
         let meta = message.get_snapshot().get_metadata();
         let log = &self.raw.raft.raft_log;
         meta.index <= log.committed || log.match_term(meta.index, meta.term)
     }
 
-    /// Tells the leader when pieces of its snapshot were lost here, in the message by which raft
-    /// lets a follower ask for one. It acknowledges nothing, and claims a term only once that is
-    /// durable (P3.2).
+    /// Asks the leader to resend its snapshot if chunks were lost, using Raft's `request_snapshot`
+    /// field. The message acknowledges nothing, and is held until its term is durable (P3.2).
     fn ask_again(&mut self, leader: NodeId, message: &Message) {
         let meta = message.get_snapshot().get_metadata();
         if message.term != self.raw.raft.term
@@ -275,16 +275,17 @@ impl Group {
         self.held.push(Held { until, to: leader, message });
     }
 
-    /// A follower has lost pieces of the snapshot at `index`, all of which had reached it: raft
-    /// probes it again and finds that it needs a snapshot. Raft does not hear of the request
-    /// itself, which would bind it to an index that the newest snapshot may not be at.
+    /// Handles a follower that lost delivered chunks of the snapshot at `index`. Reporting a
+    /// failure makes raft-rs probe the follower and send a snapshot again. The request itself is
+    /// not passed on, because it would tie raft-rs to an index that the newest snapshot may not
+    /// have.
     fn resend(&mut self, to: NodeId, index: u64) {
         if self.outbound.lost(to, index) {
             self.call(|raw| raw.report_snapshot(to.0, SnapshotStatus::Failure));
         }
     }
 
-    /// Steps the held `MsgSnapshot` if its state is ready.
+    /// Steps the held `MsgSnapshot` if its data has been decoded and saved.
     pub(super) fn take_snapshot(&mut self) {
         if let Some(message) = self.inbound.release() {
             self.step_now(message);
@@ -292,15 +293,15 @@ impl Group {
     }
 
     fn step_now(&mut self, message: Message) {
-        // Errors say that the message has no use (an unknown peer); raft has refused it.
+        // An error means that raft-rs ignored the message, for example from an unknown peer.
         let _ = self.call(|raw| raw.step(message));
     }
 
-    /// Every `Persist` up to `n` is durable.
+    /// Records that every `Persist` up to `n` is durable.
     pub(super) fn persisted(&mut self, n: u64) {
         self.durable = self.durable.max(n);
         let installed = self.unsynced.confirm(n);
-        // Readies without a record of their own are as durable as the records before them.
+        // A `Ready` that wrote nothing is durable once all earlier records are.
         let number = self.unsynced.oldest_ready().map_or(self.last_ready, |next| next - 1);
         self.call(|raw| raw.on_persist_ready(number));
         if installed {
@@ -313,8 +314,8 @@ impl Group {
         }
     }
 
-    /// Tells raft what was applied: the node applies what a drain hands out before the next step.
-    /// Not while a snapshot is in mid-fsync (P3.4).
+    /// Advances raft-rs's applied index. The node applies all delivered entries before the next
+    /// step. This waits while a snapshot is being synced (P3.4).
     pub(super) fn advance_applied(&mut self) {
         if !self.unsynced.installs() {
             let handed = self.handed;
@@ -322,38 +323,9 @@ impl Group {
         }
     }
 
-    pub(super) fn propose(&mut self, data: Bytes) -> Result<(u64, u64), ProposeError> {
-        self.propose_entry(data, EntryType::EntryNormal)
-    }
-
-    /// An entry that says nothing takes its place when another step may be on its way.
-    pub(super) fn propose_step(&mut self, step: Step) -> Result<(u64, u64), ProposeError> {
-        self.propose_entry(step.encode(), EntryType::EntryConfChange)
-    }
-
-    fn propose_entry(
-        &mut self,
-        data: Bytes,
-        entry_type: EntryType,
-    ) -> Result<(u64, u64), ProposeError> {
-        if self.raw.raft.state != StateRole::Leader {
-            return Err(ProposeError::NotLeading);
-        }
-        let mut message = Message::default();
-        message.set_msg_type(MessageType::MsgPropose);
-        message.from = self.id.0;
-        // Built by hand: `RawNode::propose` takes a Vec, this shares the buffer.
-        let entry = Entry { entry_type, data, ..Entry::default() };
-        message.set_entries(alloc::vec![entry].into());
-        match self.call(|raw| raw.step(message)) {
-            Ok(()) => Ok((self.raw.raft.term, self.raw.raft.raft_log.last_index())),
-            Err(_) => Err(ProposeError::Busy),
-        }
-    }
-
     pub(super) fn unreachable(&mut self, id: NodeId) {
         self.call(|raw| raw.report_unreachable(id.0));
-        // The follower may have died while it decoded: its answer may never come.
+        // The follower may have crashed while decoding the snapshot, and would then never reply.
         if self.outbound.awaits_answer(id) && self.outbound.end(id) {
             self.call(|raw| raw.report_snapshot(id.0, SnapshotStatus::Failure));
         }
@@ -377,82 +349,30 @@ impl Group {
             self.handed
         );
         if meta.index <= self.raw.store().snapshot_index() {
-            // A newer one was installed while this one was being written.
+            // A newer snapshot was installed while this one was being written.
             return;
         }
         self.raw.mut_store().compact(meta.clone());
         self.compacted = Some(meta);
     }
 
-    /// Hands leadership to `to`, or to the best follower; false when there is none or this node
-    /// does not lead.
-    pub(super) fn transfer_leader(&mut self, to: Option<NodeId>) -> bool {
-        if self.raw.raft.state != StateRole::Leader {
-            return false;
-        }
-        let votes = |id| self.members.place(id).is_some_and(|place| place.votes);
-        let best = self
-            .progress()
-            .into_iter()
-            .filter(|peer| votes(peer.id) && to.is_none_or(|to| to == peer.id))
-            .filter(|peer| to.is_some() || peer.alive)
-            .max_by_key(|peer| (peer.match_index, core::cmp::Reverse(peer.id)));
-        match best {
-            Some(peer) => {
-                self.call(|raw| raw.transfer_leader(peer.id.0));
-                true
-            }
-            None => false,
-        }
-    }
-
-    /// Followers as the leader sees them, ascending; empty elsewhere.
-    pub(super) fn progress(&self) -> Vec<PeerProgress> {
-        let raft = &self.raw.raft;
-        if raft.state != StateRole::Leader {
-            return Vec::new();
-        }
-        let mut peers: Vec<PeerProgress> = raft
-            .prs()
-            .iter()
-            .filter(|(id, _)| **id != self.id.0)
-            .map(|(id, progress)| PeerProgress {
-                id: NodeId(*id),
-                match_index: progress.matched,
-                alive: self.liveness.is_alive(NodeId(*id)),
-                snapshot: progress.state == raft::ProgressState::Snapshot,
-            })
-            .collect();
-        peers.sort_unstable_by_key(|peer| peer.id);
-        peers
-    }
-
-    /// P13.2: a step that was agreed. What cannot be read, or does not hold on this table, changes
-    /// nothing, on every node alike.
+    /// P13.2: applies a committed membership change. A change that is undecodable or invalid for
+    /// the current membership is ignored on every node.
     pub(super) fn take_step(&mut self, data: &[u8]) {
         let Some(next) = Step::decode(data).and_then(|step| self.members.after(step)) else {
             return;
         };
         if let Some(change) = convert::change_in(&self.members, &next) {
             self.call(|raw| raw.apply_conf_change(&change))
-                .expect("the table takes only what raft takes");
+                .expect("the membership accepts only changes that raft-rs accepts");
         }
         self.members = next;
         let votes = self.members.place(self.id).is_some_and(|place| place.votes);
         if !votes && self.raw.raft.state == StateRole::Leader {
-            // P13.2: raft-rs would let it lead on, and panic at its next commit.
+            // P13.2: raft-rs would let a removed leader continue, and panic at its next commit.
             let term = self.raw.raft.term;
             self.call(|raw| raw.raft.become_follower(term, 0));
         }
-    }
-
-    /// P13.5: a member needs a snapshot, and the newest one was taken before it joined.
-    pub(super) fn lacks_snapshot(&self) -> bool {
-        let (raft, log) = (&self.raw.raft, self.raw.store());
-        raft.state == StateRole::Leader
-            && raft.prs().iter().any(|(id, progress)| {
-                progress.next_idx <= log.snapshot_index() && !log.names(NodeId(*id))
-            })
     }
 
     pub(super) fn current_role(&self) -> RoleChange {
@@ -467,7 +387,7 @@ impl Group {
         RoleChange { role, term: raft.term, leader }
     }
 
-    /// What `Stop::LostTail` means for the operator.
+    /// The operator's error message for `InvalidMessage::LostTail`.
     pub(super) fn lost_tail(why: &str) -> String {
         alloc::format!(
             "this node's disk has lost acknowledged log entries ({why}), so it must not vote \

@@ -1,4 +1,5 @@
-//! What raft-rs must not be shown: messages on which it would panic, or that no honest peer sends.
+//! Validates incoming Raft messages. It rejects those that would make raft-rs panic and those that
+//! no correct peer sends.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,28 +10,29 @@ use super::message::RaftMessage;
 use crate::id::NodeId;
 use crate::limits::{NUMBER_MAX, TERM_MAX, TERMS_AHEAD_MAX};
 
-/// What the guard must know of raft's state.
+/// The part of the local Raft state that validation needs.
 pub(super) struct Facts {
     pub(super) me: NodeId,
     pub(super) term: u64,
     pub(super) last_index: u64,
     pub(super) leading: bool,
-    /// Up to where the sender's log is known to match, when leading.
+    /// The sender's match index, if this node is the leader.
     pub(super) matched: u64,
 }
 
-/// Why a message is not stepped.
+/// The reason why a message is not passed to raft-rs.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// It is late, or repeats what is known.
+    /// The message is outdated or redundant.
     Stale,
-    /// No honest peer says this.
+    /// No correct peer sends this message.
     Hostile(String),
-    /// It proves that this node's disk has lost what it had acknowledged.
+    /// The message proves that this node's disk has lost acknowledged entries.
     LostTail(String),
 }
 
-/// The kinds that travel between nodes. Proposals and transfers are never forwarded (P3.6).
+/// Decodes a message type that peers may send. Proposals and leadership transfers are never
+/// forwarded (P3.6).
 pub(super) fn kind_of(number: u8) -> Option<Kind> {
     use protobuf::ProtobufEnum;
     match Kind::from_i32(i32::from(number))? {
@@ -56,7 +58,6 @@ pub(super) fn kind_of(number: u8) -> Option<Kind> {
     }
 }
 
-/// Judges one message.
 pub(super) fn judge(kind: Kind, message: &RaftMessage, facts: &Facts) -> Result<(), Stop> {
     let local = kind == Kind::MsgReadIndex;
     let highest = TERM_MAX.min(facts.term.saturating_add(TERMS_AHEAD_MAX));
@@ -64,14 +65,16 @@ pub(super) fn judge(kind: Kind, message: &RaftMessage, facts: &Facts) -> Result<
         return Err(hostile(format!("{kind:?} of term {}", message.term)));
     }
     if message.priority != 0 {
-        // Nobody has one here. A vote refused for its priority in term zero makes raft-rs panic.
+        // DTask uses no priorities. raft-rs panics if it refuses a vote for its priority in term
+        // zero.
         return Err(hostile(format!("{kind:?} of priority {}", message.priority)));
     }
     match kind {
         Kind::MsgAppend => entries(message),
         Kind::MsgHeartbeat if message.term >= facts.term && message.commit > facts.last_index => {
-            // The leader names no more than this node has acknowledged, and acknowledgements
-            // follow persistence: raft-rs panics here, at every heartbeat to come.
+            // A heartbeat's commit index never exceeds what this node acknowledged, and it
+            // acknowledges only durable entries. raft-rs would panic on this and on every later
+            // heartbeat.
             Err(Stop::LostTail(format!(
                 "the log ends at index {}, but the node had acknowledged index {} to the leader",
                 facts.last_index, message.commit
@@ -88,12 +91,12 @@ pub(super) fn judge(kind: Kind, message: &RaftMessage, facts: &Facts) -> Result<
     }
 }
 
-/// Entries must follow `index` without gaps, with terms that never fall.
+/// Entries must follow `index` without gaps, and their terms must not decrease.
 fn entries(message: &RaftMessage) -> Result<(), Stop> {
     let mut term = message.log_term;
     let mut index = message.index;
-    // Beyond its own log raft-rs takes every place for one of term zero, so that this would match
-    // there; only the place before the first entry has that term.
+    // raft-rs treats every index beyond its log as having term zero, so such a message would match
+    // there. Only index zero has that term.
     if (index == 0) != (term == 0) {
         return Err(hostile(format!("entries after {index}/{term}")));
     }
@@ -114,7 +117,7 @@ fn entries(message: &RaftMessage) -> Result<(), Stop> {
 
 fn response(message: &RaftMessage, facts: &Facts) -> Result<(), Stop> {
     if message.reject {
-        // raft-rs 0.7 would probe below what is known to match (its issue 555).
+        // raft-rs 0.7 would probe below the known match index (its issue 555).
         if message.request_snapshot == 0 && message.reject_hint < facts.matched {
             return Err(Stop::Stale);
         }
@@ -133,7 +136,8 @@ fn snapshot(message: &RaftMessage, me: NodeId) -> Result<(), Stop> {
     let Some(meta) = &message.snapshot else {
         return Err(hostile("a snapshot without its metadata".into()));
     };
-    // Recovery takes an index that is never reached for damage: installed, it would end the node.
+    // Recovery treats an impossibly large index as corruption, so installing it would disable the
+    // node.
     if !(1..=NUMBER_MAX).contains(&meta.index) || meta.term == 0 || meta.term > message.term {
         return Err(hostile(format!("a snapshot at {}/{}", meta.index, meta.term)));
     }
@@ -174,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn local_and_forwarded_kinds_do_not_travel() {
+    fn local_and_forwarded_types_are_rejected() {
         for kind in [Kind::MsgHup, Kind::MsgPropose, Kind::MsgTransferLeader] {
             assert_eq!(kind_of(kind as u8), None);
         }
@@ -183,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_with_gaps_or_falling_terms_are_hostile() {
+    fn entries_with_gaps_or_decreasing_terms_are_malformed() {
         let with = |entries: Vec<LogEntry>| {
             say(Kind::MsgAppend, |m| (m.index, m.log_term, m.entries) = (3, 2, entries))
         };
@@ -195,14 +199,14 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_with_a_priority_is_hostile() {
+    fn vote_with_a_priority_is_malformed() {
         let of = |priority| say(Kind::MsgRequestPreVote, |m| m.priority = priority);
         assert_eq!(of(0), Ok(()));
         assert!(matches!(of(-1), Err(Stop::Hostile(_))));
     }
 
     #[test]
-    fn entries_after_a_place_without_a_term_are_hostile() {
+    fn previous_entry_has_term_zero_only_at_index_zero() {
         let after = |index, term| say(Kind::MsgAppend, |m| (m.index, m.log_term) = (index, term));
         assert_eq!(after(0, 0), Ok(()));
         assert!(matches!(after(12, 0), Err(Stop::Hostile(_))));
@@ -225,12 +229,12 @@ mod tests {
     }
 
     #[test]
-    fn acknowledging_what_was_never_sent_is_hostile() {
+    fn acknowledging_unsent_entries_is_malformed() {
         assert!(matches!(say(Kind::MsgAppendResponse, |m| m.index = 11), Err(Stop::Hostile(_))));
     }
 
     #[test]
-    fn a_snapshot_at_an_index_that_is_never_reached_is_hostile() {
+    fn snapshot_at_an_impossible_index_is_malformed() {
         let at = |index| {
             let members = Membership::founded(&[(NodeId(1), Incarnation(1))]);
             let meta = SnapshotMeta { index, term: 2, members };
@@ -242,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_needs_a_sound_membership() {
+    fn snapshot_needs_a_valid_membership() {
         let with = |members: Membership| {
             let meta = SnapshotMeta { index: 9, term: 2, members };
             say(Kind::MsgSnapshot, |m| m.snapshot = Some(meta))

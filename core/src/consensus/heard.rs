@@ -1,4 +1,5 @@
-//! Who is heard, and what is said to those who are not members: how to join, or that they were removed.
+//! Checks whether a message's sender is a member, and handles the messages for nodes that are
+//! bootstrapping or were removed.
 
 use alloc::format;
 
@@ -9,8 +10,9 @@ use super::message::Body;
 use crate::id::{ClusterId, Incarnation, NodeId};
 
 impl Consensus {
-    /// P4.1, P13.1: a member, or somebody who joined since this node was last told who does. Refused,
-    /// the only node that has the newest entries might never be elected.
+    /// P4.1, P13.1: whether the sender is a member, or has joined since this node's membership was
+    /// last updated. Refusing the latter could keep the only node with the newest entries from
+    /// being elected.
     pub(super) fn is_member(
         &self,
         from: (NodeId, Incarnation),
@@ -20,7 +22,7 @@ impl Consensus {
         matches!(known, Some(Standing::Member | Standing::Unheard))
     }
 
-    /// Whether an envelope is from one that was removed, and has not heard of it (P13.4).
+    /// Whether the sender was removed from the cluster, which it may not know yet (P13.4).
     pub fn was_removed(&self, from: (NodeId, Incarnation), cluster: Option<ClusterId>) -> bool {
         self.known(from, cluster) == Some(Standing::Removed)
     }
@@ -30,7 +32,8 @@ impl Consensus {
         Some(group.members.standing(from))
     }
 
-    /// P13.4: its vote may be needed for as long as a majority does not know that it has none.
+    /// P13.4: tells a removed node to stop, but only once the removal is confirmed. Its vote may be
+    /// needed until a majority knows that it was removed.
     pub(super) fn say_farewell(&mut self, to: NodeId) {
         let members = self.members();
         if members.is_confirmed() {
@@ -73,15 +76,16 @@ impl Consensus {
         }
     }
 
-    /// Only a node without a cluster obeys: a member cannot be talked out of its own.
+    /// Handles a rejection. Only a bootstrapping node halts, so that a peer cannot evict a member
+    /// this way.
     pub(super) fn rejected(&mut self, from: NodeId, cluster: Option<ClusterId>, reason: &str) {
         let (id, named) = (self.config.id, self.config.describe(from));
         match self.stage {
             Stage::Introducing { .. } if self.config.voters.contains(&from) => {
                 self.halt = Some(format!("{named} rejected this node: {reason}"));
             }
-            // Its own cluster knows it: this is the answer to another one that came with its id, and
-            // answers go to where the id belongs.
+            // This node's own cluster knows it. The rejection was meant for another node with the
+            // same id, but replies are addressed by id.
             Stage::Running(_) if cluster.is_some() && cluster == self.cluster_id() => {
                 self.warn(format!(
                     "{named} is in contact with another node {id} that has a different data \

@@ -1,18 +1,19 @@
-//! A snapshot on its way to this node: pieces in order, then raft's word.
+//! Tracks a snapshot that this node is receiving: first its chunks in order, then Raft's
+//! `MsgSnapshot`.
 //!
-//! `MsgSnapshot` is stepped only when the state it stands for was decoded and its file saved
-//! (P10.2); until then it is kept here. Of several snapshots only the one begun last counts.
+//! The message is held here until the snapshot is decoded and saved (P10.2). A new transfer
+//! replaces the previous one.
 
 use super::message::SnapshotPiece;
 use crate::id::NodeId;
 
 #[derive(Default)]
 pub(super) struct InboundSnapshot {
-    /// The snapshot begun last.
+    /// The transfer that started most recently.
     transfer: Option<Transfer>,
-    /// The newest `MsgSnapshot` that waits for its state.
+    /// The newest `MsgSnapshot`, which waits for its data.
     held: Option<raft::eraftpb::Message>,
-    /// The last `MsgSnapshot` that came before all pieces had.
+    /// Set if the last `MsgSnapshot` arrived before all its chunks.
     short: Option<Short>,
 }
 
@@ -21,7 +22,7 @@ struct Transfer {
     stage: Arrival,
 }
 
-/// The entry whose state a snapshot is.
+/// Identifies a snapshot by its last included entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Place {
     index: u64,
@@ -30,26 +31,25 @@ struct Place {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Arrival {
-    /// Pieces up to `next` were handed out.
+    /// Chunks up to offset `next` were passed to the node.
     Receiving { from: NodeId, next: u64 },
-    /// All were handed out: the node decodes and saves.
+    /// All chunks were passed to the node, which is decoding and saving them.
     Decoding,
-    /// Decoded and saved: raft may take it.
+    /// The snapshot is saved, and raft-rs may install it.
     Ready,
-    /// The node could not use it: sent again at once it would fail again.
+    /// The node could not use the snapshot. An immediate resend would fail too.
     Failed,
 }
 
-/// What this node had of a snapshot when the sender said that all of it had arrived.
+/// How much of a snapshot had arrived when the sender's `MsgSnapshot` did.
 #[derive(PartialEq, Eq)]
 struct Short {
     of: Place,
-    /// In bytes.
     had: u64,
 }
 
 impl InboundSnapshot {
-    /// Whether `piece` is the next one of a snapshot that is worth having; `commit` is ours.
+    /// Accepts the chunk if it starts or continues a snapshot beyond the local `commit` index.
     pub(super) fn accepts(&mut self, from: NodeId, piece: &SnapshotPiece, commit: u64) -> bool {
         let of = Place { index: piece.index, term: piece.term };
         if of.index <= commit {
@@ -62,7 +62,7 @@ impl InboundSnapshot {
                 Arrival::Receiving { from: sender, next } => {
                     begins || (transfer.of, sender, next) == (of, from, piece.offset)
                 }
-                // The sender repeats what is already here.
+                // The sender is resending a snapshot that is already complete.
                 Arrival::Decoding | Arrival::Ready => begins && transfer.of != of,
                 Arrival::Failed => begins,
             },
@@ -76,7 +76,7 @@ impl InboundSnapshot {
         accepted
     }
 
-    /// The node decoded and saved snapshot `index`; true when that is the one awaited.
+    /// Records that snapshot `index` was decoded and saved. Returns true if it is the expected one.
     pub(super) fn decoded(&mut self, index: u64) -> bool {
         let awaited = |it: &&mut Transfer| it.of.index == index && it.stage == Arrival::Decoding;
         let Some(transfer) = self.transfer.as_mut().filter(awaited) else { return false };
@@ -84,7 +84,7 @@ impl InboundSnapshot {
         true
     }
 
-    /// The node could not use snapshot `index`.
+    /// Records that the node could not use snapshot `index`.
     pub(super) fn failed(&mut self, index: u64) {
         if let Some(Transfer { of, stage }) = self.transfer
             && of.index == index
@@ -95,9 +95,9 @@ impl InboundSnapshot {
         }
     }
 
-    /// The sender says that every piece of this snapshot has arrived. True when this node has
-    /// lost some, by a crash or on the way, and waits in vain: raft's word may overtake pieces,
-    /// so that it counts only when it comes a second time and no piece came between.
+    /// Called for each `MsgSnapshot`, which means that the sender delivered every chunk. Returns
+    /// true if chunks were lost in a crash or in transit. The message can overtake chunks, so loss
+    /// is assumed only when it arrives twice with no chunk in between.
     pub(super) fn lacks(&mut self, index: u64, term: u64) -> bool {
         let of = Place { index, term };
         let stage = self.transfer.as_ref().filter(|it| it.of == of).map(|it| it.stage);
@@ -111,7 +111,7 @@ impl InboundSnapshot {
         };
         let short = Some(Short { of, had });
         if self.short == short {
-            // Said once: the next word about it is the first again.
+            // Report the loss once, then start counting again.
             self.short = None;
             return true;
         }
@@ -123,14 +123,14 @@ impl InboundSnapshot {
         self.held = Some(message);
     }
 
-    /// The held message, once its state is ready.
+    /// Takes the held message once its snapshot is saved.
     pub(super) fn release(&mut self) -> Option<raft::eraftpb::Message> {
         let ready = self.transfer.as_ref().filter(|it| it.stage == Arrival::Ready)?.of;
         self.held.take_if(|held| place_of(held) == ready)
     }
 
-    /// Forgets a snapshot that `commit` has overtaken or that was just taken; says whose state the
-    /// node may drop, if it has one.
+    /// Forgets a snapshot at or below `commit`, which was either installed or is obsolete. Returns
+    /// its index, so that the node can drop the decoded state.
     pub(super) fn overtaken(&mut self, commit: u64) -> Option<u64> {
         self.held.take_if(|held| place_of(held).index <= commit);
         let over = self.transfer.take_if(|transfer| transfer.of.index <= commit);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_count_in_order_and_from_one_sender() {
+    fn chunks_are_accepted_in_order_from_one_sender() {
         let mut inbound = InboundSnapshot::default();
         assert!(!inbound.accepts(LEADER, &piece(9, 2, false), 0), "it has no beginning");
         assert!(inbound.accepts(LEADER, &piece(9, 0, false), 0));
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn rafts_word_waits_for_the_state() {
+    fn snapshot_message_is_held_until_data_is_saved() {
         let mut inbound = InboundSnapshot::default();
         inbound.hold(word(9));
         inbound.accepts(LEADER, &piece(9, 0, true), 0);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_lost_is_asked_for_at_the_second_word_without_a_piece_between() {
+    fn loss_is_detected_at_second_message_without_new_chunks() {
         let mut inbound = InboundSnapshot::default();
         inbound.accepts(LEADER, &piece(9, 0, false), 0);
         assert!(!inbound.lacks(9, 3));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_failed_is_taken_again_and_not_asked_for() {
+    fn failed_snapshot_is_accepted_again_but_not_requested() {
         let mut inbound = InboundSnapshot::default();
         inbound.accepts(LEADER, &piece(9, 0, true), 0);
         inbound.failed(9);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_log_has_overtaken_is_dropped() {
+    fn snapshot_below_commit_index_is_dropped() {
         let mut inbound = InboundSnapshot::default();
         inbound.accepts(LEADER, &piece(9, 0, false), 0);
         assert_eq!((inbound.overtaken(8), inbound.overtaken(9)), (None, Some(9)));

@@ -1,4 +1,4 @@
-//! One node's consensus, from first start on.
+//! [`Consensus`], the node's interface to Raft. It covers bootstrap and normal operation.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -22,24 +22,24 @@ use crate::limits;
 use crate::member::Member;
 use crate::time::{Instant, Now};
 
-/// Ticks made up at once after a pause: a node that was stopped reads its mail before it calls an
-/// election.
+/// The most ticks that are replayed after a pause, so that a suspended node reads its messages
+/// before it starts an election.
 const CATCH_UP_TICKS: u32 = 3;
-/// Bytes of entries in one envelope: far below `limits::MESSAGE_BYTES_MAX`, above one append.
+/// Entry bytes in one envelope: more than one append, and far below `limits::MESSAGE_BYTES_MAX`.
 const ENVELOPE_BYTES_MAX: usize = 4 << 20;
-/// Lines of warning in one turn.
+/// The most warnings in one turn.
 const WARNINGS_MAX: usize = 4;
 
-/// Agreement with the other nodes. Told by `step_peer`, `persisted`, `wake` and the rest; what
-/// follows is said by `drain`, once a turn.
+/// One node's Raft instance. The node feeds it with `step_peer`, `persisted`, `wake` and similar
+/// calls, and collects the resulting work with `drain` once per turn (event-loop iteration).
 pub struct Consensus {
     pub(super) config: ConsensusConfig,
     recovered: Recovered,
-    /// The cluster and the incarnations that formed it.
+    /// The cluster id and the founders, once bootstrap is complete.
     pub(super) formed: Option<(ClusterId, Vec<(NodeId, Incarnation)>)>,
     pub(super) stage: Stage,
     next_tick: Option<Instant>,
-    /// Waiting for the next drain.
+    /// This field and the following ones buffer output until the next `drain`.
     pub(super) replies: Vec<Envelope>,
     mail: Vec<(NodeId, RaftMessage)>,
     pieces: Vec<SnapshotPiece>,
@@ -55,7 +55,7 @@ pub(super) enum Stage {
 }
 
 impl Consensus {
-    /// Resumes what the disk holds: a formed cluster at once, else the first start (P4.1).
+    /// Resumes from the recovered log, or starts bootstrap if there is no cluster yet (P4.1).
     pub fn new(config: ConsensusConfig, recovered: &Recovered) -> Self {
         let formed = recovered.formed.clone();
         let stage = match &formed {
@@ -64,7 +64,8 @@ impl Consensus {
             }
             None => Stage::Introducing { bootstrap: Bootstrap::new(&config), tick: 0 },
         };
-        // The group has copied what it keeps; a first start needs the life number again.
+        // The group has copied what it needs. Only the boot count is used again, when bootstrap
+        // completes.
         let recovered = Recovered { life: recovered.life, ..Recovered::default() };
         Self {
             config,
@@ -82,8 +83,8 @@ impl Consensus {
         }
     }
 
-    /// A peer said something. Whatever is not from a member of this cluster, or not for this
-    /// node, is refused before raft sees it.
+    /// Handles an envelope from a peer. raft-rs sees only messages that are addressed to this node
+    /// and come from a member of this cluster.
     pub fn step_peer(&mut self, now: Now, envelope: Envelope) {
         self.wake(now);
         if self.halt.is_some()
@@ -128,7 +129,7 @@ impl Consensus {
         }
     }
 
-    /// Whether an envelope is for this node and from a member of its cluster.
+    /// Whether an envelope is addressed to this node and comes from a member of its cluster.
     pub fn hears(&self, envelope: &Envelope) -> bool {
         envelope.group == self.config.group
             && envelope.to == self.config.id
@@ -136,28 +137,28 @@ impl Consensus {
             && self.is_member(envelope.from, envelope.cluster)
     }
 
-    /// An envelope to a member that says nothing yet.
+    /// An envelope to `to` that contains no Raft messages.
     pub fn empty_envelope(&self, to: NodeId) -> Envelope {
         self.envelope(to, Body::Raft(Vec::new()))
     }
 
-    /// While a node is reluctant it lets others campaign first: only when nobody has led for some
-    /// election timeouts does it call an election of its own.
+    /// While `defer` is set, this node lets others campaign first. It starts an election only after
+    /// several election timeouts without a leader.
     pub fn set_reluctant(&mut self, reluctant: bool) {
         if let Stage::Running(group) = &mut self.stage {
             group.reluctant = reluctant;
         }
     }
 
-    /// This node never campaigns again, nor lets leadership be handed to it: its state is wrong
-    /// (P5.3). Its log goes on and votes.
+    /// Permanently stops this node from campaigning or accepting a leadership transfer, because its
+    /// state has diverged (P5.3). It still replicates the log and votes.
     pub fn bar(&mut self) {
         if let Stage::Running(group) = &mut self.stage {
             group.barred = true;
         }
     }
 
-    /// Every `Persist` up to `n` is durable.
+    /// Records that every `Persist` up to `n` is durable.
     pub fn persisted(&mut self, now: Now, n: u64) {
         match &mut self.stage {
             Stage::Running(group) => group.persisted(n),
@@ -170,7 +171,7 @@ impl Consensus {
         self.wake(now);
     }
 
-    /// Time has passed: makes up the ticks that are due, a bounded number of them.
+    /// Runs the Raft ticks that are due, up to a limit.
     pub fn wake(&mut self, now: Now) {
         let tick = self.config.tick;
         let mut next = self.next_tick.unwrap_or(now.mono + tick);
@@ -185,18 +186,18 @@ impl Consensus {
                 Stage::Running(_) => {}
             }
         }
-        // A longer pause is not made up.
+        // The remaining ticks of a longer pause are dropped.
         self.next_tick = Some(if now.mono < next { next } else { now.mono + tick });
     }
 
-    /// The connection to a peer broke, or could not be opened.
+    /// Reports that the connection to a peer broke or could not be opened.
     pub fn unreachable(&mut self, id: NodeId) {
         if let Stage::Running(group) = &mut self.stage {
             group.unreachable(id);
         }
     }
 
-    /// A snapshot file was sent, or could not be.
+    /// Reports whether a snapshot file was delivered to `to`.
     pub fn snapshot_sent(&mut self, to: NodeId, delivered: bool) {
         if let Stage::Running(group) = &mut self.stage
             && let Some(message) = group.snapshot_sent(to, delivered)
@@ -205,8 +206,8 @@ impl Consensus {
         }
     }
 
-    /// The received snapshot of this index was decoded and its file is in place and synced: raft
-    /// may take it. `Turn::installed` or `Turn::refused_snapshot` follows once raft has spoken.
+    /// Reports that the received snapshot at `index` is decoded and its file is durable, so that
+    /// raft-rs may install it. `Turn::installed` or `Turn::refused_snapshot` follows.
     pub fn snapshot_received(&mut self, index: u64) {
         if let Stage::Running(group) = &mut self.stage
             && group.inbound.decoded(index)
@@ -215,28 +216,24 @@ impl Consensus {
         }
     }
 
-    /// The received snapshot of this index could not be decoded or saved; the leader will send
-    /// it again.
+    /// Reports that the received snapshot at `index` could not be decoded or saved. The leader will
+    /// resend it.
     pub fn snapshot_failed(&mut self, index: u64) {
         if let Stage::Running(group) = &mut self.stage {
             group.inbound.failed(index);
         }
     }
 
-    /// The node's own snapshot file is in place and synced: the log before it may go. Not while
-    /// [`Self::transferring`], or the follower would need another one (P10.3).
+    /// Discards the log up to a local snapshot whose file is durable. Do not call this while
+    /// [`Self::transferring`], or the follower would need another snapshot (P10.3).
     pub fn compact(&mut self, meta: SnapshotMeta) {
         if let Stage::Running(group) = &mut self.stage {
             group.compact(meta);
         }
     }
 
-    /// Proposes an entry. The place it takes; another term applied at that index means that it
-    /// is known to be lost (P3.6).
-    ///
-    /// # Errors
-    ///
-    /// Nothing was done, see [`ProposeError`].
+    /// Proposes an entry and returns its term and index. If an entry of another term is applied at
+    /// that index, the proposal was lost (P3.6).
     pub fn propose(&mut self, data: Bytes) -> Result<(u64, u64), ProposeError> {
         match &mut self.stage {
             Stage::Running(group) => group.propose(data),
@@ -244,8 +241,8 @@ impl Consensus {
         }
     }
 
-    /// Asks for an index that makes a read from here on linearizable, on any member. `None`
-    /// before the cluster is formed. Retried inside until `Turn::reads` answers.
+    /// Starts a linearizable read (ReadIndex) on any member. It is retried internally until it
+    /// appears in `Turn::reads`. Returns `None` during bootstrap.
     pub fn read(&mut self) -> Option<ReadId> {
         match &mut self.stage {
             Stage::Running(group) => Some(group.reads.ask()),
@@ -253,12 +250,8 @@ impl Consensus {
         }
     }
 
-    /// Proposes a change of the membership, on the table as it is. As [`Self::propose`]: whether it was
-    /// taken is seen in the table once its index is applied.
-    ///
-    /// # Errors
-    ///
-    /// Nothing was done, see [`ProposeError`].
+    /// Like [`Self::propose`], for a membership change. Once its index is applied, the membership
+    /// shows whether it took effect.
     pub fn propose_step(&mut self, step: Step) -> Result<(u64, u64), ProposeError> {
         match &mut self.stage {
             Stage::Running(group) => group.propose_step(step),
@@ -266,8 +259,8 @@ impl Consensus {
         }
     }
 
-    /// Hands leadership to `to`, or to the most caught-up live follower. False when there is
-    /// nobody, or this node does not lead.
+    /// Transfers leadership to `to`, or to the most up-to-date live voter. Returns false if there
+    /// is no such voter or this node is not the leader.
     pub fn transfer_leader(&mut self, to: Option<NodeId>) -> bool {
         match &mut self.stage {
             Stage::Running(group) => group.transfer_leader(to),
@@ -275,14 +268,15 @@ impl Consensus {
         }
     }
 
-    /// Tells `to` what this node says of itself (P3.6). Nothing before the cluster is formed.
+    /// Sends this node's addresses and feature levels to `to` (P3.6). Does nothing during
+    /// bootstrap.
     pub fn announce(&mut self, to: NodeId, member: Member) {
         if self.formed.is_some() {
             self.replies.push(self.envelope(to, Body::Announce(member)));
         }
     }
 
-    /// Ends a turn: appends to `turn` everything that follows.
+    /// Ends the turn, and appends all resulting work to `turn`.
     pub fn drain(&mut self, now: Now, turn: &mut Turn) {
         self.wake(now);
         turn.halt = self.halt.clone();
@@ -320,22 +314,20 @@ impl Consensus {
         turn.sends.sort_by_key(|envelope| envelope.to);
     }
 
-    /// This node's role.
     pub fn role(&self) -> Role {
         self.standing().role
     }
 
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
         self.standing().leader
     }
 
-    /// raft's term.
     pub fn term(&self) -> u64 {
         self.standing().term
     }
 
-    /// Role, term and leader at this instant; `Turn::role` follows with the next drain.
+    /// The current role, term and leader. The next `drain` reports a change in `Turn::role`.
     pub fn standing(&self) -> RoleChange {
         match &self.stage {
             Stage::Running(group) => group.current_role(),
@@ -343,22 +335,22 @@ impl Consensus {
         }
     }
 
-    /// The cluster's id, once formed.
+    /// The cluster id, once bootstrap is complete.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.formed.as_ref().map(|(cluster, _)| *cluster)
     }
 
-    /// The nodes that formed the cluster and the lives of their disks, once formed.
+    /// The nodes that bootstrapped the cluster, with their incarnations.
     pub fn formed_by(&self) -> Option<&[(NodeId, Incarnation)]> {
         self.formed.as_ref().map(|(_, voters)| &**voters)
     }
 
-    /// When the next tick falls due; `None` before the first call that told the time.
+    /// When the next tick is due. `None` until a call has supplied the time.
     pub const fn next_deadline(&self) -> Option<Instant> {
         self.next_tick
     }
 
-    /// How long a leader that hears of nobody goes on, and a follower waits at least.
+    /// The minimum election timeout. An isolated leader also steps down after this long.
     pub fn election_timeout(&self) -> Duration {
         self.config.tick * u32::try_from(self.config.election_ticks).unwrap_or(u32::MAX)
     }
@@ -395,7 +387,7 @@ impl Consensus {
         }
     }
 
-    /// Envelopes of bounded size, messages to each recipient in order.
+    /// Packs messages into envelopes of limited size, preserving their order for each recipient.
     fn pack(&self, mut mail: Vec<(NodeId, RaftMessage)>, sends: &mut Vec<Envelope>) {
         mail.sort_by_key(|(to, _)| *to);
         let mut batch: Vec<RaftMessage> = Vec::new();

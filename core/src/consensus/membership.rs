@@ -1,8 +1,8 @@
-//! Who belongs to the cluster: one table, which entries of the log change by single steps (P13).
+//! Cluster membership, which log entries change one member at a time (P13).
 //!
-//! An id is never given twice, so what a node knows of one never ages: a member that comes with another
-//! incarnation has lost its disk, an id that was given and is not in the table was removed, and one that
-//! was never given, as far as this node knows, belongs to somebody whom it has yet to hear of.
+//! Node ids are never reused, so even an outdated membership classifies a peer correctly. A member
+//! with another incarnation has lost its disk, an assigned id that is missing was removed, and a
+//! higher id joined later.
 
 use alloc::vec::Vec;
 
@@ -13,81 +13,78 @@ use crate::id::{Incarnation, NodeId};
 use crate::limits::{NODES_MAX, SEATS_MAX};
 use crate::seeded_bugs::Bug;
 
-/// The members, and what is known of all who ever were.
+/// The voters and learners of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Rises with each step that changes who belongs to it, or how many are to vote.
+    /// The version, which increases with each change of the members or of `seats`.
     pub changes: u64,
-    /// Up to which of them a majority of the voters holds, on disk, that they are agreed (P13.3).
+    /// The highest version that a majority of voters durably know to be committed (P13.3).
     pub confirmed: u64,
-    /// The highest id that was ever given.
+    /// The highest node id that was ever assigned.
     pub highest: NodeId,
-    /// How many voters there are to be.
+    /// The target number of voters.
     pub seats: u32,
-    /// Ascending by id.
+    /// The members, sorted by id.
     pub nodes: Vec<Place>,
 }
 
-/// A member's place in the table.
+/// One member's entry in the [`Membership`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// Who.
     pub id: NodeId,
-    /// Which life of its disk: it never changes.
+    /// The incarnation of the member's data directory, which never changes.
     pub incarnation: Incarnation,
-    /// It votes; else it only learns.
+    /// True for a voter, false for a learner.
     pub votes: bool,
 }
 
-/// How somebody stands to the table.
+/// How a node id and incarnation relate to a [`Membership`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// A member.
     Member,
-    /// Its id is a member's, its disk is not: that one is lost, or there are two.
+    /// The id belongs to a member with another incarnation: its disk was lost, or two nodes share
+    /// the id.
     OtherDisk,
-    /// It was a member.
     Removed,
-    /// Its id was not given yet, as far as this table knows: the table is old.
+    /// The id is higher than any assigned one, so this membership is outdated.
     Unheard,
 }
 
-/// One change of the table.
+/// A single change of the membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Amendment {
-    /// Whoever has this disk becomes a learner, under the next id.
+    /// Adds the node with this incarnation as a learner, under the next id.
     Admit(Incarnation),
-    /// A learner votes from here on.
+    /// Makes a learner a voter.
     Promote(NodeId),
-    /// It is no member any more.
     Remove(NodeId),
-    /// So many are to vote.
+    /// Sets the target number of voters.
     Seats(u32),
-    /// All changes so far are confirmed, once the entry that says this is agreed.
+    /// Marks all earlier changes as confirmed once this entry commits.
     Confirm,
 }
 
-/// A change as an entry of the log has it.
+/// The content of a configuration change entry in the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The count of changes that it was proposed on: on another one it changes nothing.
+    /// The membership version that the change was proposed for. It has no effect on any other
+    /// version.
     pub on: u64,
-    /// What changes.
     pub change: Amendment,
 }
 
-/// How many of so many voters decide.
+/// The size of a majority of `voters`.
 pub const fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Before a cluster is formed.
+/// The membership before bootstrap.
 pub(super) static NOBODY: Membership =
     Membership { changes: 0, confirmed: 0, highest: NodeId(0), seats: 0, nodes: Vec::new() };
 
 impl Membership {
-    /// What a cluster begins with. One that was formed by fewer than three grows to three, by an even
-    /// number to the next odd one: an even cluster bears no more failures than the odd one below it.
+    /// The initial membership. `seats` is rounded up to an odd number of at least 3, because an
+    /// even number of voters tolerates no more failures than one fewer.
     pub fn founded(founders: &[(NodeId, Incarnation)]) -> Self {
         let place = |&(id, incarnation)| Place { id, incarnation, votes: true };
         Self {
@@ -99,39 +96,37 @@ impl Membership {
         }
     }
 
-    /// Follows an entry that was agreed; one that changes nothing leaves it as it is.
+    /// Applies a committed configuration change entry. An invalid one is ignored.
     pub fn take(&mut self, data: &[u8]) {
         if let Some(next) = Step::decode(data).and_then(|step| self.after(step)) {
             *self = next;
         }
     }
 
-    /// A member's place.
     pub fn place(&self, id: NodeId) -> Option<&Place> {
         self.nodes.iter().find(|place| place.id == id)
     }
 
-    /// Whether it belongs to the cluster.
     pub fn has(&self, id: NodeId) -> bool {
         self.place(id).is_some()
     }
 
-    /// Everybody, ascending.
+    /// All member ids in ascending order.
     pub fn ids(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.nodes.iter().map(|place| place.id)
     }
 
-    /// Those who vote, ascending.
+    /// The voters' ids in ascending order.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.nodes.iter().filter(|place| place.votes).map(|place| place.id)
     }
 
-    /// Those who only learn, ascending.
+    /// The learners' ids in ascending order.
     pub fn learners(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.nodes.iter().filter(|place| !place.votes).map(|place| place.id)
     }
 
-    /// How the owner of this id and this disk stands to it (P13.1).
+    /// Classifies a peer by its id and incarnation (P13.1).
     pub fn standing(&self, (id, incarnation): (NodeId, Incarnation)) -> Standing {
         match self.place(id) {
             Some(place) if place.incarnation == incarnation => Standing::Member,
@@ -141,13 +136,13 @@ impl Membership {
         }
     }
 
-    /// Whether each change is known to be agreed where it must be (P13.3).
+    /// Whether a majority of voters knows that every change is committed (P13.3).
     pub const fn is_confirmed(&self) -> bool {
         self.confirmed == self.changes
     }
 
-    /// The table behind a step; `None` when it changes nothing. A function of table and step alone, so
-    /// all nodes come to the same.
+    /// The membership after a change, or `None` if the change has no effect. This is a pure
+    /// function, so all nodes get the same result.
     pub fn after(&self, step: Step) -> Option<Self> {
         if step.on != self.changes {
             return None;
@@ -189,7 +184,8 @@ impl Membership {
         Some(next)
     }
 
-    /// Ascending, with voters, and with no more than can be: raft-rs panics on others.
+    /// Checks the ordering, the limits and that there is a voter. raft-rs panics on other
+    /// memberships.
     pub(crate) fn is_sound(&self) -> bool {
         self.nodes.is_sorted_by(|a, b| a.id < b.id)
             && self.nodes.first().is_some_and(|first| first.id != NodeId(0))
@@ -199,12 +195,12 @@ impl Membership {
             && self.voters().next().is_some()
     }
 
-    /// How many bytes [`Self::put`] appends.
+    /// The number of bytes that [`Self::put`] appends.
     pub(crate) const fn len(&self) -> usize {
         32 + 17 * self.nodes.len()
     }
 
-    /// Appends it: docs/internals/storage.md, "The table of members".
+    /// Appends the encoding described in docs/internals/storage.md, "The table of members".
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.put_u64(self.changes);
         out.put_u64(self.confirmed);
@@ -218,7 +214,7 @@ impl Membership {
         }
     }
 
-    /// Reads what [`Self::put`] wrote.
+    /// Decodes the output of [`Self::put`].
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         let mut read = Self {
             changes: from.u64()?,
@@ -235,20 +231,28 @@ impl Membership {
     }
 }
 
+/// The kinds of membership change in the log. Never change or reuse a number.
+mod tag {
+    pub(super) const ADD_LEARNER: u8 = 1;
+    pub(super) const PROMOTE: u8 = 2;
+    pub(super) const REMOVE: u8 = 3;
+    pub(super) const SET_SEATS: u8 = 4;
+    pub(super) const CONFIRM: u8 = 5;
+}
+
 impl Step {
-    /// The entry's data: the field of raft's own message for changes (`ConfChange.context`) that it keeps
-    /// for others, since raft reads the message when it is proposed. Nobody else does: the step stands in
-    /// a fixed place behind these two bytes.
+    /// The protobuf key and length of `ConfChange.context`. raft-rs parses a proposed change as a
+    /// `ConfChange`, so the 17 encoded bytes are wrapped in this opaque field. Our decoder only
+    /// strips the prefix.
     const HEAD: [u8; 2] = [0x22, 17];
 
-    /// The bytes of the entry.
     pub(super) fn encode(self) -> Bytes {
         let (kind, about) = match self.change {
-            Amendment::Admit(incarnation) => (1, incarnation.0),
-            Amendment::Promote(id) => (2, id.0),
-            Amendment::Remove(id) => (3, id.0),
-            Amendment::Seats(count) => (4, count.into()),
-            Amendment::Confirm => (5, 0),
+            Amendment::Admit(incarnation) => (tag::ADD_LEARNER, incarnation.0),
+            Amendment::Promote(id) => (tag::PROMOTE, id.0),
+            Amendment::Remove(id) => (tag::REMOVE, id.0),
+            Amendment::Seats(count) => (tag::SET_SEATS, count.into()),
+            Amendment::Confirm => (tag::CONFIRM, 0),
         };
         let mut out = Vec::with_capacity(19);
         out.raw(&Self::HEAD);
@@ -258,17 +262,17 @@ impl Step {
         out.into()
     }
 
-    /// Reads an entry; `None` for anything else.
+    /// Returns `None` if `data` is not a valid configuration change entry.
     pub fn decode(data: &[u8]) -> Option<Self> {
         let mut from = Cursor::new(data.strip_prefix(&Self::HEAD)?);
         let (kind, on, about) = (from.u8().ok()?, from.u64().ok()?, from.u64().ok()?);
         from.end().ok()?;
         let change = match kind {
-            1 => Amendment::Admit(Incarnation(about)),
-            2 => Amendment::Promote(NodeId(about)),
-            3 => Amendment::Remove(NodeId(about)),
-            4 => Amendment::Seats(u32::try_from(about).ok()?),
-            5 => Amendment::Confirm,
+            tag::ADD_LEARNER => Amendment::Admit(Incarnation(about)),
+            tag::PROMOTE => Amendment::Promote(NodeId(about)),
+            tag::REMOVE => Amendment::Remove(NodeId(about)),
+            tag::SET_SEATS => Amendment::Seats(u32::try_from(about).ok()?),
+            tag::CONFIRM => Amendment::Confirm,
             _ => return None,
         };
         Some(Self { on, change })
@@ -290,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_never_given_twice() {
+    fn node_id_is_never_reused() {
         let table = after(&three(), Amendment::Admit(Incarnation(7))).expect("it is new");
         assert_eq!(table.learners().collect::<Vec<_>>(), [NodeId(4)]);
         assert_eq!(after(&table, Amendment::Admit(Incarnation(7))), None, "it has its place");
@@ -304,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_counts_on_the_table_that_it_was_made_for() {
+    fn change_applies_only_to_its_base_version() {
         let table = three();
         let late = Step { on: table.changes, change: Amendment::Remove(NodeId(2)) };
         let table = after(&table, Amendment::Remove(NodeId(3))).expect("it is there");
@@ -316,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_and_tables_are_read_as_they_were_written() {
+    fn changes_and_memberships_round_trip() {
         let table = after(&three(), Amendment::Admit(Incarnation(u64::MAX))).expect("it is new");
         let mut bytes = vec![];
         table.put(&mut bytes);
@@ -337,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn raft_reads_a_step_as_a_message_of_its_own() {
+    fn raft_rs_parses_the_entry_as_a_conf_change() {
         use protobuf::Message as _;
         let step = Step { on: 300, change: Amendment::Remove(NodeId(3)) }.encode();
         let mut message = raft::eraftpb::ConfChange::default();

@@ -1,5 +1,5 @@
-//! What nodes say to each other: raft's messages, field by field in types of ours, so that
-//! rust-protobuf's parser never sees the network.
+//! The messages that nodes exchange. Raft messages are mirrored in our own types, so that
+//! rust-protobuf's parser never reads network input.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,172 +12,153 @@ use crate::id::{ClusterId, GroupId, Incarnation, NodeId};
 use crate::member::Member;
 use crate::time::Timestamp;
 
-/// What travels on a peer stream. Envelopes with a foreign cluster id, sender or recipient are
-/// refused before raft sees them (P4.1).
+/// One message on a peer stream. An envelope with the wrong cluster id, sender or recipient is
+/// dropped before raft-rs sees it (P4.1).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// The raft group.
     pub group: GroupId,
-    /// `None` until the sender's cluster is formed.
+    /// `None` while the sender is bootstrapping.
     pub cluster: Option<ClusterId>,
-    /// The sender and which life of its disk.
     pub from: (NodeId, Incarnation),
-    /// The recipient.
     pub to: NodeId,
-    /// What it says.
     pub body: Body,
-    /// How the sender is, several times a second.
+    /// The sender's health, attached several times a second.
     pub vitals: Option<Box<Vitals>>,
 }
 
-/// What a node tells another of itself beside raft's messages. May be lost, late or repeated.
+/// Health data that a node piggybacks on Raft traffic. It may be lost, delayed or duplicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vitals {
-    /// The sender's wall clock at the sending (P6.2).
+    /// The sender's wall clock at the time of sending (P6.2).
     pub wall: Timestamp,
-    /// Rises with each message, across the sender's lives; the recipient's next one names it.
+    /// Increases with each message, even across restarts. The recipient echoes it in its next one.
     pub mark: u64,
-    /// The newest mark that the sender has heard from the recipient, and how long ago.
+    /// The newest `seq` that the sender received from the recipient, and how long ago.
     pub echo: Option<(u64, Duration)>,
-    /// Digests of the sender's state, the newest first (P5.3).
+    /// Recent digests of the sender's state, newest first (P5.3).
     pub marks: Vec<Mark>,
-    /// The slowest sync of the sender's disk of late (P3.9).
+    /// The sender's slowest recent fsync (P3.9).
     pub sync: Duration,
-    /// Where the sender's gRPC is reached: whoever hears it can answer (P13.6).
+    /// The sender's gRPC address, so that any recipient can reply (P13.6).
     pub grpc: Box<str>,
 }
 
-/// The digest of a node's state at an index that all nodes mark (P5.3).
+/// The digest of a node's state at an index where all nodes record one (P5.3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mark {
-    /// The applied index.
     pub index: u64,
     /// The feature level of the state, which the digest's encoding depends on.
     pub level: u32,
-    /// The digest.
     pub digest: u128,
 }
 
 /// The content of an [`Envelope`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// First start: "here is my incarnation, and these voters I was told of".
+    /// Bootstrap: announces the sender's incarnation and its configured voters.
     Introduce {
         /// The ids that the sender's `--peer` options name, ascending.
         voters: Vec<NodeId>,
-        /// A reply is wanted.
         ask: bool,
     },
-    /// "Your introduction does not fit": the recipient halts and prints the remedy.
+    /// Rejects an introduction. A bootstrapping recipient halts and prints the reason.
     Reject {
-        /// For people.
         reason: Box<str>,
     },
-    /// "The cluster that you were to form is there": by these, whose incarnations are told.
+    /// Replies to an introduction after bootstrap is complete.
     Founded {
-        /// Ascending.
+        /// The founders, sorted by id.
         founders: Vec<(NodeId, Incarnation)>,
     },
-    /// P13.4: "you were removed, and nobody needs your vote any more".
+    /// P13.4: the recipient was removed, and its vote is no longer needed.
     Farewell {
-        /// The count of changes that the sender knows.
+        /// The sender's membership version.
         changes: u64,
     },
-    /// P3.6, P15.2: "I am reached here, and know these levels", to the leader, which has it agreed.
-    /// May be lost.
+    /// P3.6, P15.2: the sender's addresses and feature levels, for the leader to replicate. It may
+    /// be lost.
     Announce(Member),
-    /// Raft messages of one turn, in order.
+    /// The Raft messages of one event-loop iteration, in order.
     Raft(Vec<RaftMessage>),
-    /// A piece of a snapshot file.
     Snapshot(SnapshotPiece),
 }
 
-/// A raft message (raft-rs 0.7 `eraftpb::Message`, field for field but for the snapshot's data).
+/// A mirror of raft-rs 0.7's `eraftpb::Message`, without the snapshot's data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftMessage {
-    /// raft-rs's number of the message type.
+    /// The raft-rs `MessageType` as a number.
     pub kind: u8,
-    /// The sender's term.
     pub term: u64,
     /// Term of the entry before `entries`.
     pub log_term: u64,
     /// Index of the entry before `entries`.
     pub index: u64,
-    /// Entries to append.
     pub entries: Vec<LogEntry>,
-    /// The sender's commit index.
     pub commit: u64,
-    /// Term of that index.
+    /// The term of the entry at `commit`.
     pub commit_term: u64,
-    /// A snapshot's metadata; its data travels as pieces (P10.2).
+    /// A snapshot's metadata. Its data is sent separately in chunks (P10.2).
     pub snapshot: Option<SnapshotMeta>,
-    /// raft-rs's request for a snapshot.
+    /// The index of the snapshot that a follower requests, or zero.
     pub request_snapshot: u64,
-    /// The message is a refusal.
     pub reject: bool,
-    /// Where the refusing follower's log ends.
+    /// With `reject`: the last index at which the follower's log may match.
     pub reject_hint: u64,
-    /// Opaque: ReadIndex contexts, transfer marks.
+    /// Opaque data, such as a ReadIndex context or the marker of a leadership transfer.
     pub context: Bytes,
-    /// raft-rs's election priority.
     pub priority: i64,
 }
 
 /// An entry of the replicated log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Its place.
     pub index: u64,
-    /// The term that proposed it.
     pub term: u64,
-    /// A normal entry, or a membership change.
+    /// True for a membership change, false for a normal entry.
     pub conf_change: bool,
-    /// The encoded entry (`crate::state::command::entry`), or a step of the membership
-    /// ([`super::Step`]). Shares its buffer.
+    /// The encoded commands (`state::command::entry`), or a [`super::ConfChangeEntry`].
     pub data: Bytes,
 }
 
-/// raft's hard state: what a node must not forget.
+/// The Raft state that must survive a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
-    /// The newest term it has seen.
     pub term: u64,
-    /// Whom it voted for in that term; zero for no one.
+    /// The node that this node voted for in `term`, or zero.
     pub vote: u64,
-    /// The newest index it knows to be committed.
+    /// The highest index known to be committed.
     pub commit: u64,
 }
 
-/// Which state a snapshot holds.
+/// The log position and membership that a snapshot represents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// The last index applied to it.
+    /// The index of the last included entry.
     pub index: u64,
-    /// That index's term.
+    /// The term of that entry.
     pub term: u64,
-    /// Who belongs to the cluster at that index.
     pub members: Membership,
 }
 
 impl SnapshotMeta {
-    /// Before the first entry of a cluster that these have formed.
+    /// The metadata of a new cluster, before its first entry.
     pub fn founded(founders: &[(NodeId, Incarnation)]) -> Self {
         Self { index: 0, term: 0, members: Membership::founded(founders) }
     }
 
-    /// Who begins a cluster with this state: nobody here ever had the number.
+    /// The first unused node id. A cluster restored from this snapshot starts with it.
     pub const fn heir(&self) -> NodeId {
         NodeId(self.members.highest.0 + 1)
     }
 
-    /// The same place in a cluster that these begin with it. Upholds S45: of the old table nothing is left
-    /// but how many are to vote.
+    /// The same log position for a restored cluster with new founders. Upholds S45: only `seats` is
+    /// kept from the old membership.
     pub fn founded_anew(&self, founders: &[(NodeId, Incarnation)]) -> Self {
         let members = Membership { seats: self.members.seats, ..Membership::founded(founders) };
         Self { members, ..*self }
     }
 
-    /// Goes on to the next entry.
+    /// Advances the metadata past `entry`.
     pub fn take(&mut self, entry: &LogEntry) {
         (self.index, self.term) = (entry.index, entry.term);
         if entry.conf_change {
@@ -186,30 +167,26 @@ impl SnapshotMeta {
     }
 }
 
-/// A piece of a snapshot file on its way to a follower, in order.
+/// A chunk of a snapshot file. Chunks are sent to a follower in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotPiece {
-    /// Which snapshot.
+    /// The index of the snapshot's last included entry.
     pub index: u64,
-    /// Its term.
     pub term: u64,
-    /// Where this piece begins in the file.
+    /// The position of `data` in the file.
     pub offset: u64,
-    /// At most `limits::SNAPSHOT_PIECE_BYTES`.
+    /// The length is at most `limits::SNAPSHOT_CHUNK_BYTES`.
     pub data: Bytes,
-    /// No further piece follows.
     pub last: bool,
 }
 
-/// raft's roles.
+/// A node's role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Leads.
     Leader,
-    /// Asks for votes (pre-votes too).
+    /// Also covers the pre-vote phase.
     Candidate,
-    /// Votes.
     Follower,
-    /// Only learns.
+    /// Replicates the log but does not vote.
     Learner,
 }

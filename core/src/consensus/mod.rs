@@ -1,8 +1,8 @@
-//! How nodes come to agree: the only user of raft-rs, whose types stay inside this directory.
+//! Raft consensus. This is the only module that uses raft-rs, and it exposes none of its types.
 //!
-//! [`Consensus`] is told what arrived (peer envelopes, durable numbers, time) and, when a turn
-//! ends, [`Consensus::drain`] says everything that follows in a [`Turn`]. It knows entries as
-//! bytes; what they mean is `state`'s business. It does no input or output.
+//! [`Consensus`] receives peer messages, completed writes and the time. At the end of each turn
+//! (event-loop iteration), [`Consensus::drain`] returns the resulting work as a [`Turn`]. It
+//! performs no I/O and treats entries as opaque bytes, which `state` interprets.
 
 pub mod config;
 pub mod turn;
@@ -14,6 +14,7 @@ mod group;
 mod guard;
 mod heard;
 mod inbound;
+mod leadership;
 mod liveness;
 mod machine;
 pub mod membership;

@@ -1,8 +1,8 @@
-//! Snapshots on their way to followers.
+//! Tracks the snapshots that the leader is sending to followers.
 //!
-//! raft's `MsgSnapshot` leaves only once the host has delivered every piece, and again until the
-//! follower answers, because the follower steps it only after the pieces were decoded (P10.2). A
-//! follower that has lost pieces answers that, and is sent them again.
+//! `MsgSnapshot` is sent only after the host has delivered every chunk. It is repeated until the
+//! follower replies, which it does only after decoding the chunks (P10.2). A follower that has lost
+//! chunks says so, and the transfer restarts.
 
 use alloc::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use super::message::RaftMessage;
 use super::turn::SendSnapshot;
 use crate::id::NodeId;
 
-/// Ticks between repeats of a delivered snapshot's message.
+/// Ticks between repeats of `MsgSnapshot` after delivery.
 const REPEAT_TICKS: u64 = 10;
-/// Ticks after which a follower that does not answer at all is probed again: decoding ten million tasks
-/// takes seconds.
+/// Ticks after which a silent follower is probed again. Decoding ten million tasks takes seconds.
 const PATIENCE_TICKS: u64 = 600;
 
 struct Outbound {
     message: RaftMessage,
-    /// When the pieces were delivered and when the message left last, in ticks.
+    /// The tick at which the chunks were delivered, and the tick at which the message was last
+    /// sent.
     delivered: Option<(u64, u64)>,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct OutboundSnapshots {
 }
 
 impl OutboundSnapshots {
-    /// raft wants a follower to have the snapshot that `message` describes.
+    /// Starts a transfer of the snapshot that raft-rs's `message` describes.
     pub(super) fn begin(&mut self, to: NodeId, message: RaftMessage) -> Option<SendSnapshot> {
         let meta = message.snapshot.as_ref()?;
         let send = SendSnapshot { to, index: meta.index, term: meta.term };
@@ -36,25 +36,25 @@ impl OutboundSnapshots {
         Some(send)
     }
 
-    /// Every piece has reached the follower: the message that must follow them now.
+    /// Records that all chunks were delivered, and returns the `MsgSnapshot` to send next.
     pub(super) fn delivered(&mut self, to: NodeId, tick: u64) -> Option<RaftMessage> {
         let outbound = self.to.get_mut(&to)?;
         outbound.delivered = Some((tick, tick));
         Some(outbound.message.clone())
     }
 
-    /// The transfer is over, for good or bad.
+    /// Ends a transfer, successful or not. Returns whether there was one.
     pub(super) fn end(&mut self, to: NodeId) -> bool {
         self.to.remove(&to).is_some()
     }
 
-    /// Whether the pieces have been delivered and the answer is awaited.
+    /// Whether the chunks were delivered and the follower's reply is pending.
     pub(super) fn awaits_answer(&self, to: NodeId) -> bool {
         self.to.get(&to).is_some_and(|outbound| outbound.delivered.is_some())
     }
 
-    /// A follower has lost pieces of the snapshot at `index`: true when that one was delivered to
-    /// it, whose transfer is over now.
+    /// Handles a report that chunks of snapshot `index` were lost. Ends the transfer and returns
+    /// true if that snapshot had been delivered.
     pub(super) fn lost(&mut self, to: NodeId, index: u64) -> bool {
         let this = self.to.get(&to).is_some_and(|outbound| {
             outbound.delivered.is_some()
@@ -63,7 +63,7 @@ impl OutboundSnapshots {
         this && self.end(to)
     }
 
-    /// A lost term ends all transfers.
+    /// Ends all transfers, when leadership is lost.
     pub(super) fn clear(&mut self) {
         self.to.clear();
     }
@@ -72,12 +72,12 @@ impl OutboundSnapshots {
         self.to.is_empty()
     }
 
-    /// Forgets transfers for which `open` is false: raft has heard of the follower's success.
+    /// Drops the transfers for which `open` is false, because raft-rs has seen them succeed.
     pub(super) fn retain(&mut self, mut open: impl FnMut(NodeId) -> bool) {
         self.to.retain(|id, _| open(*id));
     }
 
-    /// Messages to repeat now.
+    /// Resends each `MsgSnapshot` that is due.
     pub(super) fn repeats(&mut self, tick: u64, mut send: impl FnMut(NodeId, RaftMessage)) {
         for (to, outbound) in &mut self.to {
             if let Some((_, last)) = &mut outbound.delivered
@@ -89,7 +89,7 @@ impl OutboundSnapshots {
         }
     }
 
-    /// A follower whose patience has run out, taken off the list.
+    /// Removes and returns one follower whose reply has timed out.
     pub(super) fn expired(&mut self, tick: u64) -> Option<NodeId> {
         let to = self.to.iter().find_map(|(to, outbound)| match outbound.delivered {
             Some((since, _)) if tick >= since + PATIENCE_TICKS => Some(*to),

@@ -1,4 +1,4 @@
-//! How far the log and the other members have come: what a node may ask between its turns.
+//! Read-only accessors for the log's indexes, the membership and replication progress.
 
 use alloc::vec::Vec;
 
@@ -11,22 +11,21 @@ use super::message::SnapshotMeta;
 use super::turn::PeerProgress;
 
 impl Consensus {
-    /// The newest index known to be committed.
     pub fn commit_index(&self) -> u64 {
         self.group().map_or(0, |group| group.raw.raft.raft_log.committed)
     }
 
-    /// The newest index in the log, durable or not.
+    /// The last index in the log, whether durable or not.
     pub fn last_index(&self) -> u64 {
         self.group().map_or(0, |group| group.raw.raft.raft_log.last_index())
     }
 
-    /// The newest index that this node's own disk holds for certain.
+    /// The last index that is durable on this node's disk.
     pub fn durable_index(&self) -> u64 {
         self.group().map_or(0, |group| group.raw.raft.raft_log.persisted)
     }
 
-    /// Proposed and not yet committed bytes, when leading.
+    /// Proposed but uncommitted bytes. Zero unless this node is the leader.
     pub fn uncommitted_bytes(&self) -> usize {
         match self.group() {
             Some(group) if group.raw.raft.state == StateRole::Leader => {
@@ -41,32 +40,32 @@ impl Consensus {
         self.group().map_or(0, |group| group.raw.store().bytes())
     }
 
-    /// The index of the newest snapshot that the log continues.
+    /// The index of the newest snapshot, or zero.
     pub fn snapshot_index(&self) -> u64 {
         self.group().map_or(0, |group| group.raw.store().snapshot_index())
     }
 
-    /// That snapshot; `None` while there is none.
+    /// The newest snapshot, if there is one.
     pub fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.group().map(|group| group.raw.store().newest()).filter(|meta| meta.index > 0)
     }
 
-    /// A snapshot is on its way to a follower: the log is not compacted meanwhile (P10.3).
+    /// Whether a snapshot is being sent to a follower. The log is not compacted meanwhile (P10.3).
     pub fn transferring(&self) -> bool {
         self.group().is_some_and(|group| !group.outbound.is_empty())
     }
 
-    /// Every other member as the leader sees it, ascending; empty elsewhere.
+    /// The replication progress of each peer, sorted by id. Empty unless this node is the leader.
     pub fn progress(&self) -> Vec<PeerProgress> {
         self.group().map_or_else(Vec::new, Group::progress)
     }
 
-    /// Who belongs to the cluster, by the entries handed out; nobody before it is formed.
+    /// The membership as of the last delivered entry. Empty during bootstrap.
     pub fn members(&self) -> &Membership {
         self.group().map_or(&NOBODY, |group| &group.members)
     }
 
-    /// P13.5: a member waits for a snapshot that is not taken yet.
+    /// P13.5: whether a member needs a snapshot but joined after the newest one was taken.
     pub fn lacks_snapshot(&self) -> bool {
         self.group().is_some_and(Group::lacks_snapshot)
     }

@@ -1,8 +1,7 @@
-//! Linearizable reads: ReadIndex with a fresh context for every try (P3.7).
+//! Linearizable reads with ReadIndex (P3.7). One request confirms all reads that began before it.
 //!
-//! A try asked after a read confirms it and every read before it, so one round serves a whole
-//! turn. raft drops requests in silence (no leader, nothing committed in the term yet) and a
-//! context used twice gives a stale read, so an unanswered try is followed by a new one.
+//! raft-rs silently drops a request if there is no leader or no commit in the term yet, so requests
+//! are retried. Each retry has a new context, because reusing one could give a stale read.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -12,18 +11,19 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::turn::ReadId;
 use crate::id::NodeId;
 
-/// Ticks before an unanswered try is followed by another.
+/// Ticks before an unanswered ReadIndex request is retried.
 const RETRY_TICKS: u64 = 4;
 
+/// The reads that wait for a ReadIndex response.
 pub(super) struct Rounds {
     node: NodeId,
-    /// The log's life: contexts of an earlier life never match.
+    /// Part of each context, so that a response from before a restart never matches.
     life: u64,
     next_read: u64,
-    /// The number of the newest try.
+    /// The number of the latest request.
     tried: u64,
     tried_at: u64,
-    /// Reads and the first try that may answer them; both ascending.
+    /// Each read, with the first request that can confirm it. Both are ascending.
     waiting: VecDeque<(ReadId, u64)>,
     due: bool,
 }
@@ -49,12 +49,13 @@ impl Rounds {
         id
     }
 
-    /// Something changed that may let a dropped try succeed (a leader, its first commit).
+    /// Retries without waiting, because a new leader or its first commit may let the request
+    /// succeed.
     pub(super) fn hasten(&mut self) {
         self.due = !self.waiting.is_empty();
     }
 
-    /// The context of the next try, when one is wanted.
+    /// Returns the context for a new ReadIndex request, if one is due.
     pub(super) fn next_try(&mut self, tick: u64) -> Option<Bytes> {
         if self.waiting.is_empty() || !(self.due || tick >= self.tried_at + RETRY_TICKS) {
             return None;
@@ -69,7 +70,7 @@ impl Rounds {
         Some(context.freeze())
     }
 
-    /// A try came back: the reads it answers.
+    /// Handles a ReadIndex response, and appends the reads that it confirms to `out`.
     pub(super) fn answered(&mut self, context: &[u8], index: u64, out: &mut Vec<(ReadId, u64)>) {
         let Some(number) = self.own(context) else { return };
         while let Some(&(id, first)) = self.waiting.front() {

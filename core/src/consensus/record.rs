@@ -1,5 +1,5 @@
-//! What must be durable, before it becomes bytes and after it was read back: `crate::log` holds
-//! the bytes.
+//! The data that consensus asks to persist, and the data that it recovers at startup. `crate::log`
+//! encodes both.
 
 use alloc::vec::Vec;
 
@@ -8,52 +8,49 @@ use bytes::Bytes;
 use super::message::{HardState, LogEntry, SnapshotMeta};
 use crate::id::{ClusterId, Incarnation, NodeId};
 
-/// What must be durable together, in one record.
+/// One atomic write to the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Persist {
-    /// Rises by one with each `Persist` of a node's life.
+    /// A sequence number, which starts at 1 when the node starts.
     pub n: u64,
-    /// raft's full hard state as of this record (P4.2).
+    /// The full hard state as of this record (P4.2).
     pub hard_state: HardState,
-    /// Entries to append; the first one's index may lie below the log's end, which it then cuts.
+    /// Entries to append. If the first index already exists, the log is truncated from there.
     pub entries: Vec<LogEntry>,
-    /// Facts about the log itself.
     pub fact: Option<LogFact>,
 }
 
-/// Facts about the log that recovery needs.
+/// A change to the log's metadata, which recovery needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogFact {
-    /// The cluster is formed: these incarnations, this id (P4.1).
+    /// Bootstrap completed with this cluster id and these founders (P4.1).
     Formed {
-        /// The hash of the pairs.
         cluster: ClusterId,
-        /// Its first voters and their incarnations, ascending.
+        /// Sorted by node id.
         voters: Vec<(NodeId, Incarnation)>,
     },
-    /// The snapshot file of this index is in place and holds everything up to it: older segments
-    /// and snapshot files may go.
+    /// A local snapshot up to this index is durable, so older segments and snapshots can be
+    /// deleted.
     Compacted(SnapshotMeta),
-    /// The snapshot file of this index, received from a peer, replaces log and state (P4.3).
+    /// A snapshot received from a peer replaces the log and the state (P4.3).
     Reset(SnapshotMeta),
 }
 
-/// What a node finds on its own disk at start; the product of `log::recover`.
+/// The Raft state that `log::recover` reads from the data directory at startup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Recovered {
-    /// Whose disk it is; zero until it has joined a cluster that names it (P13.5).
+    /// The directory's node id. Zero until a joining node is assigned one (P13.5).
     pub node: NodeId,
-    /// Which life of this node's disk (P4.1): made with the directory, never changed.
+    /// Drawn when the directory was created, and never changed (P4.1).
     pub incarnation: Incarnation,
-    /// How often the log was opened, this time included: never the same twice (P4.2).
+    /// How many times the log has been opened, including this time. It never repeats (P4.2).
     pub life: u64,
-    /// The cluster and its founders, once formed.
+    /// The cluster id and the founders, once bootstrap is complete.
     pub formed: Option<(ClusterId, Vec<(NodeId, Incarnation)>)>,
-    /// raft's hard state.
     pub hard_state: HardState,
-    /// The snapshot that the log continues, if any; its bytes are in `snapshot`.
+    /// The snapshot that precedes `entries`, if any.
     pub meta: Option<SnapshotMeta>,
-    /// The snapshot file's content, in pieces.
+    /// The content of that snapshot's file, in chunks.
     pub snapshot: Vec<Bytes>,
     /// Entries after the snapshot, without gaps.
     pub entries: Vec<LogEntry>,

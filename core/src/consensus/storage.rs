@@ -1,4 +1,4 @@
-//! The log as raft reads it: entries since the last snapshot, in memory (P10.3).
+//! The in-memory log that implements `raft::Storage`: the entries since the last snapshot (P10.3).
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -10,13 +10,13 @@ use super::convert;
 use super::message::{HardState, LogEntry, SnapshotMeta};
 use crate::id::NodeId;
 
-/// Everything raft may ask of stable storage. What is here may not be durable yet; raft is told
-/// separately by `on_persist_ready`.
+/// raft-rs's view of stable storage. Its content may not be durable yet, which `on_persist_ready`
+/// reports separately.
 pub(super) struct MemoryLog {
     hard_state: HardState,
-    /// The newest snapshot; index 0 while there is none.
+    /// The newest snapshot. Its index is 0 if there is none.
     snapshot: SnapshotMeta,
-    /// Entries `snapshot.index + 1 ..`.
+    /// The entries from `snapshot.index + 1` on.
     entries: VecDeque<Entry>,
     bytes: u64,
 }
@@ -43,7 +43,7 @@ impl MemoryLog {
         self.snapshot.index
     }
 
-    /// Appends entries; the first may lie below the end, which it then cuts.
+    /// Appends entries, first truncating any that they overlap.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         assert!(
@@ -67,19 +67,19 @@ impl MemoryLog {
         &self.snapshot
     }
 
-    /// Whether `id` can be sent the newest snapshot.
+    /// Whether the newest snapshot lists `id` as a member, so that it can be sent to that node.
     pub(super) fn names(&self, id: NodeId) -> bool {
         self.snapshot.members.has(id)
     }
 
-    /// A snapshot of another node replaces everything.
+    /// Replaces the whole log with a snapshot from another node.
     pub(super) fn reset(&mut self, meta: SnapshotMeta) {
         self.entries.clear();
         self.bytes = 0;
         self.snapshot = meta;
     }
 
-    /// A snapshot of our own state: entries up to it may go.
+    /// Discards the entries that a local snapshot covers.
     pub(super) fn compact(&mut self, meta: SnapshotMeta) {
         while self.snapshot.index < meta.index {
             match self.entries.pop_front() {
@@ -128,7 +128,7 @@ impl raft::Storage for MemoryLog {
         let mut size = 0;
         let mut out = Vec::new();
         for entry in self.entries.range(from..to) {
-            // raft's own limit counts encoded bytes; 24 stands for an entry's other fields.
+            // raft-rs's limit counts encoded bytes. 24 approximates an entry's other fields.
             size += entry.data.len() as u64 + 24;
             if size > max_size && !out.is_empty() {
                 break;
@@ -159,7 +159,8 @@ impl raft::Storage for MemoryLog {
         Ok(self.last())
     }
 
-    /// P13.5: whoever joined after it was taken would refuse it, since it does not name him.
+    /// P13.5: a node that joined after the snapshot was taken is not listed in it and would refuse
+    /// it.
     fn snapshot(&self, request_index: u64, to: u64) -> Result<Snapshot> {
         let names = self.snapshot.members.has(NodeId(to));
         if self.snapshot.index == 0 || self.snapshot.index < request_index || !names {

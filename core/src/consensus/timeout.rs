@@ -1,7 +1,7 @@
 //! The election timeout as a pure function.
 //!
-//! raft-rs draws it from the thread's entropy; whoever calls into it imposes this one afterwards,
-//! so that equal inputs give equal elections (P3.5).
+//! raft-rs draws the timeout from the thread's entropy. It is replaced with this one after every
+//! call, so that equal inputs give equal elections (P3.5).
 
 use crate::id::{Incarnation, NodeId};
 use crate::rng::mix;

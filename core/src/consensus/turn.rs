@@ -1,4 +1,4 @@
-//! What consensus asks of the node when a turn ends, and the small facts it tells about itself.
+//! The output of consensus at the end of a turn (an event-loop iteration), and related types.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,88 +9,79 @@ use crate::consensus::Role;
 use crate::id::{ClusterId, NodeId};
 use crate::member::Member;
 
-/// Everything that follows from what was stepped in since the last drain.
+/// The work that the node must perform for everything that consensus received since the last drain.
 ///
-/// Order matters only within a field. Effects may be performed field by field in any order, but
-/// for `persists`, which keep theirs.
+/// Order matters only within a field, and the fields can be processed in any order.
 #[derive(Debug, Default, PartialEq)]
 pub struct Turn {
-    /// To make durable, in this order.
+    /// Records to make durable, in this order.
     pub persists: Vec<Persist>,
-    /// To send, stably sorted by recipient (P3.5).
+    /// Envelopes to send, stably sorted by recipient (P3.5).
     pub sends: Vec<Envelope>,
-    /// To apply, ascending and without gaps; empty in a turn with `installed`.
+    /// Consecutive entries to apply. Empty if `installed` is set.
     pub committed: Vec<LogEntry>,
-    /// Reads whose index is confirmed: answer each when the applied index has reached its own
-    /// (P3.7).
+    /// Confirmed reads. Serve each once the applied index has reached its read index (P3.7).
     pub reads: Vec<(ReadId, u64)>,
-    /// Local snapshot files to send; answer each with `snapshot_sent`.
+    /// Local snapshot files to send. Report each result with `snapshot_sent`.
     pub send_snapshots: Vec<SendSnapshot>,
-    /// Pieces of one snapshot, in order: offset 0 begins it (an unfinished earlier one is dropped)
-    /// and `last` ends it. Decode into a shadow state, save the file, then call
+    /// Received snapshot chunks, in order. Offset 0 starts a snapshot and replaces any unfinished
+    /// one, and `last` ends it. Decode them into a shadow state, save the file, then call
     /// `snapshot_received` or `snapshot_failed` (P10.2).
     pub pieces: Vec<SnapshotPiece>,
-    /// raft took this received snapshot: swap the shadow state in, before anything else.
+    /// Raft installed this received snapshot. Swap in the shadow state before anything else.
     pub installed: Option<SnapshotMeta>,
-    /// raft has no use for the received snapshot of this index: drop the shadow state.
+    /// Raft does not need the received snapshot at this index. Drop the shadow state.
     pub refused_snapshot: Option<u64>,
-    /// The cluster was formed.
+    /// Set when bootstrap has just completed.
     pub formed: Option<ClusterId>,
-    /// What members said of themselves (P3.6).
+    /// The addresses and feature levels that members announced (P3.6).
     pub announced: Vec<(NodeId, Member)>,
-    /// The role, term or leader has changed.
+    /// Set if the role, term or leader has changed.
     pub role: Option<RoleChange>,
-    /// The node must stop and print this line; nothing is stepped from here on.
+    /// The node must print this message and stop. Consensus ignores all further input.
     pub halt: Option<String>,
-    /// Odd, but we go on: one line each.
+    /// Non-fatal problems to log.
     pub warnings: Vec<String>,
 }
 
-/// What a node is within its term.
+/// A node's role, term and known leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoleChange {
-    /// This node's role.
     pub role: Role,
-    /// raft's term.
     pub term: u64,
-    /// Who leads that term, as far as this node knows.
     pub leader: Option<NodeId>,
 }
 
-/// A linearizable read that waits for its index.
+/// Identifies a linearizable read that waits for its read index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
-/// The local snapshot file that a follower needs.
+/// A request to send a local snapshot file to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendSnapshot {
-    /// Who needs it.
     pub to: NodeId,
-    /// Which file.
+    /// The index of the snapshot's last included entry, which identifies the file.
     pub index: u64,
-    /// The term at that index.
     pub term: u64,
 }
 
-/// Why a proposal was not taken. Nothing was done.
+/// The reason why a proposal was rejected. Nothing was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposeError {
-    /// This node does not lead.
     NotLeading,
-    /// Leadership is on its way to another node, or too many bytes wait for commit: propose again
-    /// in a later turn.
+    /// A leadership transfer is in progress, or too many bytes are uncommitted. Retry in a later
+    /// turn.
     Busy,
 }
 
-/// A follower as the leader sees it.
+/// A peer's replication progress, as seen by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerProgress {
-    /// Who.
     pub id: NodeId,
-    /// Up to where its log is known to be the leader's.
+    /// The highest index known to be replicated on the peer.
     pub match_index: u64,
-    /// It was heard of within the last election timeout.
+    /// The peer responded within the last election timeout.
     pub alive: bool,
-    /// It is being sent a snapshot.
+    /// A snapshot is being sent to the peer.
     pub snapshot: bool,
 }

@@ -1,36 +1,35 @@
-//! The records that are on their way to this node's disk, and what each of them holds up.
+//! Tracks the log records that are not durable yet, and what must wait for each of them.
 
 use alloc::collections::VecDeque;
 
-/// What the host was asked to persist and has not confirmed, oldest first.
+/// The `Persist`s that the host has not confirmed yet, oldest first.
 #[derive(Default)]
 pub(super) struct Unsynced(VecDeque<Pending>);
 
-/// One `Persist`.
 struct Pending {
     n: u64,
     written: Written,
 }
 
-/// Why a record was written.
+/// The reason why a record was written.
 pub(super) enum Written {
-    /// raft's Ready of this number had to be synced.
+    /// The raft-rs `Ready` with this number had to be synced.
     Ready {
         number: u64,
-        /// It has a new term or vote, so a leader's messages wait for it (P3.3).
+        /// The record has a new term or vote, so a leader's messages wait for it (P3.3).
         votes: bool,
-        /// What it adds to the log: elections wait for that (P3.4).
+        /// Elections wait for a record that adds to the log (P3.4).
         adds: Option<Added>,
     },
-    /// Older segments may go. raft does not know of it, and nothing waits.
+    /// The log was compacted. raft-rs does not know of this record, and nothing waits for it.
     Compaction,
 }
 
-/// What a record adds to the log.
+/// The kind of data that a record adds to the log.
 #[derive(PartialEq, Eq)]
 pub(super) enum Added {
     Entries,
-    /// A snapshot in the log's place, perhaps with entries behind it.
+    /// A snapshot that replaces the log, possibly followed by entries.
     Snapshot,
 }
 
@@ -39,7 +38,7 @@ impl Unsynced {
         self.0.push_back(Pending { n, written });
     }
 
-    /// Every `Persist` up to `n` is durable. Whether a snapshot was installed by one of them.
+    /// Removes the records up to `n`, which are durable. Returns whether one installed a snapshot.
     pub(super) fn confirm(&mut self, n: u64) -> bool {
         let mut installed = false;
         while let Some(done) = self.0.pop_front_if(|record| record.n <= n) {
@@ -52,27 +51,27 @@ impl Unsynced {
         self.0.is_empty()
     }
 
-    /// Entries or a snapshot are on their way.
+    /// Whether any unsynced record has entries or a snapshot.
     pub(super) fn adds_to_log(&self) -> bool {
         self.0.iter().any(|record| record.adds().is_some())
     }
 
-    /// A snapshot is on its way.
+    /// Whether any unsynced record installs a snapshot.
     pub(super) fn installs(&self) -> bool {
         self.0.iter().any(|record| record.adds() == Some(&Added::Snapshot))
     }
 
-    /// The oldest of raft's Readies that is not durable.
+    /// The number of the oldest `Ready` that is not durable.
     pub(super) fn oldest_ready(&self) -> Option<u64> {
         self.0.iter().find_map(Pending::ready)
     }
 
-    /// The newest `Persist` that raft has asked for.
+    /// The number of the newest `Persist` that came from a `Ready`.
     pub(super) fn newest_of_raft(&self) -> Option<u64> {
         self.0.iter().rev().find(|record| record.ready().is_some()).map(|record| record.n)
     }
 
-    /// The newest `Persist` with a new term or vote.
+    /// The number of the newest `Persist` with a new term or vote.
     pub(super) fn newest_vote(&self) -> Option<u64> {
         let votes =
             |record: &&Pending| matches!(record.written, Written::Ready { votes: true, .. });
@@ -105,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_holds_nothing_up() {
+    fn nothing_waits_for_a_compaction() {
         let mut unsynced = Unsynced::default();
         unsynced.push(1, ready(7, true, None));
         unsynced.push(2, Written::Compaction);
@@ -116,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_installation_is_told_once_it_is_durable() {
+    fn snapshot_install_is_reported_once_durable() {
         let mut unsynced = Unsynced::default();
         unsynced.push(1, ready(7, false, Some(Added::Entries)));
         unsynced.push(2, ready(8, false, Some(Added::Snapshot)));

@@ -1,4 +1,5 @@
-//! A backup: whose state it is, in front of a snapshot's bytes (docs/internals/storage.md, "A backup").
+//! The header of a backup file, which is followed by a snapshot (docs/internals/storage.md, "A
+//! backup").
 
 use alloc::vec::Vec;
 
@@ -12,39 +13,34 @@ use crate::time::Timestamp;
 const MAGIC: &[u8; 8] = b"DTASKBAK";
 const VERSION: u32 = 1;
 
-/// What a backup begins with.
+/// Identifies the cluster and log position that a backup was taken from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupHead {
-    /// Whose state it is.
     pub cluster: ClusterId,
-    /// That state's own time.
+    /// The state's timestamp, that is, the time of its last applied entry.
     pub at: Timestamp,
-    /// Where it stands, and who belonged to the cluster there.
     pub meta: SnapshotMeta,
 }
 
-/// Why a file is no backup that can be used.
+/// The reason why a backup's header cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// It is something else.
     #[error("the file is not a DTask backup")]
     NotOne,
-    /// Another program wrote it.
     #[error(
         "the backup has format version {0}, but this release reads version {VERSION}; use the \
          release that wrote it"
     )]
     Version(u32),
-    /// Its beginning is damaged.
     #[error("the backup's header is corrupt; use another backup")]
     Damaged,
 }
 
 impl BackupHead {
-    /// Bytes of [`Self::encode`], at most: what must be read of a file to read its head.
+    /// An upper bound on the encoded size. Reading this much of a file is enough to decode its
+    /// header.
     pub const BYTES_MAX: usize = 4096;
 
-    /// What stands in front of the snapshot.
     pub fn encode(&self) -> Bytes {
         let mut body = Vec::new();
         body.put_u64(self.cluster.0);
@@ -60,10 +56,7 @@ impl BackupHead {
         out.into()
     }
 
-    /// Reads a file's beginning: the head, and where the snapshot begins.
-    ///
-    /// # Errors
-    /// See [`BackupError`].
+    /// Decodes the start of a file. Returns the header and the offset at which the snapshot begins.
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), BackupError> {
         let rest = bytes.strip_prefix(MAGIC).ok_or(BackupError::NotOne)?;
         let mut from = Cursor::new(rest);
@@ -99,7 +92,7 @@ mod tests {
     use crate::id::{Incarnation, NodeId};
 
     #[test]
-    fn a_head_is_read_as_it_was_written_and_damage_is_seen() {
+    fn header_round_trips_and_corruption_is_detected() {
         let members = Membership::founded(&[(NodeId(1), Incarnation(7))]);
         let head = BackupHead {
             cluster: ClusterId(u64::MAX),

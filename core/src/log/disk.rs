@@ -1,25 +1,22 @@
-//! What the log asks of a disk, as plain data.
+//! The files and disk operations of the log, as plain data for a host to perform.
 
 use alloc::format;
 use alloc::string::String;
 
 use bytes::Bytes;
 
-/// A file of the data directory.
+/// A file in the data directory: a segment by its number, or a snapshot by its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum File {
-    /// A segment in place.
     Segment(u64),
-    /// A segment being prepared.
+    /// A segment that is being prepared.
     SegmentTemp(u64),
-    /// A snapshot in place.
     Snapshot(u64),
-    /// A snapshot being written.
+    /// A snapshot that is being written.
     SnapshotTemp(u64),
 }
 
 impl File {
-    /// Its name in the data directory.
     pub fn name(self) -> String {
         match self {
             Self::Segment(number) => format!("segment-{number:016x}.log"),
@@ -29,7 +26,7 @@ impl File {
         }
     }
 
-    /// The file of that name; `None` for names that are not the log's.
+    /// Parses a file name. Returns `None` for a file that does not belong to the log.
     pub fn parse(name: &str) -> Option<Self> {
         let (stem, suffix) = name.split_once('.')?;
         let (kind, digits) = stem.split_once('-')?;
@@ -45,45 +42,34 @@ impl File {
     }
 }
 
-/// One operation. They are performed in order; any that fails is a crash (P4.4), but for
-/// `Remove` of a file that is not there.
+/// One file system operation. The host performs them in order and crashes if one fails (P4.4),
+/// except for `Remove` of a missing file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOp {
-    /// Makes the file, or makes it anew, with `len` zero bytes that are written, not sparse. May
-    /// be performed ahead, in the background, as long as later operations on the file wait for it.
+    /// Creates or replaces the file with `len` zero bytes, which must be written and not sparse. It
+    /// may run early in the background, as long as later operations on the file wait for it.
     Create {
-        /// Which.
         file: File,
-        /// Its length.
         len: u64,
     },
-    /// Overwrites within the file's length.
+    /// Overwrites bytes within the file's length.
     Write {
-        /// Which.
         file: File,
-        /// Where.
         offset: u64,
-        /// What.
         bytes: Bytes,
     },
-    /// fdatasync.
+    /// Calls `fdatasync` on the file.
     Sync {
-        /// Which.
         file: File,
     },
-    /// Renames.
     Rename {
-        /// The old name.
         from: File,
-        /// The new name.
         to: File,
     },
-    /// Removes the name.
     Remove {
-        /// Which.
         file: File,
     },
-    /// fsync of the directory: names made, changed and removed before are durable.
+    /// Calls `fsync` on the directory, which makes earlier creates, renames and removals durable.
     SyncDir,
 }
 
@@ -92,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_back_and_foreign_names_are_not() {
+    fn file_names_round_trip_and_other_names_are_rejected() {
         for file in [
             File::Segment(1),
             File::SegmentTemp(u64::MAX),

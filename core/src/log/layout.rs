@@ -1,4 +1,4 @@
-//! Headers and records as bytes: docs/internals/storage.md, field for field.
+//! Encodes and decodes segment headers and log records, as specified in docs/internals/storage.md.
 
 use alloc::vec::Vec;
 
@@ -9,13 +9,13 @@ use crate::consensus::{HardState, LogEntry, Membership, SnapshotMeta};
 use crate::cursor;
 use crate::id::{ClusterId, GroupId, Incarnation, NodeId};
 
-/// Bytes before a segment's first record.
+/// The size of a segment header, and so the offset of the first record.
 pub(super) const HEADER_BYTES: u64 = 4096;
-/// Bytes of a record before its fact.
+/// The size of a record's fixed fields, which precede its metadata and entries.
 pub(super) const RECORD_HEAD: usize = 80;
-/// Bytes of an entry before its data.
+/// The size of an entry's fixed fields, which precede its data.
 const ENTRY_HEAD: usize = 24;
-/// A record is a multiple of this.
+/// Records are padded to a multiple of this size.
 pub(super) const ALIGN: usize = 8;
 const MAGIC: &[u8; 8] = b"DTASKLOG";
 
@@ -38,26 +38,34 @@ impl Format {
     }
 }
 
-const OPENING: u8 = 1;
-const FORMED: u8 = 2;
-const COMPACTED: u8 = 3;
-const RESET: u8 = 4;
+/// The kinds of record. They are part of the disk format: never change or reuse a number.
+mod record_tag {
+    pub(super) const PLAIN: u8 = 0;
+    pub(super) const OPENING: u8 = 1;
+    pub(super) const FORMED: u8 = 2;
+    pub(super) const COMPACTED: u8 = 3;
+    pub(super) const RESET: u8 = 4;
+}
 
-/// Whose log this is.
+/// The kinds of entry, which are also part of the disk format.
+mod entry_tag {
+    pub(super) const NORMAL: u32 = 0;
+    pub(super) const CONF_CHANGE: u32 = 1;
+}
+
+/// The node that a log belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// The raft group.
     pub group: GroupId,
-    /// The node.
     pub node: NodeId,
-    /// Which life of its data directory (P4.1).
     pub incarnation: Incarnation,
 }
 
-/// The cluster id and the incarnations that formed it.
+/// The cluster id and the founders with their incarnations.
 pub(super) type Formed = (ClusterId, Vec<(NodeId, Incarnation)>);
 
-/// A segment's header.
+/// A segment's header. It holds the log's state at the start of the segment, so that older segments
+/// can be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) seed: u32,
@@ -72,7 +80,8 @@ pub(super) struct Header {
     pub(super) formed: Option<Formed>,
 }
 
-/// A record's place in the chain.
+/// The fields that chain a record to its predecessor. `seed` is the previous record's CRC, `offset`
+/// is this record's log offset, and the log was synced up to `durable` when it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Link {
     pub(super) seed: u32,
@@ -82,14 +91,14 @@ pub(super) struct Link {
     pub(super) durable: u64,
 }
 
-/// What a record says.
+/// A record's content. `Opening` is the first record after each start of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Said {
     Opening,
     Persist { fact: Option<LogFact>, entries: Vec<LogEntry> },
 }
 
-/// A whole record.
+/// A decoded log record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) len: usize,
@@ -99,7 +108,6 @@ pub(super) struct Record {
     pub(super) said: Said,
 }
 
-/// Why a header cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeaderFault {
     Damaged,
@@ -107,12 +115,12 @@ pub(super) enum HeaderFault {
 }
 
 impl Header {
-    /// The header, padded to its full length.
+    /// Encodes the header, padded to `HEADER_BYTES`.
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(HEADER_BYTES as usize);
         out.put_slice(MAGIC);
         out.put_u32_le(Format::Current.version());
-        out.put_u64_le(0); // zero and CRC, below
+        out.put_u64_le(0); // padding and CRC, set below
         out.put_u32_le(self.seed);
         out.put_u64_le(self.number);
         out.put_u64_le(self.identity.group.0);
@@ -188,7 +196,7 @@ pub(super) fn put_record(
     let start = out.len();
     let hard_state = persist.map_or(fallback, |persist| persist.hard_state);
     let entries = persist.map_or(&[][..], |persist| &persist.entries);
-    out.put_u64_le(0); // length and CRC, below
+    out.put_u64_le(0); // length and CRC, set below
     out.put_u32_le(link.seed);
     out.put_u32_le(entries.len() as u32);
     out.put_u64_le(link.group.0);
@@ -196,9 +204,9 @@ pub(super) fn put_record(
     out.put_u64_le(link.offset);
     out.put_u64_le(link.durable);
     put_hard_state(out, hard_state);
-    out.put_u64_le(0); // kind and length of the fact, below
+    out.put_u64_le(0); // kind and length of the metadata, set below
     let kind = match persist {
-        None => OPENING,
+        None => record_tag::OPENING,
         Some(persist) => put_fact(out, persist.fact.as_ref()),
     };
     let fact_len = (out.len() - start - RECORD_HEAD) as u32;
@@ -208,7 +216,7 @@ pub(super) fn put_record(
         out.put_u64_le(entry.index);
         out.put_u64_le(entry.term);
         out.put_u32_le(entry.data.len() as u32);
-        out.put_u32_le(u32::from(entry.conf_change));
+        out.put_u32_le(if entry.conf_change { entry_tag::CONF_CHANGE } else { entry_tag::NORMAL });
         out.put_slice(&entry.data);
     }
     let len = (out.len() - start).next_multiple_of(ALIGN);
@@ -220,7 +228,7 @@ pub(super) fn put_record(
     crc
 }
 
-/// How many bytes `persist` takes as a record.
+/// The encoded size of `persist` as a record.
 pub(super) fn record_len(persist: &Persist) -> u64 {
     let fact = match &persist.fact {
         None => 0,
@@ -231,8 +239,8 @@ pub(super) fn record_len(persist: &Persist) -> u64 {
     (RECORD_HEAD + fact + entries).next_multiple_of(ALIGN) as u64
 }
 
-/// The chain fields and length of a record that is whole by its own account. `None` for
-/// anything else; never panics.
+/// Checks the length and CRC of the record at the start of `bytes`, and returns its link, CRC and
+/// length. Returns `None` for any invalid input.
 pub(super) fn whole(bytes: &[u8]) -> Option<(Link, u32, usize)> {
     let len = Cursor(bytes).u32()? as usize;
     if len < RECORD_HEAD || !len.is_multiple_of(ALIGN) {
@@ -245,8 +253,8 @@ pub(super) fn whole(bytes: &[u8]) -> Option<(Link, u32, usize)> {
     (record_crc(record, link.seed) == crc).then_some((link, crc, len))
 }
 
-/// Reads a record that is [`whole`]. `None` when its bytes mean nothing. `formed` is what the
-/// log has recorded so far about the cluster's founders.
+/// Decodes a record, or returns `None` if it is invalid. `formed` is what the log has recorded so
+/// far about the cluster's founders.
 pub(super) fn read_record(bytes: &[u8], format: Format, formed: Option<&Formed>) -> Option<Record> {
     let (link, crc, len) = whole(bytes)?;
     let record = &bytes[..len];
@@ -257,16 +265,16 @@ pub(super) fn read_record(bytes: &[u8], format: Format, formed: Option<&Formed>)
     let fact_len = at.u32()? as usize;
     let mut fact = Cursor(at.take(fact_len)?);
     let fact = match kind {
-        OPENING => {
+        record_tag::OPENING => {
             return Some(Record { len, crc, link, hard_state, said: Said::Opening });
         }
-        0 => None,
-        FORMED => {
+        record_tag::PLAIN => None,
+        record_tag::FORMED => {
             let (cluster, voters) = fact.formed()?;
             Some(LogFact::Formed { cluster, voters })
         }
-        COMPACTED => Some(LogFact::Compacted(fact.meta(format, formed)?)),
-        RESET => Some(LogFact::Reset(fact.meta(format, formed)?)),
+        record_tag::COMPACTED => Some(LogFact::Compacted(fact.meta(format, formed)?)),
+        record_tag::RESET => Some(LogFact::Reset(fact.meta(format, formed)?)),
         _ => return None,
     };
     let mut entries = Vec::with_capacity(count.min(len / ENTRY_HEAD));
@@ -274,7 +282,7 @@ pub(super) fn read_record(bytes: &[u8], format: Format, formed: Option<&Formed>)
         let (index, term) = (at.u64()?, at.u64()?);
         let (size, kind) = (at.u32()? as usize, at.u32()?);
         let data = Bytes::copy_from_slice(at.take(size)?);
-        entries.push(LogEntry { index, term, conf_change: kind == 1, data });
+        entries.push(LogEntry { index, term, conf_change: kind == entry_tag::CONF_CHANGE, data });
     }
     Some(Record { len, crc, link, hard_state, said: Said::Persist { fact, entries } })
 }
@@ -291,18 +299,18 @@ fn put_hard_state(out: &mut Vec<u8>, state: HardState) {
 
 fn put_fact(out: &mut Vec<u8>, fact: Option<&LogFact>) -> u8 {
     match fact {
-        None => 0,
+        None => record_tag::PLAIN,
         Some(LogFact::Formed { cluster, voters }) => {
             put_formed(out, &(*cluster, voters.clone()));
-            FORMED
+            record_tag::FORMED
         }
         Some(LogFact::Compacted(meta)) => {
             put_meta(out, meta);
-            COMPACTED
+            record_tag::COMPACTED
         }
         Some(LogFact::Reset(meta)) => {
             put_meta(out, meta);
-            RESET
+            record_tag::RESET
         }
     }
 }
@@ -323,7 +331,7 @@ fn put_meta(out: &mut Vec<u8>, meta: &SnapshotMeta) {
     meta.members.put(out);
 }
 
-/// Reads from the front; every method yields `None` at the end instead of panicking.
+/// A reader whose methods return `None` at the end of the input.
 struct Cursor<'a>(&'a [u8]);
 
 impl<'a> Cursor<'a> {
@@ -377,7 +385,6 @@ impl<'a> Cursor<'a> {
         Some(SnapshotMeta { index, term, members: self.members(format, formed)? })
     }
 
-    /// The table of members.
     fn members(&mut self, format: Format, formed: Option<&Formed>) -> Option<Membership> {
         if format == Format::Legacy {
             return self.legacy_members(formed);

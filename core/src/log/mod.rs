@@ -1,7 +1,7 @@
-//! The log's bytes, as pure functions over byte slices: docs/internals/storage.md.
+//! The on-disk Raft log (docs/internals/storage.md), as pure functions without I/O.
 //!
-//! [`Writer`] turns [`Persist`]s into [`DiskOp`]s, [`recover()`] turns files into [`Recovered`]. The
-//! runtime's log thread and the simulated disk perform the same operations.
+//! [`Writer`] turns [`Persist`]s into [`DiskOp`]s, and [`recover()`] turns files into
+//! [`Recovered`]. The runtime's log thread and the simulated disk perform the same operations.
 
 mod backup;
 mod convert;

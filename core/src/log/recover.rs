@@ -1,7 +1,7 @@
-//! From files to what a node knows at start (P4.2–P4.4).
+//! Recovers the Raft log from its segment files at startup (P4.2–P4.4).
 //!
-//! Only the chain counts. Where it ends in a torn tail it is cut; where something is damaged that
-//! was acknowledged, recovery says what and the node does not start.
+//! Recovery follows the chain of record checksums. It discards a torn write at the end. If
+//! acknowledged data is corrupt, it returns an error and the node does not start.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -16,85 +16,51 @@ use crate::id::{GroupId, NodeId};
 use crate::limits::{NUMBER_MAX, TERM_MAX};
 use crate::member::REPLACE;
 
-/// Who opens the directory.
+/// The identity that the starting node expects to find in its data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// The raft group.
     pub group: GroupId,
-    /// The node that it is to be; zero for whichever the directory's is. A node is its directory: one
-    /// that joined has the id that it was given, whatever it was started with.
+    /// The configured node id, or zero for any. The id in the directory takes precedence, because a
+    /// node that joined keeps the id that it was assigned.
     pub node: NodeId,
-    /// Others that it was told of: the directory of one of them is here by mistake.
+    /// The configured peers. Finding one of their directories is an operator's mistake.
     pub others: Vec<NodeId>,
 }
 
-/// A log that can be continued.
+/// A successfully recovered log, which `Writer::open` can continue.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Found {
-    /// What the node knows. `snapshot` is empty: the host reads the file of `meta` into it.
+    /// `snapshot` is left empty, and the host reads the snapshot file into it.
     pub recovered: Recovered,
-    /// Files that do not count any more; `Writer::open` removes them.
+    /// Obsolete files, which `Writer::open` removes.
     pub strays: Vec<File>,
     pub(super) tail: Tail,
 }
 
-/// Why a directory cannot be used. Each says whose move it is.
+/// The reason why a data directory cannot be used. Each message tells the operator what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
-    /// The directory is another node's.
     #[error(
         "this data directory belongs to node {found}, not to node {expected}; give each node its \
          own directory, or start with --id {found}"
     )]
-    OtherNode {
-        /// Whose it is.
-        found: NodeId,
-        /// Who asked.
-        expected: NodeId,
-    },
-    /// The directory is another raft group's.
+    OtherNode { found: NodeId, expected: NodeId },
     #[error("this data directory belongs to group {found}, not to group {expected}")]
-    OtherGroup {
-        /// Whose it is.
-        found: GroupId,
-        /// Who asked.
-        expected: GroupId,
-    },
-    /// A newer program wrote it.
+    OtherGroup { found: GroupId, expected: GroupId },
     #[error(
         "{file} has format version {version}, but this release reads only versions 1 and 2; start \
          the release that wrote it"
     )]
-    Version {
-        /// Which file.
-        file: String,
-        /// Its format.
-        version: u32,
-    },
-    /// Something acknowledged cannot be read back.
+    Version { file: String, version: u32 },
+    /// Acknowledged data cannot be read back.
     #[error("{file} is corrupt at byte {at} ({what}), so this node cannot start; {REPLACE}")]
-    Damaged {
-        /// Which file.
-        file: String,
-        /// Where in the file.
-        at: u64,
-        /// What is wrong.
-        what: &'static str,
-    },
-    /// A file that the log needs is not there.
+    Damaged { file: String, at: u64, what: &'static str },
     #[error("{file} is missing from the Raft log; {REPLACE}")]
-    Missing {
-        /// Which file.
-        file: String,
-    },
+    Missing { file: String },
 }
 
-/// Reads a data directory: the segments' bytes and the names of everything else in it. `None`
-/// when it holds no log: the node is new.
-///
-/// # Errors
-///
-/// See [`RecoverError`].
+/// Recovers the log from the content of its `segments` and the names of all `others` in the
+/// directory. Returns `None` if there is no log, which means that the node is new.
 pub fn recover(
     owner: &Owner,
     segments: &BTreeMap<u64, impl AsRef<[u8]>>,
@@ -175,19 +141,19 @@ fn read_header(
         return Err(damaged(number, 24, OUT_OF_RANGE));
     }
     if header.last_index < header.snapshot.index {
-        // Entries behind the snapshot would not follow what it sums up.
+        // Entries appended to this log would not follow the snapshot.
         return Err(damaged(number, 120, "the log ends before its snapshot"));
     }
     Ok(header)
 }
 
-/// The chain, followed from segment to segment.
+/// Replays the chain of records, one segment after another.
 struct Walk {
     format: Format,
     tail: Tail,
-    /// Entries known; they begin after `below`.
+    /// The entries read so far, which start after `below`.
     entries: VecDeque<LogEntry>,
-    /// The last index before `entries`: what earlier, removed segments held.
+    /// The index before `entries`. Earlier entries were in segments that have been removed.
     below: u64,
 }
 
@@ -213,7 +179,7 @@ impl Walk {
         }
     }
 
-    /// Walks one segment; `next` is the header after it.
+    /// Replays one segment. `next` is the following segment's header.
     fn segment(
         &mut self,
         number: u64,
@@ -235,7 +201,7 @@ impl Walk {
             self.take(number, at, record)?;
         }
         match next {
-            // Upholds S25: a segment before the newest was synced to its end.
+            // Upholds S25: every segment but the newest was fully synced.
             Some(next) if (next.base, next.seed) != (self.tail.offset, self.tail.seed) => {
                 Err(damaged(number, at as u64, "a synced record is incomplete"))
             }
@@ -246,13 +212,14 @@ impl Walk {
         }
     }
 
-    /// The record at `at` if it continues the chain; `Some(None)` if it does but cannot be read.
+    /// The record at `at`, if it continues the chain. `Some(None)` if it does but cannot be
+    /// decoded.
     fn next_record(&self, bytes: &[u8], at: usize) -> Option<Option<Record>> {
         let (link, ..) = layout::whole(bytes.get(at..)?)?;
         let continues = link.seed == self.tail.seed
             && link.offset == self.tail.offset
             && link.group == self.tail.identity.group
-            // P4.2: an older life's records beyond a cut never come back.
+            // P4.2: records that an earlier boot left beyond a truncation must never reappear.
             && (link.life == self.tail.life || link.life == self.tail.life + 1);
         if !continues {
             return None;
@@ -263,11 +230,12 @@ impl Walk {
         (opens == (record.link.life == self.tail.life + 1)).then_some(Some(record))
     }
 
-    /// Whether a whole record beyond `at` says that `at` was durable.
+    /// Whether a valid record after `at` proves that the data at `at` had been synced.
     fn was_durable(&self, bytes: &[u8], at: usize) -> bool {
         let end = self.tail.offset;
         (at..bytes.len()).step_by(layout::ALIGN).any(|place| {
-            // The own offset is compared first: it rules out nearly every place.
+            // Compare the record's offset field first, which rules out almost every position
+            // cheaply.
             let own = end + (place - at) as u64;
             bytes.get(place + 32..place + 40) == Some(&own.to_le_bytes()[..])
                 && layout::whole(&bytes[place..]).is_some_and(|(link, ..)| {
@@ -344,7 +312,7 @@ impl Walk {
             entries.pop_front();
         }
         if entries.front().is_some_and(|entry| entry.index != snapshot.index + 1) {
-            // P4.3: what does not continue the snapshot is dropped.
+            // P4.3: entries that do not follow the snapshot are dropped.
             entries.clear();
         }
         let mut hard_state = tail.hard_state;
@@ -378,7 +346,7 @@ fn in_range(state: &HardState) -> bool {
     state.term <= TERM_MAX && state.commit <= NUMBER_MAX
 }
 
-/// Whether a snapshot can be there: none at all, or one that a cluster has come to.
+/// Whether `meta` is either the empty default or a plausible snapshot.
 fn is_reached(meta: &SnapshotMeta) -> bool {
     if meta.index == 0 {
         return *meta == SnapshotMeta::default();

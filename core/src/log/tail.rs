@@ -1,4 +1,4 @@
-//! Where the log ends, and everything that this determines.
+//! The state at the end of the log, which recovery computes and the writer maintains.
 
 use alloc::collections::VecDeque;
 
@@ -6,27 +6,26 @@ use crate::consensus::{HardState, SnapshotMeta};
 use crate::log::layout::{Formed, Identity};
 use crate::log::{LogFact, Persist};
 
-/// A segment on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Segment {
     pub(super) number: u64,
-    /// The highest index that was written to it since the last reset.
+    /// The highest index written to the segment since the last reset.
     pub(super) highest: u64,
 }
 
-/// Everything that the end of the log determines.
+/// Everything that is needed to append the next record or start the next segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Tail {
     pub(super) identity: Identity,
-    /// The life that writes.
+    /// The boot count that new records carry.
     pub(super) life: u64,
     /// The CRC of the last record.
     pub(super) seed: u32,
     /// The log offset of the next record.
     pub(super) offset: u64,
-    /// Oldest first; the last one is written to.
+    /// Oldest first. The last one is being written.
     pub(super) segments: VecDeque<Segment>,
-    /// Of the last segment: the log offset of its first record, and its length.
+    /// The log offset of the last segment's first record. `len` is that segment's file length.
     pub(super) base: u64,
     pub(super) len: u64,
     pub(super) hard_state: HardState,
@@ -36,7 +35,7 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Follows what a record says.
+    /// Updates the state for one more record.
     pub(super) fn take(&mut self, persist: &Persist) {
         self.hard_state = persist.hard_state;
         match &persist.fact {

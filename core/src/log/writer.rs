@@ -1,7 +1,7 @@
-//! From [`Persist`]s to operations on files.
+//! Turns [`Persist`]s into disk operations.
 //!
-//! The writer knows where the log ends, what a new segment's header must say and which segments
-//! are still needed. It performs nothing.
+//! The writer tracks the end of the log, starts new segments and decides which files to delete. It
+//! performs no I/O itself.
 
 use alloc::vec::Vec;
 
@@ -14,28 +14,28 @@ use crate::id::{ClusterId, Incarnation, NodeId};
 use crate::log::tail::{Segment, Tail};
 use crate::seeded_bugs::Bug;
 
-/// Appends to a log.
+/// Plans the disk operations that append to an open log.
 #[derive(Clone, Debug)]
 pub struct Writer {
     tail: Tail,
     segment_bytes: u64,
     /// Everything before this log offset is known to be synced.
     durable: u64,
-    /// The log offset behind the last marker of this life.
+    /// The log offset just after the last idle marker of this boot.
     marked: u64,
-    /// The next segment's file was asked for ahead.
+    /// The length of the next segment's file, if it has been preallocated.
     spare: Option<u64>,
 }
 
 impl Writer {
-    /// Makes the log of a new node: one segment that holds its identity. Nothing may be said to
-    /// anybody before these operations have been performed (P4.1).
+    /// Creates the log of a new node: one segment that holds its identity. The node must send
+    /// nothing until these operations are complete (P4.1).
     pub fn create(identity: Identity, segment_bytes: u64) -> Vec<DiskOp> {
         Self::begin(Header { identity, ..Header::default() }, segment_bytes)
     }
 
-    /// Makes the log of a node that joins a cluster, in the place of the one that has nothing but its
-    /// incarnation: it has the id that it was given, and knows the founders (P13.5).
+    /// Replaces the still empty log of a joining node with one that records its assigned id and the
+    /// cluster's founders (P13.5).
     pub fn join(
         before: &Found,
         node: NodeId,
@@ -51,8 +51,8 @@ impl Writer {
         ops
     }
 
-    /// Makes the log of a node that begins a cluster with the snapshot of `meta`, whose file is in place
-    /// (P14.1).
+    /// Creates the log of a restored cluster's first node. The snapshot file for `meta` must
+    /// already exist (P14.1).
     pub fn restore(
         identity: Identity,
         formed: (ClusterId, Vec<(NodeId, Incarnation)>),
@@ -75,9 +75,9 @@ impl Writer {
         ops
     }
 
-    /// Opens what was found: cuts a torn tail, begins a new life by a synced opening record
-    /// (P4.2) and removes what no longer counts. The log may be used once these operations have
-    /// been performed and [`Self::synced`] was called.
+    /// Opens a recovered log. It discards a torn write, starts a new boot with a synced opening
+    /// record (P4.2) and removes obsolete files. Perform the returned operations and call
+    /// [`Self::synced`] before using the log.
     pub fn open(found: &Found, segment_bytes: u64) -> (Self, Vec<DiskOp>) {
         let mut writer = Self {
             tail: found.tail.clone(),
@@ -90,13 +90,13 @@ impl Writer {
         for file in &found.strays {
             ops.push(DiskOp::Remove { file: *file });
         }
-        // A name that is about to be used again must not mean an old file after a crash; and a
-        // process that was killed between a rename and this has left names that may still go.
+        // A name that is about to be reused must not refer to an old file after a crash. Also, a
+        // process that was killed after a rename may have left it unsynced.
         if !(Bug::DirectoryNotSynced.is_on() && ops.is_empty()) {
             ops.push(DiskOp::SyncDir);
         }
-        // Upholds S4: a killed process may have left records that were written and never synced.
-        // They are believed from here on, and the opening record may go to another segment.
+        // Upholds S4: a killed process may have left records that were never synced. They count as
+        // durable from here on, and the opening record's sync may be on another segment.
         ops.push(DiskOp::Sync { file: writer.current() });
         let mut run = Run::default();
         writer.put(None, RECORD_HEAD as u64, &mut run, &mut ops);
@@ -105,7 +105,7 @@ impl Writer {
         (writer, ops)
     }
 
-    /// Appends a group of records: after these operations, in order, they are durable (P4.5).
+    /// Appends a batch of records. They are durable once `ops` are performed in order (P4.5).
     pub fn append(&mut self, group: &[Persist], ops: &mut Vec<DiskOp>) {
         let mut run = Run::default();
         let len: u64 = group.iter().map(layout::record_len).sum();
@@ -125,9 +125,9 @@ impl Writer {
         self.prepare_spare(ops);
     }
 
-    /// The log has fallen idle: a record that says nothing but how far everything before it is
-    /// durable, so that damage to the last group is told from a torn tail (P4.2). Nothing to do
-    /// when the last record is such a marker: an idle log is written once.
+    /// Appends an empty marker record when the log becomes idle. It proves that the last batch was
+    /// synced, so recovery can tell its corruption from a torn write (P4.2). Does nothing if the
+    /// last record is already a marker.
     pub fn mark(&mut self, ops: &mut Vec<DiskOp>) {
         if self.marked == self.tail.offset {
             return;
@@ -138,22 +138,21 @@ impl Writer {
         self.marked = self.tail.offset;
     }
 
-    /// Whether [`Self::mark`] has nothing to do.
+    /// Whether the last record is an idle marker.
     pub const fn is_marked(&self) -> bool {
         self.marked == self.tail.offset
     }
 
-    /// Every operation so far was performed: records from here on say so.
+    /// Records that all operations so far are complete. Later records carry this durable offset.
     pub const fn synced(&mut self) {
         self.durable = self.tail.offset;
     }
 
-    /// The number of this life (P4.2).
     pub const fn life(&self) -> u64 {
         self.tail.life
     }
 
-    /// Bytes of all records since the log was made.
+    /// The total size of all records since the log was created.
     pub const fn offset(&self) -> u64 {
         self.tail.offset
     }
@@ -167,7 +166,7 @@ impl Writer {
             run.at = self.position();
         }
         let tail = &mut self.tail;
-        // After a roll: a header names the life of the record before it.
+        // Increment only after rolling, because a header holds the previous record's boot count.
         tail.life += u64::from(persist.is_none());
         let link = Link {
             seed: tail.seed,
@@ -183,7 +182,7 @@ impl Writer {
         }
     }
 
-    /// The position in the current segment's file.
+    /// The write position in the current segment's file.
     const fn position(&self) -> u64 {
         HEADER_BYTES + self.tail.offset - self.tail.base
     }
@@ -192,7 +191,7 @@ impl Writer {
         File::Segment(self.tail.segments.back().map_or(1, |segment| segment.number))
     }
 
-    /// Writes the run and syncs the segment.
+    /// Writes the buffered records and syncs the segment.
     fn end_run(&self, run: &mut Run, ops: &mut Vec<DiskOp>) {
         if run.bytes.is_empty() {
             return;
@@ -203,7 +202,7 @@ impl Writer {
         ops.push(DiskOp::Sync { file });
     }
 
-    /// Puts the next segment in place. The current one is synced to its end.
+    /// Starts the next segment. The current one must be fully synced.
     fn roll(&mut self, needed: u64, ops: &mut Vec<DiskOp>) {
         let tail = &mut self.tail;
         let number = tail.segments.back().map_or(1, |segment| segment.number) + 1;
@@ -229,8 +228,8 @@ impl Writer {
         tail.segments.push_back(Segment { number, highest: 0 });
     }
 
-    /// Asks for the next segment's file ahead, once half of this one is used, so that no append
-    /// waits for its zeros.
+    /// Preallocates the next segment once this one is half full, so that no append waits for
+    /// zero-filling.
     fn prepare_spare(&mut self, ops: &mut Vec<DiskOp>) {
         if self.spare.is_none() && self.position() * 2 > self.tail.len {
             let number = self.tail.segments.back().map_or(1, |segment| segment.number) + 1;
@@ -239,8 +238,8 @@ impl Writer {
         }
     }
 
-    /// Removes segments that hold nothing above the snapshot, oldest first, and the snapshots
-    /// that it replaced. The record that allows it is synced.
+    /// Removes the segments that the snapshot covers, oldest first, and the `replaced` snapshots.
+    /// The record that allows this must be synced.
     fn remove_obsolete(&mut self, replaced: &[u64], ops: &mut Vec<DiskOp>) {
         let mut removed = false;
         while self.tail.segments.len() > 1
@@ -261,15 +260,16 @@ impl Writer {
     }
 }
 
-/// Records that one write takes to the disk.
+/// Records that are buffered for a single write.
 #[derive(Default)]
 struct Run {
     bytes: Vec<u8>,
-    /// Where in the segment's file.
+    /// The offset in the segment's file.
     at: u64,
 }
 
-/// Header, sync, rename, directory: a segment that has its name has a whole header.
+/// Writes and syncs the header before the rename, so that a segment with its final name always has
+/// a complete header.
 pub(super) fn put_in_place(header: &Header, ops: &mut Vec<DiskOp>) {
     let (from, to) = (File::SegmentTemp(header.number), File::Segment(header.number));
     ops.push(DiskOp::Write { file: from, offset: 0, bytes: header.encode() });

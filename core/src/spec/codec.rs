@@ -1,9 +1,10 @@
-//! Profiles and recurrences as bytes. The layout is canonical: equal values have equal bytes, so
-//! bytes are compared and hashed in place of values.
+//! The binary encoding of profiles and recurrences. It is canonical: equal values have equal bytes,
+//! so the bytes can be compared and hashed instead of the values.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::tags::{self, HAS_DETAILS, marker};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
 use crate::spec::{
@@ -11,23 +12,12 @@ use crate::spec::{
     Overlap, Profile, Recurrence, Retry, Rule,
 };
 
-/// What stands before a profile's key, where a tag's name would be: none has this sign.
-const KEY: &str = "=";
-/// The same before what others of its key mean to a task that runs once.
-const DEBOUNCE: &str = "==";
-/// The same before its conditions, which come last.
-const CONDITIONS: &str = "===";
-
-/// Appends a profile.
 pub fn put_profile(out: &mut Vec<u8>, profile: &Profile) {
     let retry = &profile.retry;
     out.put_text(&profile.kind);
     out.put_text(&profile.queue);
     out.put_u16(retry.max_retries);
-    out.put_u8(match retry.backoff {
-        Backoff::Fixed => 1,
-        Backoff::Exponential => 2,
-    });
+    out.put_u8(retry.backoff.tag());
     out.put_u64(retry.backoff_base_ms);
     out.put_u64(retry.backoff_max_ms);
     out.put_u64(profile.run_timeout_ms);
@@ -37,15 +27,15 @@ pub fn put_profile(out: &mut Vec<u8>, profile: &Profile) {
         out.put_i32(code);
     }
     let Profile { key, debounce, conditions, about: About { owner, tags }, .. } = profile;
-    // Absent where nothing is said, as in every profile that was written before there was any.
+    // The tail is omitted if it is empty, as in profiles written before these fields existed.
     if has_tail(profile) {
         out.put_text(owner);
         if !key.is_empty() {
-            out.put_text(KEY);
+            out.put_text(marker::KEY);
             out.put_text(key);
         }
         if let Some(debounce) = debounce {
-            out.put_text(DEBOUNCE);
+            out.put_text(marker::DEBOUNCE);
             put_debounce(out, *debounce);
         }
         for (name, value) in tags {
@@ -53,26 +43,19 @@ pub fn put_profile(out: &mut Vec<u8>, profile: &Profile) {
             out.put_text(value);
         }
         if let Some(conditions) = conditions {
-            out.put_text(CONDITIONS);
+            out.put_text(marker::CONDITIONS);
             conditions.put(out);
         }
     }
 }
 
-/// Reads a profile that fills `bytes`.
-///
-/// # Errors
-/// When it does not.
+/// Decodes a profile, which must span all of `bytes`.
 pub fn read_profile(bytes: &[u8]) -> Result<Profile, DecodeError> {
     let mut from = Cursor::new(bytes);
     let kind = from.text()?.into();
     let queue = from.text()?.into();
     let max_retries = from.u16()?;
-    let backoff = match from.u8()? {
-        1 => Backoff::Fixed,
-        2 => Backoff::Exponential,
-        other => return Err(DecodeError::Tag("a backoff", other)),
-    };
+    let backoff = Backoff::from_tag(from.u8()?)?;
     let backoff_base_ms = from.u64()?;
     let backoff_max_ms = from.u64()?;
     let run_timeout_ms = from.u64()?;
@@ -100,9 +83,9 @@ fn has_tail(profile: &Profile) -> bool {
 
 fn put_debounce(out: &mut Vec<u8>, debounce: Debounce) {
     match debounce {
-        Debounce::BufferOne => out.put_u8(1),
+        Debounce::BufferOne => out.put_u8(tags::debounce::BUFFER_ONE),
         Debounce::BufferLatest { postpone_max_ms } => {
-            out.put_u8(2);
+            out.put_u8(tags::debounce::BUFFER_LATEST);
             out.put_option(postpone_max_ms, Vec::put_u64);
         }
     }
@@ -110,27 +93,29 @@ fn put_debounce(out: &mut Vec<u8>, debounce: Debounce) {
 
 fn read_debounce(from: &mut Cursor<'_>) -> Result<Debounce, DecodeError> {
     Ok(match from.u8()? {
-        1 => Debounce::BufferOne,
-        2 => Debounce::BufferLatest { postpone_max_ms: from.option(Cursor::u64)? },
+        tags::debounce::BUFFER_ONE => Debounce::BufferOne,
+        tags::debounce::BUFFER_LATEST => {
+            Debounce::BufferLatest { postpone_max_ms: from.option(Cursor::u64)? }
+        }
         other => return Err(DecodeError::Tag("a debounce", other)),
     })
 }
 
-/// Reads to the end.
+/// Reads the optional fields that end a profile.
 fn read_tail(from: &mut Cursor<'_>, profile: &mut Profile) -> Result<(), DecodeError> {
     let Profile { key, debounce, conditions, about: About { owner, tags }, .. } = profile;
     *owner = from.text()?.into();
     while from.remaining() > 0 {
         let name = from.text()?;
-        if name == KEY && tags.is_empty() && key.is_empty() && debounce.is_none() {
+        if name == marker::KEY && tags.is_empty() && key.is_empty() && debounce.is_none() {
             *key = from.text()?.into();
             continue;
         }
-        if name == DEBOUNCE && tags.is_empty() && debounce.is_none() {
+        if name == marker::DEBOUNCE && tags.is_empty() && debounce.is_none() {
             *debounce = Some(read_debounce(from)?);
             continue;
         }
-        if name == CONDITIONS {
+        if name == marker::CONDITIONS {
             *conditions = Some(Conditions::read(from)?);
             return from.end();
         }
@@ -142,55 +127,30 @@ fn read_tail(from: &mut Cursor<'_>, profile: &mut Profile) -> Result<(), DecodeE
     if has_tail(profile) { Ok(()) } else { Err(DecodeError::Trailing) }
 }
 
-/// Appends a recurrence.
 pub fn put_recurrence(out: &mut Vec<u8>, recurrence: &Recurrence) {
     match &recurrence.rule {
         Rule::Every { period_ms, start } => {
-            out.put_u8(1);
+            out.put_u8(tags::rule::EVERY);
             out.put_u64(*period_ms);
             out.put_option(*start, Vec::put_time);
         }
         Rule::Cron { expr, zone, gap, fold } => {
-            out.put_u8(2);
+            out.put_u8(tags::rule::CRON);
             out.put_text(expr);
             out.put_text(zone);
-            out.put_u8(match gap {
-                DstGap::Auto => 1,
-                DstGap::Skip => 2,
-                DstGap::Next => 3,
-            });
-            out.put_u8(match fold {
-                DstFold::Auto => 1,
-                DstFold::First => 2,
-                DstFold::Second => 3,
-                DstFold::Both => 4,
-            });
+            out.put_u8(gap.tag());
+            out.put_u8(fold.tag());
         }
     }
-    out.put_u8(match recurrence.misfire {
-        Misfire::Skip => 1,
-        Misfire::FireOnce => 2,
-        Misfire::FireAll => 3,
-    });
+    out.put_u8(recurrence.misfire.tag());
     out.put_u64(recurrence.catch_up_ms);
     let detailed = recurrence.details != Details::default();
-    let overlap = match recurrence.overlap {
-        Overlap::Allow => 1,
-        Overlap::Skip => 2,
-        Overlap::BufferOne => 3,
-        Overlap::BufferLatest => 4,
-        Overlap::BufferAll => 5,
-        Overlap::CancelRunning => 6,
-        Overlap::TerminateRunning => 7,
-    };
-    out.put_u8(overlap | if detailed { DETAILS } else { 0 });
+    let overlap = recurrence.overlap.tag();
+    out.put_u8(overlap | if detailed { HAS_DETAILS } else { 0 });
     if detailed {
         put_details(out, &recurrence.details);
     }
 }
-
-/// Beside the overlap policy: details follow. Nearly no schedule has any.
-const DETAILS: u8 = 0x80;
 
 fn put_details(out: &mut Vec<u8>, details: &Details) {
     out.put_option(details.starts_at, Vec::put_time);
@@ -227,39 +187,23 @@ fn read_details(from: &mut Cursor<'_>) -> Result<Details, DecodeError> {
         jitter_ms: from.u64()?,
         from_finish: from.flag()?,
     };
-    // Equal values have equal bytes.
+    // Default details are never encoded, which keeps the encoding canonical.
     if details == Details::default() { Err(DecodeError::Range("details")) } else { Ok(details) }
 }
 
-/// Reads a recurrence.
-///
-/// # Errors
-/// When the bytes are none.
 pub fn read_recurrence(from: &mut Cursor<'_>) -> Result<Recurrence, DecodeError> {
     let rule = match from.u8()? {
-        1 => Rule::Every { period_ms: from.u64()?, start: from.option(Cursor::time)? },
-        2 => read_cron(from)?,
+        tags::rule::EVERY => {
+            Rule::Every { period_ms: from.u64()?, start: from.option(Cursor::time)? }
+        }
+        tags::rule::CRON => read_cron(from)?,
         other => return Err(DecodeError::Tag("a rule", other)),
     };
-    let misfire = match from.u8()? {
-        1 => Misfire::Skip,
-        2 => Misfire::FireOnce,
-        3 => Misfire::FireAll,
-        other => return Err(DecodeError::Tag("a misfire policy", other)),
-    };
+    let misfire = Misfire::from_tag(from.u8()?)?;
     let catch_up_ms = from.u64()?;
     let overlap = from.u8()?;
-    let detailed = overlap & DETAILS != 0;
-    let overlap = match overlap & !DETAILS {
-        1 => Overlap::Allow,
-        2 => Overlap::Skip,
-        3 => Overlap::BufferOne,
-        4 => Overlap::BufferLatest,
-        5 => Overlap::BufferAll,
-        6 => Overlap::CancelRunning,
-        7 => Overlap::TerminateRunning,
-        other => return Err(DecodeError::Tag("an overlap policy", other)),
-    };
+    let detailed = overlap & HAS_DETAILS != 0;
+    let overlap = Overlap::from_tag(overlap & !HAS_DETAILS)?;
     let details = if detailed { read_details(from)? } else { Details::default() };
     Ok(Recurrence { rule, misfire, catch_up_ms, overlap, details })
 }
@@ -267,34 +211,15 @@ pub fn read_recurrence(from: &mut Cursor<'_>) -> Result<Recurrence, DecodeError>
 fn read_cron(from: &mut Cursor<'_>) -> Result<Rule, DecodeError> {
     let expr: Box<str> = from.text()?.into();
     let zone = from.text()?.into();
-    let gap = match from.u8()? {
-        1 => DstGap::Auto,
-        2 => DstGap::Skip,
-        3 => DstGap::Next,
-        other => return Err(DecodeError::Tag("a gap policy", other)),
-    };
-    let fold = match from.u8()? {
-        1 => DstFold::Auto,
-        2 => DstFold::First,
-        3 => DstFold::Second,
-        4 => DstFold::Both,
-        other => return Err(DecodeError::Tag("a fold policy", other)),
-    };
+    let gap = DstGap::from_tag(from.u8()?)?;
+    let fold = DstFold::from_tag(from.u8()?)?;
     Ok(Rule::Cron { expr, zone, gap, fold })
 }
 
-/// Reads how an attempt ended (its number is the enum's own).
-///
-/// # Errors
-/// When the byte names no outcome.
+/// Decodes an outcome, whose tag is its discriminant.
 pub fn read_outcome(from: &mut Cursor<'_>) -> Result<AttemptOutcome, DecodeError> {
-    Ok(match from.u8()? {
-        1 => AttemptOutcome::Succeeded,
-        2 => AttemptOutcome::Failed,
-        3 => AttemptOutcome::TimedOut,
-        4 => AttemptOutcome::Lost,
-        5 => AttemptOutcome::Cancelled,
-        6 => AttemptOutcome::Interrupted,
-        other => return Err(DecodeError::Tag("an outcome", other)),
-    })
+    use AttemptOutcome::{Cancelled, Failed, Interrupted, Lost, Succeeded, TimedOut};
+    let tag = from.u8()?;
+    let all = [Succeeded, Failed, TimedOut, Lost, Cancelled, Interrupted];
+    all.into_iter().find(|outcome| *outcome as u8 == tag).ok_or(DecodeError::Tag("an outcome", tag))
 }

@@ -1,4 +1,5 @@
-//! What few tasks ask of their runs: by when, on which workers, after what, and who is told.
+//! The optional settings of a task: deadlines, worker requirements, dependencies, notifications and
+//! retention.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -6,23 +7,23 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::defaults;
 use super::error::FieldError;
 use super::error::shown;
 use super::home::check_whole_id;
 use super::names::{check_name, is_key};
 use super::secret;
-use super::task::defaults;
 use super::text::duration;
 use super::upstream::OnFailure;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
 use crate::member::SECOND;
 
-/// The type of the tasks that tell of an [`Event`].
+/// The task type of the notifications that are sent for an [`Event`].
 pub const NOTIFY_KIND: &str = "http";
-/// Their queue.
+/// The queue of notification tasks.
 pub const NOTIFY_QUEUE: &str = "notify";
-/// What stands before its name in the label that each worker has.
+/// The prefix of the label `worker=NAME`, which every worker has implicitly.
 pub const WORKER_LABEL: &str = "worker=";
 
 /// The value of [`Conditions::retain_ms`] that keeps history forever. Level 2.
@@ -32,48 +33,49 @@ pub const RETAIN_FOREVER: i64 = -1;
 /// The entry of the API's `notify` map that sets [`Conditions::no_default_notify`].
 pub const NO_DEFAULT_NOTIFY: (&str, &str) = ("default", "none");
 
-/// The part of a profile that a plain task lacks.
+/// The optional part of a [`Profile`](super::Profile), which most tasks lack.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Conditions {
-    /// The longest that a run waits for an attempt.
+    /// The longest time that a run can wait in its queue.
     pub queue_timeout_ms: Option<u64>,
-    /// The longest from a run's fire time to its end.
+    /// The longest time from a run's fire time until it finishes.
     pub deadline_ms: Option<u64>,
-    /// No attempt follows one whose end nobody knows.
+    /// Do not retry an attempt whose outcome is unknown.
     pub at_most_once: bool,
-    /// Which workers, and how much of them.
     pub needs: Needs,
-    /// Ids of the tasks that it comes after, ascending.
+    /// The sorted ids of the tasks that this one depends on.
     pub after: Vec<Box<str>>,
-    /// What follows when one of them has not succeeded.
+    /// What to do if a dependency does not succeed.
     pub on_failure: OnFailure,
-    /// URLs, ascending by event.
+    /// Notification URLs, sorted by event.
     pub notify: Vec<(Event, Box<str>)>,
-    /// When a run that has not started is late.
+    /// The delay after which a run that has not started counts as late.
     pub late_after_ms: Option<u64>,
-    /// How long history keeps what has ended, or [`KEEP_FOREVER`]. `None` uses the cluster's default.
+    /// How long history keeps finished runs, or [`KEEP_FOREVER`]. `None` uses the cluster's
+    /// default.
     pub retain_ms: Option<u64>,
     /// The task opts out of the cluster's default notifications. Level 2.
     pub no_default_notify: bool,
 }
 
-/// What a run needs of workers beside its type and queue. Runs with other needs stand in other lines.
+/// A run's requirements on workers, apart from its type and queue. Runs with different requirements
+/// are in different ready queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Needs {
-    /// Labels that a worker must have, as `k=v`.
+    /// Labels that a worker must have, as `key=value`.
     pub require: Vec<Box<str>>,
-    /// Labels that choose among those that have room.
+    /// Labels that rank the workers that have free slots.
     pub prefer: Vec<Box<str>>,
-    /// Slots beyond the first.
+    /// The slots that a run needs in addition to the first.
     pub more_slots: u32,
-    /// Each such worker gets a step.
+    /// Run one step on every matching worker.
     pub broadcast: bool,
 }
 
-/// What somebody can be told of.
+/// An event that can trigger a notification. The position of a variant is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Event {
-    /// A run failed, and the one before had not.
+    /// A run failed, and the previous run did not.
     Failure,
     /// A run succeeded after a failure.
     Recovered,
@@ -86,11 +88,11 @@ pub enum Event {
 }
 
 impl Event {
-    /// All, by their numbers.
+    /// All variants, in the order of their stored tags.
     pub const ALL: [Self; 5] =
         [Self::Failure, Self::Recovered, Self::Late, Self::Missed, Self::Overlap];
 
-    /// As people write it.
+    /// The event's name in the CLI and API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Failure => "failure",
@@ -111,7 +113,7 @@ impl Event {
     }
 }
 
-/// Those of a plain task.
+/// The conditions of a task that sets none.
 pub static NONE: Conditions = Conditions {
     queue_timeout_ms: None,
     deadline_ms: None,
@@ -126,19 +128,19 @@ pub static NONE: Conditions = Conditions {
 };
 
 impl Needs {
-    /// How many of a worker's slots a run takes.
+    /// The number of worker slots that a run occupies.
     pub const fn slots(&self) -> u32 {
         self.more_slots.saturating_add(1)
     }
 }
 
 impl Conditions {
-    /// As a profile holds them.
+    /// Converts to the form that a profile stores, in which the default is `None`.
     pub fn boxed(self) -> Option<Box<Self>> {
         (self != NONE).then(|| Box::new(self))
     }
 
-    /// Who is told of an event.
+    /// The notification URL for `event`.
     pub fn url(&self, event: Event) -> Option<&str> {
         self.notify.iter().find(|(own, _)| *own == event).map(|(_, url)| &**url)
     }
@@ -165,8 +167,8 @@ impl Conditions {
         Duration::from_millis(self.late_after_ms.unwrap_or(defaults::LATE_AFTER_MS))
     }
 
-    /// They are the last bytes of their profile. A further field is written behind these and only where it
-    /// is set, and read by `Cursor::last`: then no task that lacks it has other bytes.
+    /// Conditions end their profile's encoding. Append a new field only when it is set, and read it
+    /// with `Cursor::trailing`, so that tasks without it keep their bytes.
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         for span in [self.queue_timeout_ms, self.deadline_ms, self.late_after_ms, self.retain_ms] {
             out.put_option(span, Vec::put_u64);
@@ -196,7 +198,7 @@ impl Conditions {
             retain_ms: from.option(Cursor::u64)?,
             at_most_once: from.flag()?,
             needs: Needs {
-                // A step of a broadcast requires its worker as well.
+                // A broadcast step has one more label, which selects its worker.
                 require: from.list(limits::TASK_LABELS_MAX + 1, text)?,
                 prefer: from.list(limits::TASK_LABELS_MAX, text)?,
                 more_slots: from.u32()?,
@@ -212,42 +214,39 @@ impl Conditions {
                 flag => flag.is_some(),
             },
         };
-        // Equal values have equal bytes.
+        // Default conditions are never encoded, which keeps the encoding canonical.
         read.boxed().ok_or(DecodeError::Range("conditions"))
     }
 }
 
-/// Conditions as a caller sent them. Fields mean what they mean in [`Conditions`].
+/// Unvalidated [`Conditions`], as a client sent them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConditionsDraft<'a> {
-    /// At least a second.
+    /// At least 1 second.
     pub queue_timeout_ms: Option<i64>,
-    /// At least a millisecond.
+    /// At least 1 millisecond.
     pub deadline_ms: Option<i64>,
-    /// It makes no retries the default.
+    /// Also changes the default of `max_retries` to 0.
     pub at_most_once: bool,
-    /// Names with their values, ascending.
+    /// Label names and values, sorted by name.
     pub require: Vec<(&'a str, &'a str)>,
-    /// The same.
     pub prefer: Vec<(&'a str, &'a str)>,
-    /// `None` means one.
     pub slots: Option<u32>,
-    /// Not with steps.
+    /// Not allowed for a workflow.
     pub broadcast: bool,
-    /// In any order.
     pub after: &'a [String],
-    /// Only with `after`.
+    /// Valid only with `after`.
     pub on_failure: Option<OnFailure>,
-    /// Events by their names, with their URLs.
+    /// Event names and their URLs.
     pub notify: Vec<(&'a str, &'a str)>,
-    /// Only where somebody is told of it.
+    /// Valid only with a URL for the event `late`.
     pub late_after_ms: Option<i64>,
-    /// At least as long as an ended id is reserved.
+    /// At least the deduplication window.
     pub retain_ms: Option<i64>,
 }
 
 impl ConditionsDraft<'_> {
-    /// Checks every field; what it gives counts only if it adds no fault.
+    /// Validates every field. The result is meaningful only if no error was appended.
     pub fn check(&self, faults: &mut Vec<FieldError>) -> Option<Box<Conditions>> {
         if *self == Self::default() {
             return None;
@@ -340,7 +339,7 @@ impl ConditionsDraft<'_> {
     }
 }
 
-/// Validates a retention. It must outlast the reservation of an ended task's id.
+/// Validates a retention. It must outlast the reservation of a finished task's id.
 pub(super) fn check_retain(ms: i64) -> Result<u64, FieldError> {
     if ms == RETAIN_FOREVER {
         return Ok(KEEP_FOREVER);

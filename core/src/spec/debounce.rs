@@ -1,28 +1,69 @@
-//! Debounce: what becomes of a task that runs once when another one of its queue and key still waits. So
-//! a burst of events becomes one run.
+//! Overlap policies, which decide what happens to a run that arrives while another is unfinished.
+//! For one-off tasks they provide debouncing: a burst with the same queue and concurrency key
+//! becomes one run.
 
 use alloc::vec::Vec;
 
-use super::draft::Draft;
 use super::error::FieldError;
-use super::task::Overlap;
+use super::outcome::StopWhy;
 use super::text::duration;
 
-/// What a task that runs once wants when another one waits that wants the same. Only these two of the
-/// policies: a key lets one run at a time as it is, and nothing that runs is stopped for a newcomer.
+/// The policy for a fire time that arrives while an earlier run is unfinished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Overlap {
+    /// The runs execute concurrently.
+    Allow,
+    /// The new run is recorded as skipped.
+    Skip,
+    /// The new run waits, or is skipped if another run is already waiting.
+    BufferOne,
+    /// The new run waits, and replaces runs that have not started.
+    BufferLatest,
+    /// The new run waits behind all earlier runs.
+    BufferAll,
+    /// The new run replaces all others, and the running one is asked to stop.
+    CancelRunning,
+    /// Like `CancelRunning`, but the running one is killed at once.
+    TerminateRunning,
+}
+
+impl Overlap {
+    /// Whether a new run replaces runs that have not started.
+    pub const fn replaces(self) -> bool {
+        match self {
+            Self::BufferLatest | Self::CancelRunning | Self::TerminateRunning => true,
+            Self::Allow | Self::Skip | Self::BufferOne | Self::BufferAll => false,
+        }
+    }
+
+    /// The reason with which a new run stops the running one, if it does.
+    pub const fn stops(self) -> Option<StopWhy> {
+        match self {
+            Self::CancelRunning => Some(StopWhy::Cancelled),
+            Self::TerminateRunning => Some(StopWhy::Terminated),
+            Self::Allow | Self::Skip | Self::BufferOne | Self::BufferLatest | Self::BufferAll => {
+                None
+            }
+        }
+    }
+}
+
+/// What happens to a new one-off task when another debounced task with its key is waiting. Only
+/// these two overlap policies apply, because a key already runs one task at a time and a running
+/// task is never stopped for a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Debounce {
-    /// The one that waits stays, and the new one is skipped.
+    /// The waiting task stays, and the new one is skipped.
     BufferOne,
-    /// The new one takes its place, and its own wait begins.
+    /// The new task replaces the waiting one, and its own delay starts.
     BufferLatest {
-        /// The longest that a row of tasks puts off its run, from the first of them on.
+        /// The maximum debounce delay, counted from the first task of a burst.
         postpone_max_ms: Option<u64>,
     },
 }
 
 impl Debounce {
-    /// What the two fields say; `None` for a policy that schedules alone have.
+    /// Returns `None` for an overlap policy that applies only to schedules.
     pub const fn of(overlap: Overlap, postpone_max_ms: Option<u64>) -> Option<Self> {
         match overlap {
             Overlap::BufferOne => Some(Self::BufferOne),
@@ -35,7 +76,7 @@ impl Debounce {
         }
     }
 
-    /// The policy, as its owner named it.
+    /// The overlap policy that this corresponds to in the API.
     pub const fn overlap(self) -> Overlap {
         match self {
             Self::BufferOne => Overlap::BufferOne,
@@ -43,7 +84,6 @@ impl Debounce {
         }
     }
 
-    /// The longest that a row of tasks puts off its run.
     pub const fn postpone_max_ms(self) -> Option<u64> {
         match self {
             Self::BufferOne => None,
@@ -51,25 +91,26 @@ impl Debounce {
         }
     }
 
-    /// Why a task that says so was skipped, if it was.
+    /// The reason recorded for a task that this policy skips.
     pub const fn reason(self) -> &'static str {
         match self {
             Self::BufferOne => "overlap",
             Self::BufferLatest { .. } => "replaced",
         }
     }
-}
 
-impl Draft<'_> {
-    /// What a task that runs once says of others of its key.
-    pub(super) fn debounce(&self, faults: &mut Vec<FieldError>) -> Option<Debounce> {
-        let recurs = self.every_ms.is_some() || self.cron.is_some();
-        let most = self.postpone_max_ms.and_then(|_| {
-            let most = duration("postpone_max", self.postpone_max_ms, 0, 1);
+    /// Validates the debounce fields of a task. `overlap` is `None` unless the task is one-off.
+    pub(super) fn check(
+        overlap: Option<Overlap>,
+        postpone_max_ms: Option<i64>,
+        key: &str,
+        faults: &mut Vec<FieldError>,
+    ) -> Option<Self> {
+        let most = postpone_max_ms.and_then(|_| {
+            let most = duration("postpone_max", postpone_max_ms, 0, 1);
             most.map_err(|fault| faults.push(fault)).ok()
         });
-        let overlap = self.overlap.filter(|_| !recurs);
-        let debounce = overlap.and_then(|overlap| Debounce::of(overlap, most));
+        let debounce = overlap.and_then(|overlap| Self::of(overlap, most));
         if overlap.is_some() && debounce.is_none() {
             faults.push(FieldError::invalid(
                 "overlap",
@@ -78,14 +119,14 @@ impl Draft<'_> {
                  buffer_latest together with `key`",
             ));
         }
-        if debounce.is_some() && self.key.is_empty() {
+        if debounce.is_some() && key.is_empty() {
             faults.push(FieldError::invalid(
                 "overlap",
                 "requires a concurrency key on a one-off task",
                 "set `key`, for example to the customer id, or remove this field",
             ));
         }
-        if self.postpone_max_ms.is_some() && overlap != Some(Overlap::BufferLatest) {
+        if postpone_max_ms.is_some() && overlap != Some(Overlap::BufferLatest) {
             faults.push(FieldError::invalid(
                 "postpone_max",
                 "applies only to a one-off task with overlap buffer_latest",

@@ -1,4 +1,4 @@
-//! What few schedules say beside their rule and their policies.
+//! The rarely used options of a schedule, such as its end time, excluded dates and jitter.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -7,49 +7,46 @@ use core::fmt;
 use super::error::FieldError;
 use crate::time::Timestamp;
 
-/// All of it; the default is a schedule that says none.
+/// The optional settings of a schedule. The default has none of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Details {
-    /// A calendar names no fire time before this moment. A period has its origin in the rule instead.
+    /// A cron schedule does not fire before this time. An interval keeps its start in the rule
+    /// instead.
     pub starts_at: Option<Timestamp>,
-    /// No fire time is later.
+    /// The schedule does not fire after this time.
     pub ends_at: Option<Timestamp>,
-    /// Days on which a calendar does not fire, ascending, each once.
+    /// Dates on which a cron schedule does not fire. Sorted and unique.
     pub except: Vec<Day>,
-    /// The schedule ends with so many runs of fire times; what was skipped as it came is none.
+    /// The schedule ends after this many scheduled runs. Fire times skipped on arrival do not
+    /// count.
     pub max_runs: Option<u32>,
-    /// So many failed runs in a row pause the task.
+    /// The task is paused after this many consecutive failed runs.
     pub pause_after_failures: Option<u32>,
-    /// A run waits for up to this long after its fire time.
+    /// The maximum random delay of a run after its fire time.
     pub jitter_ms: u64,
-    /// A period counts from the end of the run before.
+    /// The interval is counted from the end of the previous run.
     pub from_finish: bool,
 }
 
 impl Details {
-    /// Whether both leave a rule with the same fire times.
+    /// Whether both give the same fire times for the same rule.
     pub fn same_clock(&self, other: &Self) -> bool {
         let clock = |it: &Self| (it.starts_at, it.ends_at, it.from_finish);
         clock(self) == clock(other) && self.except == other.except
     }
 }
 
-/// A day of one year, or of each.
+/// A date that a schedule excludes, in one year or in every year.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Day {
-    /// Zero stands for each year.
+    /// Zero means every year.
     pub year: u16,
-    /// From 1.
     pub month: u8,
-    /// From 1.
     pub day: u8,
 }
 
 impl Day {
-    /// Reads `2026-12-25`, or `12-25` for each year.
-    ///
-    /// # Errors
-    /// What is no day of any year.
+    /// Parses `2026-12-25`, or `12-25` for every year.
     pub fn parse(field: &str, text: &str) -> Result<Self, FieldError> {
         let wrong = || {
             let shown: alloc::string::String = text.chars().take(40).collect();
@@ -70,13 +67,12 @@ impl Day {
             (Some(year), Some(month), Some(day)) => (year, month as i8, day as i8),
             _ => return Err(wrong()),
         };
-        // In some year there is a 29th of February.
+        // Use a leap year, so that `02-29` is valid.
         let of = if year == 0 { 2024 } else { year as i16 };
         jiff::civil::Date::new(of, month, day).map_err(|_| wrong())?;
         Ok(Self { year, month: month as u8, day: day as u8 })
     }
 
-    /// Whether it is this date.
     pub(super) fn is(self, date: jiff::civil::Date) -> bool {
         let year = i16::try_from(self.year).unwrap_or(i16::MAX);
         (self.year == 0 || year == date.year())
@@ -100,7 +96,7 @@ mod tests {
     use alloc::string::ToString as _;
 
     #[test]
-    fn a_day_reads_as_it_is_written() {
+    fn excluded_date_round_trips() {
         for text in ["2026-12-25", "12-25", "02-29", "2028-02-29", "0001-01-01"] {
             assert_eq!(Day::parse("except", text).expect(text).to_string(), text);
         }

@@ -1,5 +1,5 @@
-//! A task as a caller sent it, before anything was checked, and the one way from there to a
-//! [`NewTask`]. All faults are found at once, so that a caller mends them in one go.
+//! Validates a submitted task ([`TaskDraft`]) and converts it to a [`NewTask`]. All errors are
+//! collected, so that a client can fix them at once.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -10,17 +10,16 @@ use bytes::Bytes;
 
 use super::conditions::{Conditions, ConditionsDraft};
 use super::cron::Calendars;
+use super::debounce::{Debounce, Overlap};
 use super::details::{Day, Details};
-use super::error::shown;
-use super::error::{FieldError, InvalidReason};
-use super::home::check_whole_id;
-use super::names::is_key;
-use super::names::required_name;
+use super::error::{FieldError, InvalidReason, shown};
+use super::home::{check_whole_id, qualify_names};
 pub use super::names::{check_id, check_moment, check_name};
+use super::names::{is_key, required_name};
 use super::steps;
 use super::task::{
-    About, Backoff, DstFold, DstGap, Misfire, NewTask, Overlap, Profile, Recurrence, Retry, Rule,
-    Schedule, defaults,
+    About, Backoff, DstFold, DstGap, Misfire, NewTask, Profile, Recurrence, Retry, Rule, Schedule,
+    defaults,
 };
 use super::text::{duration, format_duration_ms};
 use super::trace::Trace;
@@ -30,77 +29,66 @@ use super::zone;
 use crate::time::Timestamp;
 use crate::{limits, namespace};
 
-/// The pieces of a submit. `None` takes the default; numbers are as wide as the wire's, and
-/// durations are in milliseconds.
+/// An unvalidated task, as a client sent it. `None` selects the default, and numbers have their
+/// wire types.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Draft<'a> {
-    /// Required: the edge makes a UUIDv7 when the caller gave none (P8.3).
+    /// Required. The API layer generates a UUIDv7 if the client gave none (P8.3).
     pub id: &'a str,
-    /// Empty means the id.
+    /// The display name. Empty means the id.
     pub name: &'a str,
-    /// Required: the handler's name (`type`).
+    /// The task type. Required.
     pub kind: &'a str,
-    /// Empty means [`defaults::QUEUE`].
+    /// An empty name means [`defaults::QUEUE`].
     pub queue: &'a str,
-    /// Uninterpreted.
     pub payload: Bytes,
-    /// 0..=9.
+    /// From 0 to 9.
     pub priority: Option<u32>,
-    /// Once, not before this moment. Excludes `every_ms` and `cron`.
+    /// Runs the task once, at or after this time. Excludes `every_ms` and `cron`.
     pub at: Option<Timestamp>,
-    /// The period. Excludes `at` and `cron`.
+    /// The interval of a schedule. Excludes `at` and `cron`.
     pub every_ms: Option<i64>,
-    /// The origin of `every_ms`, where `None` means the acceptance; nothing that `cron` names before
-    /// it counts.
+    /// The origin of `every_ms` (by default the time of the submit), or the earliest time for
+    /// `cron`.
     pub starts_at: Option<Timestamp>,
-    /// No fire time is later.
     pub ends_at: Option<Timestamp>,
-    /// Dates on which `cron` does not fire: `2026-12-25`, or `12-25` for each year.
+    /// Dates on which `cron` does not fire: `2026-12-25`, or `12-25` for every year.
     pub except: &'a [String],
-    /// The schedule ends with so many runs.
     pub max_runs: Option<u32>,
-    /// So many failed runs in a row pause the task.
     pub pause_after_failures: Option<u32>,
-    /// Runs start up to so long after their fire time.
     pub jitter_ms: Option<i64>,
-    /// `every_ms` counts from the end of a run.
+    /// Counts `every_ms` from the end of the previous run.
     pub from_finish: Option<bool>,
     /// A cron expression. Excludes `at` and `every_ms`.
     pub cron: Option<&'a str>,
     /// The IANA zone that `cron` is read in; `None` means UTC. Without `cron` the name is
     /// checked and then ignored.
     pub timezone: Option<&'a str>,
-    /// `None` means auto.
     pub dst_gap: Option<DstGap>,
-    /// `None` means auto.
     pub dst_fold: Option<DstFold>,
-    /// `None` means fire once.
+    /// The default is `fire_once`.
     pub misfire: Option<Misfire>,
     /// How old a fire time may be and still run.
     pub catch_up_ms: Option<i64>,
-    /// `None` means skip. Of a task that runs once: what follows when another one of its key waits.
+    /// For a schedule, `None` means `skip`, or `buffer_all` with `fire_all`. For a one-off task,
+    /// this selects debouncing.
     pub overlap: Option<Overlap>,
-    /// The longest that tasks of a key put off their run, one after the other.
+    /// The maximum debounce delay.
     pub postpone_max_ms: Option<i64>,
-    /// Further attempts after the first.
     pub max_retries: Option<u32>,
-    /// `None` means exponential.
+    /// `None` means exponential backoff.
     pub backoff: Option<Backoff>,
-    /// The wait before the first retry.
     pub backoff_base_ms: Option<i64>,
-    /// The longest wait before a retry.
     pub backoff_max_ms: Option<i64>,
-    /// Exit codes that fail for good, in any order.
+    /// Exit codes that are not retried, in any order.
     pub no_retry_exit: &'a [i32],
-    /// The longest that one attempt may run.
+    /// The time limit of one attempt.
     pub run_timeout_ms: Option<i64>,
-    /// May be empty.
+    /// The concurrency key, or empty.
     pub key: &'a str,
-    /// May be empty.
     pub owner: &'a str,
-    /// Names with their values, ascending by name.
+    /// Tag names and values, sorted by name.
     pub tags: Vec<(&'a str, &'a str)>,
-    /// What few tasks ask.
     pub conditions: ConditionsDraft<'a>,
     /// The W3C `traceparent` of the submit, or empty.
     pub traceparent: &'a str,
@@ -109,10 +97,7 @@ pub struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// Checks every field against its bound.
-    ///
-    /// # Errors
-    /// Each fault, in the order of the fields; never empty.
+    /// Validates every field. The errors are in field order, and the list is never empty.
     pub fn check(self) -> Result<NewTask, Vec<FieldError>> {
         let mut faults = Faults(Vec::new());
         faults.keep(check_whole_id("id", self.id));
@@ -131,13 +116,14 @@ impl Draft<'_> {
             faults.keep(duration("timeout", self.run_timeout_ms, defaults::RUN_TIMEOUT_MS, 1));
         let schedule = self.schedule(&mut faults);
         faults.keep(check_name("key", self.key));
-        let debounce = self.debounce(&mut faults.0);
+        let is_one_off = self.every_ms.is_none() && self.cron.is_none();
+        let overlap = self.overlap.filter(|_| is_one_off);
+        let debounce = Debounce::check(overlap, self.postpone_max_ms, self.key, &mut faults.0);
         let about = self.about(&mut faults);
         let conditions = self.conditions(&mut faults);
         // A schedule's runs would all join the trace of the deploy that created it.
-        let trace = faults
-            .keep(Trace::parse(self.traceparent, self.tracestate))
-            .filter(|_| self.every_ms.is_none() && self.cron.is_none());
+        let trace =
+            faults.keep(Trace::parse(self.traceparent, self.tracestate)).filter(|_| is_one_off);
         match (kind, priority, retry, run_timeout_ms, schedule) {
             (Some(kind), Some(priority), Some(retry), Some(run_timeout_ms), Some(schedule))
                 if faults.0.is_empty() =>
@@ -161,14 +147,16 @@ impl Draft<'_> {
                     recalled: Vec::new(),
                     trace: trace.unwrap_or_default(),
                 };
-                task.come_home().map_err(|wrong| alloc::vec![wrong])?;
+                let Profile { queue, conditions, .. } = &mut task.profile;
+                let after = conditions.as_mut().map(|conditions| &mut conditions.after);
+                qualify_names(self.id, queue, after).map_err(|wrong| alloc::vec![wrong])?;
                 Ok(task)
             }
             _ => Err(faults.0),
         }
     }
 
-    /// Its conditions, and whether they go with the rest.
+    /// Validates the conditions, and their combination with the other fields.
     fn conditions(&self, faults: &mut Faults) -> Option<Box<Conditions>> {
         let conditions = self.conditions.check(&mut faults.0)?;
         let mut wrong =
@@ -232,7 +220,7 @@ impl Draft<'_> {
             defaults::BACKOFF_BASE_MS,
             0,
         ));
-        // A base above the default of the other bound lifts that default with it.
+        // A base above the default maximum raises that default.
         let fallback = defaults::BACKOFF_MAX_MS.max(base.unwrap_or(0));
         let max = faults.keep(duration("backoff_max", self.backoff_max_ms, fallback, 0));
         if let (Some(base), Some(max)) = (base, max)
@@ -334,7 +322,7 @@ impl Draft<'_> {
         })))
     }
 
-    /// What few schedules say, and only those.
+    /// Validates the optional settings of a schedule.
     fn details(&self, faults: &mut Faults) -> Option<Details> {
         if self.cron.is_none() && !self.except.is_empty() {
             faults.0.push(FieldError::invalid(
@@ -398,7 +386,7 @@ impl Draft<'_> {
         Ok(Rule::Cron { expr: calendars.source(), zone, gap, fold })
     }
 
-    /// What only a cron expression gives a meaning.
+    /// Rejects the fields that need a cron expression, for a task without one.
     fn check_calendar_words(&self, faults: &mut Faults) {
         if let Some(name) = self.timezone {
             faults.keep(zone::find("timezone", name).map(drop));
@@ -416,7 +404,7 @@ impl Draft<'_> {
         }
     }
 
-    /// What only a recurring task gives a meaning.
+    /// Rejects the fields that need a schedule, for a one-off task.
     fn check_recurring_words(&self, faults: &mut Faults) {
         for (field, given) in [
             ("misfire", self.misfire.is_some()),

@@ -1,39 +1,35 @@
-//! What is wrong with a piece of a spec: the field, the fault with its number, the remedy.
+//! The validation error for one field of a task definition.
 
 use alloc::string::String;
 use core::fmt;
 
-/// One fault of a submitted spec. The caller's move.
+/// An invalid field in a client's request, with advice on how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldError {
-    /// The kind of fault, in a word of docs/reference/errors.md.
     pub reason: InvalidReason,
-    /// Which field, as callers know it (`cron_expr`, `priority`, …); inside a cron expression, the
-    /// part (`cron_expr: hour`).
+    /// The field's name in the API, such as `cron_expr` or `priority`.
     pub field: String,
-    /// What is wrong, lower case, with the offending value and the bound.
+    /// The problem in lower case, with the offending value and the limit.
     pub detail: String,
-    /// What to write instead.
+    /// Advice on how to fix the error. May be empty.
     pub hint: String,
 }
 
-/// The reasons of docs/reference/errors.md that a spec alone can have.
+/// The error reasons of docs/reference/errors.md that validation can produce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum InvalidReason {
-    /// A cron expression does not parse, or names no moment.
+    /// A cron expression does not parse or never matches.
     CronInvalid,
-    /// No such time zone.
     TimezoneUnknown,
-    /// A payload above its bound.
     PayloadTooLarge,
-    /// Steps come after each other in a circle.
+    /// The dependencies of a workflow's steps form a cycle.
     StepCycle,
-    /// Any other field.
+    /// Any other validation error.
     FieldInvalid,
 }
 
 impl InvalidReason {
-    /// As it stands in replies.
+    /// The reason's code in API responses.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::CronInvalid => "CRON_INVALID",
@@ -46,7 +42,7 @@ impl InvalidReason {
 }
 
 impl FieldError {
-    /// A fault that has no reason of its own.
+    /// Creates an error with the reason `FIELD_INVALID`.
     pub fn invalid(
         field: impl Into<String>,
         detail: impl Into<String>,
@@ -60,7 +56,6 @@ impl FieldError {
         }
     }
 
-    /// The same fault under another reason.
     #[must_use]
     pub fn because(mut self, reason: InvalidReason) -> Self {
         self.reason = reason;
@@ -69,7 +64,6 @@ impl FieldError {
 }
 
 impl fmt::Display for FieldError {
-    /// One line: field, detail, hint.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.field, self.detail)?;
         if !self.hint.is_empty() {
@@ -81,7 +75,7 @@ impl fmt::Display for FieldError {
 
 impl core::error::Error for FieldError {}
 
-/// As much of a wrong word as a fault repeats: it may have megabytes.
+/// Truncates an invalid value for an error message, since it can be megabytes long.
 pub(super) fn shown(word: &str) -> &str {
     &word[..word.floor_char_boundary(200)]
 }

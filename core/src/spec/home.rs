@@ -1,18 +1,15 @@
-//! A task is at home in the namespace of its id: its queue is there, and whatever it comes after. So whoever
-//! is confined to the queues of a namespace is confined to its tasks (P12.10).
+//! Validates namespaces, and qualifies a task's queue and dependencies with the namespace of its
+//! id. A token that is limited to a namespace's queues is therefore limited to its tasks (P12.10).
 
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::vec::Vec;
 
 use super::error::FieldError;
 use super::names::{check_id, check_name};
-use super::task::NewTask;
 use crate::{limits, namespace};
 
-/// Checks the name of a namespace.
-///
-/// # Errors
-/// Names `field`.
+/// Validates the name of a namespace.
 pub fn check_namespace(field: &str, name: &str) -> Result<(), FieldError> {
     let fits = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
     let short = (1..=limits::NAMESPACE_CHARS_MAX).contains(&name.len());
@@ -28,10 +25,7 @@ pub fn check_namespace(field: &str, name: &str) -> Result<(), FieldError> {
     ))
 }
 
-/// Checks an id, before which a namespace may stand.
-///
-/// # Errors
-/// Names `field`.
+/// Validates an id that may have a namespace prefix.
 pub fn check_whole_id(field: &str, id: &str) -> Result<(), FieldError> {
     check_id(field, id).or_else(|wrong| {
         let (home, own) = id.split_once('/').ok_or(wrong)?;
@@ -41,21 +35,23 @@ pub fn check_whole_id(field: &str, id: &str) -> Result<(), FieldError> {
     })
 }
 
-impl NewTask {
-    /// Gives its queue, and the tasks that it comes after, their whole names.
-    pub(super) fn come_home(&mut self) -> Result<(), FieldError> {
-        let home = namespace::of(&self.id);
-        // From outside all can be named; what may be reached is for passes to say.
-        if home.is_empty() {
-            return Ok(());
-        }
-        bring("queue", home, &mut self.profile.queue)?;
-        let Some(conditions) = &mut self.profile.conditions else { return Ok(()) };
-        conditions.after.iter_mut().try_for_each(|id| bring("after_task", home, id))?;
-        conditions.after.sort_unstable();
-        conditions.after.dedup();
-        Ok(())
+/// Prefixes a task's queue and dependencies with the namespace of its id.
+pub(super) fn qualify_names(
+    task_id: &str,
+    queue: &mut Box<str>,
+    after: Option<&mut Vec<Box<str>>>,
+) -> Result<(), FieldError> {
+    let home = namespace::of(task_id);
+    // A task without a namespace can use any name. Authorization limits what it may access.
+    if home.is_empty() {
+        return Ok(());
     }
+    bring("queue", home, queue)?;
+    let Some(after) = after else { return Ok(()) };
+    after.iter_mut().try_for_each(|id| bring("after_task", home, id))?;
+    after.sort_unstable();
+    after.dedup();
+    Ok(())
 }
 
 fn bring(field: &str, home: &str, name: &mut Box<str>) -> Result<(), FieldError> {

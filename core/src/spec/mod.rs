@@ -1,12 +1,13 @@
-//! What users ask: parsed once at the edge, never validated again.
+//! Task definitions: their types, validation and encoding, with cron schedules and time zones.
 //!
-//! Values of these types are valid by construction. `api` conversions build them with the
-//! functions here, which name the offending field and its remedy.
+//! Input is validated once, at the API boundary, by functions that name the offending field and
+//! suggest a fix. Later code relies on these values being valid.
 
 pub mod codec;
 pub mod conditions;
 pub mod cron;
 pub mod debounce;
+pub mod defaults;
 pub mod details;
 pub mod draft;
 pub mod error;
@@ -18,6 +19,7 @@ pub mod schedule;
 pub mod secret;
 pub mod settings;
 pub mod steps;
+mod tags;
 pub mod task;
 pub mod text;
 pub mod trace;
@@ -28,7 +30,7 @@ pub mod zone;
 mod zone_hints;
 
 pub use conditions::{Conditions, ConditionsDraft, Event, Needs};
-pub use debounce::Debounce;
+pub use debounce::{Debounce, Overlap};
 pub use details::{Day, Details};
 pub use draft::Draft;
 pub use error::{FieldError, InvalidReason};
@@ -36,8 +38,7 @@ pub use outcome::{AttemptOutcome, StopWhy};
 pub use rate::Rate;
 pub use settings::{Settings, SettingsDraft, SettingsUpdate, Targets};
 pub use task::{
-    About, Backoff, DstFold, DstGap, Misfire, NewTask, Overlap, Profile, Recurrence, Retry, Rule,
-    Schedule,
+    About, Backoff, DstFold, DstGap, Misfire, NewTask, Profile, Recurrence, Retry, Rule, Schedule,
 };
 pub use trace::Trace;
 pub use upstream::{Fate, Handed, OnFailure, Recalled};

@@ -1,4 +1,4 @@
-//! Ids, names and moments, wherever a caller gives one.
+//! Validates the ids, names and timestamps in client requests.
 
 use alloc::format;
 
@@ -7,10 +7,7 @@ use super::text::outside_calendar;
 use crate::limits;
 use crate::time::Timestamp;
 
-/// Checks an id against the pattern of docs/reference/task.md.
-///
-/// # Errors
-/// Names `field` and the first character that does not fit.
+/// Validates an id against the pattern in docs/reference/task.md.
 pub fn check_id(field: &str, id: &str) -> Result<(), FieldError> {
     let hint =
         "use 1 to 128 letters, digits and the characters . _ : -, starting with a letter or digit";
@@ -19,7 +16,7 @@ pub fn check_id(field: &str, id: &str) -> Result<(), FieldError> {
     }
     let first = id.starts_with(|c: char| c.is_ascii_alphanumeric());
     let fits = |c: char| first && u8::try_from(c).is_ok_and(is_of_ids);
-    // Without a branch for each byte: those of a UUID cannot be foreseen.
+    // The fold avoids a branch per byte, which the CPU would mispredict on UUIDs.
     if !id.bytes().fold(first, |all, byte| all & is_of_ids(byte))
         && let Some((at, c)) = id.char_indices().find(|(_, c)| !fits(*c))
     {
@@ -36,11 +33,7 @@ const fn is_of_ids(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() | (byte == b'.') | (byte == b'_') | (byte == b':') | (byte == b'-')
 }
 
-/// Checks that a moment, if there is one, lies in the calendar: everybody who lists tasks has to be
-/// shown it.
-///
-/// # Errors
-/// Names `field`.
+/// Checks that an optional time is in the range that every client can display.
 pub fn check_moment(field: &str, moment: Option<Timestamp>) -> Result<(), FieldError> {
     match moment {
         Some(moment) if !Timestamp::CALENDAR.contains(&moment) => {
@@ -50,11 +43,8 @@ pub fn check_moment(field: &str, moment: Option<Timestamp>) -> Result<(), FieldE
     }
 }
 
-/// Checks a name that may be empty: its length, and that it has nothing that a terminal or a log
-/// line would not show.
-///
-/// # Errors
-/// Names `field`.
+/// Validates a name, which may be empty: its length, and that it has no control characters or
+/// surrounding spaces.
 pub fn check_name(field: &str, name: &str) -> Result<(), FieldError> {
     if name.len() <= limits::NAME_CHARS_MAX && name.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(());
@@ -97,7 +87,7 @@ fn too_long(field: &str, chars: usize) -> FieldError {
     )
 }
 
-/// Whether it can name a tag or a label. In a YAML file `<<` merges maps.
+/// Whether `name` can name a tag or label. `<<` is excluded because YAML uses it to merge maps.
 pub(super) fn is_key(name: &str) -> bool {
     !name.is_empty() && !name.contains('=') && name != "<<"
 }

@@ -1,25 +1,23 @@
-//! How attempts end, and why they are stopped: words that workers and nodes share.
+//! Attempt outcomes and stop reasons, which workers and nodes share.
 
-/// How an attempt ended: an execution's status.
+/// How an attempt finished. The discriminant is the stored tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum AttemptOutcome {
-    /// The handler said so.
     Succeeded = 1,
-    /// The handler said so.
     Failed = 2,
-    /// The run timeout passed.
     TimedOut = 3,
-    /// Its lease ended without a word; counts against retries.
+    /// The lease expired without a result. This counts against the retries.
     Lost = 4,
-    /// Stopped on request; never retried.
+    /// The attempt was stopped on request, and is never retried.
     Cancelled = 5,
-    /// The worker drained and hands it back; never counts against retries.
+    /// The attempt was requeued, for example by a draining worker. This does not count against the
+    /// retries.
     Interrupted = 6,
 }
 
 impl AttemptOutcome {
-    /// As people read it, in history and in metrics.
+    /// The outcome's name in history and metrics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Succeeded => "succeeded",
@@ -32,14 +30,12 @@ impl AttemptOutcome {
     }
 }
 
-/// Why an attempt is stopped.
+/// The reason why the leader stops an attempt. The discriminant is the stored tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum StopWhy {
-    /// Someone asked.
     Cancelled = 1,
-    /// The run timeout passed.
     TimedOut = 2,
-    /// Another run takes its place, and does not wait for its good manners: no grace.
+    /// A newer run replaces this one, which is killed without a grace period.
     Terminated = 3,
 }

@@ -1,4 +1,4 @@
-//! How often something may start: `100/1m`.
+//! The rate limit of a queue, written like `100/1m`.
 
 use alloc::format;
 use core::fmt;
@@ -7,20 +7,15 @@ use super::error::FieldError;
 use super::text::{format_duration_ms, parse_duration_ms};
 use crate::limits::{RATE_GAP_MICROS_MIN, RATE_PERIOD_MS_MAX};
 
-/// So many starts in a period, evenly spread.
+/// A number of starts per period, spread evenly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Rate {
-    /// At least one.
     pub starts: u32,
-    /// In milliseconds.
     pub period_ms: u64,
 }
 
 impl Rate {
-    /// Reads a rate such as `100/1m`; without a number the unit stands for one of it: `5/s`.
-    ///
-    /// # Errors
-    /// Names `field`, shows the text, and says how to write one.
+    /// Parses a rate such as `100/1m`. The period's number defaults to 1, as in `5/s`.
     pub fn parse(field: &str, text: &str) -> Result<Self, FieldError> {
         let hint = "use COUNT/PERIOD, such as 100/1m for 100 starts per minute";
         let shown: alloc::string::String = text.chars().take(32).collect();
@@ -61,14 +56,14 @@ impl Rate {
         Ok(rate)
     }
 
-    /// Microseconds from one start to the next. Upholds S21: rounded up, so that there are never
-    /// more of them.
+    /// The interval between two starts. Upholds S21: it is rounded up, so the rate is never
+    /// exceeded.
     pub const fn gap_micros(self) -> i64 {
         let starts = if self.starts == 0 { 1 } else { self.starts };
         self.period_ms.saturating_mul(1_000).div_ceil(starts as u64) as i64
     }
 
-    /// Whether it is one that [`Rate::parse`] gives.
+    /// Whether the rate is within the limits that [`Rate::parse`] enforces.
     pub const fn is_bounded(self) -> bool {
         self.starts > 0
             && self.period_ms > 0
@@ -90,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_read_as_people_write_them() {
+    fn rates_parse_and_format() {
         for (text, starts, period_ms, shown) in [
             ("100/1m", 100, 60_000, "100/1m"),
             ("5/s", 5, 1_000, "5/1s"),
@@ -103,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rate_is_refused_with_a_remedy() {
+    fn invalid_rate_is_refused_with_a_hint() {
         for text in ["", "100", "0/1m", "x/1m", "5/0s", "5/1y", "5/400d", "1000000/1s", "-1/1s"] {
             let error = Rate::parse("rate", text).expect_err(text);
             assert_eq!(error.field, "rate");
@@ -112,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_are_never_closer_than_the_rate_says() {
+    fn gap_between_starts_is_rounded_up() {
         let rate = Rate { starts: 3, period_ms: 1_000 };
         assert_eq!(rate.gap_micros(), 333_334);
     }

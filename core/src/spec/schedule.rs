@@ -1,7 +1,7 @@
-//! From a rule to fire times, and what becomes of the ones that passed.
+//! Computes a schedule's fire times, and applies its misfire policy to those that were missed.
 //!
-//! Leaders decide here and put the answers into commands (P2.1); `apply` never computes a fire
-//! time, but for a period that counts from the end of a run.
+//! The leader does this and puts the result into commands (P2.1). `apply` computes a fire time only
+//! for an interval that counts from the end of a run.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -14,9 +14,9 @@ use crate::limits::{FIRE_ALL_MAX, FIRE_ON_TIME_MS, FIRES_COUNTED_MAX};
 use crate::seeded_bugs::Bug;
 use crate::time::Timestamp;
 
-/// The reason that a run skipped for its age carries.
+/// The reason of a run that was skipped because its fire time was missed.
 pub const SKIPPED_MISFIRE: &str = "misfire";
-/// The same of one that fell into a pause, when whoever ended that wanted none made up for.
+/// The reason of a run that was skipped because the task was resumed without catching up.
 pub const SKIPPED_PAUSED: &str = "paused";
 /// The reason of a skipped run that only moves a fire time after a time zone table update. The
 /// occurrence itself still runs. Used at feature level 1, which has no `Reschedule` command.
@@ -28,26 +28,21 @@ pub fn is_misfire(reason: &str) -> bool {
     reason.split(';').next() == Some(SKIPPED_MISFIRE)
 }
 
-/// A rule ready to be asked: what leaders cache.
+/// A parsed [`Rule`], which the leader caches.
 #[derive(Clone, Debug)]
 pub enum Clockwork {
-    /// A period, and the origin that the spec names.
     Every {
-        /// In microseconds, above zero.
+        /// The interval in microseconds, which is positive.
         period: i64,
-        /// `None`: counted from the acceptance.
+        /// The origin. `None` means the time at which the task was accepted.
         start: Option<Timestamp>,
     },
-    /// One or more calendars.
     Calendar(Box<Calendars>),
 }
 
 impl Clockwork {
-    /// Parses a rule.
-    ///
-    /// # Errors
-    /// Only for a calendar that this version's tables do not know: rules are valid when they are
-    /// accepted, but a zone can leave the tables.
+    /// Parses a rule. Rules are validated on submit, so this fails only if the zone has since been
+    /// removed from the time zone database.
     pub fn new(rule: &Rule) -> Result<Self, FieldError> {
         match rule {
             Rule::Every { period_ms, start } => {
@@ -60,7 +55,7 @@ impl Clockwork {
     }
 }
 
-/// A rule within what its owner says of its beginning, its end, and days between.
+/// The fire times of a schedule: its parsed rule, limited by its start, end and excluded dates.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock<'a> {
     work: &'a Clockwork,
@@ -68,7 +63,6 @@ pub struct Clock<'a> {
 }
 
 impl<'a> Clock<'a> {
-    /// The clock of a schedule whose rule is this clockwork.
     pub const fn new(work: &'a Clockwork, details: &'a Details) -> Self {
         Self { work, details }
     }
@@ -90,9 +84,8 @@ impl<'a> Clock<'a> {
         first.filter(|first| self.goes_on(*first))
     }
 
-    /// The first fire time strictly later than `after`. `known` is any fire time of the schedule:
-    /// a period without a named origin is counted from it. What counts from the end of a run has none
-    /// before that.
+    /// The first fire time strictly after `after`. `known` is any fire time of the schedule, and
+    /// anchors an interval. Returns `None` for an interval that counts from the end of a run.
     pub fn next_after(&self, known: Timestamp, after: Timestamp) -> Option<Timestamp> {
         let next = match self.work {
             Clockwork::Every { .. } if self.details.from_finish => None,
@@ -102,8 +95,8 @@ impl<'a> Clock<'a> {
         next.filter(|next| self.goes_on(*next))
     }
 
-    /// The first fire time after `now` of a clock that stood since the fire time `due`, and how many
-    /// have passed beside that one. A calendar's are counted up to [`FIRES_COUNTED_MAX`].
+    /// Skips from the fire time `due` to the first one after `now`. Also returns how many others
+    /// were skipped, which for cron is capped at [`FIRES_COUNTED_MAX`].
     pub fn pass_over(&self, due: Timestamp, now: Timestamp) -> (Option<Timestamp>, u32) {
         let now = now.max(due);
         if let Clockwork::Every { period, .. } = self.work {
@@ -128,7 +121,7 @@ impl<'a> Clock<'a> {
     }
 }
 
-/// The first `origin + k * period` later than `after`, k of either sign.
+/// The first `origin + k * period` after `after`, where `k` can be negative.
 fn every_after(origin: Timestamp, period: i64, after: Timestamp) -> Option<Timestamp> {
     let passed = i128::from(after.as_micros()) - i128::from(origin.as_micros());
     let period = i128::from(period);
@@ -136,27 +129,26 @@ fn every_after(origin: Timestamp, period: i64, after: Timestamp) -> Option<Times
     i64::try_from(i128::from(origin.as_micros()) + steps * period).ok().map(Timestamp::from_micros)
 }
 
-/// What a leader proposes for a schedule that is due: the fields of a `Fire` command.
+/// The leader's decision for a due schedule, which becomes a `Fire` command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// The fire time that the next run stands for, when `skip` is false; else the one recorded as
-    /// skipped. Always the schedule's `next_run_at`, since `apply` takes no other (P6.3).
+    /// The fire time to run or skip. It always equals the schedule's `next_run_at`, because `apply`
+    /// accepts no other (P6.3).
     pub fire_time: Timestamp,
-    /// The fire time after it (and after those that it also stands for). `None` ends the schedule.
+    /// The following fire time, after any missed ones. `None` ends the schedule.
     pub next: Option<Timestamp>,
-    /// Record it as skipped with [`SKIPPED_MISFIRE`] instead of running it.
+    /// Record the fire time as skipped with [`SKIPPED_MISFIRE`] instead of running it.
     pub skip: bool,
-    /// How many further fire times, between `fire_time` and `next`, it stands for.
+    /// The number of further fire times between `fire_time` and `next` that are skipped too.
     pub also_missed: u32,
 }
 
-/// Decides about the fire time `due` (≤ `now`) of a schedule. One that is on time, give or take
-/// [`FIRE_ON_TIME_MS`], always runs. A schedule that is far behind takes
-/// several decisions, each of which moves `next_run_at` on: with misfire `fire_once` first one
-/// that skips all but the latest missed fire time, then one that runs it.
+/// Decides whether the fire time `due` (at or before `now`) runs. It always does if it is at most
+/// [`FIRE_ON_TIME_MS`] late. A schedule that is far behind needs several decisions: with
+/// `fire_once`, the first skips all but the latest missed fire time and the second runs it.
 ///
-/// A calendar's missed fire times are counted one by one, up to a bound, so the work is bounded
-/// whatever the outage; then the next decision goes on from there.
+/// Missed cron fire times are counted one by one, up to a limit, so the work is bounded after any
+/// outage. The next decision continues from there.
 pub fn decide(
     recurrence: &Recurrence,
     clockwork: &Clockwork,
@@ -194,8 +186,8 @@ pub fn decide(
     decision
 }
 
-/// Skips the fire time `due` and those after it up to `through`, whatever the policy; as many at a time as
-/// [`decide`] does.
+/// Skips the fire times from `due` to `through` regardless of the policy, with the same limit per
+/// call as [`decide`].
 pub fn skip_through(clock: Clock<'_>, due: Timestamp, through: Timestamp) -> Decision {
     let next = clock.next_after(due, due);
     let mut decision = Decision { fire_time: due, next, skip: true, also_missed: 0 };
@@ -210,41 +202,42 @@ pub fn skip_through(clock: Clock<'_>, due: Timestamp, through: Timestamp) -> Dec
     decision
 }
 
-/// How often its calendars were asked to decide about a fire time that was so late, and `also_missed`
-/// others: about, for plans to keep short.
+/// Estimates the cron searches that [`decide`] needed for a fire time that was `late` and skipped
+/// `also_missed` others. The leader uses it to keep plans short.
 pub fn searches(recurrence: &Recurrence, late: Duration, also_missed: u32) -> u32 {
     let Rule::Cron { expr, gap, .. } = &recurrence.rule else { return 0 };
     let asked = match recurrence.misfire {
         _ if late.as_millis() <= u128::from(FIRE_ON_TIME_MS) => 1,
         Misfire::Skip | Misfire::FireOnce => 2 + also_missed,
-        // As far ahead of each as many are to run.
+        // `fire_all` also looks `FIRE_ALL_MAX` fire times ahead of each one.
         Misfire::FireAll => 2 + FIRE_ALL_MAX + 2 * also_missed,
     };
-    // Excluded days are passed one by one, and so are the years of a time that each spring skips.
+    // Excluded days are skipped one by one, as are the years in which a time falls in the spring
+    // gap.
     let far = recurrence.details.except.len() as u32 / 8
         + if *gap == super::DstGap::Skip { 8 } else { 1 };
     asked.saturating_mul(far * super::cron::count(expr))
 }
 
-/// What it may take to read a schedule's calendar and find one fire time, in expressions without excluded
-/// days: these are passed one by one.
+/// Estimates the cost of parsing a schedule and finding one fire time, in units of one expression
+/// without excluded dates.
 pub fn cost(recurrence: &Recurrence) -> u32 {
     let Rule::Cron { expr, .. } = &recurrence.rule else { return 0 };
     super::cron::count(expr) * (1 + recurrence.details.except.len() as u32 / 16)
 }
 
-/// Says which missed fire times do not run.
+/// Applies the misfire policy to a schedule's missed fire times.
 struct Judge<'a> {
     recurrence: &'a Recurrence,
     now: Timestamp,
-    /// For `fire_all`: the fire time [`FIRE_ALL_MAX`] after the one that is judged.
+    /// For `fire_all`: the fire time that is [`FIRE_ALL_MAX`] after the one being evaluated.
     newer: Option<Newer<'a>>,
 }
 
 struct Newer<'a> {
     clock: Clock<'a>,
     known: Timestamp,
-    /// `None` once it lies ahead of now.
+    /// `None` once it is in the future.
     at: Option<Timestamp>,
 }
 
@@ -253,8 +246,9 @@ impl<'a> Judge<'a> {
         self.now.since(fire_time).as_millis() <= u128::from(FIRE_ON_TIME_MS)
     }
 
-    /// Under `skip` everything that is not on time is passed over; under `fire_once`, what has a later
-    /// one that is due too; under `fire_all`, what has many; and whatever is too old.
+    /// Whether a fire time is skipped. One that is on time never is, and one older than `catch_up`
+    /// always is. Otherwise `skip` skips it, `fire_once` does if a later one is due, and `fire_all`
+    /// does if [`FIRE_ALL_MAX`] later ones are due.
     fn passes_over(&self, fire_time: Timestamp, following: Option<Timestamp>) -> bool {
         let late = self.now.since(fire_time).as_millis();
         let too_old = late > u128::from(self.recurrence.catch_up_ms);
@@ -271,7 +265,7 @@ impl<'a> Judge<'a> {
             }
     }
 
-    /// Goes [`FIRE_ALL_MAX`] fire times ahead of the one that is judged next.
+    /// Positions the lookahead [`FIRE_ALL_MAX`] fire times after `from`.
     fn look_ahead(&mut self, clock: Clock<'a>, known: Timestamp, from: Timestamp) {
         if self.recurrence.misfire == Misfire::FireAll {
             self.newer = Some(Newer { clock, known, at: Some(from) });
@@ -286,14 +280,14 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// Moves a periodic schedule over all but the last few missed fire times by division.
+/// Skips all but the last few missed fire times of an interval schedule in constant time.
 fn leap(
     decision: &mut Decision,
     next: Timestamp,
     period: i64,
     (recurrence, now): (&Recurrence, Timestamp),
 ) {
-    // What is on time, or may run although it is not, is left to be judged singly.
+    // Fire times that are on time or may still run are left to be evaluated individually.
     let many = period.saturating_mul(i64::from(FIRE_ALL_MAX));
     let late = match recurrence.misfire {
         Misfire::Skip | Misfire::FireOnce => period,

@@ -7,8 +7,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::conditions::{Event, KEEP_FOREVER, check_notify_url, check_retain};
+use super::defaults;
 use super::error::{FieldError, shown};
-use super::task::defaults;
 use super::text::{duration, format_duration_ms};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
@@ -43,15 +43,11 @@ pub struct Settings {
 /// An update of [`Settings`]. A field that is `None` keeps its value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SettingsUpdate {
-    /// Replaces all URLs.
+    /// Replaces all notification URLs.
     pub notify: Option<Targets>,
-    /// See [`Settings::late_after_ms`].
     pub late_after_ms: Option<u64>,
-    /// See [`Settings::node_fault_after_ms`].
     pub node_fault_after_ms: Option<u64>,
-    /// See [`Settings::ui_url`].
     pub ui_url: Option<Box<str>>,
-    /// See [`Settings::retain_ms`].
     pub retain_ms: Option<u64>,
     /// Also applies `retain_ms` to history from before there was a default retention.
     pub retain_existing: bool,
@@ -70,7 +66,7 @@ pub struct SettingsDraft<'a> {
     pub ui_url: &'a str,
     /// As a task's `retain`.
     pub retain_ms: Option<i64>,
-    /// Requires `retain_ms`.
+    /// Valid only together with `retain_ms`.
     pub retain_existing: bool,
     /// Names of the settings to return to their defaults.
     pub reset: &'a [String],
@@ -156,7 +152,7 @@ impl Settings {
 }
 
 impl SettingsUpdate {
-    /// The bytes of its URLs.
+    /// The total length of the update's URLs.
     pub fn bytes(&self) -> usize {
         let urls = self.notify.iter().flat_map(Targets::named).map(|(_, url)| url.len());
         urls.sum::<usize>() + self.ui_url.as_deref().map_or(0, str::len)
@@ -206,10 +202,7 @@ impl SettingsUpdate {
 }
 
 impl SettingsDraft<'_> {
-    /// Validates the update.
-    ///
-    /// # Errors
-    /// The first invalid field.
+    /// Validates the update, and returns the first error.
     pub fn check(&self) -> Result<SettingsUpdate, FieldError> {
         let span = |field, ms: Option<i64>| ms.map(|_| duration(field, ms, 0, 1_000)).transpose();
         let mut update = SettingsUpdate {

@@ -1,5 +1,5 @@
-//! The steps of a task, and the table of them that is its payload. Each step stands behind all that it
-//! comes after, so whoever reads a table meets no cycle, and judges all steps in one pass (P18.1).
+//! Workflow steps, and the binary step table that is a workflow task's payload. The table is in
+//! topological order, so it has no cycles and one pass can evaluate all steps (P18.1).
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -9,64 +9,59 @@ use alloc::{format, vec};
 use bytes::Bytes;
 
 use super::codec::{put_profile, read_profile};
-use super::draft::check_id;
-use super::error::shown;
-use super::error::{FieldError, InvalidReason};
+use super::error::{FieldError, InvalidReason, shown};
+use super::names::check_id;
 use super::task::Profile;
+pub use super::task::WORKFLOW_KIND as KIND;
 use super::upstream::{Handed, OnFailure};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::Token;
 use crate::limits;
 
-/// The type of a task with steps.
-pub const KIND: &str = "steps";
-/// How a table begins.
+/// The magic bytes at the start of a step table.
 const MARK: &[u8] = b"\0steps\x01";
 
-/// One step.
+/// One step of a workflow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Once in its task.
+    /// Unique within the workflow.
     pub name: Box<str>,
-    /// Names of those that it comes after.
+    /// The names of the steps that this one depends on.
     pub after: Vec<Box<str>>,
-    /// What follows when one of them has not succeeded.
+    /// What to do if a dependency does not succeed.
     pub on_failure: OnFailure,
-    /// What it does.
     pub work: Work,
 }
 
-/// What the task is made of that a step becomes.
+/// The definition of the task that is created to run a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Work {
-    /// 0..=9.
+    /// From 0 to 9.
     pub priority: u8,
-    /// With all that it has from its task.
+    /// Includes the settings that the step inherits from its workflow.
     pub profile: Profile,
-    /// For its handler.
     pub payload: Bytes,
-    /// In the table of a retry: it is not run, since it had succeeded.
+    /// In a retried workflow, the result of a step that already succeeded and is not run again.
     pub taken_over: Option<Handed>,
 }
 
-/// A step in a table, read no further than it takes to say whether it may begin.
+/// A borrowed row of a step table, decoded only far enough to tell whether the step can start.
 #[derive(Clone, Copy, Debug)]
 pub struct Row<'a> {
-    /// Its name.
     pub name: &'a str,
-    /// What follows when one before it has not succeeded.
+    /// What to do if a dependency does not succeed.
     pub on_failure: OnFailure,
     after: &'a [[u8; 2]],
     work: &'a [u8],
 }
 
 impl Row<'_> {
-    /// Places of those that it comes after, all before its own.
+    /// The row indexes of the step's dependencies, which all precede it.
     pub fn after(&self) -> impl Iterator<Item = usize> + Clone {
         self.after.iter().map(|place| usize::from(u16::from_le_bytes(*place)))
     }
 
-    /// Its queue and its type, with which its profile begins.
+    /// Decodes only the step's queue and type, which start its profile.
     fn class(&self) -> Result<(&str, &str), DecodeError> {
         let mut from = Cursor::new(self.work);
         let (_priority, mut profile) = (from.u8()?, Cursor::new(from.bytes()?));
@@ -74,10 +69,7 @@ impl Row<'_> {
         Ok((profile.text()?, kind))
     }
 
-    /// The rest of it.
-    ///
-    /// # Errors
-    /// When the bytes are none, or a step is to have steps itself.
+    /// Decodes the rest of the row. Fails if it is malformed or the step has steps of its own.
     pub fn work(&self) -> Result<Work, DecodeError> {
         let mut from = Cursor::new(self.work);
         let (priority, profile) = (from.u8()?, read_profile(from.bytes()?)?);
@@ -90,15 +82,12 @@ impl Row<'_> {
     }
 }
 
-/// Whether a payload says that it is a table.
+/// Whether a payload starts with the magic bytes of a step table.
 pub fn is_table(payload: &[u8]) -> bool {
     payload.starts_with(MARK)
 }
 
-/// The rows of a table.
-///
-/// # Errors
-/// When the bytes are none.
+/// Splits a step table into rows, and checks its limits and order.
 pub fn rows(table: &[u8]) -> Result<Vec<Row<'_>>, DecodeError> {
     let mut from =
         Cursor::new(table.strip_prefix(MARK).ok_or(DecodeError::Range("a table of steps"))?);
@@ -117,23 +106,20 @@ pub fn rows(table: &[u8]) -> Result<Vec<Row<'_>>, DecodeError> {
     })
 }
 
-/// Whether something holds of a task's profile, and of that of each of its steps.
+/// Whether `holds` is true for a task's profile and for those of all its steps.
 pub fn each_profile(task: &Profile, payload: &[u8], holds: impl Fn(&Profile) -> bool) -> bool {
     let rows = if *task.kind == *KIND { rows(payload).unwrap_or_default() } else { Vec::new() };
     holds(task) && rows.iter().all(|row| row.work().is_ok_and(|step| holds(&step.profile)))
 }
 
-/// The same of their queues and types alone, for which nothing is copied.
+/// Like [`all_profiles`], but only for queues and types, which avoids copying.
 pub fn each_class(task: &Profile, payload: &[u8], holds: impl Fn(&str, &str) -> bool) -> bool {
     let rows = if *task.kind == *KIND { rows(payload).unwrap_or_default() } else { Vec::new() };
     holds(&task.queue, &task.kind)
         && rows.iter().all(|row| row.class().is_ok_and(|(queue, kind)| holds(queue, kind)))
 }
 
-/// The steps of a table.
-///
-/// # Errors
-/// When the bytes are none.
+/// Fully decodes a step table.
 pub fn read(table: &[u8]) -> Result<Vec<Step>, DecodeError> {
     let rows = rows(table)?;
     let step = |row: &Row<'_>| {
@@ -143,10 +129,8 @@ pub fn read(table: &[u8]) -> Result<Vec<Step>, DecodeError> {
     rows.iter().map(step).collect()
 }
 
-/// The table of these steps; they keep their order as far as it is one in which they can run.
-///
-/// # Errors
-/// A name that is wrong, given twice or unknown; a cycle; more than the bounds allow.
+/// Encodes steps as a table, keeping their order as far as dependencies allow. Fails on an invalid,
+/// duplicate or unknown name, a cycle or an exceeded limit.
 pub fn table(steps: &[Step]) -> Result<Bytes, FieldError> {
     at_most(steps.len(), "steps", limits::STEPS_MAX)?;
     let edges = steps.iter().map(|step| step.after.len()).sum();
@@ -178,10 +162,7 @@ pub fn table(steps: &[Step]) -> Result<Bytes, FieldError> {
     Ok(out.into())
 }
 
-/// Checks a number that steps have together.
-///
-/// # Errors
-/// When it is above `most`.
+/// Checks a total over all steps, described by `what`, against its limit.
 pub fn at_most(given: usize, what: &str, most: usize) -> Result<(), FieldError> {
     if given <= most {
         return Ok(());
@@ -190,7 +171,7 @@ pub fn at_most(given: usize, what: &str, most: usize) -> Result<(), FieldError> 
     Err(FieldError::invalid("steps", format!("has {given} {what}, but the limit is {most}"), hint))
 }
 
-/// For each step, where those stand that it comes after.
+/// Validates the step names, and returns the indexes of each step's dependencies.
 fn before(steps: &[Step]) -> Result<Vec<BTreeSet<usize>>, FieldError> {
     let mut places = BTreeMap::new();
     for (place, Step { name, .. }) in steps.iter().enumerate() {
@@ -226,7 +207,7 @@ fn before(steps: &[Step]) -> Result<Vec<BTreeSet<usize>>, FieldError> {
     steps.iter().enumerate().map(of_step).collect()
 }
 
-/// Each behind all that it comes after, or a cycle with its first step at both ends.
+/// Sorts the steps topologically. On failure, returns a cycle with its first step at both ends.
 fn order(before: &[BTreeSet<usize>]) -> Result<Vec<usize>, Vec<usize>> {
     let (mut order, mut placed) = (Vec::new(), vec![false; before.len()]);
     for first in 0..before.len() {
@@ -247,7 +228,7 @@ fn order(before: &[BTreeSet<usize>]) -> Result<Vec<usize>, Vec<usize>> {
     Ok(order)
 }
 
-/// Which steps a retry need not run: those that had ended well, if all before them had too (P18.5).
+/// The steps that a retry does not rerun: those that succeeded, as did all their ancestors (P18.5).
 pub fn to_take_over(steps: &[Step], ended_well: impl Fn(&str) -> bool) -> BTreeSet<Box<str>> {
     let mut taken = BTreeSet::new();
     for step in steps {
@@ -258,18 +239,19 @@ pub fn to_take_over(steps: &[Step], ended_well: impl Fn(&str) -> bool) -> BTreeS
     taken
 }
 
-/// The id of the task that a step becomes. No caller's id has a `~`, and no token is given twice.
+/// The id of a step's task. It is unique because client ids contain no `~` and fencing tokens are
+/// never reused.
 pub fn id_of(task: &str, run: Token, step: &str) -> Box<str> {
     format!("{task}~{run}~{step}").into()
 }
 
-/// The token of the run's attempt, if the id is a step's.
+/// The fencing token of the workflow run's attempt, if `id` belongs to a step.
 pub fn run_token(id: &str) -> Option<Token> {
     let (token, _) = id.split_once('~')?.1.split_once('~')?;
     token.parse().ok().map(Token)
 }
 
-/// Task and step, if the id is a step's.
+/// The workflow's id and the step's name, if `id` belongs to a step.
 pub fn named_by(id: &str) -> Option<(&str, &str)> {
     let (task, rest) = id.split_once('~')?;
     Some((task, rest.split_once('~')?.1))

@@ -1,4 +1,4 @@
-//! How people write durations and moments, and how we write them back.
+//! Parses and formats durations and times, and quotes text for JSON and shells.
 
 use alloc::format;
 use alloc::string::String;
@@ -21,11 +21,8 @@ const UNITS: [(&str, u64); 6] = [
     ("ms", 1),
 ];
 
-/// Reads a duration such as `1h30m`, `250ms` or `7d`, in milliseconds. A unit stands once, larger
-/// units first.
-///
-/// # Errors
-/// Names `field`, shows the text, and says how to write one.
+/// Parses a duration such as `1h30m`, `250ms` or `7d` into milliseconds. Each unit can appear once,
+/// largest first.
 pub fn parse_duration_ms(field: &str, text: &str) -> Result<u64, FieldError> {
     let wrong = |detail: String| {
         let hint = match loose_duration_ms(text) {
@@ -111,10 +108,7 @@ pub fn format_duration_ms(mut ms: u64) -> String {
     text
 }
 
-/// Checks a duration that may be missing: from `min` to the longest one.
-///
-/// # Errors
-/// Names `field`.
+/// Validates an optional duration, which must be between `min` and [`DURATION_MS_MAX`].
 pub(super) fn duration(
     field: &str,
     ms: Option<i64>,
@@ -134,13 +128,9 @@ pub(super) fn duration(
     Err(FieldError::invalid(field, fault, hint))
 }
 
-/// Reads a moment: RFC 3339 with an offset, or without one when a zone is given (then a civil
-/// time in the spring gap moves forward by the gap's length, and one in the autumn fold is the
-/// first).
-///
-/// # Errors
-/// Names `field` when the text is no time or has no offset and no zone; `timezone` when the zone
-/// is unknown.
+/// Parses an RFC 3339 time. The offset can be omitted if a zone is given. A local time in the
+/// spring gap then moves forward by the gap's length, and one in the autumn fold means its first
+/// occurrence.
 pub fn parse_time(
     field: &str,
     text: &str,
@@ -170,10 +160,8 @@ pub fn parse_time(
     Ok(Timestamp::from_micros(moment.as_microsecond()))
 }
 
-/// Reads the end of a period like [`parse_time`], except that a date alone includes that whole day.
-///
-/// # Errors
-/// As for [`parse_time`].
+/// Parses the end of a period like [`parse_time`], except that a date alone includes that whole
+/// day.
 pub fn parse_end_time(
     field: &str,
     text: &str,
@@ -203,20 +191,20 @@ pub fn missing_offset(
     FieldError::invalid(field, format!("{shown:?} has no offset from UTC"), hint)
 }
 
-/// Whether a text that is no moment begins with a year that the calendar does not have.
+/// Whether an unparsable time starts with a year beyond the supported range.
 fn is_too_late(text: &str) -> bool {
     let year = text.trim_start_matches('+').split_once('-').map_or("", |(year, _)| year);
     let digits = !year.is_empty() && year.bytes().all(|byte| byte.is_ascii_digit());
     digits && (year.len() > 4 || year == "9999")
 }
 
-/// What is wrong with a moment that not everybody can write.
+/// The error for a time outside the supported range.
 pub(super) fn outside_calendar(field: &str, shown: String) -> FieldError {
     let detail = format!("{shown} is outside the supported date range");
     FieldError::invalid(field, detail, "use a year from 1 to 9998")
 }
 
-/// Writes a moment with the zone's offset, RFC 3339, fractions only where they are not zero.
+/// Formats a time as RFC 3339 with the zone's offset, omitting a zero fraction.
 pub fn format_time_in(moment: Timestamp, zone: &jiff::tz::TimeZone) -> String {
     match jiff::Timestamp::from_microsecond(moment.as_micros()) {
         Ok(stamp) => format!("{}", stamp.display_with_offset(zone.to_offset(stamp))),
@@ -224,7 +212,7 @@ pub fn format_time_in(moment: Timestamp, zone: &jiff::tz::TimeZone) -> String {
     }
 }
 
-/// Text as a string of JSON, quotes included: all that `core` needs of that format.
+/// Displays text as a quoted JSON string. This is all the JSON support that `core` needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Json<'a>(pub &'a str);
 
@@ -248,7 +236,8 @@ impl core::fmt::Display for Json<'_> {
     }
 }
 
-/// A word as a shell takes it: names that others have chosen stand in lines that people are told to type.
+/// Quotes a word for a POSIX shell, because suggested commands contain names that other users
+/// chose.
 pub fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "-_./:=@%+,".contains(c);
     match !word.is_empty() && word.chars().all(plain) {
@@ -263,7 +252,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn durations_read_as_people_write_them() {
+    fn durations_parse() {
         for (text, ms) in [
             ("1h30m", 5_400_000),
             ("30s", 30_000),
@@ -278,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_durations_are_refused_with_the_field_and_a_remedy() {
+    fn invalid_durations_are_refused_with_field_and_hint() {
         for (text, detail) in [
             ("", "a duration is missing"),
             ("30", "\"30\" has a number without a unit"),
@@ -356,12 +345,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_written_duration_reads_back(ms in 0..=DURATION_MS_MAX) {
+        fn formatted_duration_round_trips(ms in 0..=DURATION_MS_MAX) {
             prop_assert_eq!(parse_duration_ms("timeout", &format_duration_ms(ms)), Ok(ms));
         }
 
         #[test]
-        fn no_text_makes_the_readers_panic(text in "\\PC{0,24}") {
+        fn parsers_never_panic(text in "\\PC{0,24}") {
             let _ = parse_duration_ms("timeout", &text);
             let _ = parse_time("at", &text, Some("Europe/Paris"));
         }

@@ -59,7 +59,6 @@ impl Trace {
         &self.0
     }
 
-    /// Whether there is no trace context.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,8 +1,8 @@
-//! Mistyped words: how far one is from another that is known.
+//! Edit distance, for "did you mean" suggestions.
 
 use alloc::vec::Vec;
 
-/// How many insertions, deletions and replacements of characters turn one text into the other.
+/// The Levenshtein distance between two strings, in characters.
 pub fn edits(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();

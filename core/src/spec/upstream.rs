@@ -1,4 +1,5 @@
-//! How something ended that a step or a task comes after, and what follows from that.
+//! The result of a dependency (an upstream task or step), and its effect on those that depend on
+//! it.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -8,54 +9,50 @@ use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::Token;
 use crate::limits;
 
-/// What becomes of a step or a task when something before it has not succeeded.
+/// What happens to a step or task if one of its dependencies does not succeed. The position of a
+/// variant is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OnFailure {
-    /// It is skipped.
     #[default]
     Skip,
-    /// It runs all the same.
+    /// It runs regardless of the failure.
     Run,
     /// It fails without running.
     Fail,
-    /// It runs then alone: a clean-up.
+    /// It runs only in that case, as a cleanup.
     Only,
 }
 
-/// How a step or a task ended, to those behind it.
+/// How a step or task finished, as seen by its dependents. The position of a variant is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Well.
     Succeeded,
-    /// Badly.
     Failed,
-    /// On request.
     Cancelled,
-    /// Without running.
     Skipped,
-    /// A clean-up, with nothing to clean up.
+    /// A cleanup that did not run because all its dependencies succeeded.
     NotNeeded,
 }
 
-/// What is handed on of something that has ended.
+/// The result of a finished step or task, as it is passed to dependents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handed {
-    /// How.
     pub fate: Fate,
-    /// Its last attempt.
+    /// The fencing token of its last attempt.
     pub execution: Option<Token>,
-    /// Its result, where that goes by value: one text for all who come after it.
+    /// The output, if it is passed by value. All dependents share the allocation.
     pub output: Option<Arc<str>>,
 }
 
-/// What history tells of tasks that have left memory, by their ids: for one that comes after them.
+/// The results of dependencies that have left memory, read from the history database, by task id.
 pub type Recalled = Vec<(Box<str>, Handed)>;
 
 impl OnFailure {
-    /// All, by their numbers.
+    /// All variants, in the order of their stored tags.
     pub const ALL: [Self; 4] = [Self::Skip, Self::Run, Self::Fail, Self::Only];
 
-    /// How it ends without running, behind those that ended so; `None` when it runs.
+    /// Given the outcomes of its dependencies, returns the outcome of a step that must not run, or
+    /// `None` if it runs.
     pub fn judge(self, mut before: impl Iterator<Item = Fate>) -> Option<Fate> {
         match (self, before.all(Fate::is_good)) {
             (Self::Skip, false) => Some(Fate::Skipped),
@@ -70,19 +67,19 @@ impl Fate {
     const ALL: [Self; 5] =
         [Self::Succeeded, Self::Failed, Self::Cancelled, Self::Skipped, Self::NotNeeded];
 
-    /// Whether nothing went wrong.
+    /// Whether dependents treat this as a success.
     pub const fn is_good(self) -> bool {
         matches!(self, Self::Succeeded | Self::NotNeeded)
     }
 }
 
 impl Handed {
-    /// Of something that did not run.
+    /// A result without an execution or output.
     pub const fn bare(fate: Fate) -> Self {
         Self { fate, execution: None, output: None }
     }
 
-    /// A result goes by value if it is that of a success, small, and text.
+    /// The output is kept only if the outcome is a success and the output is small and valid text.
     pub fn new(fate: Fate, execution: Option<Token>, result: Option<&[u8]>) -> Self {
         let small =
             result.filter(|it| fate == Fate::Succeeded && it.len() <= limits::HANDED_BYTES_MAX);
@@ -91,12 +88,13 @@ impl Handed {
         Self { fate, execution, output: output.map(Into::into) }
     }
 
-    /// What its result weighs.
+    /// The length of the output in bytes.
     pub fn bytes(&self) -> usize {
         self.output.as_deref().map_or(0, str::len)
     }
 
-    /// The same, with its result only if there is so much room left, which it then takes.
+    /// Returns a copy that keeps its output only if it fits in `budget`, and deducts it from
+    /// `budget`.
     #[must_use]
     pub fn within(&self, room: &mut usize) -> Self {
         let output = self.output.as_ref().filter(|output| output.len() <= *room).cloned();
@@ -123,7 +121,7 @@ impl Handed {
     }
 }
 
-/// Appends nothing where there is nothing.
+/// Appends nothing for an empty list.
 pub(crate) fn put_recalled(out: &mut Vec<u8>, recalled: &Recalled) {
     if recalled.is_empty() {
         return;
@@ -140,7 +138,7 @@ pub(crate) fn read_recalled(from: &mut Cursor<'_>) -> Result<Recalled, DecodeErr
     if read.is_empty() { Err(DecodeError::Trailing) } else { Ok(read) }
 }
 
-/// What that weighs in an entry.
+/// An estimate of the list's size in a log entry.
 pub(crate) fn recalled_bytes(recalled: &Recalled) -> usize {
     recalled.iter().map(|(id, handed)| 20 + id.len() + handed.bytes()).sum()
 }

@@ -1,16 +1,14 @@
-//! The words of docs/reference/task.md for each choice of a spec, for reading and for printing.
+//! The keywords for each enum field of a task (docs/reference/task.md), for parsing and printing.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::debounce::Overlap;
 use super::error::FieldError;
-use super::task::{Backoff, DstFold, DstGap, Misfire, Overlap};
+use super::task::{Backoff, DstFold, DstGap, Misfire};
 
-/// Reads one of the words that stand for a choice (`skip`, `fire_once`, …).
-///
-/// # Errors
-/// Names `field` and lists the words.
+/// Looks up a keyword such as `fire_once`. The error lists the valid keywords.
 pub fn parse_word<T: Copy>(field: &str, word: &str, words: &[(&str, T)]) -> Result<T, FieldError> {
     if let Some((_, value)) = words.iter().find(|(known, _)| *known == word) {
         return Ok(*value);
@@ -24,23 +22,18 @@ pub fn parse_word<T: Copy>(field: &str, word: &str, words: &[(&str, T)]) -> Resu
     ))
 }
 
-/// `--backoff`.
 pub const BACKOFF: [(&str, Backoff); 2] =
     [("fixed", Backoff::Fixed), ("exponential", Backoff::Exponential)];
-/// `--dst-gap`.
 pub const DST_GAP: [(&str, DstGap); 3] =
     [("auto", DstGap::Auto), ("skip", DstGap::Skip), ("next", DstGap::Next)];
-/// `--dst-fold`.
 pub const DST_FOLD: [(&str, DstFold); 4] = [
     ("auto", DstFold::Auto),
     ("first", DstFold::First),
     ("second", DstFold::Second),
     ("both", DstFold::Both),
 ];
-/// `--misfire`.
 pub const MISFIRE: [(&str, Misfire); 3] =
     [("skip", Misfire::Skip), ("fire_once", Misfire::FireOnce), ("fire_all", Misfire::FireAll)];
-/// `--overlap`.
 pub const OVERLAP: [(&str, Overlap); 7] = [
     ("allow", Overlap::Allow),
     ("skip", Overlap::Skip),

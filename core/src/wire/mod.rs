@@ -1,4 +1,5 @@
-//! Domain values to bytes and back; nothing else serialises, and only this names generated types.
+//! Converts between `core`'s types and protobuf messages. No other module of this crate uses the
+//! generated types.
 
 pub mod peer;
 pub mod worker;

@@ -1,6 +1,6 @@
-//! Envelopes between nodes ([`crate::consensus::message`]) to the generated messages of
-//! `peer.proto` and back. raft's messages travel field by field, so that rust-protobuf's parser
-//! never sees the network.
+//! Converts peer envelopes ([`crate::consensus::message`]) to and from the messages of
+//! `peer.proto`. Raft messages are copied field by field, so that rust-protobuf's parser never
+//! reads network input.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -18,18 +18,17 @@ use crate::id::{ClusterId, GroupId, Incarnation, NodeId};
 use crate::member::{Levels, Member};
 use crate::time::Timestamp;
 
-/// Why a message is not an envelope. The sender's mistake: the receiver ends the stream.
+/// The reason why a peer message is invalid. The receiver closes the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
-    /// The oneof is empty or holds something newer than this program.
+    /// The oneof is empty or holds a variant from a newer release.
     #[error("the message type is unknown to this version")]
     Unknown,
-    /// raft-rs numbers its messages below 256.
+    /// All raft-rs message types are below 256.
     #[error("unknown Raft message type {0}")]
     Kind(u32),
 }
 
-/// Wraps an envelope for the wire.
 pub fn encode_envelope(envelope: Envelope) -> pb::PeerEnvelope {
     let body = match envelope.body {
         Body::Introduce { voters, ask } => {
@@ -71,10 +70,6 @@ pub fn encode_envelope(envelope: Envelope) -> pb::PeerEnvelope {
     }
 }
 
-/// Reads an envelope.
-///
-/// # Errors
-/// When it holds nothing known; the stream ends.
 pub fn decode_envelope(message: pb::PeerEnvelope) -> Result<Envelope, EnvelopeError> {
     let body = match message.body.ok_or(EnvelopeError::Unknown)? {
         Wire::Introduce(pb::PeerIntroduce { voters, ask }) => {
@@ -264,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn every_body_crosses_unchanged() {
+    fn every_body_round_trips() {
         crosses(Body::Introduce { voters: vec![NodeId(1), NodeId(2)], ask: true });
         crosses(Body::Reject { reason: "an empty disk".into() });
         let levels = Levels { from: 2, to: 3 };
@@ -311,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn message_of_a_newer_program_is_refused() {
+    fn message_from_a_newer_release_is_refused() {
         let empty = pb::PeerEnvelope::default();
         assert_eq!(decode_envelope(empty), Err(EnvelopeError::Unknown));
         let raft = pb::PeerRaft {

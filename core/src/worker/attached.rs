@@ -1,9 +1,9 @@
-//! Output that waits for its reader (P7.9): every byte once and in order, stdout and stderr apart.
+//! The output buffer for an attached reader, which receives every byte once and in order, with
+//! stdout and stderr kept apart (P7.9).
 //!
-//! What was written stays here until the reader says that it has it, so whatever breaks on the way
-//! (a session, a leader, the reader's connection) is mended by sending again from an offset. The
-//! handler may write as long as there is room; how long it waits for a reader that is not there is
-//! decided in `attempts`.
+//! Output stays buffered until the reader acknowledges it, so it can be resent after a session,
+//! leader or connection fails. A full buffer blocks the handler. `attempts` decides how long to
+//! wait for an absent reader.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -17,44 +17,41 @@ use super::config::{
 use crate::frame::Pipe;
 use crate::time::Instant;
 
-/// The output of an attached attempt that its reader does not have yet.
+/// The output of one attempt that its attached reader has not acknowledged yet.
 #[derive(Debug)]
 pub(super) struct Attached {
-    /// Oldest first, one for each write.
+    /// One chunk per write, oldest first.
     held: VecDeque<Piece>,
-    /// The weight of everything in `held`.
-    weight: u64,
-    /// The weight of everything that was ever written.
+    /// The cost of the buffered chunks (see [`write_cost`]).
+    buffered_cost: u64,
+    /// The cost of all writes so far.
     weight_written: u64,
-    /// Where the next write begins.
+    /// The offset of the next write.
     written: u64,
-    /// The reader has everything before this.
+    /// The reader has acknowledged all output before this offset.
     taken: u64,
     reader: Option<Reader>,
-    /// Since when nobody reads although a leader is there.
+    /// Since when there has been a session with the leader but no reader.
     pub(super) alone_since: Option<Instant>,
 }
 
-/// A piece of output.
+/// A chunk of output from one pipe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Piece {
-    /// Where it begins.
     pub(super) offset: u64,
-    /// Where it was written.
     pub(super) pipe: Pipe,
-    /// What was written.
     pub(super) data: Bytes,
 }
 
 #[derive(Debug)]
 struct Reader {
-    /// Where the next piece begins.
+    /// The offset of the next chunk to send.
     next: u64,
-    /// Where pieces end that are under way to it.
+    /// The end offsets of the chunks in flight.
     sent: VecDeque<u64>,
 }
 
-/// What one attempt may have under way.
+/// One attempt's limit on unacknowledged output in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Share {
     bytes: u64,
@@ -62,7 +59,7 @@ pub(super) struct Share {
 }
 
 impl Share {
-    /// Of `attempts` that are attached.
+    /// Divides the worker's limit evenly among `attempts` attached attempts.
     pub(super) fn of(attempts: usize) -> Self {
         let attempts = attempts.max(1);
         Self {
@@ -72,18 +69,17 @@ impl Share {
     }
 }
 
-/// What a write weighs against [`ATTACHED_HELD_MAX`].
+/// The cost of a write, which counts against [`ATTACHED_HELD_MAX`].
 pub const fn weight(len: usize) -> u64 {
     len as u64 + WRITE_WEIGHT
 }
 
 impl Attached {
-    /// Output is held from here on; `written` and `weight` were written before, and are lost to a
-    /// reader who comes now.
+    /// Starts buffering after `written` bytes of the given cost, which are lost to the reader.
     pub(super) const fn new(written: u64, weight: u64, alone_since: Option<Instant>) -> Self {
         Self {
             held: VecDeque::new(),
-            weight: 0,
+            buffered_cost: 0,
             weight_written: weight,
             written,
             taken: written,
@@ -92,52 +88,49 @@ impl Attached {
         }
     }
 
-    /// The handler wrote something.
     pub(super) fn write(&mut self, pipe: Pipe, data: Bytes) {
         let offset = self.written;
         self.written += data.len() as u64;
-        self.weight += weight(data.len());
+        self.buffered_cost += weight(data.len());
         self.weight_written += weight(data.len());
         self.held.push_back(Piece { offset, pipe, data });
-        // A handler that does not wait for room loses the oldest, and the reader is told.
-        while self.weight > 2 * ATTACHED_HELD_MAX && self.held.len() > 1 {
+        // If a handler ignores backpressure, drop its oldest output. The reader sees the gap.
+        while self.buffered_cost > 2 * ATTACHED_HELD_MAX && self.held.len() > 1 {
             self.drop_first();
         }
     }
 
-    /// The weight up to which the handler may write.
+    /// The cumulative cost up to which the handler may write.
     pub(super) const fn allowed(&self) -> u64 {
-        self.weight_written - self.weight + ATTACHED_HELD_MAX
+        self.weight_written - self.buffered_cost + ATTACHED_HELD_MAX
     }
 
-    /// From where on everything can be sent again.
+    /// The offset from which all output can be resent.
     pub(super) fn kept_from(&self) -> u64 {
         self.held.front().map_or(self.written, |piece| piece.offset)
     }
 
-    /// The reader lacks something.
     pub(super) const fn is_owing(&self) -> bool {
         self.taken < self.written
     }
 
-    /// There is a reader.
     pub(super) const fn is_read(&self) -> bool {
         self.reader.is_some()
     }
 
-    /// A reader wants everything from `offset` on.
+    /// Starts sending to a reader from `offset`.
     pub(super) fn follow(&mut self, offset: u64) {
         self.reader = Some(Reader { next: offset, sent: VecDeque::new() });
         self.alone_since = None;
     }
 
-    /// The reader has gone, or the way to it.
+    /// Stops sending, because the reader or the session is gone.
     pub(super) fn unfollow(&mut self, alone_since: Option<Instant>) {
         self.reader = None;
         self.alone_since = alone_since;
     }
 
-    /// The reader has everything before `offset`.
+    /// Drops the output before `offset`, which the reader has acknowledged.
     pub(super) fn take(&mut self, offset: u64) {
         self.taken = self.taken.max(offset.min(self.written));
         while self.held.front().is_some_and(|piece| piece.end() <= offset) {
@@ -150,9 +143,9 @@ impl Attached {
         }
     }
 
-    /// Sends what the reader lacks, as far as its share goes. While something is under way a little
-    /// more waits for the answer, so a chatty handler costs a frame for each answer and not for each
-    /// line.
+    /// Sends unsent output, as far as the window allows. Like Nagle's algorithm, it holds back a
+    /// small remainder while data is in flight, so a chatty handler costs one frame per round trip
+    /// instead of one per line.
     pub(super) fn send(&mut self, share: Share, mut send: impl FnMut(Piece)) {
         let Some(reader) = &mut self.reader else { return };
         let little = self.written.saturating_sub(reader.next) < ATTACHED_PIECE_BYTES as u64 / 4;
@@ -175,7 +168,7 @@ impl Attached {
 
     fn drop_first(&mut self) {
         if let Some(piece) = self.held.pop_front() {
-            self.weight -= weight(piece.data.len());
+            self.buffered_cost -= weight(piece.data.len());
         }
     }
 }
@@ -186,7 +179,7 @@ impl Piece {
     }
 }
 
-/// As much from `next` on as fits a frame and went the same way.
+/// Joins consecutive writes to the same pipe, from offset `next`, into one frame's worth.
 fn join<'a>(mut held: impl Iterator<Item = &'a Piece>, next: u64) -> Option<Piece> {
     let first = held.next()?;
     let offset = first.offset.max(next);

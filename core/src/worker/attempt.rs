@@ -1,4 +1,4 @@
-//! One attempt on this worker: when it is stopped, and what is reported of it.
+//! The state of one attempt on a worker: its deadlines, how it is stopped, and its report.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -17,27 +17,28 @@ use crate::spec::text::format_duration_ms;
 use crate::spec::{AttemptOutcome, StopWhy};
 use crate::time::{Instant, Now, Timestamp};
 
-/// How long the last output of a stopped handler may take to its reader.
+/// How long a stopped handler's remaining output can take to reach its attached reader.
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
-/// How long after the sending of the last answered heartbeat handlers are stopped (P7.4).
+/// When a handler is stopped because its lease is expiring, measured from the time that the last
+/// acknowledged heartbeat was sent (P7.4).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fence {
-    /// Asked to end.
+    /// The handler is asked to stop.
     pub(super) term: Duration,
-    /// Killed.
+    /// The worker kills the handler.
     pub(super) kill: Duration,
-    /// Killed by the watchdog, when the worker itself does not move.
+    /// The watchdog kills the handler, in case the worker itself is stuck.
     pub(super) guard: Duration,
 }
 
-/// A worker that moves is this much before its watchdog.
+/// How much earlier than its watchdog a healthy worker kills a handler.
 const WATCHDOG_LAG: Duration = Duration::from_secs(1);
 
 impl Fence {
-    /// For leases of this length. The last moment lies below it by more than twice 5 % of clock rate;
-    /// the others are as late as they can be, since a leader may yet come back: 9, 12 and 13 s of
-    /// 15, 72, 77 and 78 s of 90.
+    /// Derives the timeouts from the lease duration. The last one allows for 5% clock drift on each
+    /// side. The others are as late as possible, because a leader may still return: 9, 12 and 13 s
+    /// for a 15 s lease, and 72, 77 and 78 s for 90 s.
     pub(super) fn of(lease: Duration) -> Self {
         let guard = lease * 13 / 15;
         let kill = guard.saturating_sub(WATCHDOG_LAG).max(lease * 4 / 5);
@@ -46,22 +47,21 @@ impl Fence {
     }
 }
 
-/// An attempt whose handler runs.
+/// An attempt whose handler is running, or whose attached output is still being delivered.
 #[derive(Debug)]
 pub(super) struct Running {
-    /// The sending of the newest answered Hello or Heartbeat that covers this token (P7.4).
+    /// When the newest acknowledged `Hello` or `Heartbeat` that covers this attempt was sent
+    /// (P7.4).
     pub(super) lease_from: Instant,
-    /// The first heartbeat that names it: an answer to an older one says nothing about it.
+    /// The first heartbeat that lists this attempt. Replies to older ones say nothing about it.
     pub(super) named_from: u64,
-    /// When the handler started, once known.
     pub(super) started_at: Option<Timestamp>,
-    /// What it has written.
     pub(super) live: Live,
-    /// Its progress and saved data; most handlers have neither.
+    /// Boxed, because most handlers report no progress or checkpoint.
     pub(super) said: Option<Box<Said>>,
-    /// What waits for the reader of an attached one (P7.9).
+    /// The output buffer for an attached reader (P7.9).
     pub(super) attached: Option<Attached>,
-    /// The handler has ended, and its reader does not have everything yet.
+    /// The report, held back while the attached reader still lacks output of the finished handler.
     pub(super) done: Option<Report>,
     name: AttemptName,
     run_timeout_ms: u64,
@@ -74,35 +74,33 @@ pub(super) struct Running {
 
 #[derive(Debug)]
 struct Stop {
-    /// What will be reported, unless a stronger reason comes.
+    /// The outcome to report, unless a reason with higher precedence follows.
     outcome: AttemptOutcome,
     kill_at: Instant,
 }
 
-/// An attempt that has ended and whose report is not acknowledged.
+/// A finished attempt whose report has not been acknowledged.
 #[derive(Debug)]
 pub(super) struct Ended {
-    /// What is reported.
     pub(super) report: Report,
-    /// The first heartbeat that names it.
+    /// The first heartbeat that lists this attempt.
     pub(super) named_from: u64,
-    /// It was reported in this session.
+    /// Whether the report was sent in the current session.
     pub(super) sent: bool,
-    /// Bytes that the handler wrote.
+    /// The total bytes of output that the handler wrote.
     pub(super) written: u64,
 }
 
-/// What a passed deadline asks for.
+/// The action to take when one of an attempt's deadlines passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Expiry {
-    /// What the handler gets.
     pub(super) signal: Signal,
-    /// It is the lease that is over.
+    /// True if the cause is the expiring lease.
     pub(super) fenced: bool,
 }
 
 impl Running {
-    /// The attempt starts now, under a lease that counts from `lease_from`.
+    /// Starts an attempt now, under a lease that counts from `lease_from`.
     pub(super) fn start(
         assignment: &Assignment,
         now: Now,
@@ -133,13 +131,13 @@ impl Running {
         }
     }
 
-    /// When the watchdog must have killed the handler. `None` once the worker has done so itself: a
-    /// process that even SIGKILL does not end may not cost all others their lives.
+    /// The time by which the watchdog must kill the handler. `None` once the worker has killed it,
+    /// so that a process that survives SIGKILL does not make the watchdog kill all the others.
     pub(super) fn guarded_until(&self, fence: Fence) -> Option<Instant> {
         (!self.killed && self.done.is_none()).then(|| self.lease_from + fence.guard)
     }
 
-    /// When time alone asks for something next.
+    /// The attempt's next deadline.
     pub(super) fn due(&self, fence: Fence) -> Option<Instant> {
         if self.done.is_some() {
             return self.stop.as_ref().map(|stop| stop.kill_at);
@@ -157,7 +155,7 @@ impl Running {
         })
     }
 
-    /// Does what time asks for by `now`.
+    /// Handles a deadline that has passed by `now`.
     pub(super) fn expire(
         &mut self,
         now: Instant,
@@ -167,7 +165,8 @@ impl Running {
         if self.killed {
             return None;
         }
-        // Upholds S11: no handler outlives its lease, whatever else stops it.
+        // Upholds S11: no handler outlives its lease, even if it is already stopping for another
+        // reason.
         if now >= self.lease_from + fence.kill {
             self.stop(AttemptOutcome::Lost, now);
             self.killed = true;
@@ -193,8 +192,8 @@ impl Running {
         }
     }
 
-    /// The attempt is to end with `outcome`, at the latest at `kill_at`. Returns whether the
-    /// handler must be asked: it is asked once.
+    /// Marks the attempt to finish with `outcome` and to be killed by `kill_at`. Returns true the
+    /// first time, when the handler must be signalled.
     pub(super) fn stop(&mut self, outcome: AttemptOutcome, kill_at: Instant) -> bool {
         match &mut self.stop {
             Some(stop) => {
@@ -211,8 +210,8 @@ impl Running {
         }
     }
 
-    /// The handler has ended, and its reader lacks something (P7.9). One that was stopped does not
-    /// wait for a slow reader, only for a word that is under way.
+    /// Holds the report until the attached reader has all output (P7.9). A stopped attempt waits
+    /// only briefly, for an acknowledgement that is in flight.
     pub(super) fn linger(&mut self, now: Instant, report: Report) {
         self.done = Some(report);
         if let Some(stop) = &mut self.stop {
@@ -220,12 +219,11 @@ impl Running {
         }
     }
 
-    /// Somebody wants it to end.
     pub(super) const fn is_stopping(&self) -> bool {
         self.stop.is_some()
     }
 
-    /// The handler has ended: what is reported.
+    /// Builds the report for a handler that has finished.
     pub(super) fn report(&mut self, token: Token, now: Timestamp, ending: Ending) -> Report {
         let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         let mut report = Report {
@@ -249,7 +247,7 @@ impl Running {
             retry_after_ms: ending.retry_after.map(millis),
             not_started: false,
         };
-        // P7.6: what ends after the request ends by the request.
+        // P7.6: a handler that finishes after a stop request has that request's outcome.
         if let Some(stop) = self.stop.as_ref().filter(|_| !ending.conclusive) {
             report.outcome = stop.outcome;
             report.retryable = stop.outcome != AttemptOutcome::Cancelled;
@@ -287,7 +285,7 @@ impl Running {
             AttemptOutcome::Lost => "the lease expired before the handler finished".into(),
             AttemptOutcome::Interrupted => "the worker shut down".into(),
             AttemptOutcome::Cancelled => "stopped on request".into(),
-            // No stop carries these.
+            // A stop never has these outcomes.
             AttemptOutcome::Succeeded | AttemptOutcome::Failed => Box::default(),
         };
         if error.is_empty() { reason } else { format!("{reason}; {error}").into() }
@@ -302,7 +300,7 @@ impl Ended {
             && matches!(self.report.outcome, AttemptOutcome::Cancelled | AttemptOutcome::TimedOut)
     }
 
-    /// An attempt that was never started: handed back, or stopped before it came.
+    /// An attempt that never started, because it was declined or stopped before it arrived.
     pub(super) fn unstarted(
         token: Token,
         now: Timestamp,
@@ -329,7 +327,7 @@ impl Ended {
     }
 }
 
-/// The outcome that a request to stop leads to.
+/// The outcome of an attempt that is stopped for this reason.
 pub(super) const fn outcome_of(why: StopWhy) -> AttemptOutcome {
     match why {
         StopWhy::Cancelled | StopWhy::Terminated => AttemptOutcome::Cancelled,
@@ -337,8 +335,8 @@ pub(super) const fn outcome_of(why: StopWhy) -> AttemptOutcome {
     }
 }
 
-/// Of two reasons to stop, the one that permits less afterwards wins: nobody wants a cancelled
-/// run back because the lease ended too.
+/// Ranks the reasons to stop, with the most final one highest. For example, a cancelled run must
+/// not be retried because its lease also expired.
 const fn strength(outcome: AttemptOutcome) -> u8 {
     match outcome {
         AttemptOutcome::Cancelled => 4,

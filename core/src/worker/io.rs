@@ -1,4 +1,4 @@
-//! What enters a worker and what it asks of its host.
+//! The inputs and effects of the worker state machine.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -10,121 +10,76 @@ use crate::id::{RunNumber, SessionId, Token};
 use crate::spec::AttemptOutcome;
 use crate::time::Instant;
 
-/// Names one try to connect, so that what an older connection still says is not taken for the
-/// newer one's word. Rises within a worker's life.
+/// Identifies one connection attempt, so that late events from an older connection are ignored. It
+/// increases within a worker instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// What enters a worker. Plain data: a worker's life can be recorded and replayed (P1.1).
+/// An input of the worker state machine. It is plain data, so a run can be replayed (P1.1).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Time has passed. The first input of a life, too: it starts connecting.
+    /// Time has passed. The first `Wake` starts connecting.
     Wake,
-    /// The turn ends: what belongs together leaves in one frame (P1.2).
+    /// The event-loop iteration ends, and pending messages are batched into frames (P1.2).
     Flush,
-    /// The connection stands; frames can be sent.
-    Connected {
-        /// Which.
-        connection: ConnectionId,
-    },
-    /// The connection broke, ended, or could not be made. Answers every `Connect` at some time;
-    /// nothing of that connection follows.
-    Disconnected {
-        /// Which.
-        connection: ConnectionId,
-    },
+    /// The connection is established, and frames can be sent.
+    Connected { connection: ConnectionId },
+    /// The connection failed or closed. This eventually follows every `Connect`, and is that
+    /// connection's last input.
+    Disconnected { connection: ConnectionId },
     /// Bulk data is moving on the connection, so heartbeats and their replies may be waiting behind
     /// it. This keeps the session open, but never extends a lease (P7.4).
-    Transferring {
-        /// The connection that is busy.
-        connection: ConnectionId,
-    },
-    /// The leader said something.
-    Frame {
-        /// Where.
-        connection: ConnectionId,
-        /// What it said.
-        frame: LeaderFrame,
-    },
-    /// The handler of an attempt has started. Optional for one that ends at once.
-    Started {
-        /// Whose.
-        token: Token,
-    },
-    /// The handler's output waits for a reader from its first byte on (P7.9). Comes before what it
-    /// writes.
-    Attached {
-        /// Whose.
-        token: Token,
-    },
-    /// The handler wrote something (live output).
-    Output {
-        /// Whose.
-        token: Token,
-        /// Where.
-        pipe: Pipe,
-        /// What it wrote.
-        data: Bytes,
-    },
-    /// The handler says how far it has come.
-    Progress {
-        /// Whose.
-        token: Token,
-        /// How far.
-        progress: Progress,
-    },
-    /// The handler leaves something for the next attempt of its run.
-    Saved {
-        /// Whose.
-        token: Token,
-        /// It replaces what was saved before.
-        data: Bytes,
-    },
-    /// The handler has ended and nothing of it is left. Answers every `StartHandler`, once.
-    Ended {
-        /// Whose.
-        token: Token,
-        /// How.
-        ending: Ending,
-    },
-    /// Shut down: take no new attempts, let running ones finish within this span, hand the rest
-    /// back. Given again, the shorter span counts.
-    Drain {
-        /// How long running attempts may take.
-        within: Duration,
-    },
+    Transferring { connection: ConnectionId },
+    /// A frame arrived from the leader.
+    Frame { connection: ConnectionId, frame: LeaderFrame },
+    /// An attempt's handler has started. The host can omit this if the handler finishes at once.
+    Started { token: Token },
+    /// The handler's output must be buffered for an attached reader (P7.9). This precedes its first
+    /// output.
+    Attached { token: Token },
+    /// The handler wrote live output.
+    Output { token: Token, pipe: Pipe, data: Bytes },
+    /// The handler reported its progress.
+    Progress { token: Token, progress: Progress },
+    /// The handler saved a checkpoint for the run's next attempt, replacing any earlier one.
+    Saved { token: Token, data: Bytes },
+    /// The handler and everything that it started have exited. This follows every `StartHandler`
+    /// once.
+    Ended { token: Token, ending: Ending },
+    /// Starts a graceful shutdown. The worker accepts no new attempts, and interrupts those still
+    /// running after `within`. If this is repeated, the earlier deadline applies.
+    Drain { within: Duration },
 }
 
-/// How a handler ended, before the worker's own reasons for stopping it are considered.
+/// How a handler finished, before the worker's own reasons for stopping it are considered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ending {
-    /// The handler succeeded.
     pub succeeded: bool,
-    /// Another attempt may help.
+    /// Whether another attempt could succeed.
     pub retryable: bool,
     /// The process's exit code, negative for a signal.
     pub exit_code: Option<i32>,
-    /// The result. One longer than the bound makes the attempt fail (P7.8), so the host need not
-    /// keep more than one byte above it.
+    /// The handler's return value. An oversized one fails the attempt (P7.8), so the host needs to
+    /// keep only one byte more than the limit.
     pub output: Bytes,
-    /// What went wrong, for people; empty if nothing.
+    /// The error message, or empty.
     pub error: Box<str>,
-    /// Without a success: the handler asks to be run again after so long, at no attempt's cost.
+    /// The handler asks to run again after this delay, without using up an attempt. Ignored on
+    /// success.
     pub again_after: Option<Duration>,
-    /// With a retryable failure: the shortest wait before the retry. The attempt counts.
+    /// With a retryable failure: the minimum delay before the retry, which uses up an attempt.
     pub retry_after: Option<Duration>,
-    /// The handler knows that its work has taken effect, for example from an HTTP 200. This ending
-    /// is reported even if the worker was stopping the handler, because a retry would repeat the work.
+    /// The handler knows that its work has taken effect, for example from an HTTP 200. This result
+    /// is reported even if the worker was stopping the handler, because a retry would repeat the
+    /// work.
     pub conclusive: bool,
 }
 
 impl Ending {
-    /// A success with a result.
     pub fn success(output: Bytes) -> Self {
         Self { succeeded: true, output, ..Self::failure("", true) }
     }
 
-    /// A failure that another attempt may mend, or not.
     pub fn failure(error: impl Into<Box<str>>, retryable: bool) -> Self {
         Self {
             succeeded: false,
@@ -139,134 +94,87 @@ impl Ending {
     }
 }
 
-/// What a worker asks of its host. Performed in the order of emission.
+/// An action that the worker asks its host to perform. Effects must be performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Connect to a server; answered by `Connected`, then at some time `Disconnected`. An older
-    /// connection, if any, is closed or has ended.
+    /// Connect to a server, and reply with `Connected` or `Disconnected`. Any earlier connection is
+    /// already closed.
     Connect {
-        /// Names the connection.
         connection: ConnectionId,
-        /// gRPC `host:port`; names are resolved anew each time.
+        /// The gRPC address, as `host:port`. The host resolves the name on every connect.
         server: Box<str>,
     },
-    /// Close the connection; nothing of it enters any more (a late `Disconnected` is harmless).
-    Disconnect {
-        /// Which.
-        connection: ConnectionId,
-    },
-    /// Say this.
+    /// Close the connection and deliver no more of its frames. A late `Disconnected` is harmless.
+    Disconnect { connection: ConnectionId },
+    /// Send a frame to the leader.
     Send {
-        /// Where.
         connection: ConnectionId,
-        /// The session that the frame names; `None` in the Hello alone.
+        /// `None` only for `Hello`.
         session: Option<SessionId>,
-        /// What to say.
         frame: WorkerFrame,
     },
-    /// Whatever happens to the worker, no handler may outlive this moment of its monotonic clock,
-    /// unless another such effect moves it (P7.4). Comes before the `StartHandler` that it covers.
-    Guard {
-        /// The moment.
-        until: Instant,
-    },
-    /// Run the handler; answered by `Ended`, once.
+    /// Arm the watchdog: no handler may outlive `until`, even if the worker hangs, unless a later
+    /// effect moves the deadline (P7.4). This precedes the `StartHandler` that it covers.
+    Guard { until: Instant },
+    /// Run the handler, and reply with one `Input::Finished`.
     StartHandler(Box<Assignment>),
-    /// Ask the handler to end, or kill it with everything that it started.
-    SignalHandler {
-        /// Whose.
-        token: Token,
-        /// How.
-        signal: Signal,
-    },
-    /// The handler may write until its writes weigh this much altogether
-    /// ([`weight`](super::weight)); then they wait. Without a word of it, an attached one may write
-    /// [`ATTACHED_HELD_MAX`](super::config::ATTACHED_HELD_MAX), any other without end.
-    Allow {
-        /// Whose.
-        token: Token,
-        /// How much.
-        weight: u64,
-    },
-    /// Something an operator cares about.
+    /// Ask the handler to stop, or kill it and everything that it started.
+    SignalHandler { token: Token, signal: Signal },
+    /// Flow control: the handler's writes block once their total [`write_cost`](super::write_cost)
+    /// reaches this limit. The initial limit is
+    /// [`ATTACHED_HELD_MAX`](super::config::ATTACHED_HELD_MAX) for an attached handler, and none
+    /// for others.
+    Allow { token: Token, weight: u64 },
+    /// Log an event for the operator.
     Note(Note),
-    /// Everything is handed back: the process may end. The last effect of a life.
+    /// The worker has shut down, and the process may exit. This is the last effect.
     Done(Farewell),
 }
 
 /// How a handler is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Signal {
-    /// SIGTERM: it may clean up.
+    /// SIGTERM, which lets the handler clean up.
     Term,
-    /// SIGKILL to its whole process group.
+    /// SIGKILL to the handler's whole process group.
     Kill,
 }
 
-/// How a worker's life ended.
+/// The reason why a worker shut down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Farewell {
-    /// Drained: nothing is held any more.
+    /// The worker drained, and all its reports were acknowledged.
     Drained,
-    /// Drained, but no leader acknowledged these results in time; their leases will end.
-    Unacknowledged {
-        /// How many.
-        results: usize,
-    },
-    /// The leader refused the session for good.
-    Refused {
-        /// For people.
-        reason: Box<str>,
-    },
+    /// The worker drained, but some reports were not acknowledged in time. Their leases will
+    /// expire.
+    Unacknowledged { results: usize },
+    /// The leader refused the session permanently.
+    Refused { reason: Box<str> },
 }
 
-/// What an operator cares about, as plain data; the host logs and counts it.
+/// An event that the host logs and counts for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// A session stands.
-    Joined {
-        /// With which server.
-        server: Box<str>,
-        /// Its id.
-        session: SessionId,
-    },
-    /// The session ended; the worker looks for the leader again.
-    Parted {
-        /// From which server.
-        server: Box<str>,
-        /// Why.
-        why: &'static str,
-    },
-    /// No heartbeat was answered for too long: the handler is stopped by the worker's own clock
-    /// (P7.4).
-    Fenced {
-        /// The attempt.
-        token: Token,
-    },
-    /// The leader does not extend the attempt (any more): its handler is stopped.
-    Aborted {
-        /// The attempt.
-        token: Token,
-    },
-    /// The cluster has asked the worker to finish what it runs and to end.
+    /// A session with the leader was established.
+    Joined { server: Box<str>, session: SessionId },
+    /// The session ended, and the worker is looking for the leader again.
+    Parted { server: Box<str>, why: &'static str },
+    /// The worker stopped a handler because its lease could not be renewed in time (P7.4).
+    Fenced { token: Token },
+    /// The worker stopped a handler because the leader refused to renew its lease.
+    Aborted { token: Token },
+    /// The cluster asked the worker to drain and exit.
     Dismissed,
-    /// An attempt was handed back without being started.
-    Declined {
-        /// The attempt.
-        token: Token,
-        /// Why.
-        why: &'static str,
-    },
+    /// An attempt was returned to the leader without being started.
+    Declined { token: Token, why: &'static str },
     /// An attempt failed, timed out or lost its lease, or it succeeded with an error text.
     Problem(Box<AttemptProblem>),
 }
 
-/// An ended attempt that the operator should know about.
+/// A finished attempt that the operator should know about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttemptProblem {
-    /// The attempt's fencing token.
     pub token: Token,
-    /// The task and run that the attempt belongs to.
     pub attempt: AttemptName,
     /// The outcome that is reported to the leader.
     pub outcome: AttemptOutcome,
@@ -277,13 +185,10 @@ pub struct AttemptProblem {
 /// Identifies an attempt in the worker's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttemptName {
-    /// The task's id.
     pub task_id: Box<str>,
-    /// The task's type.
     pub kind: Box<str>,
     /// The step's name; empty for a task without steps.
     pub step: Box<str>,
-    /// The run's number within the task.
     pub run: RunNumber,
     /// The attempt's number within the run, from 1.
     pub number: u16,

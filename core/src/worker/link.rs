@@ -1,7 +1,7 @@
-//! The way to the leader: which server is asked, when again, and which heartbeats are answered.
+//! A worker's connection to the leader: server selection, reconnect backoff and heartbeat tracking.
 //!
-//! Knows nothing of attempts. A connection that ends here says so with `Disconnect`; what an older
-//! connection still says is recognised by its id and dropped.
+//! It knows nothing about attempts. Events from an older connection are recognized by their id and
+//! ignored.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -18,22 +18,23 @@ use crate::machine::Outbox;
 use crate::rng::Rng;
 use crate::time::Instant;
 
-/// Hints followed without a wait: the second one may be right when the first was stale.
+/// Leader redirects that are followed without a backoff. The second may be right if the first was
+/// stale.
 const HOPS_MAX: u8 = 2;
 
-/// The way to the leader.
+/// The state machine of a worker's connection and session.
 #[derive(Debug)]
 pub(super) struct Link {
     servers: Vec<Box<str>>,
-    /// Which of `servers` is asked next, when there is no hint.
+    /// The index of the server to try next if there is no leader hint.
     next: usize,
     hint: Option<Box<str>>,
-    /// The server that said nothing last: a frozen process still accepts connections, so another
-    /// one is asked first.
+    /// The server whose connection failed last. A frozen process still accepts connections, so
+    /// another server is tried first.
     silent: Option<Box<str>>,
-    /// Hints followed since the last wait.
+    /// Redirects followed since the last backoff.
     hops: u8,
-    /// Tries without a Welcome since the last one.
+    /// Failed tries since the last `Welcome`.
     failures: u32,
     rng: Rng,
     connection: ConnectionId,
@@ -42,36 +43,43 @@ pub(super) struct Link {
 
 #[derive(Debug)]
 enum State {
-    /// No connection until then.
-    Waiting { until: Instant },
-    /// Asked for.
-    Connecting { server: Box<str>, until: Instant },
-    /// The Hello is sent.
-    Greeting { server: Box<str>, sent: Instant, until: Instant },
-    /// Welcomed.
+    /// Backing off before the next try.
+    Waiting {
+        until: Instant,
+    },
+    Connecting {
+        server: Box<str>,
+        until: Instant,
+    },
+    /// The `Hello` was sent, and the `Welcome` is pending.
+    Greeting {
+        server: Box<str>,
+        sent: Instant,
+        until: Instant,
+    },
     Open(Session),
-    /// For good.
+    /// The link never reconnects.
     Closed,
 }
 
-/// A session that stands.
+/// An established session with the leader.
 #[derive(Debug)]
 struct Session {
     server: Box<str>,
     id: SessionId,
-    /// The sending of the newest answered Hello or heartbeat.
+    /// When the newest acknowledged `Hello` or heartbeat was sent.
     answered: Instant,
     every: Duration,
     next: Instant,
-    /// Heartbeats without an answer and when they were sent, oldest first; a session ends at the
+    /// The number and send time of each unanswered heartbeat, oldest first. The session ends at the
     /// latest when the oldest is a lease old.
     unanswered: VecDeque<(u64, Instant)>,
-    /// Until when a transfer excuses unanswered heartbeats.
+    /// Until this time, a bulk transfer explains unanswered heartbeats.
     excused_until: Instant,
 }
 
 impl Link {
-    /// No connection yet; the first try is due at once.
+    /// Creates a link whose first connect is due at once.
     pub(super) const fn new(servers: Vec<Box<str>>, rng: Rng) -> Self {
         Self {
             servers,
@@ -86,13 +94,12 @@ impl Link {
         }
     }
 
-    /// Tells whether `connection` is the one in use.
     pub(super) fn is_current(&self, connection: ConnectionId) -> bool {
         self.connection == connection
             && !matches!(self.state, State::Waiting { .. } | State::Closed)
     }
 
-    /// The session in use, if one stands.
+    /// The established session, if there is one.
     pub(super) const fn session(&self) -> Option<(ConnectionId, SessionId)> {
         match &self.state {
             State::Open(session) => Some((self.connection, session.id)),
@@ -103,7 +110,7 @@ impl Link {
         }
     }
 
-    /// The sending of the newest answered Hello or heartbeat of the session.
+    /// When the session's newest acknowledged `Hello` or heartbeat was sent.
     pub(super) const fn answered(&self) -> Option<Instant> {
         match &self.state {
             State::Open(session) => Some(session.answered),
@@ -114,7 +121,7 @@ impl Link {
         }
     }
 
-    /// When time alone asks for something, and what.
+    /// The next deadline and its reason.
     pub(super) fn due(&self) -> Option<(Instant, &'static str)> {
         match &self.state {
             State::Waiting { until } => Some((*until, "try to connect")),
@@ -128,7 +135,7 @@ impl Link {
         }
     }
 
-    /// Gives up what takes too long and begins a try that is due.
+    /// Handles timeouts, and starts a connect if one is due.
     pub(super) fn tick(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         let overdue = match &self.state {
             State::Connecting { until, .. } => (now >= *until).then_some("connecting timed out"),
@@ -152,7 +159,7 @@ impl Link {
         }
     }
 
-    /// The connection stands: true when a Hello is to be sent now.
+    /// Handles an established connection. Returns true if a `Hello` must be sent.
     pub(super) fn connected(&mut self, now: Instant) -> bool {
         let State::Connecting { server, .. } = &mut self.state else { return false };
         let server = core::mem::take(server);
@@ -160,7 +167,7 @@ impl Link {
         true
     }
 
-    /// The Hello is accepted: when it was sent. `None` when there is no Hello to accept.
+    /// Handles a `Welcome`. Returns when the `Hello` was sent, or `None` if none is pending.
     pub(super) fn welcomed(
         &mut self,
         id: SessionId,
@@ -183,12 +190,10 @@ impl Link {
         Some(sent)
     }
 
-    /// Whether a heartbeat is due.
     pub(super) fn heartbeat_due(&self, now: Instant) -> bool {
         matches!(&self.state, State::Open(session) if now >= session.next)
     }
 
-    /// Heartbeat `seq` is sent.
     pub(super) fn heartbeat_sent(&mut self, now: Instant, seq: u64) {
         if let State::Open(session) = &mut self.state {
             session.next = now + session.every;
@@ -196,8 +201,8 @@ impl Link {
         }
     }
 
-    /// Heartbeat `seq` is answered: when it was sent. `None` when it is not of this session, or a
-    /// newer one was answered before.
+    /// Handles the reply to heartbeat `seq`, and returns when that was sent. Returns `None` if it
+    /// belongs to another session or a newer one was already answered.
     pub(super) fn renewed(&mut self, seq: u64) -> Option<Instant> {
         let State::Open(session) = &mut self.state else { return None };
         let place = session.unanswered.iter().position(|&(sent, _)| sent == seq)?;
@@ -215,14 +220,14 @@ impl Link {
         }
     }
 
-    /// The host says that the connection has ended.
+    /// Handles a connection that the host reports as closed.
     pub(super) fn disconnected(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         self.part("the connection was closed", out);
         self.avoid();
         self.retry(now);
     }
 
-    /// The worker ends the connection.
+    /// Closes the connection and schedules a reconnect.
     pub(super) fn leave(&mut self, now: Instant, why: &'static str, out: &mut Outbox<Effect>) {
         out.push(Effect::Disconnect { connection: self.connection });
         self.part(why, out);
@@ -230,7 +235,7 @@ impl Link {
         self.retry(now);
     }
 
-    /// The server of the connection that has ended is not the next one to be asked.
+    /// Marks the current server, so that the next try uses another one.
     fn avoid(&mut self) {
         self.silent = match &mut self.state {
             State::Connecting { server, .. } | State::Greeting { server, .. } => {
@@ -241,7 +246,7 @@ impl Link {
         };
     }
 
-    /// The server does not lead, and perhaps knows who does.
+    /// Handles a `NotLeader` reply, which may name the leader.
     pub(super) fn redirected(
         &mut self,
         now: Instant,
@@ -260,7 +265,7 @@ impl Link {
         self.hint = leader;
     }
 
-    /// No further try.
+    /// Closes the link permanently.
     pub(super) fn close(&mut self, out: &mut Outbox<Effect>) {
         if !matches!(self.state, State::Waiting { .. } | State::Closed) {
             out.push(Effect::Disconnect { connection: self.connection });
@@ -274,8 +279,8 @@ impl Link {
         }
     }
 
-    /// Schedules the next try: at once after a session, then ever later, with jitter, so that a
-    /// thousand workers do not come back as one.
+    /// Schedules the next try: at once after a session, and then with exponential backoff. Jitter
+    /// keeps a thousand workers from reconnecting together.
     fn retry(&mut self, now: Instant) {
         let wait = match self.failures {
             0 => Duration::ZERO,
@@ -292,7 +297,7 @@ impl Link {
 
     fn choose(&mut self) -> Box<str> {
         let silent = self.silent.take();
-        // A follower that has not noticed yet names the leader that has gone silent.
+        // Ignore a hint to the failed server. A follower may not have noticed the failure yet.
         if let Some(hint) = self.hint.take().filter(|hint| Some(hint) != silent.as_ref()) {
             return hint;
         }
@@ -303,7 +308,7 @@ impl Link {
         server
     }
 
-    /// The server whose turn it is.
+    /// The next server in round-robin order.
     fn turn(&mut self) -> Box<str> {
         let server = self.servers.get(self.next).cloned().unwrap_or_default();
         self.next = (self.next + 1) % self.servers.len().max(1);

@@ -1,4 +1,5 @@
-//! The live output of one attempt: a ring with offsets, and who reads it.
+//! The ring buffer for one attempt's live output, which serves a following reader and the stored
+//! tail.
 
 use alloc::collections::VecDeque;
 
@@ -9,33 +10,30 @@ use super::config::{LIVE_BYTES_MAX, OUTPUT_PIECE_BYTES};
 use crate::limits::OUTPUT_TAIL_BYTES_MAX;
 use crate::tail;
 
-/// What an attempt has written, as far as it is kept, and where its reader stands.
+/// The most recent output of an attempt, and its reader's position.
 #[derive(Debug, Default)]
 pub(super) struct Live {
     kept: VecDeque<u8>,
-    /// Bytes written since the attempt began.
+    /// The total bytes written by the attempt.
     written: u64,
-    /// What the writes weigh altogether.
+    /// The total cost of all writes, for flow control.
     weight: u64,
-    /// Where the reader goes on, while there is one.
+    /// The offset of the next byte to send, if there is a reader.
     reader: Option<u64>,
 }
 
-/// A piece on its way to a reader.
+/// A chunk of live output for a reader.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Piece {
-    /// Where it begins.
     pub(super) offset: u64,
-    /// What was written there.
     pub(super) data: Bytes,
 }
 
 impl Live {
-    /// Takes in what the handler wrote.
     pub(super) fn write(&mut self, data: &[u8]) {
         self.written += data.len() as u64;
         self.weight += weight(data.len());
-        // Someone who watches gets a deeper ring, so that a burst reaches them whole.
+        // A followed attempt gets a larger ring, so that the reader misses nothing in a burst.
         let max = if self.reader.is_some() { LIVE_BYTES_MAX } else { OUTPUT_TAIL_BYTES_MAX };
         let data = &data[data.len().saturating_sub(max)..];
         let surplus = (self.kept.len() + data.len()).saturating_sub(max);
@@ -43,38 +41,33 @@ impl Live {
         self.kept.extend(data);
     }
 
-    /// Bytes written since the attempt began.
     pub(super) const fn written(&self) -> u64 {
         self.written
     }
 
-    /// What the writes weigh altogether, for a handler that may have to wait.
     pub(super) const fn weight(&self) -> u64 {
         self.weight
     }
 
-    /// A reader wants everything from `offset` on.
+    /// Starts sending to a reader from `offset`.
     pub(super) const fn follow(&mut self, offset: u64) {
         self.reader = Some(offset);
     }
 
-    /// The reader has gone.
     pub(super) const fn unfollow(&mut self) {
         self.reader = None;
     }
 
-    /// Tells whether there is a reader.
     pub(super) const fn is_followed(&self) -> bool {
         self.reader.is_some()
     }
 
-    /// Tells whether there is a reader that lacks something.
     pub(super) fn is_owing(&self) -> bool {
         self.reader.is_some_and(|at| at < self.written)
     }
 
-    /// The next piece for the reader, if it lacks something; its `offset` is larger than asked
-    /// for when the ring no longer holds what precedes it.
+    /// The next unsent chunk. Its `offset` is beyond the reader's position if older output was
+    /// overwritten.
     pub(super) fn next_piece(&mut self) -> Option<Piece> {
         let reader = self.reader.filter(|&at| at < self.written)?;
         let begin = self.written - self.kept.len() as u64;
@@ -85,7 +78,7 @@ impl Live {
         Some(Piece { offset, data })
     }
 
-    /// The tail that the report carries.
+    /// The output tail for the attempt's report.
     pub(super) fn tail(&self) -> Bytes {
         let skip = self.kept.len().saturating_sub(OUTPUT_TAIL_BYTES_MAX);
         tail::keep(self.written, self.kept.range(skip..).copied().collect())
@@ -136,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_asks_for_what_is_gone_is_told_where_the_rest_begins() {
+    fn reader_skips_overwritten_output() {
         let mut live = Live::default();
         live.write(&vec![b'a'; OUTPUT_TAIL_BYTES_MAX + 10]);
         live.follow(0);
@@ -146,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watched_burst_larger_than_the_tail_reaches_the_reader_whole() {
+    fn followed_burst_larger_than_the_tail_is_delivered_completely() {
         let mut live = Live::default();
         live.follow(0);
         live.write(&vec![b'a'; 3 * OUTPUT_TAIL_BYTES_MAX]);

@@ -1,8 +1,8 @@
-//! One worker: its slots, its unacknowledged results, and how it fences itself.
+//! The worker state machine. It runs assigned attempts, keeps their results until they are
+//! acknowledged, and stops handlers whose leases cannot be renewed.
 //!
-//! `link` finds the leader and counts heartbeats; `attempts` holds what runs and what is not
-//! acknowledged; this file is the only place where the two meet. Handlers themselves are the
-//! host's.
+//! `link` manages the session with the leader, `attempts` tracks the attempts, and this file
+//! connects the two. The host runs the handlers.
 
 pub mod config;
 pub mod io;
@@ -40,34 +40,35 @@ use crate::rng::Rng;
 use crate::spec::AttemptOutcome;
 use crate::time::{Instant, Now};
 
-/// The machine of one worker process.
+/// The state machine of one worker process.
 #[derive(Debug)]
 pub struct Worker {
     config: WorkerConfig,
     link: Link,
     attempts: Attempts,
-    /// The newest heartbeat's number.
+    /// The number of the latest heartbeat.
     seq: u64,
-    /// Not before: the next piece of live output.
+    /// The earliest time for the next chunk of live output.
     output_at: Instant,
     drain: Option<Drain>,
     refused: Option<Box<str>>,
     done: bool,
 }
 
-/// A shutdown on its way.
+/// The progress of a graceful shutdown.
 #[derive(Debug)]
 struct Drain {
-    /// Running attempts are interrupted then.
+    /// Attempts that are still running at this time are interrupted.
     by: Instant,
     interrupted: bool,
-    /// The heartbeat sent behind `Draining`: its answer says that the leader has read that.
+    /// The heartbeat that was sent after `Draining`. Its reply proves that the leader has read that
+    /// frame.
     marker: Option<u64>,
-    /// The leader opens nothing further here.
+    /// The leader has seen `Draining`, and assigns nothing more.
     heard: bool,
-    /// Nothing runs any more: how long to wait for acknowledgements.
+    /// The deadline for the last acknowledgements, set once nothing is running.
     farewell: Option<Instant>,
-    /// How far a transfer may postpone `farewell`.
+    /// How far a bulk transfer can postpone `exit_at`.
     farewell_limit: Option<Instant>,
 }
 
@@ -85,13 +86,13 @@ impl Drain {
 }
 
 impl Worker {
-    /// A worker that has not connected yet.
+    /// Creates a worker that has not connected yet.
     pub fn new(config: WorkerConfig) -> Self {
         let rng = Rng::new(config.instance.0).fork("reconnect");
         Self {
             link: Link::new(config.servers.clone(), rng),
             attempts: Attempts::new(config.slots, Fence::of(config.lease)),
-            // An heir leaves as soon as it has been heard.
+            // A failure report exits as soon as the leader has received it.
             drain: config.heir.then(|| Drain::until(Instant::default())),
             config,
             seq: 0,
@@ -109,22 +110,21 @@ impl Worker {
         self
     }
 
-    /// How many handlers run.
+    /// The number of running handlers.
     pub const fn running(&self) -> usize {
         self.attempts.running()
     }
 
-    /// Every attempt that is held, ascending.
+    /// The fencing tokens of all running or unacknowledged attempts, in ascending order.
     pub fn tokens(&self) -> Vec<Token> {
         self.attempts.tokens()
     }
 
-    /// Tells whether a session stands.
+    /// Whether the worker has a session with the leader.
     pub const fn is_joined(&self) -> bool {
         self.link.session().is_some()
     }
 
-    /// Tells whether `Done` was emitted.
     pub const fn is_done(&self) -> bool {
         self.done
     }
@@ -186,7 +186,7 @@ impl Worker {
                 if self.drain.is_none() {
                     out.push(Effect::Note(Note::Dismissed));
                 }
-                // Nobody is in a hurry: each handler has its own timeout.
+                // There is no deadline for this drain, because each handler has its own timeout.
                 self.begin_drain(now.mono, DISMISSED_WITHIN);
             }
             LeaderFrame::Stop { token, why } => self.attempts.stop(now.mono, token, why, out),
@@ -212,12 +212,13 @@ impl Worker {
         extends: Vec<Token>,
         out: &mut Outbox<Effect>,
     ) {
-        // A leader's slip may not silence the worker nor make it flood.
+        // Clamp the interval, so that a faulty leader can neither silence the worker nor make it
+        // flood.
         let every = Duration::from_millis(heartbeat_ms.max(100)).min(limits::LEASE_HEARTBEAT);
         let Some(sent) = self.link.welcomed(session, every, out) else {
             return self.leave(now, "protocol error: second handshake", out);
         };
-        // The Hello named everything that is held: nothing is opened between it and the Welcome.
+        // The `Hello` listed every attempt, because none is assigned before the `Welcome`.
         self.attempts.extend(now.mono, sent, u64::MAX, extends, out);
         self.attempts.joined(now.mono, fence);
         if let Some(drain) = &mut self.drain {
@@ -230,8 +231,8 @@ impl Worker {
         if self.attempts.len() + list.len() > limits::WORKER_HELD_MAX {
             return self.leave(now, "protocol error: the leader assigned too many attempts", out);
         }
-        // The leader's lease of a new attempt begins after it answered the newest answered
-        // heartbeat, since frames arrive in order; so counting from that one's sending ends first.
+        // Frames arrive in order, so the leader started these leases after it answered the newest
+        // acknowledged heartbeat. Counting from when that was sent, the worker's lease ends first.
         let refusal = if self.config.heir {
             let why = "the worker process died, and its handlers were killed";
             Some((AttemptOutcome::Lost, why))
@@ -266,7 +267,7 @@ impl Worker {
         }
     }
 
-    /// What time alone asks for outside of attempts.
+    /// Handles the deadlines of the link and of a drain.
     fn tick(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let joined = self.is_joined();
         self.link.tick(now.mono, out);
@@ -324,7 +325,7 @@ impl Worker {
             Some(Farewell::Refused { reason })
         } else if let Some(drain) = &mut self.drain {
             let until = *drain.farewell.get_or_insert(now + FAREWELL_WAIT);
-            // An heir has nothing to hand back, and comes to be heard.
+            // A failure report must wait for the leader even without a session.
             let unheard = !drain.heard && (self.config.heir || self.link.session().is_some());
             match results {
                 0 if !unheard || now >= until => Some(Farewell::Drained),
@@ -350,7 +351,7 @@ impl Machine for Worker {
         if self.done {
             return;
         }
-        // Whatever arrives, time comes first: after a pause the lease is over before the frame
+        // Handle deadlines before any input. After a pause, the lease must expire before the frame
         // that would have extended it is read.
         self.attempts.expire(now.mono, out);
         match input {

@@ -1,5 +1,5 @@
-//! What a running handler says of itself, its progress and its saved data, and when the leader
-//! hears of it. Only the newest of each counts.
+//! Buffers a running handler's progress and checkpoint until they are sent to the leader. Only the
+//! latest of each is kept.
 
 use bytes::Bytes;
 
@@ -7,16 +7,16 @@ use crate::frame::Progress;
 use crate::limits;
 use crate::time::Instant;
 
-/// The newest words of one handler.
+/// The latest progress and checkpoint of one handler.
 #[derive(Debug, Default)]
 pub(super) struct Said {
     progress: Option<Progress>,
     saved: Option<Bytes>,
-    /// This session's leader lacks `progress`.
+    /// `progress` has not been sent in this session.
     progress_owed: bool,
-    /// This session's leader lacks `saved`.
+    /// `saved` has not been sent in this session.
     save_owed: bool,
-    /// Not before: the next save.
+    /// The earliest time for sending the next checkpoint.
     save_at: Instant,
 }
 
@@ -31,19 +31,19 @@ impl Said {
         self.save_owed = true;
     }
 
-    /// Another session begins: its leader may know neither.
+    /// Marks both values for resending, because a new session's leader may have neither.
     pub(super) const fn owe_again(&mut self) {
         self.progress_owed = self.progress.is_some();
         self.save_owed = self.saved.is_some();
     }
 
-    /// The progress, if the leader lacks it.
+    /// The progress, if it has not been sent.
     pub(super) fn take_progress(&mut self) -> Option<Progress> {
         core::mem::take(&mut self.progress_owed).then(|| self.progress.clone())?
     }
 
-    /// The saved data, if the leader lacks them and their time has come. Too many would end the
-    /// session: those are left to the report, which fails the attempt.
+    /// The checkpoint, if it has not been sent and the rate limit allows it. An oversized one would
+    /// end the session, so it is left for the report, which fails the attempt.
     pub(super) fn take_save(&mut self, now: Instant) -> Option<Bytes> {
         if now < self.save_at || !core::mem::take(&mut self.save_owed) {
             return None;
@@ -56,7 +56,7 @@ impl Said {
         self.progress_owed || self.save_owed
     }
 
-    /// What the report carries.
+    /// The checkpoint for the attempt's report.
     pub(super) fn into_saved(self) -> Option<Bytes> {
         self.saved
     }

@@ -1,34 +1,34 @@
-//! Which tokens were ever held: the memory behind "a token starts at most once" (P7.5).
+//! Remembers the fencing tokens that a worker has received, so that each starts at most once
+//! (P7.5).
 
 use alloc::collections::BTreeMap;
 
 use crate::id::Token;
 
-/// A growing set of tokens as disjoint ranges, bounded: when it is full, everything up to the
-/// lowest range's end counts as a member. Tokens rise over the cluster's life, so what that takes
-/// in is old, and the worst it can do is to leave an attempt unstarted.
+/// A set of tokens, stored as a limited number of ranges. When it is full, every token up to the
+/// end of the lowest range counts as a member. Tokens only increase, so those are old, and a false
+/// positive only leaves an attempt unstarted.
 #[derive(Debug)]
 pub(super) struct SeenTokens {
-    /// Members without exception: everything at or below.
+    /// Every token up to this one is a member.
     floor: u64,
-    /// First token to last, both included; disjoint, not adjacent, all above `floor`.
+    /// Inclusive ranges from first to last token. They are disjoint, not adjacent, and above
+    /// `floor`.
     ranges: BTreeMap<u64, u64>,
     ranges_max: usize,
 }
 
 impl SeenTokens {
-    /// An empty set that remembers up to `ranges_max` ranges.
     pub(super) const fn new(ranges_max: usize) -> Self {
         Self { floor: 0, ranges: BTreeMap::new(), ranges_max }
     }
 
-    /// Tells whether `token` was inserted (or is too old to tell).
+    /// Whether `token` was inserted, or is too old to tell.
     pub(super) fn contains(&self, token: Token) -> bool {
         token.0 <= self.floor
             || self.ranges.range(..=token.0).next_back().is_some_and(|(_, &last)| token.0 <= last)
     }
 
-    /// Inserts `token`.
     pub(super) fn insert(&mut self, token: Token) {
         if self.contains(token) {
             return;
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_memory_takes_old_tokens_for_seen() {
+    fn full_set_treats_old_tokens_as_seen() {
         let mut seen = SeenTokens::new(2);
         for token in [10, 20, 30] {
             seen.insert(Token(token));

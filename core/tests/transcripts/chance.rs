@@ -1,20 +1,21 @@
-//! Dialogues by chance: nodes crash, pause and lose each other while tasks are submitted; once all
-//! is well again, every accepted task comes to an end.
+//! Random scripts that crash, pause and partition nodes while tasks are submitted. After the faults
+//! end, every accepted task must finish.
 
 use dtask_core::rng::Rng;
 
 use super::script::Script;
 
-/// Commands of one dialogue, before all is well again.
+/// The number of random steps before the faults end.
 const STEPS: u64 = 150;
 
-/// Plays one seed and checks that what was accepted has ended.
+/// Runs one seed, and checks that all accepted tasks have finished.
 pub(crate) fn play(seed: u64) {
     let mut rng = Rng::new(seed);
     let mut script = Script::default();
     let snapshot = if rng.chance(1, 2) { 1_000 } else { 16 << 20 };
     script.command(&format!("cluster 3 snapshot={snapshot}"));
-    // From each node's next start on, history's absence soon costs what has ended (P9.5).
+    // A small outbox, so that a history outage soon drops finished tasks (P9.5). It takes effect at
+    // each node's next start.
     if rng.chance(1, 2) {
         script.command("outbox bytes=3000");
     }
@@ -86,7 +87,7 @@ fn draw(rng: &mut Rng, step: u64, down: &mut Option<u64>) -> Vec<String> {
     vec![line]
 }
 
-/// One node at a time is out: the one that was comes back first.
+/// Recovers the previously failed node, then usually fails another. Only one is down at a time.
 fn fault(rng: &mut Rng, down: &mut Option<u64>) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(node) = down.take() {

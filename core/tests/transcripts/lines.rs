@@ -1,4 +1,4 @@
-//! What is seen, as lines of a dialogue.
+//! Formats replies and log events as transcript output.
 
 use std::fmt::Write as _;
 
@@ -8,13 +8,13 @@ use dtask_core::id::{NodeId, Token};
 use dtask_core::state::view::{AttemptView, TaskView};
 use dtask_core::time::Timestamp;
 
-/// A moment, from the dialogue's beginning on.
+/// Formats a time relative to the start of the transcript.
 pub(crate) fn when(at: Timestamp, began: Timestamp) -> String {
     let micros = at.as_micros() - began.as_micros();
     format!("{:+.1}s", micros as f64 / 1e6)
 }
 
-/// What a node notes at a moment of the dialogue; `None` for what dialogues do not show.
+/// Formats a node's log event. Returns `None` for events that transcripts omit.
 pub(crate) fn note(
     node: NodeId,
     note: &Note,
@@ -42,7 +42,7 @@ pub(crate) fn note(
     })
 }
 
-/// A caller's answer; `None` for what dialogues do not show.
+/// Formats a reply to a client. Returns `None` for replies that transcripts omit.
 pub(crate) fn reply(what: &str, reply: &Reply, began: Timestamp) -> Option<String> {
     Some(match reply {
         Reply::Submitted(answers) => {
@@ -128,7 +128,7 @@ fn attempt(attempt: &AttemptView) -> String {
     format!("token {} on {} {outcome}", attempt.token, attempt.worker)
 }
 
-/// A variant's name in small letters.
+/// An enum variant's name in snake case.
 fn name(word: impl std::fmt::Debug) -> String {
     let mut name = String::new();
     for letter in format!("{word:?}").chars() {
@@ -140,7 +140,7 @@ fn name(word: impl std::fmt::Debug) -> String {
     name
 }
 
-/// Tokens after a word, or nothing.
+/// `before` followed by the tokens, or an empty string if there are none.
 pub(crate) fn tokens(before: &str, tokens: &[Token]) -> String {
     if tokens.is_empty() {
         return String::new();

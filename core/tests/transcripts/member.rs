@@ -1,4 +1,4 @@
-//! One node of a dialogue, its disk, and what it would find there after a crash.
+//! One node of a transcript's cluster, with its in-memory disk.
 
 use std::collections::BTreeMap;
 
@@ -8,23 +8,23 @@ use dtask_core::log::{LogFact, Persist, Recovered};
 use dtask_core::machine::Driver;
 use dtask_core::node::Node;
 
-/// A node, its disk, and what it would find there after a crash.
+/// A node and the state that survives its crash.
 pub(crate) struct Member {
-    /// `None` while it is down.
+    /// `None` while the node is down.
     pub(crate) driver: Option<Driver<Node>>,
     pub(crate) disk: Recovered,
-    /// Snapshot files by index; those under a temporary name first.
+    /// Snapshot files that are being written, by index. `files` has the finished ones.
     pub(crate) writing: BTreeMap<u64, Vec<Bytes>>,
     pub(crate) files: BTreeMap<u64, Vec<Bytes>>,
-    /// Bytes of snapshots written in this life.
+    /// Snapshot bytes written since the node started.
     pub(crate) taken: u64,
     pub(crate) lives: u64,
-    /// How far its wall clock is ahead of the others', in microseconds.
+    /// The offset of the node's wall clock, in microseconds.
     pub(crate) ahead: i64,
 }
 
 impl Member {
-    /// What the disk holds after a durable record.
+    /// Applies a durable record to the disk.
     pub(crate) fn write(&mut self, persist: Persist) {
         let disk = &mut self.disk;
         disk.hard_state = persist.hard_state;

@@ -1,12 +1,13 @@
-//! The words of a dialogue: commands become inputs, what is seen becomes lines.
+//! The transcript interpreter. It turns commands into inputs, and the nodes' effects into output
+//! lines.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use dtask_core::ask::Request;
+use dtask_core::ask::{Mutation, Request};
 use dtask_core::effect::Note;
-use dtask_core::frame::{Hello, Kept, LeaderFrame, WorkerFrame};
+use dtask_core::frame::{Kept, LeaderFrame, WorkerFrame};
 use dtask_core::id::{InstanceId, NodeId, RunNumber, SessionId, Ticket, Token};
 use dtask_core::node::Input;
 use dtask_core::rng::Rng;
@@ -15,9 +16,10 @@ use dtask_core::time::Timestamp;
 
 use super::lines;
 use super::words::{Words, span};
+use super::worker::Worker;
 use super::world::{Seen, World};
 
-/// Plays a dialogue: its text with what is seen below each command.
+/// Runs a transcript, and returns its text with the actual output below each command.
 pub(crate) fn play(text: &str) -> String {
     let mut script = Script::default();
     let mut out = String::new();
@@ -37,28 +39,17 @@ pub(crate) fn play(text: &str) -> String {
     out
 }
 
-/// A dialogue under way.
+/// The state of a running transcript.
 #[derive(Default)]
 pub(crate) struct Script {
     world: Option<World>,
     began: Timestamp,
     workers: BTreeMap<String, Worker>,
-    /// Callers whose answer is still to come, and what they asked about.
+    /// The label of each client request, which prefixes its replies.
     asked: BTreeMap<Ticket, String>,
     sessions: u64,
     old: NodeId,
     lines: Vec<String>,
-}
-
-struct Worker {
-    hello: Hello,
-    session: SessionId,
-    node: NodeId,
-    tokens: Vec<Token>,
-    seq: u64,
-    /// Renews by itself, every three seconds, and says nothing of it.
-    alive: bool,
-    next_beat: Duration,
 }
 
 impl Script {
@@ -66,7 +57,7 @@ impl Script {
         self.world.as_mut().expect("the first command is `cluster`")
     }
 
-    /// Does what a line says.
+    /// Executes one command line.
     pub(crate) fn command(&mut self, line: &str) {
         let line = self.name_nodes(line);
         let words = Words::new(&line);
@@ -89,7 +80,7 @@ impl Script {
                 let request = Request::Cluster;
                 self.send(&words, String::new(), request);
             }
-            // The newest reader of the task has come this far, or has gone.
+            // The task's newest reader acknowledges an offset or disconnects.
             "taken" | "gone" => {
                 let asked = self.asked.iter().filter(|(_, asked)| *asked == words.plain(1));
                 let ticket = asked.map(|(ticket, _)| *ticket).max().expect("a reader");
@@ -116,7 +107,7 @@ impl Script {
             "report" => self.report(&words),
             "drain" => self.frame(words.plain(1), WorkerFrame::Draining),
             "forget" => {
-                // As if the frame that opened it had never arrived.
+                // Behave as if the assignment had never arrived.
                 let token = Token(words.plain(2).parse().expect("a token"));
                 self.worker(words.plain(1)).tokens.retain(|held| *held != token);
             }
@@ -162,8 +153,8 @@ impl Script {
         self.look();
     }
 
-    /// LEADER is the node that leads, FOLLOWER the first that does not, OLD the one that LEADER
-    /// meant last.
+    /// Expands placeholders: LEADER is the leader, FOLLOWER the first other node, and OLD the node
+    /// that LEADER last stood for.
     fn name_nodes(&mut self, line: &str) -> String {
         let leader = self.world.as_ref().and_then(World::leader);
         let mut line = line.to_owned();
@@ -186,7 +177,7 @@ impl Script {
             }
             self.world().pass(Duration::from_millis(50));
         }
-        // What happens from here on is told from the leader's waking on.
+        // Times in the output count from when the leader is ready.
         self.began = self.world().now().wall;
     }
 
@@ -241,7 +232,7 @@ impl Script {
             let request = words.pair("request").map(Into::into);
             let beside = words.pair("overlap") == Some("allow");
             let (payload, past) = (None, None);
-            Request::Trigger {
+            Request::Mutate(Mutation::Trigger {
                 id,
                 wish,
                 beside,
@@ -251,41 +242,43 @@ impl Script {
                 past,
                 stored_run: None,
                 recalled: Vec::new(),
-            }
+            })
         };
         let stale = words.plain.contains(&"stale");
         let request = match words.plain(0) {
-            "cancel" => Request::Cancel {
+            "cancel" => Request::Mutate(Mutation::Cancel {
                 id,
                 run,
                 request: words.pair("request").map(Into::into),
                 retry: false,
-            },
+            }),
             "trigger" => rerun(id, Wish::Trigger),
             "retry" => rerun(id, run.map_or(Wish::RetryLatest, Wish::Retry)),
-            "delete" => {
-                Request::Delete { id, cancel: words.plain.contains(&"running"), past: None }
-            }
+            "delete" => Request::Mutate(Mutation::Delete {
+                id,
+                cancel: words.plain.contains(&"running"),
+                past: None,
+            }),
             "change" => {
                 let revision = words.number("revision").map(|revision| revision as u32);
                 let seen = dtask_core::ask::Seen { serial: None, revision };
-                Request::Update { task: Box::new(words.task(self.began)), seen }
+                Request::Mutate(Mutation::Update { task: Box::new(words.task(self.began)), seen })
             }
-            // `pause` and `resume` are of processes.
-            "rest" => Request::Pause { id, note: "".into() },
+            // Pauses and resumes a task. The commands `pause` and `resume` apply to processes.
+            "rest" => Request::Mutate(Mutation::Pause { id, note: "".into() }),
             "rouse" => {
                 let run = words.plain.contains(&"missed");
-                Request::Resume {
+                Request::Mutate(Mutation::Resume {
                     id,
                     missed: if run { Missed::Run } else { Missed::Skip },
                     past: None,
-                }
+                })
             }
-            // Of a queue; "-" is the whole cluster.
+            // Pauses or resumes a queue, or the whole cluster for "-".
             "hold" | "release" => {
                 let queue = if &*id == "-" { "".into() } else { id };
                 let pause = (words.plain(0) == "hold").then(|| "".into());
-                Request::Valve { queue, pause }
+                Request::Mutate(Mutation::Valve { queue, pause })
             }
             "dismiss" => Request::Dismiss { worker: id },
             "wait" => Request::Wait { id, run },
@@ -352,12 +345,13 @@ impl Script {
         self.frame(words.plain(1), WorkerFrame::Reports(vec![words.report(now)]));
     }
 
-    /// What was seen since the last call.
+    /// Takes the output since the last call.
     pub(crate) fn take_lines(&mut self) -> Vec<String> {
         std::mem::take(&mut self.lines)
     }
 
-    /// Equal indexes mean equal digests (S6), and each state is consistent in itself.
+    /// Checks that all nodes have the same index and digest (S6), and that each state passes its
+    /// audit.
     pub(crate) fn check_states(&mut self) {
         let nodes = self.world().nodes();
         for node in &nodes {
@@ -368,7 +362,7 @@ impl Script {
         }
     }
 
-    /// Workers that lost their connection find the leader again; some of their attempts end well.
+    /// Reconnects disconnected workers, and completes a random subset of their attempts.
     pub(crate) fn serve_workers(&mut self, rng: &mut Rng) {
         for name in self.workers.keys().cloned().collect::<Vec<_>>() {
             let session = self.worker(&name).session;
@@ -385,7 +379,7 @@ impl Script {
         }
     }
 
-    /// Writes down what was seen.
+    /// Turns the observed effects into output lines.
     fn look(&mut self) {
         for seen in self.world().seen() {
             match seen {
@@ -412,62 +406,7 @@ impl Script {
 
     fn hear(&mut self, node: NodeId, session: SessionId, frame: LeaderFrame) {
         let Some(name) = self.name_of(session) else { return };
-        let worker = self.worker(&name);
-        let line = match frame {
-            LeaderFrame::Welcome { extends, .. } => {
-                worker.tokens.retain(|token| extends.contains(token));
-                format!("welcomed by node {node}{}", lines::tokens(", extends", &extends))
-            }
-            LeaderFrame::Renewed { extends, .. } => {
-                let gone: Vec<Token> =
-                    worker.tokens.iter().copied().filter(|t| !extends.contains(t)).collect();
-                worker.tokens.retain(|token| extends.contains(token));
-                if worker.alive && gone.is_empty() {
-                    return;
-                }
-                format!(
-                    "renewed{}{}",
-                    lines::tokens(", extends", &extends),
-                    lines::tokens(", aborts", &gone)
-                )
-            }
-            LeaderFrame::Open(assignments) => {
-                let each = assignments.iter().map(|assignment| {
-                    worker.tokens.push(assignment.token);
-                    let (id, run) = (&assignment.task_id, assignment.run);
-                    format!(
-                        "{id} run {run} attempt {} token {}",
-                        assignment.attempt, assignment.token
-                    )
-                });
-                format!("opens {}", each.collect::<Vec<_>>().join("; "))
-            }
-            LeaderFrame::Acknowledged(ranges) => {
-                worker.tokens.retain(|token| {
-                    !ranges.iter().any(|(first, last)| first <= token && token <= last)
-                });
-                let each = ranges.iter().flat_map(|(first, last)| (first.0..=last.0).map(Token));
-                format!("forgets{}", lines::tokens("", &each.collect::<Vec<_>>()))
-            }
-            LeaderFrame::Stop { token, why } => format!("stops token {token}: {why:?}"),
-            LeaderFrame::NotLeader { leader } => match leader {
-                Some((leader, address)) => format!("sent on to node {leader} at {address}"),
-                None => "told that nobody leads".to_owned(),
-            },
-            LeaderFrame::Refused { reason } => format!("refused: {reason}"),
-            LeaderFrame::Follow { token, offset, attached } => {
-                let waits = if attached { ", and waits for its reader" } else { "" };
-                format!("shows token {token} from {offset}{waits}")
-            }
-            LeaderFrame::Unfollow { token, attached: false } => format!("hides token {token}"),
-            LeaderFrame::Unfollow { token, attached: true } => {
-                format!("has lost the reader of token {token}")
-            }
-            LeaderFrame::Dismiss => "may finish and end".to_owned(),
-            LeaderFrame::Taken { token, offset } => {
-                format!("may forget token {token} before {offset}")
-            }
-        };
+        let Some(line) = self.worker(&name).on_frame(node, frame) else { return };
         self.lines.push(format!("{name}: {line}"));
     }
 

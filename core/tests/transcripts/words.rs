@@ -1,4 +1,4 @@
-//! A command's words, and the task that they describe.
+//! Parses a transcript command's arguments into tasks, handshakes and reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use dtask_core::spec::{
 };
 use dtask_core::time::Timestamp;
 
-/// A command's words: `name`, plain words, `key=value`.
+/// A parsed command line: positional words and `key=value` pairs.
 pub(crate) struct Words<'a> {
     pub(crate) plain: Vec<&'a str>,
     pairs: BTreeMap<&'a str, &'a str>,
@@ -37,7 +37,7 @@ impl<'a> Words<'a> {
         self.plain.get(place).unwrap_or_else(|| panic!("word {place} is missing"))
     }
 
-    /// Where output goes, if it waits for its reader.
+    /// The pipe that the command names, which marks the output as attached.
     pub(crate) fn pipe(&self) -> Option<Pipe> {
         let named = |word| self.plain.contains(&word);
         let err = named("stderr").then_some(Pipe::Stderr);
@@ -56,7 +56,7 @@ impl<'a> Words<'a> {
         self.pair(key).map(|text| span(text).as_millis() as u64)
     }
 
-    /// What the worker says of itself that a `join` describes.
+    /// The handshake that a `join` command describes.
     pub(crate) fn hello(&self, instance: InstanceId) -> Hello {
         let name = self.plain(1);
         let list = |key: &str| -> Vec<Box<str>> {
@@ -167,7 +167,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// `250ms`, `10s`, `5m`, `2h`.
+/// Parses a duration such as `250ms`, `10s`, `5m` or `2h`.
 pub(crate) fn span(text: &str) -> Duration {
     let split = text.find(|c: char| !c.is_ascii_digit()).expect("a unit");
     let number: u64 = text[..split].parse().expect("a number");

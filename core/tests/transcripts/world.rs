@@ -1,5 +1,5 @@
-//! A trivial host for real nodes: one thread, one clock, an instant network and instant disks.
-//! Everything happens only when it is told to; nothing is random.
+//! A minimal deterministic host for real nodes: one thread, a manual clock, and a network and disks
+//! without latency.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,56 +18,55 @@ use dtask_core::time::{Instant, Now, Timestamp};
 
 use super::member::Member;
 
-/// 2026-01-01T00:00:00Z.
+/// The initial wall-clock time, 2026-01-01T00:00:00Z.
 const START: i64 = 1_767_225_600;
 
-/// What the outside sees, in the order in which it is seen.
+/// An effect that is visible outside the cluster.
 #[derive(Debug)]
 pub(crate) enum Seen {
-    /// A caller's answer.
+    /// A reply to a client.
     Answer(Ticket, Reply),
-    /// A frame for a worker.
     Frame(NodeId, SessionId, LeaderFrame),
-    /// A worker's connection was closed by the node.
+    /// The node closed a worker's connection.
     Closed(SessionId),
-    /// A note for operators.
+    /// An event for the node's log.
     Note(NodeId, Note),
 }
 
-/// The nodes and everything between them.
+/// The nodes of a transcript, with their network and history database.
 pub(crate) struct World {
     now: Now,
     members: BTreeMap<NodeId, Member>,
-    /// Nodes that hear nobody and are heard by nobody.
+    /// Nodes that are partitioned from all others.
     cut: BTreeSet<NodeId>,
-    /// Stopped processes: nothing is fed to them.
+    /// Suspended nodes, which receive no inputs.
     paused: BTreeSet<NodeId>,
-    /// Nodes whose disks hang.
+    /// Nodes whose disk writes never complete.
     pub(crate) hung: BTreeSet<NodeId>,
-    /// Nodes that are reached elsewhere since their latest start.
+    /// Nodes that use a different address from their next start on.
     moved: BTreeSet<NodeId>,
     mail: VecDeque<Envelope>,
     seen: VecDeque<Seen>,
-    /// Sessions by the node they are connected to.
+    /// The node that each worker session is connected to.
     sessions: BTreeMap<SessionId, NodeId>,
     history: u64,
     history_up: bool,
-    /// Something was fed since the last turn.
+    /// An input was fed since the last turn.
     fed: bool,
     next_ticket: u64,
     snapshot_log_bytes_min: u64,
     outbox_bytes_max: u64,
-    /// What the database was told beside rows.
+    /// Descriptions of the history gaps and resends that the database received.
     pub(crate) gaps: Vec<String>,
-    /// The database's epoch; zero: there is none.
+    /// The database's epoch, or zero for no database.
     epoch: u64,
-    /// Durable records so far, and turns begun by time alone.
+    /// The number of records persisted. `wakes` counts the timer wake-ups.
     pub(crate) persists: u64,
     pub(crate) wakes: u64,
 }
 
 impl World {
-    /// A cluster of `nodes` members that have not spoken yet.
+    /// Creates and starts a cluster of `nodes` nodes.
     pub(crate) fn new(nodes: u64, snapshot_log_bytes_min: u64) -> Self {
         let now =
             Now { mono: Instant::from_micros(1_000_000), wall: Timestamp::from_seconds(START) };
@@ -111,17 +110,15 @@ impl World {
         world
     }
 
-    /// The clocks.
     pub(crate) fn now(&self) -> Now {
         self.now
     }
 
-    /// Moves every wall clock.
+    /// Shifts the wall clock of every node.
     pub(crate) fn step_wall(&mut self, micros: i64) {
         self.now.wall = self.now.wall.plus_micros(micros);
     }
 
-    /// Moves one node's wall clock.
     pub(crate) fn step_wall_of(&mut self, id: NodeId, micros: i64) {
         if let Some(member) = self.members.get_mut(&id) {
             member.ahead += micros;
@@ -149,12 +146,11 @@ impl World {
         self.settle();
     }
 
-    /// The node's next life is reached elsewhere.
+    /// Gives the node a different address from its next start on.
     pub(crate) fn move_away(&mut self, id: NodeId) {
         self.moved.insert(id);
     }
 
-    /// Ends a node's process at once.
     pub(crate) fn crash(&mut self, id: NodeId) {
         if let Some(member) = self.members.get_mut(&id) {
             member.driver = None;
@@ -162,52 +158,50 @@ impl World {
         self.sessions.retain(|_, node| *node != id);
     }
 
-    /// Cuts a node off from its peers.
+    /// Partitions a node from its peers.
     pub(crate) fn cut(&mut self, id: NodeId) {
         self.cut.insert(id);
     }
 
-    /// Reconnects everybody.
     pub(crate) fn heal(&mut self) {
         self.cut.clear();
     }
 
-    /// Stops a node's process without ending it.
+    /// Suspends a node's process.
     pub(crate) fn pause(&mut self, id: NodeId) {
         self.paused.insert(id);
     }
 
-    /// Lets a stopped process go on.
     pub(crate) fn resume(&mut self, id: NodeId) {
         self.paused.remove(&id);
         self.settle();
     }
 
-    /// Lets little wait for history, from each node's next start on.
+    /// Limits the history outbox from each node's next start on.
     pub(crate) fn bound_outbox(&mut self, bytes: u64) {
         self.outbox_bytes_max = bytes;
     }
 
-    /// The database is replaced by another copy of itself, or by another one.
+    /// Replaces the database with an older copy or, given `epoch`, with a different database.
     pub(crate) fn restore_history(&mut self, through: Option<u64>, epoch: Option<u64>) {
         (self.history, self.epoch) = (through.expect("a number"), epoch.unwrap_or(self.epoch));
         self.feed_leader(Input::HistoryFailed { why: "unplugged".into() });
         self.settle();
     }
 
-    /// A node opens the database by itself, whoever leads.
+    /// Makes a node open the database, whether or not it is the leader.
     pub(crate) fn open_history(&mut self, id: NodeId) {
         let through = self.history;
         self.tell(id, Input::HistoryReady { epoch: self.epoch, through });
     }
 
-    /// `--history none`.
+    /// Behaves like `--history none`.
     pub(crate) fn no_history(&mut self) {
         self.epoch = 0;
         self.set_history(true);
     }
 
-    /// Takes the history database away, or gives it back.
+    /// Makes the history database available or unavailable.
     pub(crate) fn set_history(&mut self, up: bool) {
         self.history_up = up;
         if up {
@@ -217,7 +211,7 @@ impl World {
         self.settle();
     }
 
-    /// The node that leads and has woken, of the newest term.
+    /// The ready leader with the highest term.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let nodes = self.members.iter().filter_map(|(id, member)| {
             let node = member.driver.as_ref()?.machine();
@@ -226,7 +220,6 @@ impl World {
         nodes.max().map(|(_, id)| id)
     }
 
-    /// Asks a node.
     pub(crate) fn ask(&mut self, to: NodeId, request: Request) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
@@ -234,19 +227,19 @@ impl World {
         ticket
     }
 
-    /// A worker's frame reaches the node of its session.
+    /// Delivers a worker's frame to a node.
     pub(crate) fn say(&mut self, session: SessionId, to: NodeId, frame: WorkerFrame) {
         self.sessions.insert(session, to);
         self.tell(to, Input::Worker { session, frame });
     }
 
-    /// Tells a node something.
+    /// Feeds an input to a node, and runs until the cluster is idle.
     pub(crate) fn tell(&mut self, to: NodeId, input: Input) {
         self.feed(to, input);
         self.settle();
     }
 
-    /// Where the nodes are reached, as far as one of them knows.
+    /// The addresses of all nodes, as node `asked` knows them.
     pub(crate) fn addresses(&self, asked: NodeId) -> String {
         let member = self.members.get(&asked).and_then(|member| member.driver.as_ref());
         let state = member.expect("a node that is up").machine().state();
@@ -257,35 +250,33 @@ impl World {
         each.collect::<Vec<_>>().join(", ")
     }
 
-    /// The nodes that are up.
+    /// The nodes that have not crashed.
     pub(crate) fn nodes(&self) -> Vec<&Node> {
         let members = self.members.values();
         members.filter_map(|member| Some(member.driver.as_ref()?.machine())).collect()
     }
 
-    /// Whether a worker's connection stands.
     pub(crate) fn is_connected(&self, session: SessionId) -> bool {
         self.sessions.contains_key(&session)
     }
 
-    /// A worker's connection breaks.
+    /// Breaks a worker's connection.
     pub(crate) fn hang_up(&mut self, session: SessionId) {
         if let Some(node) = self.sessions.remove(&session) {
             self.tell(node, Input::WorkerGone { session });
         }
     }
 
-    /// Asks a node to shut down.
     pub(crate) fn shut_down(&mut self, id: NodeId) {
         self.tell(id, Input::Shutdown);
     }
 
-    /// What was seen since the last call.
+    /// Takes the effects observed since the last call.
     pub(crate) fn seen(&mut self) -> Vec<Seen> {
         self.seen.drain(..).collect()
     }
 
-    /// Lets time pass up to the next deadline, at most `span`; returns how much passed.
+    /// Advances to the next deadline, but by at most `span`. Returns the time that passed.
     pub(crate) fn pass(&mut self, span: Duration) -> Duration {
         let sleeps = self.members.iter().filter(|(id, _)| !self.paused.contains(id));
         let sleeps = sleeps
@@ -317,7 +308,7 @@ impl World {
         }
     }
 
-    /// Ends turns and delivers until nothing is on its way.
+    /// Ends turns and delivers messages until none is in flight.
     fn settle(&mut self) {
         for _ in 0..10_000 {
             let mut effects = Vec::new();
@@ -432,7 +423,7 @@ impl World {
         }
     }
 
-    /// Sends a snapshot file in pieces.
+    /// Sends a snapshot file in chunks.
     fn send_file(&mut self, from: NodeId, to: NodeId, index: u64, term: u64) {
         let Some(member) = self.members.get(&from) else { return };
         let cluster = member.disk.formed.as_ref().map(|(cluster, _)| *cluster);
@@ -463,7 +454,7 @@ impl World {
     }
 }
 
-/// What a node's clocks show.
+/// The time on a node whose wall clock is `ahead` microseconds fast.
 fn shown(now: Now, ahead: i64) -> Now {
     Now { mono: now.mono, wall: now.wall.plus_micros(ahead) }
 }

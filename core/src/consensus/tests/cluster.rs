@@ -1,4 +1,5 @@
-//! A cluster of [`Consensus`] machines on one event heap, with a disk that keeps what was synced.
+//! A small simulator for tests: several [`Consensus`] instances, one event queue, and disks that
+//! keep what was synced.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -7,12 +8,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use raft::eraftpb::MessageType as Kind;
-
-use super::member::{Member, absorb, decode, encode};
+use super::member::{Member, absorb, check_durability, decode, encode};
 use crate::consensus::Persist;
 use crate::consensus::Role;
-use crate::consensus::guard;
 use crate::consensus::{
     Amendment, Body, Consensus, ConsensusConfig, Envelope, LogEntry, SnapshotMeta, SnapshotPiece,
     Step, Turn,
@@ -21,7 +19,6 @@ use crate::id::{ClusterId, GroupId, Incarnation, NodeId};
 use crate::rng::Rng;
 use crate::time::{Instant, Now, Timestamp};
 
-/// What happens at a moment.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     Deliver(Envelope),
@@ -40,13 +37,13 @@ pub(super) struct Cluster {
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
     pub(super) loss_percent: u64,
     pub(super) delay_micros: u64,
-    /// Index to bytes, fixed by the first apply (S5).
+    /// The term and data at each index, fixed by the first node that applies it (S5).
     pub(super) history: BTreeMap<u64, (u64, Bytes)>,
     pub(super) leaders: BTreeMap<u64, NodeId>,
     pub(super) trace: Vec<String>,
     pub(super) sent: Vec<Envelope>,
     pub(super) keep_sent: bool,
-    /// A node's own snapshot is finished in the turn in which it is given a received one.
+    /// Makes a node finish a local snapshot in the same turn in which it installs a received one.
     pub(super) compacts_at_install: bool,
     seed: u64,
 }
@@ -81,7 +78,7 @@ impl Cluster {
         cluster
     }
 
-    /// A cluster that is formed and has a leader.
+    /// Creates a cluster and runs it until it has a leader.
     pub(super) fn led(seed: u64, ids: &[u64]) -> (Self, NodeId) {
         let mut cluster = Self::new(seed, ids);
         let leader = cluster.run_until_led(10_000);
@@ -117,7 +114,7 @@ impl Cluster {
     pub(super) fn crash(&mut self, id: NodeId) {
         let member = self.member(id);
         member.machine = None;
-        // A torn group: a prefix of what was being written survives.
+        // A torn write: only a prefix of the pending records survives.
         let kept = member.pending.len();
         let keep = self.rng.below(kept as u64 + 1) as usize;
         let member = self.member(id);
@@ -158,7 +155,6 @@ impl Cluster {
         Now { mono: Instant::from_micros(self.now), wall: Timestamp::from_micros(self.now as i64) }
     }
 
-    /// Runs for so many simulated milliseconds.
     pub(super) fn run(&mut self, millis: u64) {
         let end = self.now + millis * 1_000;
         while let Some((&(at, sequence), _)) = self.events.first_key_value() {
@@ -172,7 +168,7 @@ impl Cluster {
         self.now = end;
     }
 
-    /// Runs until one node leads and has applied an entry of its own term.
+    /// Runs until a leader has committed an entry of its own term.
     pub(super) fn run_until_led(&mut self, millis: u64) -> NodeId {
         let end = self.now + millis * 1_000;
         while self.now < end {
@@ -184,7 +180,7 @@ impl Cluster {
         panic!("seed {}: no leader within {millis} ms", self.seed)
     }
 
-    /// Has `leader` agree on a change, and runs until it is applied there.
+    /// Proposes a membership change, and runs until `leader` has applied it.
     pub(super) fn change(&mut self, leader: NodeId, change: Amendment) {
         let on = self.machine(leader).members().changes;
         let (_, index) =
@@ -199,7 +195,7 @@ impl Cluster {
         panic!("{change:?} is not agreed");
     }
 
-    /// A node with an empty disk is admitted and starts.
+    /// Adds and starts a learner with an empty disk.
     pub(super) fn join(&mut self, leader: NodeId) -> NodeId {
         let incarnation = Incarnation(5_000 + self.members.len() as u64);
         self.change(leader, Amendment::Admit(incarnation));
@@ -213,7 +209,7 @@ impl Cluster {
         id
     }
 
-    /// The settled leader of the newest term.
+    /// The newest leader that has committed an entry of its own term.
     pub(super) fn leader(&self) -> Option<NodeId> {
         self.members
             .iter()
@@ -283,7 +279,7 @@ impl Cluster {
         self.flush(node);
     }
 
-    /// Ends a turn of `id` and performs what follows.
+    /// Ends a turn of node `id` and performs the resulting work.
     pub(super) fn flush(&mut self, id: NodeId) {
         let now = self.clock();
         let mut turn = Turn::default();
@@ -358,37 +354,8 @@ impl Cluster {
         }
     }
 
-    /// S4: what a message claims is in what a crash at this instant would leave.
-    fn check_promises(&self, envelope: &Envelope) {
-        let Body::Raft(messages) = &envelope.body else { return };
-        let durable = &self.members[&envelope.from.0].durable;
-        let state = durable.hard_state;
-        let last = durable.entries.last().map_or_else(
-            || durable.meta.as_ref().map_or(0, |meta| meta.index),
-            |entry| entry.index,
-        );
-        for message in messages {
-            let kind = guard::kind_of(message.kind).expect("a kind that travels");
-            let claims_term = !matches!(
-                kind,
-                Kind::MsgRequestPreVote | Kind::MsgRequestPreVoteResponse | Kind::MsgReadIndex
-            );
-            assert!(!claims_term || message.term <= state.term, "term: {message:?}, {state:?}");
-            if kind == Kind::MsgRequestVote && message.term == state.term {
-                assert_eq!(state.vote, envelope.from.0.0, "a candidate's own vote");
-            }
-            if kind == Kind::MsgRequestVoteResponse && !message.reject && message.term == state.term
-            {
-                assert_eq!(state.vote, envelope.to.0, "a granted vote");
-            }
-            if kind == Kind::MsgAppendResponse && !message.reject {
-                assert!(message.index <= last, "acknowledges {} of {last}", message.index);
-            }
-        }
-    }
-
     pub(super) fn send(&mut self, envelope: Envelope) {
-        self.check_promises(&envelope);
+        check_durability(&self.members[&envelope.from.0].durable, &envelope);
         if self.keep_sent {
             self.sent.push(envelope.clone());
         }
@@ -467,7 +434,7 @@ impl Cluster {
         self.machine(id).compact(SnapshotMeta { index, term, members });
     }
 
-    /// Proposes at `id`; panics when it does not lead.
+    /// Proposes at node `id`, which must be the leader.
     pub(super) fn propose(&mut self, id: NodeId, text: &str) -> (u64, u64) {
         let data = Bytes::copy_from_slice(text.as_bytes());
         let place = self.machine(id).propose(data).expect("the node leads");

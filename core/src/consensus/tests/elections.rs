@@ -1,4 +1,4 @@
-//! Who leads, and what is agreed.
+//! Tests of elections, replication, leadership transfer and linearizable reads.
 
 use super::cluster::Cluster;
 use crate::consensus::ProposeError;
@@ -85,7 +85,7 @@ fn a_minority_commits_nothing() {
 }
 
 #[test]
-fn leadership_is_handed_over_on_request() {
+fn leadership_is_transferred_on_request() {
     let (mut cluster, first) = Cluster::led(7, &[1, 2, 3]);
     cluster.run(200);
     assert!(cluster.machine(first).transfer_leader(None));
@@ -135,7 +135,7 @@ fn a_read_is_confirmed_on_leader_and_follower() {
 }
 
 #[test]
-fn an_isolated_leader_confirms_no_read_until_it_is_heard_again() {
+fn isolated_leader_confirms_no_read_until_it_reconnects() {
     let (mut cluster, leader) = Cluster::led(9, &[1, 2, 3]);
     cluster.run(100);
     cluster.isolate(leader);
@@ -153,9 +153,9 @@ fn an_isolated_leader_confirms_no_read_until_it_is_heard_again() {
 }
 
 #[test]
-fn a_read_that_was_dropped_in_silence_is_retried() {
+fn silently_dropped_read_is_retried() {
     let mut cluster = Cluster::new(10, &[1, 2, 3]);
-    // Formed, but nobody leads: raft drops the request without a word.
+    // The cluster is bootstrapped but has no leader, so raft-rs silently drops the request.
     while cluster.machine(NodeId(1)).read().is_none() {
         cluster.run(10);
     }

@@ -1,4 +1,4 @@
-//! The first start (P4.1).
+//! Tests of cluster bootstrap and of the checks on a message's sender (P4.1).
 
 use super::cluster::Cluster;
 use crate::consensus::Recovered;
@@ -6,7 +6,7 @@ use crate::consensus::{Body, Envelope, Turn};
 use crate::id::{GroupId, Incarnation, NodeId};
 
 #[test]
-fn nothing_but_introductions_leaves_before_the_list_is_durable() {
+fn only_introductions_are_sent_before_founders_are_durable() {
     let mut cluster = Cluster::new(30, &[1, 2, 3]);
     cluster.keep_sent = true;
     cluster.member(NodeId(1)).fsync_micros = 200_000;
@@ -56,9 +56,9 @@ fn a_node_whose_directory_was_emptied_halts_with_the_remedy() {
     assert_eq!(cluster.texts(leader), ["on"]);
 }
 
-/// Answers go to where an id belongs, so the member hears what another was told that came with its id.
+/// Replies are addressed by id, so the real member receives the rejection of a duplicate.
 #[test]
-fn a_member_is_not_blamed_for_another_that_says_it_is_the_same_node() {
+fn member_keeps_running_when_a_duplicate_of_it_is_rejected() {
     let (mut cluster, leader) = Cluster::led(35, &[1, 2, 3]);
     let member = cluster.ids().into_iter().find(|id| *id != leader).expect("three nodes");
     cluster.keep_sent = true;
@@ -76,7 +76,7 @@ fn a_member_is_not_blamed_for_another_that_says_it_is_the_same_node() {
 }
 
 #[test]
-fn envelopes_of_another_cluster_life_or_recipient_are_refused() {
+fn envelopes_with_wrong_cluster_incarnation_or_recipient_are_dropped() {
     let (mut cluster, leader) = Cluster::led(33, &[1, 2, 3]);
     cluster.keep_sent = true;
     cluster.run(150);
@@ -109,7 +109,7 @@ fn envelopes_of_another_cluster_life_or_recipient_are_refused() {
         assert_eq!(cluster.machine(to).term(), term);
     }
     assert_eq!(cluster.machine(to).commit_index(), commit);
-    // The same message from the right sender is believed.
+    // The same message from the right sender is accepted.
     let mut envelope = genuine;
     raise(&mut envelope);
     cluster.machine(to).step_peer(now, envelope);

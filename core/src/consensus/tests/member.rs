@@ -1,4 +1,4 @@
-//! A member of the test cluster: what a crash takes, and what its disk keeps.
+//! One node of the test cluster, with its volatile and durable state.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -6,8 +6,9 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use raft::eraftpb::MessageType as Kind;
 
-use crate::consensus::{Consensus, LogFact, Persist, ReadId, Recovered};
+use crate::consensus::{Body, Consensus, Envelope, LogFact, Persist, ReadId, Recovered, guard};
 use crate::id::Incarnation;
 
 pub(super) struct Member {
@@ -15,10 +16,10 @@ pub(super) struct Member {
     pub(super) life: u64,
     pub(super) incarnation: Incarnation,
     pub(super) halted: Option<String>,
-    /// What a crash leaves.
+    /// The state that survives a crash.
     pub(super) durable: Recovered,
     pub(super) pending: Vec<Persist>,
-    /// The applied log: the state.
+    /// The applied entries, which serve as the state machine.
     pub(super) applied: Vec<(u64, Bytes)>,
     pub(super) files: BTreeMap<u64, (u64, Vec<(u64, Bytes)>)>,
     pub(super) incoming: Vec<u8>,
@@ -50,7 +51,7 @@ impl Member {
     }
 }
 
-/// What recovery makes of one more durable record.
+/// Applies one durable record to the state that recovery would return.
 pub(super) fn absorb(durable: &mut Recovered, persist: &Persist) {
     match &persist.fact {
         Some(LogFact::Formed { cluster, voters }) => {
@@ -100,4 +101,31 @@ pub(super) fn decode(mut bytes: &[u8]) -> Vec<(u64, Bytes)> {
         out.push((index, Bytes::copy_from_slice(data)));
     }
     out
+}
+
+/// S4: everything that a message claims would survive a crash of its sender at this instant.
+pub(super) fn check_durability(durable: &Recovered, envelope: &Envelope) {
+    let Body::Raft(messages) = &envelope.body else { return };
+    let state = durable.hard_state;
+    let last = durable
+        .entries
+        .last()
+        .map_or_else(|| durable.meta.as_ref().map_or(0, |meta| meta.index), |entry| entry.index);
+    for message in messages {
+        let kind = guard::kind_of(message.kind).expect("a kind that travels");
+        let claims_term = !matches!(
+            kind,
+            Kind::MsgRequestPreVote | Kind::MsgRequestPreVoteResponse | Kind::MsgReadIndex
+        );
+        assert!(!claims_term || message.term <= state.term, "term: {message:?}, {state:?}");
+        if kind == Kind::MsgRequestVote && message.term == state.term {
+            assert_eq!(state.vote, envelope.from.0.0, "a candidate's own vote");
+        }
+        if kind == Kind::MsgRequestVoteResponse && !message.reject && message.term == state.term {
+            assert_eq!(state.vote, envelope.to.0, "a granted vote");
+        }
+        if kind == Kind::MsgAppendResponse && !message.reject {
+            assert!(message.index <= last, "acknowledges {} of {last}", message.index);
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, changed while nodes die and hear nothing (P13).
+//! Tests of membership changes during crashes and partitions (P13).
 
 use super::cluster::Cluster;
 use crate::consensus::{Amendment, Role};
@@ -8,7 +8,7 @@ const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);
 
-/// Three nodes, of which the first leads.
+/// A three-node cluster with node 1 as its leader.
 fn led_by_one(seed: u64) -> Cluster {
     let (mut cluster, mut leader) = Cluster::led(seed, &[1, 2, 3]);
     while leader != ONE {
@@ -22,7 +22,7 @@ fn led_by_one(seed: u64) -> Cluster {
 }
 
 #[test]
-fn a_newcomer_learns_everything_and_then_votes() {
+fn learner_catches_up_and_is_promoted() {
     let mut cluster = led_by_one(40);
     cluster.propose(ONE, "before");
     let four = cluster.join(ONE);
@@ -33,7 +33,7 @@ fn a_newcomer_learns_everything_and_then_votes() {
     cluster.change(ONE, Amendment::Promote(four));
     cluster.run(500);
     assert_eq!(cluster.machine(four).role(), Role::Follower);
-    // Two of the old ones die: the other one and the newcomer are no majority of four.
+    // Two founders crash. The third and the new voter are not a majority of four.
     cluster.crash(ONE);
     cluster.crash(TWO);
     cluster.run(5_000);
@@ -45,9 +45,9 @@ fn a_newcomer_learns_everything_and_then_votes() {
     assert_eq!(cluster.texts(four), ["before", "after"]);
 }
 
-/// The newest snapshot does not name whoever joined after it was taken: he would refuse it.
+/// The newest snapshot does not list a node that joined later, so that node would refuse it.
 #[test]
-fn a_newcomer_is_sent_a_snapshot_that_names_it() {
+fn new_member_gets_a_snapshot_that_lists_it() {
     let mut cluster = led_by_one(41);
     cluster.propose(ONE, "before");
     cluster.run(200);
@@ -62,16 +62,16 @@ fn a_newcomer_is_sent_a_snapshot_that_names_it() {
     assert!(!cluster.machine(ONE).lacks_snapshot());
     let members = cluster.machine(ONE).members().clone();
     assert_eq!(*cluster.machine(four).members(), members);
-    // It is read back from its disk.
+    // The membership is recovered from disk.
     cluster.crash(four);
     cluster.start(four);
     assert_eq!(*cluster.machine(four).members(), members);
 }
 
-/// 3 is cut off; 4 joins and votes; 1 is removed and 2 dies. Of the three that vote two live, and only 4
-/// has the newest entries, of which 3 has never heard.
+/// Node 3 is partitioned. Node 4 joins and becomes a voter, 1 is removed and 2 crashes. Two of the
+/// three voters are alive, and the newest entries are only on node 4, which node 3 does not know.
 #[test]
-fn a_stranger_with_the_newest_log_is_elected() {
+fn unknown_member_with_the_newest_log_is_elected() {
     let mut cluster = led_by_one(42);
     cluster.run(200);
     cluster.isolate(THREE);
@@ -94,10 +94,10 @@ fn a_stranger_with_the_newest_log_is_elected() {
     assert_eq!(cluster.texts(THREE), ["news"]);
 }
 
-/// Where the entry that removes 4 is agreed by 1, 2 and 4 and nobody but 1 knows it, 2 and 3 need the vote
-/// of 4 when 1 dies: until the change is confirmed it is not sent away.
+/// If nodes 1, 2 and 4 commit the removal of 4 and only 1 knows that, then 2 and 3 need the vote of
+/// 4 when 1 crashes. So 4 is not told to stop until the change is confirmed.
 #[test]
-fn a_removed_node_votes_until_nobody_needs_it() {
+fn removed_node_votes_until_removal_is_confirmed() {
     let mut cluster = led_by_one(43);
     let four = cluster.join(ONE);
     cluster.run(500);
@@ -111,7 +111,7 @@ fn a_removed_node_votes_until_nobody_needs_it() {
     cluster.run(1_000);
     assert_eq!(cluster.member(four).halted, None);
     cluster.change(leader, Amendment::Confirm);
-    // As nodes do twice a second.
+    // Real nodes send such an envelope twice a second.
     let knock = cluster.machine(four).empty_envelope(leader);
     cluster.send(knock);
     cluster.run(100);
@@ -120,9 +120,9 @@ fn a_removed_node_votes_until_nobody_needs_it() {
     assert!(cluster.leader().is_some());
 }
 
-/// 1 proposes to remove 2 and dies, and 2 is elected to commit that.
+/// Node 1 proposes to remove node 2 and crashes, and node 2 is elected and commits that.
 #[test]
-fn a_leader_that_is_removed_leads_no_more() {
+fn removed_leader_steps_down() {
     for seed in 0..20 {
         let mut cluster = led_by_one(seed);
         let on = cluster.machine(ONE).members().changes;
@@ -135,7 +135,7 @@ fn a_leader_that_is_removed_leads_no_more() {
             let two = cluster.machine(TWO);
             assert!(two.members().has(TWO) || two.role() != Role::Leader, "seed {seed}");
         }
-        // The two that are left need each other.
+        // The two remaining voters are both needed for a quorum.
         cluster.start(ONE);
         cluster.run(5_000);
         let leader = cluster.run_until_led(20_000);

@@ -1,5 +1,5 @@
-//! Consensus on three nodes in one thread: delays, losses, crashes and slow disks, all drawn from
-//! a seed.
+//! Single-threaded tests of [`Consensus`](super::Consensus) with seeded delays, message loss,
+//! crashes and slow disks.
 
 mod cluster;
 mod elections;

@@ -1,4 +1,4 @@
-//! What may be said before the disk has answered, and what may not.
+//! Tests of which messages and elections must wait for an fsync.
 
 use alloc::vec::Vec;
 
@@ -27,7 +27,8 @@ fn acknowledges(turn: &Turn, index: u64) -> bool {
     })
 }
 
-/// The leader's append with `text` to a follower, taken off the wire.
+/// Proposes `text` and intercepts the leader's append. Returns its recipient, the envelope and the
+/// entry's index.
 fn append_of(cluster: &mut Cluster, leader: NodeId, text: &str) -> (NodeId, Envelope, u64) {
     cluster.keep_sent = true;
     cluster.sent.clear();
@@ -86,7 +87,7 @@ fn a_repeated_append_is_not_acknowledged_during_the_fsync_of_its_first_copy() {
 }
 
 #[test]
-fn what_the_next_leader_has_cut_is_not_acknowledged() {
+fn entries_truncated_by_the_next_leader_are_not_acknowledged() {
     let (mut cluster, leader) = Cluster::led(48, &[1, 2, 3]);
     cluster.run(200);
     let (to, append, index) = append_of(&mut cluster, leader, "a");
@@ -117,7 +118,7 @@ fn what_the_next_leader_has_cut_is_not_acknowledged() {
 }
 
 #[test]
-fn a_vote_is_durable_before_it_is_told_or_asked_for() {
+fn vote_is_durable_before_it_is_granted_or_requested() {
     let mut cluster = Cluster::new(42, &[1, 2, 3]);
     for id in cluster.ids() {
         cluster.member(id).fsync_micros = 30_000;
@@ -126,7 +127,7 @@ fn a_vote_is_durable_before_it_is_told_or_asked_for() {
     cluster.run_until_led(20_000);
     let votes = [Kind::MsgRequestVote as u8, Kind::MsgRequestVoteResponse as u8];
     let mut seen = 0;
-    // The cluster compares each message with its sender's durable state (`check_promises`).
+    // The test cluster checks each message against its sender's durable state (`check_durability`).
     for (_, message) in messages(&cluster.sent) {
         seen += usize::from(votes.contains(&message.kind));
     }
@@ -155,7 +156,7 @@ fn no_election_begins_while_entries_are_in_mid_fsync() {
 }
 
 #[test]
-fn a_handed_over_leadership_waits_for_the_disk() {
+fn leadership_transfer_waits_for_fsync() {
     let (mut cluster, leader) = Cluster::led(44, &[1, 2, 3]);
     cluster.run(200);
     let (to, append, _) = append_of(&mut cluster, leader, "a");
@@ -173,7 +174,7 @@ fn a_handed_over_leadership_waits_for_the_disk() {
 }
 
 #[test]
-fn the_imposed_election_timeout_holds_after_every_call() {
+fn election_timeout_is_deterministic_after_every_call() {
     let (mut cluster, first) = Cluster::led(45, &[1, 2, 3]);
     for round in 0..20 {
         cluster.run(70);
@@ -200,7 +201,7 @@ fn a_commit_alone_writes_nothing() {
     cluster.run(100);
     let persists =
         cluster.trace[before..].iter().filter(|line| line.contains("persists: [Persist"));
-    // One record a follower; the commits that follow ride in later records.
+    // One record per follower. The commit index is written with later records.
     assert_eq!(persists.count(), 2);
 }
 

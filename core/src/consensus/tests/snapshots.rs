@@ -1,9 +1,8 @@
-//! A follower that the log no longer reaches.
+//! Tests of compaction and of snapshot transfers to followers that are behind the log.
 
 use super::cluster::Cluster;
 use crate::id::NodeId;
 
-/// Node ids other than the leader's.
 fn followers(cluster: &Cluster, leader: NodeId) -> (NodeId, NodeId) {
     let mut others = cluster.ids().into_iter().filter(|id| *id != leader);
     (others.next().expect("three nodes"), others.next().expect("three nodes"))
@@ -98,7 +97,7 @@ fn a_follower_that_dies_while_it_receives_is_sent_the_snapshot_again() {
 }
 
 #[test]
-fn a_follower_that_lost_delivered_pieces_is_sent_them_again_within_seconds() {
+fn lost_chunks_are_resent_within_seconds() {
     let (mut cluster, leader) = Cluster::led(24, &[1, 2, 3]);
     let (slow, _) = followers(&cluster, leader);
     cluster.crash(slow);
@@ -111,7 +110,7 @@ fn a_follower_that_lost_delivered_pieces_is_sent_them_again_within_seconds() {
     while cluster.member(slow).shadow.is_none() {
         cluster.run(1);
     }
-    // The crash is so short that the leader's connection does not break: nobody tells it.
+    // The restart is so quick that the leader's connection does not break, so it is not notified.
     cluster.crash(slow);
     cluster.run(10);
     assert!(cluster.machine(leader).transferring());

@@ -1,4 +1,5 @@
-//! A sole voter with a learner: nobody's answer stands between its election and its appends.
+//! Tests a single voter with a learner. Such a voter needs no reply between its election and its
+//! first append.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -30,7 +31,7 @@ fn sole_voter() -> Consensus {
     Consensus::new(config, &recovered)
 }
 
-/// Turns at every tick until something is to be persisted; the turn that says so.
+/// Drains at every tick, and returns the first turn that persists something.
 fn until_it_writes(node: &mut Consensus, from: u64) -> (Turn, Now) {
     for tick in from..from + 60 {
         let mono = Instant::from_micros(tick * 50_000);
@@ -52,17 +53,17 @@ fn appends(turn: &Turn) -> Vec<NodeId> {
     messages.filter(|(kind, _)| *kind == MessageType::MsgAppend as u8).map(|(_, to)| to).collect()
 }
 
-/// P3.3: it votes for itself, leads, and has an entry for the learner in one turn. Were that sent
-/// before its term and vote are durable, a crash would let it lead the same term again with another
-/// entry at the same index.
+/// P3.3: in one turn the node votes for itself, becomes leader and has an entry for the learner. If
+/// it sent that before its term and vote were durable, then after a crash it could lead the same
+/// term again with another entry at the same index.
 #[test]
-fn a_sole_voters_appends_wait_for_its_own_vote() {
+fn single_voter_appends_only_after_its_vote_is_durable() {
     let mut node = sole_voter();
     let (turn, now) = until_it_writes(&mut node, 1);
     let last = turn.persists.last().expect("it writes");
     assert_eq!((last.hard_state.term, last.hard_state.vote), (1, US.0));
     assert_eq!(appends(&turn), []);
-    // The vote is durable: the entry may overtake the sync of its own bytes.
+    // Once the vote is durable, the entry may be sent before its own fsync.
     node.persisted(now, last.n);
     let mut after = Turn::default();
     node.drain(now, &mut after);

@@ -1,4 +1,4 @@
-//! Equal seeds give equal runs; whatever the network does, nodes agree.
+//! Randomized tests: equal seeds give equal traces, and nodes converge after any faults.
 
 use alloc::format;
 use alloc::string::String;
@@ -43,7 +43,7 @@ fn stormy(seed: u64, seconds: u64) -> Cluster {
     cluster
 }
 
-/// Heals everything and waits until all nodes hold the same.
+/// Removes all faults, and checks that all nodes end with the same entries.
 fn settle(cluster: &mut Cluster) -> Vec<String> {
     cluster.heal();
     cluster.loss_percent = 0;
@@ -77,7 +77,7 @@ fn equal_seeds_give_equal_traces() {
 }
 
 #[test]
-fn nodes_agree_after_any_storm() {
+fn nodes_converge_after_random_faults() {
     let mut installed = 0;
     let mut terms = 0;
     for seed in 100..140 {

@@ -93,7 +93,7 @@ fn start(disk: &mut Disk, expected: &Model, budget: usize) -> bool {
     let found = recovered(disk).expect("the new log is intact").expect("there is a log");
     assert_eq!(Model::of(&found.recovered), *expected);
     assert_eq!(found.recovered.incarnation, IDENTITY.incarnation);
-    assert!(found.recovered.life >= 2, "the life number of a33e213 is not used again");
+    assert!(found.recovered.life >= 2, "the boot count of a33e213 is not used again");
     let (_, ops) = Writer::open(&found, SEGMENT);
     perform(disk, &ops[..budget.min(ops.len())]);
     budget >= ops.len()

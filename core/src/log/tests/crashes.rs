@@ -1,4 +1,4 @@
-//! Whatever is lost in a crash, what was acknowledged is recovered, and nothing else.
+//! Tests that recovery after any crash returns all acknowledged records and nothing invalid.
 
 use alloc::vec::Vec;
 
@@ -15,8 +15,8 @@ fn reopen(disk: &Disk) -> Option<Found> {
     recover(&owner(), &disk.segments(), &disk.others()).expect("nothing is damaged")
 }
 
-/// A life: opens, appends `groups` groups, and crashes after `budget` operations, if before.
-/// Returns the states that the disk may hold, oldest first: the first is acknowledged.
+/// Opens the log and appends `groups` batches, but stops after `budget` disk operations. Returns
+/// the states that recovery may find, starting with the acknowledged one, and the operations used.
 fn live(disk: &mut Disk, rng: &mut Rng, groups: usize, mut budget: usize) -> (Vec<Model>, usize) {
     let mut spent = 0;
     let mut perform = |disk: &mut Disk, ops: &[DiskOp]| {
@@ -61,7 +61,7 @@ fn live(disk: &mut Disk, rng: &mut Rng, groups: usize, mut budget: usize) -> (Ve
             return (states, spent);
         }
         writer.synced();
-        // Acknowledged: nothing older may be recovered.
+        // This state is acknowledged, so recovery must not return an older one.
         states.drain(..states.len() - 1);
     }
     (states, spent)
@@ -83,7 +83,7 @@ fn lives(seed: u64, count: usize) {
                     states.contains(&recovered),
                     "seed {seed}: recovered {recovered:?}, none of {states:?}"
                 );
-                assert!(found.recovered.life >= life, "lives rise");
+                assert!(found.recovered.life >= life, "the boot count increases");
                 life = found.recovered.life;
             }
         }
@@ -100,8 +100,8 @@ proptest! {
 }
 
 #[test]
-fn a_first_start_that_is_cut_off_again_and_again_makes_a_whole_log() {
-    // The name that an earlier attempt left, its sectors torn, is the one that the next one renames.
+fn repeatedly_interrupted_creation_leaves_a_valid_log() {
+    // Each attempt renames the same temporary file that an earlier attempt may have left torn.
     for seed in 0..2_000 {
         let mut rng = Rng::new(seed);
         let mut disk = Disk::default();
@@ -132,10 +132,10 @@ fn a_crash_after_each_single_operation_keeps_what_was_acknowledged() {
 }
 
 #[test]
-fn records_of_an_older_life_beyond_the_cut_do_not_come_back() {
-    // 1. Life 1 writes a and b in one group; a's sector is lost, b's is not.
-    // 2. Life 2 cuts before a, and writes a' of the same length where a was.
-    // 3. b still lies behind a', whole and at its own offset: it must not follow a'.
+fn truncated_records_of_an_earlier_boot_do_not_reappear() {
+    // 1. Boot 1 writes a and b in one batch. The sector of a is lost, but that of b is not.
+    // 2. Boot 2 truncates before a, and writes a' of the same length in its position.
+    // 3. b is still intact after a', at its correct offset. It must not be recovered.
     let mut disk = Disk::default();
     let mut rng = Rng::new(3);
     live(&mut disk, &mut rng, 0, usize::MAX);
@@ -169,7 +169,7 @@ fn records_of_an_older_life_beyond_the_cut_do_not_come_back() {
     ops.iter().for_each(|op| disk.perform(op));
     writer.synced();
     let mut ops = Vec::new();
-    // With the opening record before it, this ends exactly where b begins.
+    // Together with the opening record, this ends exactly where b begins.
     let mut short = entry(1, b'c');
     short.data = short.data.slice(..2_000 - 80);
     writer.append(&[persist(1, short)], &mut ops);

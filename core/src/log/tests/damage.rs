@@ -1,4 +1,4 @@
-//! Damage to what was acknowledged is found, and nothing makes recovery panic.
+//! Tests that recovery detects corruption of acknowledged data and never panics.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -16,8 +16,8 @@ use crate::rng::Rng;
 
 const SEGMENT: u64 = 7_000;
 
-/// A log of several segments whose last record says that all before it is durable; what it
-/// holds, and where that last record begins in the newest segment.
+/// Builds a log of several segments whose last record proves that all earlier ones are durable.
+/// Returns the disk and that record's offset in the newest segment.
 fn built(seed: u64, groups: usize) -> (Disk, u64) {
     let (disk, _, last) = written(seed, groups);
     (disk, last)
@@ -27,7 +27,9 @@ fn written(seed: u64, groups: usize) -> (Disk, Writer, u64) {
     let mut rng = Rng::new(seed);
     let mut disk = Disk::default();
     Writer::create(IDENTITY, SEGMENT).iter().for_each(|op| disk.perform(op));
-    let found = recover(&owner(), &disk.segments(), &disk.others()).expect("whole").expect("made");
+    let found = recover(&owner(), &disk.segments(), &disk.others())
+        .expect("the log is intact")
+        .expect("the log exists");
     let mut model = Model::of(&found.recovered);
     let (mut writer, ops) = Writer::open(&found, SEGMENT);
     ops.iter().for_each(|op| disk.perform(op));
@@ -53,7 +55,7 @@ fn written(seed: u64, groups: usize) -> (Disk, Writer, u64) {
 }
 
 #[test]
-fn behind_a_marker_damage_to_the_last_group_is_found_too() {
+fn corruption_of_the_last_batch_is_detected_after_a_marker() {
     let (mut disk, mut writer, last) = written(5, 40);
     let mut ops = Vec::new();
     writer.mark(&mut ops);
@@ -74,9 +76,10 @@ fn behind_a_marker_damage_to_the_last_group_is_found_too() {
     for at in last..marker {
         assert!(flipped(at).is_err(), "byte {at} of the last group, the marker is at {marker}");
     }
-    let whole = recover(&owner(), &segments, &others).expect("whole").expect("made");
+    let whole =
+        recover(&owner(), &segments, &others).expect("the log is intact").expect("the log exists");
     for at in marker..used(&segments[&newest]) {
-        let found = flipped(at).expect("nothing was acknowledged with it").expect("made");
+        let found = flipped(at).expect("nothing was acknowledged with it").expect("the log exists");
         assert_eq!(found.recovered.entries, whole.recovered.entries, "byte {at}");
     }
 }
@@ -97,7 +100,8 @@ fn an_idle_log_is_marked_once() {
 fn every_flipped_byte_of_the_durable_part_is_found() {
     let (disk, last) = built(5, 40);
     let (segments, others) = (disk.segments(), disk.others());
-    let whole = recover(&owner(), &segments, &others).expect("whole").expect("made");
+    let whole =
+        recover(&owner(), &segments, &others).expect("the log is intact").expect("the log exists");
     assert!(segments.len() > 1, "the test needs several segments");
     let newest = *segments.keys().next_back().expect("several");
     let mut flips = 0;
@@ -115,7 +119,7 @@ fn every_flipped_byte_of_the_durable_part_is_found() {
     assert!(flips > 10_000);
 }
 
-/// Bytes up to the last one that is not zero: where the records of a full segment end.
+/// The length without trailing zeros, which is where a segment's records end.
 fn used(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1)
 }
@@ -132,9 +136,9 @@ fn a_zeroed_stretch_of_the_durable_part_is_found() {
     }
 }
 
-/// What a checksum cannot show: a sound record of a thing that never is.
+/// A checksum cannot detect a well-formed record with impossible values.
 #[test]
-fn numbers_never_reached_and_a_membership_without_voters_are_damage() {
+fn impossible_numbers_and_invalid_memberships_are_corruption() {
     let whole = SnapshotMeta { index: 9, term: 2, members: members(&[1, 2, 3]) };
     assert_eq!(after_a_reset_to(&whole), Ok(9));
     for meta in [
@@ -149,9 +153,9 @@ fn numbers_never_reached_and_a_membership_without_voters_are_damage() {
     }
 }
 
-/// Upholds S25: what is written behind such a header would be refused at the next start.
+/// Upholds S25: records written after such a header would be refused at the next start.
 #[test]
-fn a_header_whose_log_ends_before_its_snapshot_is_damage() {
+fn header_whose_log_ends_before_its_snapshot_is_corruption() {
     for (last_index, sound) in [(9, true), (8, false)] {
         let header = Header {
             number: 1,
@@ -175,9 +179,9 @@ fn a_header_whose_log_ends_before_its_snapshot_is_damage() {
     }
 }
 
-/// Upholds S25: what a snapshot holds is committed, and never written anew.
+/// Upholds S25: the entries in a snapshot are committed and are never rewritten.
 #[test]
-fn an_entry_below_the_snapshot_is_damage() {
+fn entry_below_the_snapshot_is_corruption() {
     let meta = SnapshotMeta { index: 9, term: 2, members: members(&[1]) };
     let entry = |index| LogEntry { index, term: 2, ..LogEntry::default() };
     assert_eq!(after_a_reset(&meta, vec![entry(10)]), Ok(9));
@@ -191,11 +195,13 @@ fn after_a_reset_to(meta: &SnapshotMeta) -> Result<u64, RecoverError> {
     after_a_reset(meta, Vec::new())
 }
 
-/// The commit index that recovery finds behind one record.
+/// Writes one reset record, and returns the commit index that recovery finds.
 fn after_a_reset(meta: &SnapshotMeta, entries: Vec<LogEntry>) -> Result<u64, RecoverError> {
     let mut disk = Disk::default();
     Writer::create(IDENTITY, SEGMENT).iter().for_each(|op| disk.perform(op));
-    let found = recover(&owner(), &disk.segments(), &disk.others()).expect("whole").expect("made");
+    let found = recover(&owner(), &disk.segments(), &disk.others())
+        .expect("the log is intact")
+        .expect("the log exists");
     let (mut writer, ops) = Writer::open(&found, SEGMENT);
     ops.iter().for_each(|op| disk.perform(op));
     writer.synced();
@@ -207,11 +213,11 @@ fn after_a_reset(meta: &SnapshotMeta, entries: Vec<LogEntry>) -> Result<u64, Rec
     writer.append(&[persist], &mut ops);
     ops.iter().for_each(|op| disk.perform(op));
     let found = recover(&owner(), &disk.segments(), &disk.others())?;
-    Ok(found.expect("made").recovered.hard_state.commit)
+    Ok(found.expect("the log exists").recovered.hard_state.commit)
 }
 
 #[test]
-fn a_lost_segment_or_snapshot_is_missed() {
+fn missing_segment_or_snapshot_is_reported() {
     let (disk, _) = built(7, 60);
     let (segments, others) = (disk.segments(), disk.others());
     assert!(segments.len() > 1);
@@ -225,9 +231,9 @@ fn a_lost_segment_or_snapshot_is_missed() {
     assert!(recover(&owner(), &none, &others).is_err(), "snapshots without a log");
 }
 
-/// P13.5: a machine whose disk was lost comes back under another id than its options say.
+/// P13.5: a machine that lost its disk rejoins under a different id than its configured one.
 #[test]
-fn a_node_is_its_directory_unless_that_is_another_one_s() {
+fn node_id_comes_from_the_directory_unless_it_is_a_peers() {
     let (disk, _) = built(8, 10);
     let started_as = |node| {
         let owner = Owner { node, others: vec![NodeId(1), NodeId(3)], ..owner() };
@@ -240,7 +246,7 @@ fn a_node_is_its_directory_unless_that_is_another_one_s() {
 }
 
 #[test]
-fn another_nodes_or_groups_directory_is_refused_in_words() {
+fn directory_of_another_node_or_group_is_refused() {
     let (disk, _) = built(8, 10);
     let open =
         |owner: Owner| recover(&owner, &disk.segments(), &disk.others()).expect_err("foreign");

@@ -1,4 +1,4 @@
-//! A disk whose crash keeps any subset of the unsynced sectors and of the unsynced names.
+//! A simulated disk. A crash keeps a random subset of the unsynced sectors and directory changes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -44,7 +44,7 @@ impl Disk {
             DiskOp::Write { file, offset, bytes } => {
                 let at = *offset as usize;
                 let inode = &mut self.inodes[self.names[file]];
-                // Within the file's length: an append is an overwrite.
+                // Files are preallocated, so a write never extends one.
                 inode.now[at..at + bytes.len()].copy_from_slice(bytes);
             }
             DiskOp::Sync { file } => {
@@ -66,7 +66,7 @@ impl Disk {
         }
     }
 
-    /// A snapshot file appears, durable, as the host makes it before the log says so.
+    /// Adds a durable snapshot file, as the host does before the log refers to it.
     pub(super) fn save_snapshot(&mut self, index: u64) {
         self.inodes.push(Inode::default());
         let id = self.inodes.len() - 1;
@@ -79,7 +79,7 @@ impl Disk {
         self.unsynced.push(op);
     }
 
-    /// Power is lost.
+    /// Simulates a power failure.
     pub(super) fn crash(&mut self, rng: &mut Rng) {
         for op in core::mem::take(&mut self.unsynced) {
             if rng.chance(1, 2) {
@@ -130,7 +130,8 @@ fn apply(names: &mut BTreeMap<File, usize>, op: &NameOp) {
         NameOp::Add(file, id) => {
             names.insert(*file, *id);
         }
-        // By name: it may reach the disk without the change that gave `from` its last meaning.
+        // A rename works by name, and may reach the disk without the operation that last created
+        // `from`.
         NameOp::Rename(from, to) => {
             if let Some(id) = names.remove(from) {
                 names.insert(*to, id);

@@ -1,4 +1,4 @@
-//! The log against a disk that loses whatever was not synced, and against damage.
+//! Tests of the log under crashes, corruption and format conversion.
 
 mod conversion;
 mod crashes;

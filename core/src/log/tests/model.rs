@@ -1,4 +1,4 @@
-//! What a log should hold after each record, and records as raft would write them.
+//! A reference model of the log's content, and a generator of realistic records.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -17,13 +17,13 @@ pub(super) fn owner() -> Owner {
     Owner { group: GroupId(1), node: NodeId(2), others: vec![NodeId(1), NodeId(3)] }
 }
 
-/// The table of a cluster that these have formed.
+/// The initial membership of a cluster with these founders.
 pub(super) fn members(ids: &[u64]) -> Membership {
     let founders = ids.iter().map(|id| (NodeId(*id), Incarnation(70 + id)));
     Membership::founded(&founders.collect::<Vec<_>>())
 }
 
-/// A log as its records describe it.
+/// The content that the log should have after the records applied so far.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Model {
     pub(super) formed: Option<(ClusterId, Vec<(NodeId, Incarnation)>)>,
@@ -72,7 +72,7 @@ impl Model {
         self.hard_state = persist.hard_state;
     }
 
-    /// The next record, as raft could write it.
+    /// Generates a random record that Raft could write next.
     pub(super) fn next(&self, n: u64, rng: &mut Rng) -> Persist {
         let mut hard_state = self.hard_state;
         let mut entries = Vec::new();

@@ -1,5 +1,5 @@
-//! Fire times as clocks show them, and what a change of the clocks makes of them: for people who ask
-//! what runs on that night.
+//! Lists fire times with their local time, and annotates those that a daylight saving transition
+//! moves, repeats or skips. This is used for display only.
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -10,46 +10,45 @@ use jiff::tz::{AmbiguousOffset, TimeZone};
 use super::{Calendar, civil_moment, seconds};
 use crate::time::Timestamp;
 
-/// Changes of the clocks that are looked at between two fire times: fifty years of them.
+/// The most zone transitions that are examined between two fire times: about 50 years.
 const CHANGES_MAX: usize = 100;
 
-/// What a clock shows at a moment.
+/// A time as the clocks of one zone show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// `2026-03-29T03:00:00`.
+    /// The date and time, such as `2026-03-29T03:00:00`.
     pub local: String,
-    /// The zone's letters at that moment, such as `CEST`.
+    /// The zone's abbreviation at that time, such as `CEST`.
     pub abbreviation: String,
 }
 
-/// What became of a fire time where clocks change.
+/// How a daylight saving transition affected a fire time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
-    /// Spring skips the named time: it fires when the gap is over.
+    /// The time falls in the spring gap, and fires at the end of the gap.
     Moved,
-    /// Autumn shows the time twice: this is the first.
+    /// The time occurs twice in the autumn fold, and this is the first occurrence.
     FirstPass,
-    /// This is the second.
+    /// This is the second occurrence in the autumn fold.
     SecondPass,
-    /// Spring skips the named time, and nothing fires.
+    /// The time falls in the spring gap, and does not fire.
     Skipped,
 }
 
-/// A fire time, or one that a gap swallowed.
+/// A fire time, or a time that was skipped in a gap, with its daylight saving annotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MarkedFire {
-    /// When it fires; of a swallowed one, when the clocks changed.
+    /// The fire time or, for a skipped one, the time of the transition.
     pub at: Timestamp,
-    /// What a clock shows; of a swallowed one, the time that no clock shows, without letters.
+    /// For a skipped time, the nonexistent local time without an abbreviation.
     pub reading: Reading,
-    /// On days without a change of the clocks there is none.
+    /// `None` unless a transition affects this fire time.
     pub mark: Option<Mark>,
-    /// Of a moved one, the time that the expression names.
+    /// For a moved fire time, the local time that the expression matched.
     pub named: Option<String>,
 }
 
 impl Reading {
-    /// The clocks of a zone at a moment.
     pub fn of(moment: Timestamp, zone: &TimeZone) -> Self {
         match jiff::Timestamp::from_microsecond(moment.as_micros()) {
             Ok(stamp) => Self {
@@ -61,18 +60,18 @@ impl Reading {
     }
 }
 
-/// The fire times of a calendar, in order, with those that spring swallows between them.
+/// An iterator over a calendar's fire times, including those skipped in a spring gap.
 #[derive(Debug)]
 pub struct Marked<C> {
     calendar: C,
-    /// The latest fire time that was told.
+    /// The latest fire time returned.
     after: Timestamp,
-    /// Up to here, in seconds, all that was swallowed is told.
+    /// All skipped times up to this Unix second have been returned.
     told: i64,
 }
 
 impl<C: Deref<Target = Calendar>> Marked<C> {
-    /// The fire times after `after`, by whoever holds the calendar.
+    /// Starts after `after`. `calendar` can be a reference or a smart pointer.
     pub fn by(calendar: C, after: Timestamp) -> Self {
         Self { calendar, after, told: second(after) }
     }
@@ -96,13 +95,13 @@ impl<C: Deref<Target = Calendar>> Iterator for Marked<C> {
 }
 
 impl Calendar {
-    /// The fire times after `after`.
+    /// The annotated fire times after `after`.
     pub fn marked(&self, after: Timestamp) -> Marked<&Self> {
         Marked::by(self, after)
     }
 
-    /// A named time that the first gap after `instant` and up to the next fire time swallows. An
-    /// expression that follows real time misses nothing there: no real time is missing.
+    /// Finds the first matching time that a gap skips between `instant` and the `next` fire time.
+    /// An expression that follows real time skips nothing, because a gap contains no real time.
     fn swallowed(&self, mut instant: i64, next: Option<Timestamp>) -> Option<MarkedFire> {
         if self.gap_fires || self.expression.follows_real_time() {
             return None;
@@ -123,7 +122,7 @@ impl Calendar {
         None
     }
 
-    /// What a change of the clocks made of the fire time at `instant`.
+    /// Classifies the fire time at `instant`, and returns the matched local time if it was moved.
     fn mark(&self, instant: i64) -> Option<(Mark, Option<String>)> {
         let (before, now) = (self.offset_at(instant - 1)?, self.offset_at(instant)?);
         if self.gap_fires
@@ -140,7 +139,7 @@ impl Calendar {
         }
     }
 
-    /// The first named time that no clock shows, since offsets changed at `instant`.
+    /// The first matching local time in the gap, if any, that the transition at `instant` opens.
     fn named_in_gap(&self, instant: i64, before: i64, now: i64) -> Option<String> {
         let named = self.expression.next_after(instant + before - 1)?;
         (named < instant + now).then(|| civil_moment(named))?.map(|civil| civil.to_string())

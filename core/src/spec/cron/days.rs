@@ -1,13 +1,13 @@
-//! Which days a cron expression names: what the two day fields say together.
+//! Computes the days of a month that a cron expression's two day fields match.
 //!
-//! Vixie's rule: when both restrict, a day that either names fires; when one begins with `*`,
-//! both must name it.
+//! As in Vixie cron, a day must match either field if both are restricted, and both fields if one
+//! starts with `*`.
 
 use chrono::{Datelike, NaiveDate};
 
 use super::field::{Field, Term};
 
-/// The two day fields.
+/// The day-of-month and day-of-week fields of an expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Days {
     pub(super) of_month: Field,
@@ -22,12 +22,12 @@ struct Shape {
 }
 
 impl Days {
-    /// Whether a day needs both fields (else either).
+    /// Whether a day must match both fields instead of either.
     pub(super) fn both_needed(&self) -> bool {
         self.of_month.starred || self.of_week.starred
     }
 
-    /// The days of a month that fire: bit `d` stands for day `d`.
+    /// The matching days of a month, as a bit set in which bit `d` is day `d`.
     pub(super) fn of(&self, year: i32, month: u32) -> u32 {
         let Some(shape) = Shape::of(year, month) else { return 0 };
         let of_month = fold(&self.of_month, |term| shape.of_month(term));
@@ -53,7 +53,7 @@ impl Shape {
         (self.first + day - 1) % 7
     }
 
-    /// Days 1 to the last that satisfy a test.
+    /// The bit set of the month's days that satisfy a predicate.
     fn bits(self, named: impl Fn(u32) -> bool) -> u32 {
         (1..=self.days).filter(|day| named(*day)).fold(0, |bits, day| bits | 1 << day)
     }
@@ -66,7 +66,7 @@ impl Shape {
             Term::Last { before } => self.bits(|day| day + before == self.days),
             Term::LastWeekday => 1 << self.nearest_weekday(self.days),
             Term::NearestWeekday { day } if day <= self.days => 1 << self.nearest_weekday(day),
-            // A day that the month does not have, and terms of the other field.
+            // The month has no such day, or the term belongs to the other field.
             Term::NearestWeekday { .. } | Term::Nth { .. } | Term::LastOf { .. } => 0,
         }
     }
@@ -98,7 +98,7 @@ impl Shape {
             Term::LastOf { weekday } => {
                 self.bits(|day| self.weekday(day) == weekday && day + 7 > self.days)
             }
-            // Terms of the other field.
+            // These terms belong to the other field.
             Term::Last { .. } | Term::LastWeekday | Term::NearestWeekday { .. } => 0,
         }
     }

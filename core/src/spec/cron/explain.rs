@@ -4,17 +4,16 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::expression::{CronError, Expression};
+use super::error::CronError;
+use super::expression::Expression;
 use super::field::{Field, MONTHS, Part, Term, WEEKDAYS};
 use super::union::check;
 
-/// So many clock times are listed one by one; more are described by their fields.
+/// Up to this many times of day are listed individually. More are described by their fields.
 const CLOCK_TIMES_MAX: usize = 6;
 
-/// Says in one sentence when an expression fires; of several joined by `;` in one each.
-///
-/// # Errors
-/// As [`check`].
+/// Describes when an expression fires, with one sentence for each `;`-separated part. Fails like
+/// [`check`].
 pub fn explain(source: &str) -> Result<String, CronError> {
     check(source)?;
     let sentences = source.split(';').map(sentence).collect::<Result<Vec<_>, _>>()?;
@@ -41,7 +40,7 @@ fn sentence(source: &str) -> Result<String, CronError> {
     Ok(first.into_iter().chain(letters).chain(['.']).collect())
 }
 
-/// `at 09:00 and 17:30`, when the expression names a few clock times.
+/// Describes an expression with only a few times of day, as in `at 09:00 and 17:30`.
 fn clock_times(expression: &Expression) -> Option<String> {
     let hours = single_values(&expression.hour)?;
     let minutes = single_values(&expression.minute)?;
@@ -64,7 +63,7 @@ fn clock_times(expression: &Expression) -> Option<String> {
     Some(format!("at {}", join(&times, "and")))
 }
 
-/// The values of a field that lists nothing but single ones, ascending.
+/// The sorted values of a field, if it lists only single values.
 fn single_values(field: &Field) -> Option<Vec<u32>> {
     let mut values = Vec::new();
     for term in &field.terms {
@@ -83,7 +82,7 @@ fn single_values(field: &Field) -> Option<Vec<u32>> {
     Some(values)
 }
 
-/// `every 5 minutes past hours 9 through 17`.
+/// Describes the second, minute and hour fields, as in `every 5th minute of hours 9 through 17`.
 fn clock_fields(expression: &Expression) -> String {
     let mut pieces = Vec::new();
     let plain_seconds = single_values(&expression.second).is_some_and(|values| values == [0]);
@@ -112,7 +111,7 @@ fn uneven_steps(field: &Field) -> Option<Vec<String>> {
     is_uneven.then(|| (from..=to).step_by(step as usize).map(|it| format!("{it}")).collect())
 }
 
-/// `every minute`, `every 5 minutes`, `minute 3 and 7`.
+/// Describes one field, as in `every minute`, `every 5th minute` or `minutes 3 and 7`.
 fn units(field: &Field) -> String {
     let name = field.part.name();
     let (first, last) = field.part.bounds();
@@ -129,7 +128,7 @@ fn units(field: &Field) -> String {
     }
 }
 
-/// `on the 1st and the 15th of the month or on Friday`.
+/// Describes the day fields, as in `on the 1st and the 15th of the month or on Friday`.
 fn days(expression: &Expression) -> Option<String> {
     let of_month = &expression.days.of_month;
     let of_week = &expression.days.of_week;

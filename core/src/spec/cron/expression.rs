@@ -1,25 +1,24 @@
-//! A parsed cron expression on a civil clock: which civil seconds fire, zones aside.
+//! Parses a cron expression and finds its matches in local (civil) time, without time zones.
 //!
-//! The `cron` crate walks the clock and year fields, spelled out for it in its own numbering; the
-//! days are ours, because that crate knows neither `L`, `W`, `#` nor Vixie's two day fields.
+//! The `cron` crate searches the time, month and year fields. Days are matched here, because that
+//! crate supports neither `L`, `W`, `#` nor Vixie cron's rule for the two day fields.
 
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
-use core::ops::Range;
 use core::str::FromStr as _;
 
 use chrono::{DateTime, Datelike, NaiveDate, Utc};
 use cron::TimeUnitSpec as _;
 
 use super::days::Days;
-use super::field::{Fault, Field, Part};
+use super::error::CronError;
+use super::field::{Fault, Field, Part, words};
 use super::foreign;
 use crate::limits::CRON_CHARS_MAX;
-use crate::spec::error::{FieldError, InvalidReason};
 
-/// A valid expression. Civil moments are seconds since 1970-01-01T00:00:00 as if in UTC.
+/// A valid cron expression. It works in civil seconds: local time, counted from 1970-01-01T00:00:00
+/// as if it were UTC.
 #[derive(Clone, Debug)]
 pub struct Expression {
     source: Box<str>,
@@ -32,26 +31,7 @@ pub struct Expression {
     clock: cron::Schedule,
 }
 
-/// What is wrong with an expression, and where.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CronError {
-    /// The field, unless the expression as a whole is wrong.
-    pub part: Option<Part>,
-    /// Bytes of the expression that are at fault, for pointing at them.
-    pub span: Range<usize>,
-    /// Names the field with its position, and the fault.
-    pub detail: String,
-    /// What to write instead.
-    pub hint: String,
-}
-
-impl From<CronError> for FieldError {
-    fn from(error: CronError) -> Self {
-        Self::invalid("cron_expr", error.detail, error.hint).because(InvalidReason::CronInvalid)
-    }
-}
-
-/// Short names, and what they stand for.
+/// The `@` shorthands and their expansions.
 const NICKNAMES: [(&str, &str); 7] = [
     ("@yearly", "0 0 1 1 *"),
     ("@annually", "0 0 1 1 *"),
@@ -63,11 +43,8 @@ const NICKNAMES: [(&str, &str); 7] = [
 ];
 
 impl Expression {
-    /// Reads five fields (minute to day of week), six (second first), seven (year last), or a
-    /// nickname.
-    ///
-    /// # Errors
-    /// The first field that is wrong, or that no day is ever named.
+    /// Parses five fields (minute to day of week), six (second first), seven (year last) or an `@`
+    /// shorthand. Fails on the first invalid field, or if no date ever matches.
     pub fn parse(source: &str) -> Result<Self, CronError> {
         Self::parse_fields(source).map_err(|error| foreign::diagnose(source).unwrap_or(error))
     }
@@ -142,18 +119,19 @@ impl Expression {
         Ok(Self { source, second, minute, hour, days, month, year, clock })
     }
 
-    /// As it was written.
+    /// The expression's original text.
     pub fn source(&self) -> &str {
         &self.source
     }
 
-    /// Whether the minute or the hour field begins with `*`: then it follows real time through a
-    /// DST change, else it names fixed times (Debian cron's rule).
+    /// Whether the minute or hour field starts with `*`. Such an expression follows real time
+    /// across a daylight saving transition, while any other names fixed local times (Debian cron's
+    /// rule).
     pub fn follows_real_time(&self) -> bool {
         self.minute.starred || self.hour.starred
     }
 
-    /// The first civil second after `civil` that fires.
+    /// The first matching civil second after `civil`.
     pub(super) fn next_after(&self, civil: i64) -> Option<i64> {
         let from = DateTime::<Utc>::from_timestamp(civil, 0)?;
         let today = DateTime::<Utc>::from_timestamp(civil.checked_add(1)?, 0)?.date_naive();
@@ -170,7 +148,7 @@ impl Expression {
         Some(moment.timestamp())
     }
 
-    /// The first day, not before `from`, that fires.
+    /// The first matching day on or after `from`.
     fn first_day(&self, from: NaiveDate) -> Option<NaiveDate> {
         let (first, last) = Part::Year.bounds();
         let start = from.year().max(first as i32);
@@ -192,13 +170,6 @@ impl Expression {
         }
         None
     }
-}
-
-/// Fields with their places.
-pub(super) fn words(text: &str) -> Vec<(usize, &str)> {
-    text.split_whitespace()
-        .map(|word| (word.as_ptr() as usize - text.as_ptr() as usize, word))
-        .collect()
 }
 
 fn parse_part(words: &[(usize, &str)], with_seconds: bool, part: Part) -> Result<Field, CronError> {

@@ -1,34 +1,28 @@
-//! One field of a cron expression: its terms, and the errors that name them.
+//! Parses one field of a cron expression into its terms.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The parts of an expression, in the order of a seven-field one.
+/// The fields of a cron expression, in the order of the seven-field form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// 0–59.
     Second,
-    /// 0–59.
     Minute,
-    /// 0–23.
     Hour,
-    /// 1–31.
     DayOfMonth,
-    /// 1–12 or names.
     Month,
-    /// 0–7 or names; 0 and 7 are Sunday.
+    /// Both 0 and 7 are Sunday.
     DayOfWeek,
-    /// 1970–2099.
     Year,
 }
 
-/// What one comma-separated piece of a field stands for. Days of the week count from Sunday, 0.
+/// One comma-separated item of a field. Days of the week count from Sunday as 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Term {
-    /// `*`, `a`, `a-b`, `a/n`, `*/n`, `a-b/n`: from, to, step.
+    /// A range with a step: `*`, `a`, `a-b`, `a/n`, `*/n` or `a-b/n`.
     Every { from: u32, to: u32, step: u32 },
-    /// `L`, `L-3`: so many days before the last day of the month.
+    /// `L`, `L-3`: a number of days before the last day of the month.
     Last { before: u32 },
     /// `LW`: the last weekday (Monday to Friday) of the month.
     LastWeekday,
@@ -40,16 +34,17 @@ pub(super) enum Term {
     LastOf { weekday: u32 },
 }
 
-/// A parsed field.
+/// One parsed field of a cron expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Field {
     pub(super) part: Part,
     pub(super) terms: Vec<Term>,
-    /// It begins with `*` (or is `?`): Vixie's rule for the two day fields, and `auto`'s for DST.
+    /// The field starts with `*` or is `?`. This affects how the day fields combine, and the `auto`
+    /// daylight saving policy.
     pub(super) starred: bool,
 }
 
-/// What is wrong inside a field, and what to write instead.
+/// An error within one field, with advice on how to fix it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     pub(super) detail: String,
@@ -74,7 +69,7 @@ pub(super) const WEEKDAYS: [&str; 7] =
     ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
 impl Part {
-    /// As errors name it.
+    /// The field's name in error messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Second => "second",
@@ -107,7 +102,7 @@ impl Part {
         }
     }
 
-    /// The values of `*`: Sunday is 0 alone.
+    /// The range that `*` stands for. Unlike in `bounds`, Sunday is only 0.
     const fn span(self) -> (u32, u32) {
         match self {
             Self::DayOfWeek => (0, 6),
@@ -147,12 +142,12 @@ impl Field {
         Ok(Self { part, terms, starred })
     }
 
-    /// Whether the field restricts nothing.
+    /// Whether the field matches every value.
     pub(super) fn is_any(&self) -> bool {
         self.terms.contains(&whole(self.part))
     }
 
-    /// Whether a plain term names the value.
+    /// Whether a range term matches `value`.
     pub(super) fn names(&self, value: u32) -> bool {
         self.terms.iter().any(|term| match *term {
             Term::Every { from, to, step } => {
@@ -166,7 +161,7 @@ impl Field {
         })
     }
 
-    /// Its values one by one, as the `cron` crate reads them.
+    /// The field as an explicit list of values, for the `cron` crate.
     pub(super) fn spelled_out(&self) -> String {
         if self.is_any() {
             return String::from("*");
@@ -178,6 +173,13 @@ impl Field {
             .collect();
         values.join(",")
     }
+}
+
+/// Splits an expression into fields, each with its byte offset.
+pub(super) fn words(text: &str) -> Vec<(usize, &str)> {
+    text.split_whitespace()
+        .map(|word| (word.as_ptr() as usize - text.as_ptr() as usize, word))
+        .collect()
 }
 
 fn whole(part: Part) -> Term {
@@ -202,7 +204,7 @@ fn parse_term(part: Part, piece: &str) -> Result<Term, Fault> {
         Some((from, to)) => parse_range(part, from, to)?,
         None => {
             let from = parse_value(part, range)?;
-            // `a/n` runs to the end of the field; Sunday as 7 is its beginning.
+            // `a/n` runs to the end of the field. Sunday written as 7 starts at 0.
             if step.is_some() { (from % (last + 1), last) } else { (from, from) }
         }
     };
@@ -210,7 +212,7 @@ fn parse_term(part: Part, piece: &str) -> Result<Term, Fault> {
     Ok(Term::Every { from, to, step: step.unwrap_or(1) })
 }
 
-/// A lone 7 is Sunday, 0. At the end of a range it stays, and `days.rs` reads it as Sunday too.
+/// Normalizes a leading 7 (Sunday) to 0. A 7 at the end of a range stays, and `days.rs` handles it.
 fn sunday(part: Part, from: u32, to: u32) -> (u32, u32) {
     if part == Part::DayOfWeek && from == 7 { (0, to % 7) } else { (from, to) }
 }
@@ -266,7 +268,7 @@ fn parse_value(part: Part, text: &str) -> Result<u32, Fault> {
     }
 }
 
-/// Digits only: no sign, no spaces.
+/// Parses digits only, without a sign or spaces.
 fn number(text: &str) -> Option<u32> {
     if text.is_empty() || text.len() > 9 || !text.bytes().all(|b| b.is_ascii_digit()) {
         return None;
@@ -274,7 +276,7 @@ fn number(text: &str) -> Option<u32> {
     text.parse().ok()
 }
 
-/// `L`, `W` and `#`, where the field knows them.
+/// Parses the `L`, `W` and `#` forms of the two day fields.
 fn special_day(part: Part, piece: &str) -> Result<Option<Term>, Fault> {
     let upper = piece.to_ascii_uppercase();
     match part {

@@ -4,8 +4,8 @@
 use alloc::format;
 use alloc::string::String;
 
-use super::expression::{CronError, words};
-use super::field::{Field, Part};
+use super::error::CronError;
+use super::field::{Field, Part, words};
 use crate::limits::CRON_CHARS_MAX;
 use crate::spec::zone;
 

@@ -1,12 +1,12 @@
-//! Calendar schedules: a cron expression in a time zone, and the instants that it names.
+//! Cron schedules: computes the fire times of a cron expression in a time zone.
 //!
-//! Civil time comes from `expression` (fields, days), zones from jiff's tables. This module
-//! walks the stretches of constant offset between a zone's transitions and applies the DST rules
-//! where they meet: in the spring gap, civil times that no clock shows; in the autumn fold, civil
-//! times that clocks show twice.
+//! `expression` finds matches in local (civil) time. This module maps them to instants by walking
+//! the zone's periods of constant offset. It applies the daylight saving policies to local times
+//! that do not exist (the spring gap) or occur twice (the autumn fold).
 
 mod clocks;
 mod days;
+mod error;
 mod explain;
 mod expression;
 mod field;
@@ -16,8 +16,9 @@ mod union;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
 pub use clocks::{Mark, Marked, MarkedFire, Reading};
+pub use error::CronError;
 pub use explain::explain;
-pub use expression::{CronError, Expression};
+pub use expression::Expression;
 pub use field::Part;
 pub use union::{Calendars, EXCLUDED_MAX, check, count, end_of_excluded};
 
@@ -26,49 +27,47 @@ use super::task::{DstFold, DstGap};
 use super::zone;
 use crate::time::Timestamp;
 
-/// No civil time is as late as this: stands for "none" in comparisons.
+/// A sentinel that is later than any civil time.
 const NEVER: i64 = i64::MAX / 4;
-/// Longer than any zone is ahead of UTC: a moment this much before a civil time read as UTC is
-/// before it in every zone.
+/// More seconds than any zone is ahead of UTC. Subtracting it from a civil time gives an instant
+/// that precedes that local time in every zone.
 const AHEAD_MAX: i64 = 30 * 3_600;
-/// Steps of one search. A step either ends it, crosses a transition that lies within a day of a
-/// candidate, or jumps to the next candidate; 400 years of leap-day candidates need fewer.
+/// The iteration limit of one search. Each iteration finishes, crosses a transition within a day of
+/// a candidate, or jumps to the next candidate. Even 400 years of leap-day candidates need fewer.
 const STEPS_MAX: usize = 1_000;
 
-/// A parsed calendar rule. Cheap to search (microseconds), costly to parse (tens of them): leaders
-/// keep it.
+/// One cron expression with its time zone and daylight saving policies. A search takes microseconds
+/// and parsing takes tens of them, so the leader caches it.
 #[derive(Clone, Debug)]
 pub struct Calendar {
     expression: Expression,
     zone: TimeZone,
-    /// A gap fires once, at the first instant after it.
+    /// Whether matches in a gap fire once at the end of the gap.
     gap_fires: bool,
-    /// Which passes of a fold fire.
+    /// Whether the first occurrence of a time in a fold fires. `second_pass` is for the second.
     first_pass: bool,
     second_pass: bool,
 }
 
-/// Where a search stands: a stretch of constant offset.
+/// The position of a search within a period of constant UTC offset.
 struct Place {
-    /// An instant of the stretch; its end is the first transition after this.
+    /// An instant in the period, which ends at the next transition.
     instant: i64,
-    /// Civil time minus instant, in seconds.
+    /// The period's UTC offset in seconds.
     offset: i64,
-    /// Civil times up to here are done.
+    /// Civil times up to this one have been searched.
     civil: i64,
 }
 
-/// A transition of the zone.
+/// A change of the zone's UTC offset, with the new offset.
 struct Transition {
     at: i64,
     offset: i64,
 }
 
 impl Calendar {
-    /// Reads an expression and its zone, and settles what `auto` means for them.
-    ///
-    /// # Errors
-    /// `CRON_INVALID` with the field, its position and a remedy; `TIMEZONE_UNKNOWN`.
+    /// Parses an expression and a zone, and resolves the `auto` policies. Fails with `CRON_INVALID`
+    /// or `TIMEZONE_UNKNOWN`.
     pub fn parse(expr: &str, zone: &str, gap: DstGap, fold: DstFold) -> Result<Self, FieldError> {
         let expression = Expression::parse(expr)?;
         let zone = zone::find("timezone", zone)?;
@@ -87,25 +86,22 @@ impl Calendar {
         Ok(Self { expression, zone, gap_fires, first_pass, second_pass })
     }
 
-    /// The expression.
     pub fn expression(&self) -> &Expression {
         &self.expression
     }
 
-    /// The zone.
     pub fn zone(&self) -> &TimeZone {
         &self.zone
     }
 
-    /// The first instant strictly later than `after`; `None` when there is none up to the year
-    /// 2099.
+    /// The first fire time strictly after `after`, or `None` if there is none through 2099.
     pub fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
-        // Fire times are whole seconds, so one later than a moment is later than its second.
+        // Fire times are whole seconds, so rounding `after` down does not change the result.
         let seconds = after.as_micros().div_euclid(1_000_000).max(-AHEAD_MAX);
         self.next_second(seconds).map(Timestamp::from_seconds)
     }
 
-    /// The instants after `after`, in order.
+    /// The fire times after `after`, in order.
     pub fn after(&self, after: Timestamp) -> impl Iterator<Item = Timestamp> + '_ {
         core::iter::successors(self.next_after(after), |moment| self.next_after(*moment))
     }
@@ -134,10 +130,10 @@ impl Calendar {
         None
     }
 
-    /// The stretch to search after the one that ends at `end` without a fire.
+    /// The next position to search after a period ends at `end` without a match.
     fn beyond(&self, end: &Transition, candidate: i64, place: &Place) -> Option<Place> {
-        // Civil time from the end on is still to come, and nothing before `candidate` fires: go
-        // there at once, over years of transitions if need be.
+        // Nothing before `candidate` matches, and no local time is repeated after `end`. Jump close
+        // to the candidate, over years of transitions if necessary.
         let near = candidate - AHEAD_MAX;
         if place.civil < end.at + end.offset && near > end.at {
             if candidate == NEVER {
@@ -149,8 +145,8 @@ impl Calendar {
         Some(Place { instant: end.at, offset: end.offset, civil: end.at + end.offset - 1 })
     }
 
-    /// When `civil` stands in a fold and this stretch is a pass that does not fire: the last civil
-    /// time of the fold, to go on after it.
+    /// If `civil` is in a fold and the policy excludes this occurrence, returns the fold's last
+    /// civil time, after which the search continues.
     fn pass_denied(&self, civil: i64, place: &Place, end_at: i64) -> Option<i64> {
         if self.first_pass && self.second_pass {
             return None;
@@ -163,11 +159,11 @@ impl Calendar {
         };
         let (before, after) = (i64::from(before.seconds()), i64::from(after.seconds()));
         if place.offset == before && !self.first_pass {
-            // The fold is the end of this stretch.
+            // The fold is at the end of this period.
             return Some(end_at + before - 1);
         }
         if place.offset == after && !self.second_pass {
-            // The fold is the beginning of this stretch.
+            // The fold is at the start of this period.
             let begin = self.transition_until(civil - after)?;
             return Some(begin + before - 1);
         }
@@ -196,7 +192,7 @@ fn seconds(offset: Offset) -> i64 {
     i64::from(offset.seconds())
 }
 
-/// A civil second as jiff's civil time.
+/// Converts a civil second to jiff's `DateTime`.
 fn civil_moment(civil: i64) -> Option<jiff::civil::DateTime> {
     jiff::Timestamp::from_second(civil).ok().map(|stamp| Offset::UTC.to_datetime(stamp))
 }

@@ -1,5 +1,5 @@
-//! Several expressions that are one schedule, joined by `;`. An instant that two of them name is one
-//! fire time, and what `auto` means is settled for each.
+//! A schedule of several cron expressions that are joined by `;`. An instant that two of them match
+//! fires once, and each resolves the `auto` policies separately.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -17,31 +17,31 @@ use crate::spec::task::{DstFold, DstGap};
 use crate::spec::zone;
 use crate::time::Timestamp;
 
-/// What joins expressions.
 const JOINT: char = ';';
-/// Excluded days that may lie between a fire time and the next: each date once, each day of a year, and
-/// the years in which a leap day alone is left.
+/// The most excluded days between two fire times. This covers every listed date, every day of a
+/// year, and the years in which only a leap day is left.
 pub const EXCLUDED_MAX: usize = 1_000;
 
-/// Parsed calendar rules with one zone.
+/// The union of one or more cron expressions in the same time zone.
 #[derive(Clone, Debug)]
 pub struct Calendars {
-    /// At least one.
+    /// There is at least one expression.
     each: Vec<Remembering>,
     zone: TimeZone,
 }
 
-/// A calendar and its latest search. One whose times clocks skip each spring is searched through decades,
-/// and beside one that fires each second it would be for every fire time.
+/// A cron schedule that caches its latest search. An expression that falls in every spring gap
+/// takes decades to search. Next to one that fires every second, that search would be repeated for
+/// every fire time.
 #[derive(Debug)]
 struct Remembering {
     calendar: Calendar,
-    /// Two seconds since 1970 in one word, so that calendars can be shared: the later one is the first fire
-    /// time after the earlier.
+    /// Two Unix seconds, packed into an atomic so that the schedule can be shared: the start of the
+    /// search (high half) and the fire time that it found (low half).
     quiet: AtomicU64,
 }
 
-/// As the later second: there is no further fire time. Calendars end with the year 2099, before it.
+/// The cached result for "no further fire time". Schedules end in 2099, which is earlier.
 const NEVER: u32 = u32::MAX;
 
 impl Remembering {
@@ -71,10 +71,8 @@ impl Clone for Remembering {
 }
 
 impl Calendars {
-    /// Reads one or more expressions and their zone.
-    ///
-    /// # Errors
-    /// As [`Calendar::parse`]; and too many.
+    /// Parses one or more expressions and their zone. Fails like [`CronSchedule::parse`], or if
+    /// there are too many.
     pub fn parse(expr: &str, zone: &str, gap: DstGap, fold: DstFold) -> Result<Self, FieldError> {
         check(expr)?;
         let each = expr
@@ -83,25 +81,23 @@ impl Calendars {
         Ok(Self { each: each.collect::<Result<_, _>>()?, zone: zone::find("timezone", zone)? })
     }
 
-    /// The expressions as they were written, with one space between them.
+    /// The expressions' original text, joined by `; `.
     pub fn source(&self) -> Box<str> {
         let sources: Vec<&str> =
             self.each.iter().map(|it| it.calendar.expression().source()).collect();
         sources.join("; ").into()
     }
 
-    /// The zone.
     pub const fn zone(&self) -> &TimeZone {
         &self.zone
     }
 
-    /// The first instant strictly later than `after`.
+    /// The first fire time strictly after `after`.
     pub fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
         self.each.iter().filter_map(|calendar| calendar.next_after(after)).min()
     }
 
-    /// The same, but on none of these days: the date that clocks in the zone show at an instant counts,
-    /// whatever the expression names.
+    /// Like `next_after`, but skips fire times whose local date is in `except`.
     pub fn next_but(&self, after: Timestamp, except: &[Day]) -> Option<Timestamp> {
         let mut after = after;
         for _ in 0..EXCLUDED_MAX {
@@ -112,13 +108,13 @@ impl Calendars {
         None
     }
 
-    /// The instants after `after`, in order.
+    /// The fire times after `after`, in order.
     pub fn after(&self, after: Timestamp) -> impl Iterator<Item = Timestamp> + '_ {
         core::iter::successors(self.next_after(after), |moment| self.next_after(*moment))
     }
 }
 
-/// When the day after `moment` begins in a zone, if it stands on one of these days there.
+/// If the local date of `time` is in `except`, returns the start of the next local day.
 pub fn end_of_excluded(moment: Timestamp, zone: &TimeZone, except: &[Day]) -> Option<Timestamp> {
     if except.is_empty() {
         return None;
@@ -133,10 +129,7 @@ pub fn end_of_excluded(moment: Timestamp, zone: &TimeZone, except: &[Day]) -> Op
     Some(Timestamp::from_micros(end.as_microsecond()))
 }
 
-/// Checks one or more expressions.
-///
-/// # Errors
-/// The first that is wrong, with its place in the whole text; and too many.
+/// Validates one or more expressions and their number. An error's span refers to the whole text.
 pub fn check(expr: &str) -> Result<(), CronError> {
     let mut begin = 0;
     for (number, part) in expr.split(JOINT).enumerate() {
@@ -157,7 +150,7 @@ pub fn check(expr: &str) -> Result<(), CronError> {
     Ok(())
 }
 
-/// How many expressions a schedule has.
+/// The number of expressions in `expr`.
 pub fn count(expr: &str) -> u32 {
     expr.split(JOINT).count() as u32
 }
@@ -167,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_remembered_is_what_a_search_finds() {
+    fn cached_result_equals_a_fresh_search() {
         for expr in ["30 2 * * *", "* 2 * 3 0L", "0 0 0 1 1 * 2027", "* * * * * *"] {
             let calendar = Calendar::parse(expr, "Europe/Paris", DstGap::Auto, DstFold::Auto);
             let kept = Remembering::new(calendar.expect("it is legal"));

@@ -1,9 +1,9 @@
-//! Frames of a worker's session ([`crate::frame`]) to the generated messages of
-//! `worker.proto` and back.
+//! Converts worker protocol frames ([`crate::frame`]) to and from the messages of `worker.proto`.
 //!
-//! Encoding cannot fail. Decoding checks every bound that the protocol names, except in reports:
-//! those are never refused (P7.8); what is too large becomes `Failed`, what is too long is cut.
+//! Decoding enforces the protocol's limits. A report is never refused for its size (P7.8): an
+//! oversized result becomes a failure, and long text is truncated.
 
+mod fields;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +17,8 @@ use dtask_proto::v1 as pb;
 use dtask_proto::v1::leader_to_worker::Frame as ToWorker;
 use dtask_proto::v1::worker_to_leader::Frame as ToLeader;
 
+pub use self::fields::FrameError;
+use self::fields::{bounded, name, names, positive, range, token, tokens};
 use crate::frame::{Assignment, Hello, Kept, LeaderFrame, Pipe, Progress, Report, WorkerFrame};
 use crate::id::{InstanceId, NodeId, RunNumber, SessionId, Token};
 use crate::limits;
@@ -24,31 +26,7 @@ use crate::spec::Trace;
 use crate::spec::{AttemptOutcome, StopWhy};
 use crate::time::Timestamp;
 
-/// Why a message is not a frame. The sender's mistake: the receiver ends the session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FrameError {
-    /// The oneof is empty or holds something newer than this program.
-    #[error("the frame type is unknown to this version")]
-    Unknown,
-    /// A field is empty, zero or out of its range.
-    #[error("{field} is missing or out of range")]
-    Invalid {
-        /// Its name in the schema.
-        field: &'static str,
-    },
-    /// A field is longer than its bound.
-    #[error("{field} has size {len}, but the limit is {max}")]
-    TooLong {
-        /// Its name in the schema.
-        field: &'static str,
-        /// How many elements, characters or bytes came.
-        len: usize,
-        /// How many may.
-        max: usize,
-    },
-}
-
-/// Wraps a worker's frame for the wire. `session` is `None` in the Hello alone.
+/// Encodes a worker's frame. `session` is `None` only for `Hello`.
 pub fn encode_worker_frame(session: Option<SessionId>, frame: WorkerFrame) -> pb::WorkerToLeader {
     let frame = match frame {
         WorkerFrame::Hello(hello) => ToLeader::Hello(encode_hello(hello)),
@@ -96,10 +74,7 @@ pub fn encode_worker_frame(session: Option<SessionId>, frame: WorkerFrame) -> pb
     pb::WorkerToLeader { session: session.map_or(0, |s| s.0), frame: Some(frame) }
 }
 
-/// Reads a worker's message: the session that it names (`None` for zero) and what it says.
-///
-/// # Errors
-/// When it is no frame or breaks a bound; the session ends.
+/// Decodes a worker's frame and its session id, which is `None` if it is zero.
 pub fn decode_worker_frame(
     message: pb::WorkerToLeader,
 ) -> Result<(Option<SessionId>, WorkerFrame), FrameError> {
@@ -130,7 +105,8 @@ pub fn decode_worker_frame(
             WorkerFrame::Output {
                 token: token(piece.token)?,
                 offset: piece.offset,
-                // It may wait for a reader, and must not keep all of the message with it.
+                // Copy the chunk. It may wait for a reader, and must not keep the whole message
+                // alive.
                 data: Bytes::copy_from_slice(&piece.data),
                 end: piece.end,
                 attached: piece.attached.then_some(Kept {
@@ -155,7 +131,6 @@ pub fn decode_worker_frame(
     Ok((session, frame))
 }
 
-/// Wraps a leader's frame for the wire.
 pub fn encode_leader_frame(frame: LeaderFrame) -> pb::LeaderToWorker {
     let frame = match frame {
         LeaderFrame::Welcome { session, lease_ttl_ms, heartbeat_ms, extends } => {
@@ -182,7 +157,7 @@ pub fn encode_leader_frame(frame: LeaderFrame) -> pb::LeaderToWorker {
             let dismissed = false;
             ToWorker::Renewed(pb::SessionRenewed { seq, extends: numbers(extends), dismissed })
         }
-        // A worker that does not know the field takes it for the answer to no heartbeat, and goes on.
+        // An older worker ignores `dismissed`, and sees a reply that matches no heartbeat.
         LeaderFrame::Dismiss => ToWorker::Renewed(pb::SessionRenewed {
             dismissed: true,
             ..pb::SessionRenewed::default()
@@ -209,10 +184,6 @@ pub fn encode_leader_frame(frame: LeaderFrame) -> pb::LeaderToWorker {
     pb::LeaderToWorker { frame: Some(frame) }
 }
 
-/// Reads a leader's message.
-///
-/// # Errors
-/// When it is no frame or breaks a bound; the session ends.
 pub fn decode_leader_frame(message: pb::LeaderToWorker) -> Result<LeaderFrame, FrameError> {
     Ok(match message.frame.ok_or(FrameError::Unknown)? {
         ToWorker::Welcome(welcome) => LeaderFrame::Welcome {
@@ -348,8 +319,7 @@ fn decode_report(report: pb::AttemptReport) -> Result<Report, FrameError> {
     Ok(report)
 }
 
-/// What a worker's clock said. One that is out of its mind costs its attempts their times, not the
-/// results.
+/// Clamps a worker's timestamp, so that a broken clock cannot cause its results to be refused.
 fn moment(micros: i64) -> Timestamp {
     Timestamp::from_micros(micros).in_calendar()
 }
@@ -384,7 +354,7 @@ fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, Fr
     bounded("payload", assignment.payload.len(), limits::PAYLOAD_BYTES_MAX)?;
     Ok(Assignment {
         token: token(assignment.token)?,
-        // Those of steps and notifications are longer than what a caller may give.
+        // The ids and names of steps and notifications can exceed the limit for clients.
         task_id: assignment.task_id.into(),
         task_name: assignment.task_name.into(),
         run: RunNumber(assignment.run),
@@ -434,53 +404,4 @@ fn numbers(tokens: Vec<Token>) -> Vec<u64> {
 
 fn strings(list: Vec<Box<str>>) -> Vec<String> {
     list.into_iter().map(Into::into).collect()
-}
-
-fn token(number: u64) -> Result<Token, FrameError> {
-    // P7.1: so that every language's JSON numbers hold it.
-    if number == 0 || number >= 1 << 53 {
-        return Err(FrameError::Invalid { field: "token" });
-    }
-    Ok(Token(number))
-}
-
-fn tokens(field: &'static str, list: Vec<u64>) -> Result<Vec<Token>, FrameError> {
-    bounded(field, list.len(), limits::WORKER_HELD_MAX)?;
-    list.into_iter().map(token).collect()
-}
-
-fn range(range: pb::TokenRange) -> Result<(Token, Token), FrameError> {
-    let (first, last) = (token(range.first)?, token(range.last)?);
-    if first > last {
-        return Err(FrameError::Invalid { field: "ranges" });
-    }
-    Ok((first, last))
-}
-
-const fn positive(field: &'static str, number: u64) -> Result<u64, FrameError> {
-    if number == 0 { Err(FrameError::Invalid { field }) } else { Ok(number) }
-}
-
-const fn bounded(field: &'static str, len: usize, max: usize) -> Result<(), FrameError> {
-    if len > max { Err(FrameError::TooLong { field, len, max }) } else { Ok(()) }
-}
-
-fn short(field: &'static str, text: String) -> Result<Box<str>, FrameError> {
-    // Bytes bound characters from above, so that counting is rare.
-    if text.len() > limits::NAME_CHARS_MAX {
-        bounded(field, text.chars().count(), limits::NAME_CHARS_MAX)?;
-    }
-    Ok(text.into_boxed_str())
-}
-
-fn name(field: &'static str, text: String) -> Result<Box<str>, FrameError> {
-    if text.is_empty() {
-        return Err(FrameError::Invalid { field });
-    }
-    short(field, text)
-}
-
-fn names(field: &'static str, list: Vec<String>, max: usize) -> Result<Vec<Box<str>>, FrameError> {
-    bounded(field, list.len(), max)?;
-    list.into_iter().map(|text| name(field, text)).collect()
 }

@@ -1,4 +1,4 @@
-//! The wire against itself, and its bounds.
+//! Round-trip and limit tests for worker protocol frames.
 
 use alloc::vec;
 
@@ -146,7 +146,7 @@ fn an_oversize_result_is_turned_into_a_failure_not_refused() {
 }
 
 #[test]
-fn a_hand_back_with_too_much_saved_fails_for_good() {
+fn oversized_checkpoint_fails_the_attempt_permanently() {
     let sent = Report {
         outcome: AttemptOutcome::Interrupted,
         retryable: true,
@@ -161,7 +161,7 @@ fn a_hand_back_with_too_much_saved_fails_for_good() {
 }
 
 #[test]
-fn times_of_a_clock_that_is_out_of_its_mind_are_moved_into_the_calendar() {
+fn out_of_range_worker_times_are_clamped() {
     let never = Timestamp::from_micros(i64::MAX);
     let sent = Report { finished_at: Some(never), ..report(Bytes::new()) };
     let message = encode_worker_frame(None, WorkerFrame::Reports(vec![sent]));
@@ -175,7 +175,7 @@ fn times_of_a_clock_that_is_out_of_its_mind_are_moved_into_the_calendar() {
 }
 
 #[test]
-fn bounds_name_their_field() {
+fn limit_errors_name_their_field() {
     let hello = |change: fn(&mut pb::WorkerHello)| {
         let mut hello = encode_hello(match worker_frames().swap_remove(0) {
             WorkerFrame::Hello(hello) => hello,

@@ -1,8 +1,8 @@
-//! Attempts whose output waits for a reader (P7.9), and how long.
+//! Manages the readers of attached attempts (P7.9).
 //!
-//! A reader that is there may take as long as it likes. One that is not, while a leader is, has
-//! `READER_WAIT` to come; then the attempt goes on as one that nobody reads, and a reader that comes
-//! later is told what it missed. Without a leader no reader can come, and no time counts.
+//! A connected reader can be arbitrarily slow. An absent reader has `READER_WAIT` to connect, after
+//! which the attempt continues unattached and a later reader sees a gap. That timer runs only while
+//! the worker has a session.
 
 use super::{Attempts, Held};
 use crate::frame::{Kept, WorkerFrame};
@@ -15,7 +15,7 @@ use crate::worker::config::READER_WAIT;
 use crate::worker::io::Effect;
 
 impl Attempts {
-    /// The handler of `token` writes for a reader that is to come; `now` if a leader is there.
+    /// Starts buffering an attempt's output for a reader. `now` is set if there is a session.
     pub(in crate::worker) fn attach(&mut self, token: Token, now: Option<Instant>) {
         if let Some(running) = running(&mut self.held, token) {
             let (written, weight) = (running.live.written(), running.live.weight());
@@ -24,7 +24,7 @@ impl Attempts {
         }
     }
 
-    /// The reader of `token` has come, and goes on at `offset`.
+    /// Handles a reader that connects and resumes at `offset`.
     pub(in crate::worker) fn follow_attached(
         &mut self,
         token: Token,
@@ -38,7 +38,7 @@ impl Attempts {
         }
     }
 
-    /// The reader of `token` has gone; it may come again.
+    /// Handles a reader that disconnects. It may return.
     pub(in crate::worker) fn unfollow_attached(
         &mut self,
         now: Instant,
@@ -54,7 +54,7 @@ impl Attempts {
         }
     }
 
-    /// The reader of `token` has everything before `offset`.
+    /// Handles the reader's acknowledgement of all output before `offset`.
     pub(in crate::worker) fn taken(&mut self, token: Token, offset: u64, out: &mut Outbox<Effect>) {
         let Some(running) = running(&mut self.held, token) else { return };
         let Some(attached) = &mut running.attached else { return };
@@ -67,7 +67,7 @@ impl Attempts {
         }
     }
 
-    /// When a reader that is not there is waited for no longer.
+    /// The earliest time at which the wait for an absent reader ends.
     pub(super) fn next_given_up(&self) -> Option<Instant> {
         let attached = self.attached.iter().filter_map(|token| match self.held.get(token) {
             Some(Held::Running(running)) => running.attached.as_ref(),
@@ -76,7 +76,7 @@ impl Attempts {
         attached.filter_map(|attached| attached.alone_since).min().map(|since| since + READER_WAIT)
     }
 
-    /// Goes on without the readers that did not come.
+    /// Detaches the attempts whose readers did not connect in time.
     pub(super) fn give_up(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         while self.next_given_up().is_some_and(|at| at <= now) {
             let late = self.attached.iter().copied().find(|token| {
@@ -89,7 +89,8 @@ impl Attempts {
         }
     }
 
-    /// Goes on without a reader, if there is none: the handler writes freely, and its end is told.
+    /// Detaches an attempt if it has no reader. This unblocks the handler and releases a held
+    /// report.
     pub(super) fn give_up_unread(&mut self, token: Token, out: &mut Outbox<Effect>) {
         let Some(running) = running(&mut self.held, token) else { return };
         if running.attached.take_if(|attached| !attached.is_read()).is_none() {
@@ -102,7 +103,7 @@ impl Attempts {
         }
     }
 
-    /// What attached readers lack, as far as they may have it under way.
+    /// Sends output to attached readers, as far as their windows allow.
     pub(in crate::worker) fn take_attached(&mut self, mut send: impl FnMut(WorkerFrame)) {
         let share = Share::of(self.attached.len());
         for &token in &self.attached {

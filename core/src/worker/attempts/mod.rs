@@ -1,6 +1,6 @@
-//! All attempts that the worker holds: running, or ended and not acknowledged.
+//! Tracks all attempts on a worker, from assignment until their reports are acknowledged.
 //!
-//! Knows nothing of connections. What leaves at the end of a turn is `outgoing`.
+//! It knows nothing about connections. `outgoing` builds the frames to send.
 
 mod attached;
 mod outgoing;
@@ -25,7 +25,7 @@ use crate::worker::config::{EARLY_STOPS_MAX, SEEN_RANGES_MAX};
 use crate::worker::io::{Effect, Ending, Note, Signal};
 use crate::worker::tokens::SeenTokens;
 
-/// The attempts of a worker.
+/// The worker's running attempts, and its finished ones whose reports are unacknowledged.
 #[derive(Debug)]
 pub(in crate::worker) struct Attempts {
     slots: usize,
@@ -34,26 +34,26 @@ pub(in crate::worker) struct Attempts {
     pub(in crate::worker) kill_grace: Duration,
     held: BTreeMap<Token, Held>,
     running: usize,
-    /// What the watchdog was told last; `None` while nothing runs.
+    /// The deadline last sent to the watchdog. `None` while nothing runs.
     guarded: Option<Instant>,
-    /// An attempt has ended or its lease has moved since.
+    /// An attempt has finished or a lease has changed since then.
     unguarded: bool,
-    /// When time alone asks for something, by attempt; one entry for each that has such a time.
+    /// The next deadline of each attempt that has one.
     due: BTreeSet<(Instant, Token)>,
     seen: SeenTokens,
-    /// Stops of tokens that have not been opened (P7.6).
+    /// Stop requests for attempts that have not arrived yet (P7.6).
     early: BTreeMap<Token, StopWhy>,
-    /// Handlers whose start is not announced in this session.
+    /// Attempts whose start has not been announced in this session.
     started: Vec<Token>,
-    /// Attempts whose report is not sent in this session.
+    /// Attempts whose report has not been sent in this session.
     ended: Vec<Token>,
-    /// Last pieces of output, for readers of attempts that have ended.
+    /// Final output frames for the readers of finished attempts.
     last_pieces: Vec<WorkerFrame>,
-    /// Attempts whose reader lacks something.
+    /// Attempts with live output that has not been sent to its reader.
     owing: BTreeSet<Token>,
-    /// Running attempts whose output waits for a reader.
+    /// Running attempts that buffer output for an attached reader.
     attached: BTreeSet<Token>,
-    /// Attempts whose progress or saved data the leader may lack.
+    /// Attempts with progress or a checkpoint that the leader may not have.
     saying: BTreeSet<Token>,
 }
 
@@ -63,14 +63,14 @@ enum Held {
     Ended(Box<Ended>),
 }
 
-/// What an assignment meets on arrival.
+/// The worker's state at the time that an assignment arrives.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::worker) struct Arrival {
-    /// Its lease counts from here.
+    /// The time from which the attempt's lease counts.
     pub(in crate::worker) lease_from: Instant,
-    /// The first heartbeat that will name it.
+    /// The first heartbeat that will list the attempt.
     pub(in crate::worker) named_from: u64,
-    /// The worker takes nothing new: what it reports instead, and why.
+    /// If the worker accepts no new attempts, the outcome and reason to report instead.
     pub(in crate::worker) refusal: Option<(AttemptOutcome, &'static str)>,
 }
 
@@ -96,22 +96,21 @@ impl Attempts {
         }
     }
 
-    /// Every token that is held, ascending.
+    /// The fencing tokens of all attempts, in ascending order.
     pub(in crate::worker) fn tokens(&self) -> Vec<Token> {
         self.held.keys().copied().collect()
     }
 
-    /// How many attempts are held.
     pub(in crate::worker) fn len(&self) -> usize {
         self.held.len()
     }
 
-    /// How many handlers run.
+    /// The number of running handlers.
     pub(in crate::worker) const fn running(&self) -> usize {
         self.running
     }
 
-    /// Whether a handler runs, or one that has ended still has a reader to wait for.
+    /// Whether a handler is running, or a finished one still waits for its attached reader.
     pub(in crate::worker) fn is_busy(&self) -> bool {
         let unread = |token| match self.held.get(token) {
             Some(Held::Running(running)) => running.done.is_some(),
@@ -120,18 +119,18 @@ impl Attempts {
         self.running > 0 || self.attached.iter().any(unread)
     }
 
-    /// When time alone asks for something next.
+    /// The earliest deadline of any attempt.
     pub(in crate::worker) fn next_due(&self) -> Option<Instant> {
         let due = self.due.first().map(|&(at, _)| at);
         due.into_iter().chain(self.next_given_up()).min()
     }
 
-    /// Some reader lacks something.
+    /// Whether any live output is waiting to be sent.
     pub(in crate::worker) fn is_owing(&self) -> bool {
         !self.owing.is_empty()
     }
 
-    /// Starts an assignment, or hands it back.
+    /// Starts an assignment, or declines it.
     pub(in crate::worker) fn open(
         &mut self,
         now: Now,
@@ -140,7 +139,7 @@ impl Attempts {
         out: &mut Outbox<Effect>,
     ) {
         let token = assignment.token;
-        // P7.5: at most once in a life.
+        // P7.5: an instance runs each token at most once.
         if self.seen.contains(token) {
             return;
         }
@@ -170,7 +169,7 @@ impl Attempts {
         self.due.extend(running.due(self.fence).map(|at| (at, token)));
         self.held.insert(token, Held::Running(Box::new(running)));
         self.running += 1;
-        // Upholds S11: the watchdog knows the lease before it can hear of the process.
+        // Upholds S11: the watchdog learns the deadline before it can learn of the process.
         let until = arrival.lease_from + self.fence.guard;
         if self.guarded.is_none_or(|told| until < told) {
             self.guarded = Some(until);
@@ -179,7 +178,6 @@ impl Attempts {
         out.push(Effect::StartHandler(Box::new(assignment)));
     }
 
-    /// The handler of `token` has started.
     pub(in crate::worker) fn started(&mut self, now: Timestamp, token: Token) {
         if let Some(Held::Running(running)) = self.held.get_mut(&token)
             && running.started_at.is_none()
@@ -189,7 +187,6 @@ impl Attempts {
         }
     }
 
-    /// The handler of `token` wrote something.
     pub(in crate::worker) fn output(&mut self, token: Token, pipe: Pipe, data: Bytes) {
         if let Some(Held::Running(running)) = self.held.get_mut(&token) {
             running.live.write(&data);
@@ -202,7 +199,7 @@ impl Attempts {
         }
     }
 
-    /// The handler of `token` has ended.
+    /// Handles the end of a handler, and prepares its report.
     pub(in crate::worker) fn ended(
         &mut self,
         now: Now,
@@ -227,7 +224,7 @@ impl Attempts {
         }
         self.running -= 1;
         self.unguarded = true;
-        // P7.9: the reader has everything before anybody hears of the end.
+        // P7.9: the attached reader gets all output before the result is reported.
         if running.attached.as_ref().is_some_and(Attached::is_owing)
             && !Bug::ResultOvertakesOutput.is_on()
         {
@@ -252,7 +249,7 @@ impl Attempts {
                     attached: None,
                 });
             }
-            self.last_pieces.push(outgoing::end_of_output(token, written));
+            self.last_pieces.push(end_of_output(token, written));
         }
         *held = Held::Ended(Box::new(Ended { report, named_from, sent: false, written }));
         self.owing.remove(&token);
@@ -260,7 +257,7 @@ impl Attempts {
         self.ended.push(token);
     }
 
-    /// The leader wants `token` stopped.
+    /// Handles the leader's request to stop an attempt.
     pub(in crate::worker) fn stop(
         &mut self,
         now: Instant,
@@ -282,7 +279,7 @@ impl Attempts {
         }
     }
 
-    /// Every running attempt is to end with `outcome`, at the latest at `kill_at`.
+    /// Stops every running attempt with `outcome`, and kills it by `kill_at`.
     pub(in crate::worker) fn stop_all(
         &mut self,
         outcome: AttemptOutcome,
@@ -294,7 +291,7 @@ impl Attempts {
         }
     }
 
-    /// Does what time asks for by `now`.
+    /// Handles all deadlines that have passed by `now`.
     pub(in crate::worker) fn expire(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         while let Some(&(at, token)) = self.due.first() {
             if at > now {
@@ -318,8 +315,7 @@ impl Attempts {
         self.give_up(now, out);
     }
 
-    /// Tells the watchdog how long what runs may live without a further word (P7.4): as long as
-    /// the attempt whose lease ends first.
+    /// Updates the watchdog's deadline to that of the attempt whose lease expires first (P7.4).
     pub(in crate::worker) fn guard(&mut self, out: &mut Outbox<Effect>) {
         if !core::mem::take(&mut self.unguarded) {
             return;
@@ -334,12 +330,12 @@ impl Attempts {
         {
             out.push(Effect::Guard { until });
         }
-        // Nothing to guard: the next handler is told of anew.
+        // If nothing is running, the next attempt sets a new deadline.
         self.guarded = first;
     }
 
-    /// A confirmed leader answered what was sent at `sent`: of the attempts named there (those
-    /// with `named_from` ≤ `seq`) it extends some; the others are not this worker's any more.
+    /// Handles the leader's reply to heartbeat `seq`, which was sent at `sent`. The leases in
+    /// `extends` are renewed, and the other attempts that the heartbeat listed are lost.
     pub(in crate::worker) fn extend(
         &mut self,
         now: Instant,
@@ -373,7 +369,8 @@ impl Attempts {
         self.reindex();
     }
 
-    /// A session stands: leases last as it says, and everything is told anew.
+    /// Starts a new session: adopts its lease timeouts, and queues all starts, updates and reports
+    /// for resending.
     pub(in crate::worker) fn joined(&mut self, now: Instant, fence: Fence) {
         self.fence = fence;
         self.started.clear();
@@ -399,7 +396,7 @@ impl Attempts {
         self.reindex();
     }
 
-    /// The session ended, and with it every reader.
+    /// Handles the end of a session, which disconnects all readers.
     pub(in crate::worker) fn parted(&mut self) {
         self.last_pieces.clear();
         self.owing.clear();
@@ -413,7 +410,7 @@ impl Attempts {
         }
     }
 
-    /// Reports that were sent and lie in these ranges are done with.
+    /// Forgets the sent reports whose tokens are in these ranges.
     pub(in crate::worker) fn acknowledged(&mut self, ranges: &[(Token, Token)]) {
         for &(first, last) in ranges {
             if first > last {
@@ -458,4 +455,8 @@ impl Attempts {
             }
         }
     }
+}
+
+const fn end_of_output(token: Token, offset: u64) -> WorkerFrame {
+    WorkerFrame::Output { token, offset, data: bytes::Bytes::new(), end: true, attached: None }
 }

@@ -1,8 +1,9 @@
-//! What leaves at the end of a turn: starts, live output, progress, saved data, reports.
+//! Builds the frames that a worker sends at the end of a turn (an event-loop iteration): starts,
+//! live output, progress, checkpoints and reports.
 
 use alloc::vec::Vec;
 
-use super::{Attempts, Held};
+use super::{Attempts, Held, end_of_output};
 use crate::frame::{Report, WorkerFrame};
 use crate::id::Token;
 use crate::tail;
@@ -11,7 +12,7 @@ use crate::worker::config::{REPORT_BYTES_PER_FRAME, REPORTS_PER_FRAME, SAVES_PER
 use crate::worker::said::Said;
 
 impl Attempts {
-    /// Someone reads the live output of `token` from `offset` on.
+    /// Starts sending an attempt's live output from `offset`.
     pub(in crate::worker) fn follow(&mut self, token: Token, offset: u64) {
         match self.held.get_mut(&token) {
             Some(Held::Running(running)) => {
@@ -37,7 +38,7 @@ impl Attempts {
         }
     }
 
-    /// Nobody reads the live output of `token`.
+    /// Stops sending an attempt's live output.
     pub(in crate::worker) fn unfollow(&mut self, token: Token) {
         self.owing.remove(&token);
         if let Some(Held::Running(running)) = self.held.get_mut(&token) {
@@ -45,7 +46,7 @@ impl Attempts {
         }
     }
 
-    /// Handlers that have started and still run, to be announced.
+    /// The frame that announces newly started handlers that are still running.
     pub(in crate::worker) fn take_started(&mut self) -> Option<WorkerFrame> {
         let list: Vec<_> = self
             .started
@@ -58,7 +59,8 @@ impl Attempts {
         (!list.is_empty()).then_some(WorkerFrame::Started(list))
     }
 
-    /// Output for readers: what ended attempts owe, and with `running` a piece of each other.
+    /// Sends the final output of finished attempts and, if `running` is set, one chunk for each
+    /// running attempt.
     pub(in crate::worker) fn take_output(
         &mut self,
         running: bool,
@@ -79,7 +81,7 @@ impl Attempts {
         });
     }
 
-    /// The handler of `token` says something of itself.
+    /// Records a handler's progress or checkpoint.
     pub(in crate::worker) fn say(&mut self, token: Token, say: impl FnOnce(&mut Said)) {
         if let Some(Held::Running(running)) = self.held.get_mut(&token) {
             say(running.said.get_or_insert_default());
@@ -87,8 +89,8 @@ impl Attempts {
         }
     }
 
-    /// Saves whose time has come, and before a heartbeat all progress that is new. No deadline
-    /// stands for a save that waits: the next heartbeat's turn is soon enough.
+    /// Sends the checkpoints that are due and, if a heartbeat is being sent, new progress. A
+    /// delayed checkpoint sets no deadline, because the next heartbeat is soon enough.
     pub(in crate::worker) fn take_said(
         &mut self,
         now: Instant,
@@ -115,7 +117,7 @@ impl Attempts {
         }
     }
 
-    /// Reports that were not sent in this session, in frames of bounded size.
+    /// Sends the reports that were not sent in this session, in frames of limited size.
     pub(in crate::worker) fn take_reports(&mut self, mut send: impl FnMut(WorkerFrame)) {
         let (mut frame, mut bytes) = (Vec::new(), 0);
         for token in self.ended.drain(..) {
@@ -138,10 +140,6 @@ impl Attempts {
             send(WorkerFrame::Reports(frame));
         }
     }
-}
-
-pub(super) const fn end_of_output(token: Token, offset: u64) -> WorkerFrame {
-    WorkerFrame::Output { token, offset, data: bytes::Bytes::new(), end: true, attached: None }
 }
 
 fn size_of_report(report: &Report) -> usize {

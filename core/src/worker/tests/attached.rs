@@ -1,11 +1,11 @@
-//! Output that waits for its reader (P7.9).
+//! Tests of output for attached readers (P7.9).
 
 use alloc::string::String;
 
 use super::config::{ATTACHED_HELD_MAX, READER_WAIT};
 use super::*;
 
-/// An attached attempt 5 that runs on a worker with a session.
+/// A worker with a session that runs attempt 5, which is attached.
 fn attached() -> Bench {
     let mut bench = Bench::joined(1);
     bench.open([5]);
@@ -41,7 +41,7 @@ fn allowed(effects: &[Effect]) -> Option<u64> {
     words.last()
 }
 
-/// Lets time pass while a leader answers every heartbeat.
+/// Advances time while the leader answers every heartbeat.
 fn live(bench: &mut Bench, span: Duration) -> Vec<Effect> {
     let mut all = Vec::new();
     for _ in 0..span.as_secs() {
@@ -55,7 +55,7 @@ fn live(bench: &mut Bench, span: Duration) -> Vec<Effect> {
 }
 
 #[test]
-fn everything_reaches_the_reader_once_in_order_and_apart() {
+fn output_arrives_once_in_order_with_pipes_apart() {
     let mut bench = attached();
     let mut wrote = [String::new(), String::new()];
     let mut got = wrote.clone();
@@ -66,7 +66,7 @@ fn everything_reaches_the_reader_once_in_order_and_apart() {
         let line = format!("{round} {}\n", "x".repeat(round % 997));
         wrote[pipe as usize].push_str(&line);
         effects.extend(write(&mut bench, pipe, line));
-        // The reader is behind by some rounds, and says so when it has caught up.
+        // The reader lags by some rounds, then catches up and acknowledges.
         if round % 50 == 0 || round == 1_999 {
             while !effects.is_empty() {
                 for (offset, pipe, data) in pieces(&core::mem::take(&mut effects)) {
@@ -82,7 +82,7 @@ fn everything_reaches_the_reader_once_in_order_and_apart() {
 }
 
 #[test]
-fn a_handler_may_write_as_much_as_its_reader_takes() {
+fn acknowledgements_raise_the_write_limit() {
     let mut bench = attached();
     let mega = Bytes::from(vec![b'a'; 1 << 20]);
     let mut sent = pieces(&bench.hear(follow(0)));
@@ -91,7 +91,7 @@ fn a_handler_may_write_as_much_as_its_reader_takes() {
     }
     let under_way: u64 = sent.iter().map(|(_, _, data)| data.len() as u64).sum();
     assert!(under_way <= config::ATTACHED_SENT_BYTES, "heartbeats stand behind {under_way} bytes");
-    // Nothing is taken: the handler got no further word, so what it may write is spent.
+    // Nothing was acknowledged so far, so the handler has used up its allowance.
     let effects = bench.hear(taken(2 << 20));
     let more = allowed(&effects).expect("there is room again");
     assert_eq!(more, ATTACHED_HELD_MAX + 2 * weight(1 << 20));
@@ -99,7 +99,7 @@ fn a_handler_may_write_as_much_as_its_reader_takes() {
 }
 
 #[test]
-fn the_end_is_told_when_the_reader_has_everything() {
+fn report_waits_until_reader_has_all_output() {
     let mut bench = attached();
     write(&mut bench, Pipe::Stdout, "hello");
     assert!(reports(&bench.succeed(5)).is_empty(), "its reader is on the way");
@@ -110,13 +110,13 @@ fn the_end_is_told_when_the_reader_has_everything() {
 }
 
 #[test]
-fn a_silent_handler_waits_for_nobody() {
+fn handler_without_output_does_not_wait_for_a_reader() {
     let mut bench = attached();
     assert_eq!(outcomes(&bench.succeed(5)), [(5, AttemptOutcome::Succeeded)]);
 }
 
 #[test]
-fn a_reader_that_never_comes_is_given_up() {
+fn absent_reader_times_out() {
     let mut bench = attached();
     write(&mut bench, Pipe::Stdout, "hello");
     bench.succeed(5);
@@ -127,20 +127,20 @@ fn a_reader_that_never_comes_is_given_up() {
 }
 
 #[test]
-fn a_reader_that_is_there_may_take_its_time() {
+fn connected_reader_never_times_out() {
     let mut bench = attached();
     bench.hear(follow(0));
     write(&mut bench, Pipe::Stdout, "hello");
     let effects = live(&mut bench, READER_WAIT * 20);
     assert_eq!((allowed(&effects), reports(&effects).len()), (None, 0));
-    // It goes: from then on it has as long as any other.
+    // After the reader disconnects, the usual wait starts.
     bench.hear(LeaderFrame::Unfollow { token: Token(5), attached: true });
     assert_eq!(allowed(&live(&mut bench, READER_WAIT - secs(1))), None);
     assert_eq!(allowed(&live(&mut bench, secs(1))), Some(u64::MAX));
 }
 
 #[test]
-fn a_reader_goes_on_after_a_change_of_leaders() {
+fn reader_resumes_after_a_leader_change() {
     let mut bench = attached();
     write(&mut bench, Pipe::Stdout, "hello ");
     bench.hear(follow(0));
@@ -148,7 +148,7 @@ fn a_reader_goes_on_after_a_change_of_leaders() {
     bench.cut();
     write(&mut bench, Pipe::Stderr, "world");
     bench.join(vec![Token(5)]);
-    // What the old leader had under way never arrived.
+    // The output in flight through the old leader was lost.
     let effects = bench.hear(follow(3));
     let expected: [(u64, Pipe, Bytes); 2] =
         [(3, Pipe::Stdout, "lo ".into()), (6, Pipe::Stderr, "world".into())];
@@ -156,7 +156,7 @@ fn a_reader_goes_on_after_a_change_of_leaders() {
 }
 
 #[test]
-fn a_reader_that_comes_too_late_is_told_where_the_rest_begins() {
+fn late_reader_sees_a_gap() {
     let mut bench = attached();
     write(&mut bench, Pipe::Stdout, "hello ");
     live(&mut bench, READER_WAIT);
@@ -171,12 +171,12 @@ fn a_cancelled_attempt_waits_for_no_reader() {
     let mut bench = attached();
     write(&mut bench, Pipe::Stdout, "hello");
     let effects = bench.hear(LeaderFrame::Stop { token: Token(5), why: StopWhy::Cancelled });
-    assert_eq!(allowed(&effects), Some(u64::MAX), "it may say what it has to say");
+    assert_eq!(allowed(&effects), Some(u64::MAX), "the handler's writes are unblocked");
     assert_eq!(outcomes(&bench.succeed(5)), [(5, AttemptOutcome::Cancelled)]);
 }
 
 #[test]
-fn the_last_words_of_a_stopped_handler_reach_its_reader() {
+fn final_output_of_a_stopped_handler_reaches_its_reader() {
     let mut bench = attached();
     bench.hear(follow(0));
     bench.hear(LeaderFrame::Stop { token: Token(5), why: StopWhy::TimedOut });

@@ -1,4 +1,4 @@
-//! Shutting down.
+//! Tests of graceful shutdown, dismissal and the watchdog's failure report.
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn farewell(effects: &[Effect]) -> Option<Farewell> {
 }
 
 #[test]
-fn an_idle_worker_leaves_once_the_leader_has_read_that_it_drains() {
+fn idle_worker_exits_once_the_leader_confirms_the_drain() {
     let mut bench = Bench::joined(1);
     let effects = drain(&mut bench, 30);
     assert_eq!(
@@ -34,7 +34,7 @@ fn a_worker_without_a_session_and_without_attempts_leaves_at_once() {
 }
 
 #[test]
-fn a_draining_worker_hands_new_attempts_back() {
+fn draining_worker_declines_new_attempts() {
     let mut bench = Bench::joined(2);
     drain(&mut bench, 30);
     let effects = bench.open([5]);
@@ -56,7 +56,7 @@ fn running_attempts_finish_within_the_drain_and_are_acknowledged() {
 }
 
 #[test]
-fn what_still_runs_after_the_drain_is_handed_back() {
+fn attempts_are_interrupted_at_the_drain_deadline() {
     let mut bench = Bench::joined(1);
     bench.open([5]);
     drain(&mut bench, 2);
@@ -67,7 +67,7 @@ fn what_still_runs_after_the_drain_is_handed_back() {
 }
 
 #[test]
-fn a_second_drain_can_only_hurry() {
+fn second_drain_can_only_shorten_the_deadline() {
     let mut bench = Bench::joined(1);
     bench.open([5]);
     drain(&mut bench, 2);
@@ -76,7 +76,7 @@ fn a_second_drain_can_only_hurry() {
 }
 
 #[test]
-fn results_that_nobody_acknowledges_are_waited_for_but_not_for_ever() {
+fn wait_for_final_acknowledgements_times_out() {
     let mut bench = Bench::joined(1);
     bench.open([5]);
     bench.cut();
@@ -109,11 +109,11 @@ fn a_dismissed_worker_finishes_what_it_runs_and_takes_nothing_new() {
     let effects = bench.hear(LeaderFrame::Dismiss);
     assert!(effects.contains(&Effect::Note(Note::Dismissed)));
     assert_eq!(outcomes(&bench.open([6])), [(6, AttemptOutcome::Interrupted)]);
-    // A signal afterwards may still hurry it.
+    // A later signal can still shorten the drain.
     assert_eq!(signals(&drain(&mut bench, 0)), [(5, Signal::Term)]);
 }
 
-/// Who speaks for a worker whose process is dead.
+/// A worker that sends the failure report for a dead process.
 fn heir() -> Bench {
     let mut bench = Bench::new(1);
     let config = WorkerConfig { heir: true, ..bench.config.clone() };
@@ -122,7 +122,7 @@ fn heir() -> Bench {
 }
 
 #[test]
-fn an_heir_reports_as_lost_whatever_the_leader_still_counts_as_running() {
+fn failure_report_marks_all_assigned_attempts_lost() {
     let mut bench = heir();
     let (hello, effects) = bench.join(vec![]);
     assert_eq!((hello.instance, hello.tokens, hello.draining), (InstanceId(77), vec![], true));
@@ -131,13 +131,13 @@ fn an_heir_reports_as_lost_whatever_the_leader_still_counts_as_running() {
     assert!(starts(&effects).is_empty());
     assert_eq!(outcomes(&effects), [(5, AttemptOutcome::Lost), (6, AttemptOutcome::Lost)]);
     let effects = bench.hear(LeaderFrame::Renewed { seq: 1, extends: vec![] });
-    assert_eq!(farewell(&effects), None, "the leader may not have agreed on it");
+    assert_eq!(farewell(&effects), None, "the leader may not have committed it");
     let effects = bench.hear(LeaderFrame::Acknowledged(vec![(Token(5), Token(6))]));
     assert_eq!(farewell(&effects), Some(Farewell::Drained));
 }
 
 #[test]
-fn an_heir_that_finds_no_leader_gives_up_after_ten_seconds() {
+fn failure_report_gives_up_after_ten_seconds_without_a_leader() {
     let mut bench = heir();
     assert_eq!(farewell(&bench.wake()), None);
     let all = bench.live_through(secs(11));

@@ -1,4 +1,4 @@
-//! A configured time between SIGTERM and SIGKILL, and how the lease limits it.
+//! Tests of the configurable time between SIGTERM and SIGKILL, and how the lease limits it.
 
 use super::*;
 

@@ -1,9 +1,9 @@
-//! Self-fencing (P7.4) and who may extend a lease (P7.3).
+//! Tests of self-fencing (P7.4), lease renewal (P7.3) and the watchdog's deadline.
 
 use super::*;
 
 #[test]
-fn a_handler_is_asked_at_nine_seconds_and_killed_at_twelve_of_the_last_answered_sending() {
+fn unrenewed_handler_gets_sigterm_at_9s_and_sigkill_at_12s() {
     let mut bench = Bench::joined(1);
     bench.open([5]);
     let all = bench.live_through(secs(20));
@@ -11,20 +11,20 @@ fn a_handler_is_asked_at_nine_seconds_and_killed_at_twelve_of_the_last_answered_
 }
 
 #[test]
-fn a_lease_counts_from_the_sending_of_the_heartbeat_not_from_its_answer() {
+fn lease_counts_from_when_the_heartbeat_was_sent() {
     let mut bench = Bench::joined(1);
     bench.open([5]);
     let beats = heartbeats(&bench.advance(secs(3)));
     assert_eq!(beats, [(1, vec![Token(5)])]);
     bench.advance(secs(2));
     bench.hear(LeaderFrame::Renewed { seq: 1, extends: vec![Token(5)] });
-    // Sent at 3 s, so the handler is asked at 12 s, which is 7 s from here.
+    // The heartbeat was sent at 3 s, so SIGTERM is due at 12 s, which is 7 s from now.
     let all = bench.live_through(secs(12));
     assert_eq!(timed_signals(&all), [(7_000, 5, Signal::Term), (10_000, 5, Signal::Kill)]);
 }
 
 #[test]
-fn a_lease_of_a_new_attempt_counts_from_the_newest_answered_sending() {
+fn new_lease_counts_from_the_last_acknowledged_heartbeat() {
     let mut bench = Bench::joined(1);
     bench.advance(secs(2));
     bench.open([5]);
@@ -42,7 +42,7 @@ fn a_broken_connection_leaves_handlers_running_until_the_fence() {
 }
 
 #[test]
-fn a_worker_that_slept_through_its_lease_kills_before_it_listens() {
+fn worker_paused_past_its_lease_kills_before_reading_frames() {
     let mut bench = Bench::joined(1);
     bench.open([5]);
     bench.advance(secs(3));
@@ -94,7 +94,7 @@ fn an_answer_to_a_heartbeat_of_an_older_session_extends_nothing() {
     bench.advance(secs(1));
     bench.hear(LeaderFrame::Renewed { seq: 1, extends: vec![] });
     let all = bench.live_through(secs(20));
-    // From the Hello, sent 1 s ago: neither extended nor aborted by the late answer.
+    // The lease counts from the `Hello` sent 1 s ago. The late reply neither extends nor aborts it.
     assert_eq!(timed_signals(&all)[0], (8_000, 5, Signal::Term));
 }
 
@@ -127,8 +127,8 @@ fn handlers_outlive_a_minute_without_schedulers_under_the_usual_lease() {
     bench.greet();
     bench.hear(welcome(1));
     bench.open([5]);
-    // The last answered heartbeat may be 3 s old when they go, and the next leader takes some
-    // seconds to be elected and found.
+    // The last acknowledged heartbeat can be 3 s old when the schedulers fail, and electing and
+    // finding the next leader takes several seconds.
     assert_eq!(timed_signals(&bench.live_through(secs(71))), []);
     bench.greet();
     bench.hear(welcome(2));
@@ -151,7 +151,7 @@ fn a_worker_keeps_to_the_shorter_of_its_own_lease_and_the_leaders() {
 }
 
 #[test]
-fn an_assignment_under_a_lease_that_is_over_is_handed_back_unstarted() {
+fn assignment_with_an_expired_lease_is_declined() {
     let mut bench = Bench::joined(1);
     bench.advance(secs(3));
     bench.advance_clock(secs(6));
@@ -191,13 +191,14 @@ fn the_watchdog_waits_for_the_lease_that_ends_first() {
     bench.advance(secs(3));
     let effects = bench.hear(LeaderFrame::Renewed { seq: 1, extends: vec![Token(6)] });
     assert!(guards(&[(secs(0), effects[0].clone())]).is_empty());
-    // Attempt 5 is not extended: it is killed at 8 s, and only then does 6's lease count.
+    // Attempt 5 is not renewed and is killed at 8 s. Only then does the lease of 6 set the
+    // deadline.
     let all = bench.live_through(secs(6));
     assert_eq!(guards(&all), [(5_000, 16_000)]);
 }
 
 #[test]
-fn an_answered_heartbeat_moves_the_watchdog_to_the_sending_plus_the_fence() {
+fn renewal_moves_the_watchdog_deadline() {
     let mut bench = Bench::joined(1);
     bench.open([5]);
     bench.advance(secs(3));
@@ -207,7 +208,7 @@ fn an_answered_heartbeat_moves_the_watchdog_to_the_sending_plus_the_fence() {
 }
 
 #[test]
-fn an_idle_worker_tells_the_watchdog_nothing() {
+fn idle_worker_does_not_arm_the_watchdog() {
     let mut bench = Bench::joined(1);
     bench.open([5]);
     bench.succeed(5);
@@ -215,6 +216,6 @@ fn an_idle_worker_tells_the_watchdog_nothing() {
     assert_eq!(guards(&all), []);
     let effects = bench.join(vec![]).1;
     assert_eq!(guards(&effects.into_iter().map(|e| (secs(0), e)).collect::<Vec<_>>()), []);
-    // The next handler is covered anew.
+    // The next handler arms the watchdog again.
     assert!(matches!(bench.open([6])[0], Effect::Guard { .. }));
 }

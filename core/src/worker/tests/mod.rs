@@ -1,4 +1,5 @@
-//! Conversations with a worker, told as facts. The bench below plays leader, handlers and clock.
+//! Tests of the worker state machine. The harness below plays the leader, the handlers and the
+//! clock.
 
 mod attached;
 mod drain;
@@ -29,19 +30,19 @@ use crate::time::Timestamp;
 
 const TTL_MS: u64 = 15_000;
 
-/// A worker and everything around it.
+/// A worker with a fake clock and connection.
 struct Bench {
     config: WorkerConfig,
     driver: Driver<Worker>,
     now: Now,
     connection: ConnectionId,
     session: SessionId,
-    /// A connection that was asked for and not made.
+    /// A connection that the worker requested and that is not established yet.
     wanted: Option<(ConnectionId, Box<str>)>,
 }
 
 impl Bench {
-    /// A worker with `slots` slots that knows the servers a, b and c; nothing has happened.
+    /// An unconnected worker with `slots` slots and the servers a, b and c.
     fn new(slots: u32) -> Self {
         let config = WorkerConfig {
             name: "w1".into(),
@@ -64,7 +65,7 @@ impl Bench {
         }
     }
 
-    /// The same, with a session.
+    /// Like `new`, but with an established session.
     fn joined(slots: u32) -> Self {
         let mut bench = Self::new(slots);
         bench.join(vec![]);
@@ -100,7 +101,7 @@ impl Bench {
         self.wake()
     }
 
-    /// Lets time pass in the worker's own steps, so that nothing is late; the leader is mute.
+    /// Advances time deadline by deadline, without any reply from the leader.
     fn live_through(&mut self, span: Duration) -> Vec<(Duration, Effect)> {
         let begin = self.now.mono;
         let mut all = Vec::new();
@@ -117,7 +118,7 @@ impl Bench {
         panic!("the worker spins: {:?}", self.driver.machine().next_deadline());
     }
 
-    /// Connects where the worker wants to and returns the server and its Hello.
+    /// Accepts the worker's next connection, and returns the server and the `Hello`.
     fn greet(&mut self) -> (Box<str>, Hello) {
         for _ in 0..100 {
             let Some((connection, server)) = self.wanted.take() else {
@@ -248,7 +249,7 @@ fn signals(effects: &[Effect]) -> Vec<(u64, Signal)> {
         .collect()
 }
 
-/// Signals with the moment of each, in milliseconds.
+/// Signals with their times in milliseconds.
 fn timed_signals(effects: &[(Duration, Effect)]) -> Vec<(u128, u64, Signal)> {
     effects
         .iter()

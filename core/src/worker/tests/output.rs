@@ -1,4 +1,4 @@
-//! Live output (P7.9).
+//! Tests of live output for readers that are not attached (P7.9).
 
 use super::*;
 

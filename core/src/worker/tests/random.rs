@@ -1,4 +1,4 @@
-//! Random lives against a model that keeps only what the protocol promises.
+//! Drives a worker with random inputs, and checks it against a model of the protocol's guarantees.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -8,15 +8,14 @@ use crate::rng::Rng;
 const KILL: Duration = secs(12);
 const GUARD: Duration = secs(13);
 
-/// What an observer outside knows of an attempt.
+/// The model's view of one attempt.
 #[derive(Debug, Default)]
 struct Seen {
-    /// Its handler runs.
     running: bool,
     killed: bool,
-    /// The sending of the newest answered Hello or heartbeat that covers it.
+    /// When the newest acknowledged `Hello` or heartbeat that covers the attempt was sent.
     lease_from: Instant,
-    /// It ended and its report was not acknowledged.
+    /// The attempt has finished, and its report is unacknowledged.
     unacknowledged: bool,
     reported: bool,
 }
@@ -27,7 +26,7 @@ struct Life {
     next_token: u64,
     attempts: BTreeMap<u64, Seen>,
     started: BTreeSet<u64>,
-    /// Sent and unanswered: when, and what was named.
+    /// Unanswered heartbeats, with their send times and tokens.
     beats: BTreeMap<u64, (Instant, Vec<Token>)>,
     hello: Option<(Instant, Vec<Token>)>,
     answered: Instant,
@@ -98,16 +97,16 @@ impl Life {
         }
         for (token, attempt) in &self.attempts {
             let over = now.since(attempt.lease_from) >= KILL;
-            // S11 from outside: no handler that is not killed outlives its lease.
+            // S11: every handler is killed before its lease ends.
             assert!(!attempt.running || attempt.killed || !over, "{token} outlives its lease");
-            // And none that the watchdog would let live longer, whatever the worker does.
+            // The watchdog's deadline enforces that too, even if the worker hangs.
             let guarded = self.guarded.is_some_and(|until| until <= attempt.lease_from + GUARD);
             assert!(!attempt.running || attempt.killed || guarded, "{token} is not guarded");
         }
         assert!(self.attempts.values().filter(|a| a.running).count() <= 3);
     }
 
-    /// Whatever runs or is not acknowledged is named (P7.2, P7.5).
+    /// Checks that every running or unacknowledged attempt is listed (P7.2, P7.5).
     fn holds(&self, named: &[Token]) {
         for (token, attempt) in &self.attempts {
             if attempt.running || attempt.unacknowledged {
@@ -155,7 +154,7 @@ impl Life {
             }
             9 => match self.beats.pop_last() {
                 Some((seq, (sent, named))) => {
-                    // Answers come in order: older ones have no say after this.
+                    // Replies arrive in order, so older heartbeats are never answered after this.
                     self.beats.clear();
                     self.renew(seq, sent, named)
                 }
@@ -185,13 +184,13 @@ impl Life {
         self.bench.hear(LeaderFrame::Renewed { seq, extends })
     }
 
-    /// Extends most of what was named; a result that is not extended is forgotten.
+    /// Renews most of the listed tokens. A finished attempt that is not renewed is forgotten.
     fn extend(&mut self, sent: Instant, mut named: Vec<Token>) -> Vec<Token> {
         named.retain(|token| {
             let extended = self.rng.chance(9, 10);
             if let Some(attempt) = self.attempts.get_mut(&token.0) {
                 if extended {
-                    // A handler that is already lost when the answer comes is not revived by it.
+                    // A renewal does not revive a handler that was already fenced.
                     attempt.lease_from = attempt.lease_from.max(sent);
                 } else if !attempt.running {
                     attempt.unacknowledged = false;
@@ -219,7 +218,7 @@ impl Life {
 }
 
 #[test]
-fn no_random_life_breaks_a_promise() {
+fn random_inputs_break_no_guarantee() {
     let mut started = 0;
     for seed in 0..150 {
         let mut life = Life::new(seed);
@@ -233,5 +232,5 @@ fn no_random_life_breaks_a_promise() {
         assert!(life.connects <= 50 + 20 * seconds, "seed {seed}: {} connects", life.connects);
         started += life.started.len();
     }
-    assert!(started > 1_000, "only {started} attempts in 150 lives");
+    assert!(started > 1_000, "only {started} attempts in 150 runs");
 }

@@ -1,9 +1,10 @@
-//! What is started, what is reported, and how long a result is kept (P7.2, P7.5, P7.8).
+//! Tests of starting attempts, reporting results and keeping them until acknowledged (P7.2, P7.5,
+//! P7.8).
 
 use super::*;
 
 #[test]
-fn a_token_starts_at_most_once_in_a_life() {
+fn token_starts_at_most_once_per_instance() {
     let mut bench = Bench::joined(4);
     assert_eq!(starts(&bench.open([5])), [5]);
     assert_eq!(starts(&bench.open([5])), [0_u64; 0], "while it runs");
@@ -64,7 +65,7 @@ fn a_result_is_kept_and_named_until_it_is_acknowledged() {
 }
 
 #[test]
-fn a_range_forgets_results_but_not_what_runs_within_it() {
+fn acknowledged_range_keeps_running_attempts() {
     let mut bench = Bench::joined(3);
     bench.open([5, 6, 7]);
     bench.succeed(5);
@@ -85,7 +86,7 @@ fn a_result_that_the_welcome_does_not_extend_is_forgotten() {
 }
 
 #[test]
-fn an_attempt_beyond_the_slots_is_handed_back() {
+fn attempt_without_a_free_slot_is_declined() {
     let mut bench = Bench::joined(1);
     let effects = bench.open([5, 6]);
     assert_eq!(starts(&effects), [5]);
@@ -93,7 +94,7 @@ fn an_attempt_beyond_the_slots_is_handed_back() {
 }
 
 #[test]
-fn an_oversize_result_fails_for_good_and_keeps_its_tail() {
+fn oversized_result_fails_permanently_and_keeps_its_tail() {
     let mut bench = Bench::joined(1);
     bench.open([5]);
     bench.say(Input::Output {

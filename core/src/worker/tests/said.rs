@@ -1,4 +1,4 @@
-//! Progress, saved data, and a handler's wish to be run again.
+//! Tests of progress, checkpoints and a handler's request to run again.
 
 use super::*;
 use crate::frame::Progress;
@@ -15,7 +15,7 @@ fn the_first_save_leaves_at_once_and_then_the_newest_after_ten_seconds() {
 }
 
 #[test]
-fn progress_goes_with_one_heartbeat_and_a_new_leader_hears_everything_again() {
+fn progress_is_sent_once_and_resent_to_a_new_leader() {
     let mut bench = running();
     save(&mut bench, "1");
     for percent in [10, 40] {
@@ -30,7 +30,7 @@ fn progress_goes_with_one_heartbeat_and_a_new_leader_hears_everything_again() {
 }
 
 #[test]
-fn a_hand_back_carries_its_wait_its_start_and_the_last_save() {
+fn request_to_run_again_carries_delay_start_and_checkpoint() {
     let mut bench = running();
     save(&mut bench, "1");
     save(&mut bench, "2");
@@ -44,7 +44,7 @@ fn a_hand_back_carries_its_wait_its_start_and_the_last_save() {
 }
 
 #[test]
-fn a_stop_overrules_the_wish_to_be_run_again() {
+fn stop_overrides_a_request_to_run_again() {
     let mut bench = running();
     bench.hear(LeaderFrame::Stop { token: Token(5), why: StopWhy::Cancelled });
     let report = reports(&bench.end(5, again())).remove(0);
@@ -52,7 +52,7 @@ fn a_stop_overrules_the_wish_to_be_run_again() {
 }
 
 #[test]
-fn only_an_attempt_that_was_never_started_is_handed_back_without_a_start() {
+fn only_a_declined_attempt_has_no_start_time() {
     let mut bench = running();
     bench.say(Input::Drain { within: Duration::ZERO });
     let declined = reports(&bench.open([6])).remove(0);
@@ -62,7 +62,7 @@ fn only_an_attempt_that_was_never_started_is_handed_back_without_a_start() {
 }
 
 #[test]
-fn too_much_saved_ends_no_session_and_fails_the_attempt() {
+fn oversized_checkpoint_fails_the_attempt_but_keeps_the_session() {
     let mut bench = running();
     let data = vec![0; limits::SAVED_BYTES_MAX + 1].into();
     assert_eq!(said(&bench.say(Input::Saved { token: Token(5), data })), []);
@@ -87,7 +87,7 @@ fn saved(data: &'static str) -> WorkerFrame {
     WorkerFrame::Save { token: Token(5), data: data.into() }
 }
 
-/// Three seconds pass, and the heartbeat is answered.
+/// Advances to the next heartbeat and answers it. Returns the updates that were sent.
 fn beat(bench: &mut Bench) -> Vec<WorkerFrame> {
     let effects = bench.advance(secs(3));
     let (seq, extends) = heartbeats(&effects).remove(0);

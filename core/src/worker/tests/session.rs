@@ -1,4 +1,4 @@
-//! Finding the leader, staying with it, and leaving a silent one.
+//! Tests of finding the leader, keeping a session and leaving an unresponsive leader.
 
 use super::*;
 use crate::worker::config::{BACKOFF_QUICK_MAX, QUICK_TRIES};
@@ -13,7 +13,7 @@ fn the_first_wake_connects_to_the_first_server() {
 }
 
 #[test]
-fn a_node_that_does_not_lead_sends_the_worker_to_the_leader_at_once() {
+fn redirect_to_the_leader_is_followed_immediately() {
     let mut bench = Bench::new(1);
     bench.greet();
     let before = bench.now;
@@ -25,7 +25,7 @@ fn a_node_that_does_not_lead_sends_the_worker_to_the_leader_at_once() {
 }
 
 #[test]
-fn nodes_that_point_at_each_other_do_not_make_a_storm() {
+fn redirect_loop_backs_off() {
     let mut bench = Bench::new(1);
     let mut tries = 0;
     let begin = bench.now.mono;
@@ -38,7 +38,7 @@ fn nodes_that_point_at_each_other_do_not_make_a_storm() {
 }
 
 #[test]
-fn without_a_hint_the_next_server_is_asked_ever_later() {
+fn servers_are_tried_in_rotation_with_backoff() {
     let mut bench = Bench::new(1);
     let mut asked = vec![];
     let mut waits = vec![];
@@ -57,7 +57,7 @@ fn without_a_hint_the_next_server_is_asked_ever_later() {
 }
 
 #[test]
-fn a_dead_machine_is_given_up_within_a_second() {
+fn connect_times_out_after_one_second() {
     let mut bench = Bench::new(1);
     bench.wake();
     let effects = bench.advance(secs(1));
@@ -70,7 +70,7 @@ fn a_dead_machine_is_given_up_within_a_second() {
 }
 
 #[test]
-fn an_unanswered_hello_is_given_up() {
+fn unanswered_hello_times_out() {
     let mut bench = Bench::new(1);
     bench.greet();
     let effects = bench.advance(secs(3));

@@ -1,4 +1,4 @@
-//! A link on which heartbeats wait behind results or payloads.
+//! Tests of a slow link, on which heartbeats wait behind results or payloads.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Cancel and timeout (P7.6).
+//! Tests of cancellation and timeouts (P7.6).
 
 use super::*;
 
@@ -60,7 +60,7 @@ fn the_run_timeout_is_measured_on_the_workers_own_clock() {
     let mut bench = Bench::joined(1);
     let attempt = Assignment { run_timeout_ms: 1_500, ..assignment(5) };
     bench.hear(LeaderFrame::Open(vec![attempt]));
-    // The wall clock steps; the deadline does not.
+    // A jump of the wall clock does not move the deadline.
     bench.now.wall = Timestamp::from_seconds(1_000_000);
     let all = bench.live_through(Duration::from_millis(6_600));
     assert_eq!(timed_signals(&all), [(1_500, 5, Signal::Term), (6_500, 5, Signal::Kill)]);
@@ -90,7 +90,7 @@ fn stop_for_a_deadline_does_not_claim_that_the_timeout_passed() {
 }
 
 #[test]
-fn a_cancel_outweighs_a_timeout_that_came_first() {
+fn cancel_takes_precedence_over_an_earlier_timeout() {
     let mut bench = Bench::joined(1);
     let attempt = Assignment { run_timeout_ms: 1_000, ..assignment(5) };
     bench.hear(LeaderFrame::Open(vec![attempt]));
@@ -103,7 +103,7 @@ fn a_cancel_outweighs_a_timeout_that_came_first() {
 fn the_fence_cuts_a_grace_short() {
     let mut bench = Bench::joined(1);
     bench.open([5]);
-    // 8 s after the last answered sending: the grace would reach to 13 s, the fence is at 12 s.
+    // 8 s into the lease, the grace period would end at 13 s, but the fence is at 12 s.
     bench.advance_clock(secs(8));
     bench.hear(LeaderFrame::Stop { token: Token(5), why: StopWhy::Cancelled });
     let all = bench.live_through(secs(10));

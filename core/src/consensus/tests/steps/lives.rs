@@ -1,7 +1,7 @@
-//! The states of single machines, numbered, and what leads from one to the next.
+//! Interns the states of individual nodes for the model checker, and caches their transitions.
 //!
-//! raft-rs cannot be copied. So a state is kept as what has happened to its node, and a machine lives
-//! through that again when something new happens to it: once, since the answer is kept.
+//! raft-rs's state cannot be cloned. A state is therefore stored as the actions that led to it,
+//! which are replayed once for each new transition.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -18,20 +18,20 @@ use crate::consensus::{
 use crate::id::{GroupId, Incarnation, NodeId};
 use crate::time::{Instant, Now, Timestamp};
 
-/// Time stands still: an election is something that happens.
+/// Time is frozen, and an election is an explicit action.
 const NOW: Now = Now { mono: Instant::from_micros(0), wall: Timestamp::from_micros(0) };
 
-/// What happens to a node.
+/// One action on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Happens {
     Hears(u32),
     Proposes(Amendment),
     Campaigns,
-    /// And starts again.
+    /// The node crashes and restarts.
     Crashes,
 }
 
-/// A node after all that has happened to it.
+/// The state of a node after a sequence of actions.
 #[derive(Default)]
 pub(super) struct Life {
     pub(super) id: NodeId,
@@ -43,7 +43,7 @@ pub(super) struct Life {
     pub(super) disk: Recovered,
     pub(super) disk_number: u32,
     past: Vec<Happens>,
-    /// What it becomes, and what it sends.
+    /// Cached transitions: for each action, the next state and the messages sent.
     next: Vec<(Happens, (u32, Vec<u32>))>,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Lives {
     founders: Vec<(NodeId, Incarnation)>,
     lives: Vec<Life>,
     letters: Vec<Envelope>,
-    /// Of lives, letters and disks, by how they are written.
+    /// The ids of node states, messages and disks, keyed by their debug text.
     numbers: [BTreeMap<String, u32>; 3],
 }
 
@@ -80,13 +80,13 @@ impl Lives {
         &self.lives[life as usize]
     }
 
-    /// From which node to which, from zero.
+    /// The zero-based sender and recipient of a message.
     pub(super) fn link(&self, letter: u32) -> (usize, usize) {
         let Envelope { from, to, .. } = &self.letters[letter as usize];
         (from.0.0 as usize - 1, to.0 as usize - 1)
     }
 
-    /// One way to it, for people.
+    /// Describes one sequence of actions that reaches a state, for a failure message.
     pub(super) fn story(&self, life: u32) -> String {
         let Life { id, past, disk, .. } = self.at(life);
         let lines = past.iter().map(|happens| match happens {
@@ -109,7 +109,7 @@ impl Lives {
         for happens in &past {
             let follows = machine.role() != Role::Leader;
             if follows {
-                // Its leader may have been silent for any time.
+                // The node's leader may have been silent for any length of time.
                 group(&mut machine).raw.raft.election_elapsed = 2 * config().election_ticks;
             }
             match *happens {
@@ -146,7 +146,8 @@ impl Lives {
 }
 
 impl Life {
-    /// Ends turns until nothing follows. A leader has its change confirmed, as a node's does (P13.3).
+    /// Drains the node until it is idle. A leader confirms its membership change, as a real node
+    /// does (P13.3).
     fn turns(&mut self, machine: &mut Consensus) -> Vec<Envelope> {
         let mut sent = Vec::new();
         loop {
@@ -178,7 +179,7 @@ fn group(machine: &mut Consensus) -> &mut Group {
     group
 }
 
-/// All that decides what a machine does next, beside its disk.
+/// The volatile state that determines a node's future behaviour.
 fn mind(group: &Group) -> String {
     let raft = &group.raw.raft;
     let others = raft.prs().iter().filter(|_| raft.state == raft::StateRole::Leader);

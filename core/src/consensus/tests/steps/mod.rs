@@ -1,9 +1,9 @@
-//! One change of the membership in every order (S23, L10): all states of two to four real machines that
-//! one change, its confirmation, one crash and one election can lead to.
+//! A model checker for one membership change (S23, L10). It explores every state of two to four
+//! real Raft instances that one change, its confirmation, one crash and one election can reach.
 //!
-//! Links keep their order, as connections do; among links any message may come next, or never. A node that
-//! crashes loses what was on its way to it, and stays away for any time. A disk answers within its turn:
-//! slow ones are the World's.
+//! Each link is FIFO, but links interleave freely and a message may never arrive. A crashed node
+//! loses its incoming messages and stays down for any time. Disks sync at once, since the simulator
+//! covers slow ones.
 
 mod lives;
 
@@ -21,34 +21,35 @@ use crate::consensus::membership::quorum;
 use crate::consensus::{Amendment, Membership};
 use crate::id::{Incarnation, NodeId};
 
-/// The cluster at one moment, as numbers that [`Lives`] gives.
+/// One global state of the cluster, as ids interned by [`ModelNodes`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Moment {
     nodes: Vec<u32>,
-    /// By link, and oldest first within one.
+    /// Messages in flight, sorted by link and then by age.
     mail: Vec<u32>,
     crashed: bool,
-    /// An election may still be called.
+    /// An election may still be started.
     elects: bool,
 }
 
 struct Search {
     lives: Lives,
-    /// Who may call the election, and when.
     scope: Scope,
-    /// Disks from which a leader was seen to arise.
+    /// Sets of disks from which a leader is known to be elected.
     tried: BTreeSet<Vec<u32>>,
-    /// In how many moments the change was done, and of those in a later term.
+    /// The number of states in which the change is confirmed, and of those with a leader in a later
+    /// term.
     done: (usize, usize),
 }
 
+/// When the search lets nodes start an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scope {
-    /// Nobody calls an election.
+    /// No node starts an election.
     Crash,
-    /// Anybody does, once the leader has crashed.
+    /// Any node may, once the leader has crashed.
     Succession,
-    /// Anybody does, at any time.
+    /// Any node may, at any time.
     Rivalry,
 }
 
@@ -86,7 +87,7 @@ impl Search {
         all
     }
 
-    /// Lets something happen to node 1, and all be heard that follows.
+    /// Performs an action on node 1, then delivers messages until none is left.
     fn calmly(&mut self, moment: &Moment, happens: Happens) -> Moment {
         let mut moment = self.after(moment, 0, happens);
         while let Some(&letter) = moment.mail.first() {
@@ -95,7 +96,7 @@ impl Search {
         moment
     }
 
-    /// `changes` is the count of the table behind the change.
+    /// Checks the invariants in one state. `changes` is the membership version after the change.
     fn judge(&mut self, moment: &Moment, changes: u64) -> Result<(), String> {
         let nodes: Vec<&Life> = moment.nodes.iter().map(|life| self.lives.at(*life)).collect();
         let done = |it: &&&Life| it.members.confirmed == changes;
@@ -111,9 +112,9 @@ impl Search {
                 } else if one.applied.iter().zip(&other.applied).any(|(a, b)| a != b) {
                     "S5: they have applied other entries"
                 } else if other.leads && other.term >= one.term && !holds {
-                    "S5: the leader lacks what was agreed"
+                    "S5: the leader lacks committed entries"
                 } else if one.applied.len() == other.applied.len() && one.members != other.members {
-                    "S23: their tables differ"
+                    "S23: their memberships differ"
                 } else {
                     continue;
                 };
@@ -122,7 +123,8 @@ impl Search {
         }
         self.done.0 += usize::from(done.is_some());
         self.done.1 += usize::from(done.is_some_and(|it| it.leads && it.term > 1));
-        // The power fails. All who were not sent away elect; once the change is done, any majority does.
+        // Simulate a power failure. The nodes that were not told to stop must elect a leader, and
+        // once the change is confirmed, so must any majority.
         let mut crews = alloc::vec![nodes.iter().copied().filter(|it| !it.halted).collect()];
         crews.extend(done.into_iter().flat_map(|it| majorities(&it.members, &nodes)));
         for crew in crews {
@@ -146,7 +148,7 @@ fn majorities<'a>(members: &Membership, nodes: &[&'a Life]) -> Vec<Vec<&'a Life>
     sets.map(crew).collect()
 }
 
-/// Whether these, started from their disks with clocks that go, come to a leader.
+/// Whether these nodes elect a leader when they restart from their disks with running clocks.
 fn elects(crew: &[&Life]) -> bool {
     let mut cluster = Cluster::new(1, &[]);
     for life in crew {
@@ -160,7 +162,7 @@ fn elects(crew: &[&Life]) -> bool {
     })
 }
 
-/// Node 1 leads `founders` nodes, and proposes the change.
+/// Explores all states after node 1, the leader of `founders` nodes, proposes `change`.
 fn explore(founders: u64, change: Amendment, scope: Scope) {
     let mut lives = Lives::new(founders);
     let count = founders + u64::from(!matches!(change, Amendment::Remove(_)));
@@ -196,8 +198,8 @@ fn explore(founders: u64, change: Amendment, scope: Scope) {
     assert!(search.done.1 > 0 || scope == Scope::Crash, "no later leader sees it done");
 }
 
-/// Each change in which so many nodes take part. A leader hands on before it is removed (P13.2), but
-/// whoever is to be removed may be elected meanwhile.
+/// Explores each change that involves `nodes` nodes. A leader transfers leadership before it is
+/// removed (P13.2), but the node being removed may be elected meanwhile.
 fn explore_all(nodes: u64, scope: Scope) {
     explore(nodes - 1, Amendment::Admit(Incarnation(nodes)), scope);
     explore(nodes - 1, Amendment::Promote(NodeId(nodes)), scope);
@@ -205,7 +207,7 @@ fn explore_all(nodes: u64, scope: Scope) {
 }
 
 #[test]
-fn a_single_step_is_safe_in_every_order() {
+fn membership_change_is_safe_in_every_interleaving() {
     let long = std::env::var_os("DTASK_LONG").is_some();
     explore_all(2, Scope::Rivalry);
     explore_all(3, if long { Scope::Rivalry } else { Scope::Succession });

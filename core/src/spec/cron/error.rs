@@ -1,0 +1,26 @@
+//! The error for an invalid cron expression.
+
+use alloc::string::String;
+use core::ops::Range;
+
+use super::field::Part;
+use crate::spec::error::{FieldError, InvalidReason};
+
+/// A syntax error in a cron expression.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CronError {
+    /// The invalid field, or `None` if the error concerns the whole expression.
+    pub part: Option<Part>,
+    /// The byte range of the error in the expression.
+    pub span: Range<usize>,
+    /// The problem, including the field's name and position.
+    pub detail: String,
+    /// Advice on how to fix the error.
+    pub hint: String,
+}
+
+impl From<CronError> for FieldError {
+    fn from(error: CronError) -> Self {
+        Self::invalid("cron_expr", error.detail, error.hint).because(InvalidReason::CronInvalid)
+    }
+}

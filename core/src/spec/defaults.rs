@@ -1,0 +1,13 @@
+//! The default values of a task's fields (docs/reference/task.md).
+
+pub const MAX_RETRIES: u16 = 3;
+pub const BACKOFF_BASE_MS: u64 = 1_000;
+pub const BACKOFF_MAX_MS: u64 = 10 * 60 * 1_000;
+pub const RUN_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
+/// How old a fire time may be and still run.
+pub const CATCH_UP_MS: u64 = 24 * 60 * 60 * 1_000;
+pub const LATE_AFTER_MS: u64 = 10 * 60 * 1_000;
+/// How long a step of a broadcast waits for its worker.
+pub const BROADCAST_QUEUE_TIMEOUT_MS: u64 = 5 * 60 * 1_000;
+pub const PRIORITY: u8 = 5;
+pub const QUEUE: &str = "default";
