@@ -40,8 +40,8 @@ pub use command::{
     Passed, Past, RaiseLevel, RequestId, Rerun, Reschedule, Start, Update, Wish,
 };
 pub use index::keys::{Behind, KeyId};
-pub use index::queues::QueueId;
-pub use index::ready::{ClassId, ReadyClass, ReadyRun};
+pub use index::queues::{ClassId, QueueId};
+pub use index::ready::{ReadyClass, ReadyRun};
 pub use read::due::{DueHand, DueSchedule, OpenAttempt};
 pub use read::lines::{Line, Rest};
 pub use read::queues::{QueueView, TypeView, WorkView};

@@ -4,7 +4,6 @@
 //! a further run is a record of its own.
 
 use super::EntryProfiles;
-use super::edit::check_payload;
 use super::schedules::recurring::NewRun;
 use crate::id::{RecordRef, RunNumber};
 use crate::limits;
@@ -204,6 +203,17 @@ impl State {
         self.new_run(task, &NewRun::by_hand(rerun, retry_of, at), rerun.open, changes)
     }
 
+    /// Whether a run may have a payload of its own beside what the task keeps.
+    pub(super) fn check_own_payload(&self, slot: u32, own: Option<&[u8]>) -> Result<(), Refusal> {
+        check_payload(own)?;
+        let kept = self.extras.get(&slot).map_or(0, |extras| extras.bytes());
+        let own = own.map_or(0, |own| own.len() as u64);
+        if own > 0 && kept + own > limits::KEPT_PAYLOADS_MAX {
+            return Err(Refusal::PayloadsKept);
+        }
+        Ok(())
+    }
+
     /// Which ended run a wish repeats.
     pub(super) fn retried_run(
         &self,
@@ -347,4 +357,10 @@ const fn is_end(status: TaskStatus) -> bool {
         | TaskStatus::Skipped => true,
         TaskStatus::Waiting | TaskStatus::Ready | TaskStatus::Running => false,
     }
+}
+
+/// P2.2: as of a task's payload.
+fn check_payload(payload: Option<&[u8]>) -> Result<(), Refusal> {
+    let fits = payload.is_none_or(|payload| payload.len() <= limits::PAYLOAD_BYTES_MAX);
+    if fits { Ok(()) } else { Err(Refusal::Malformed) }
 }

@@ -233,17 +233,6 @@ impl State {
         Ok(Some(Kept { hash: self.digest.content(payload), payload: payload.into(), runs }))
     }
 
-    /// Whether a run may have a payload of its own beside what the task keeps.
-    pub(super) fn check_own_payload(&self, slot: u32, own: Option<&[u8]>) -> Result<(), Refusal> {
-        check_payload(own)?;
-        let kept = self.extras.get(&slot).map_or(0, |extras| extras.bytes());
-        let own = own.map_or(0, |own| own.len() as u64);
-        if own > 0 && kept + own > limits::KEPT_PAYLOADS_MAX {
-            return Err(Refusal::PayloadsKept);
-        }
-        Ok(())
-    }
-
     /// Gives a run of a touched task a payload of its own, which no edit changes.
     pub(super) fn keep_own_payload(&mut self, task: u32, run: RunNumber, own: &[u8]) {
         let hash = self.digest.content(own);
@@ -283,10 +272,4 @@ impl State {
             None => 1 + self.extras.get(&slot).map_or(0, |extras| extras.changes),
         }
     }
-}
-
-/// P2.2: as of a task's payload.
-pub(super) fn check_payload(payload: Option<&[u8]>) -> Result<(), Refusal> {
-    let fits = payload.is_none_or(|payload| payload.len() <= limits::PAYLOAD_BYTES_MAX);
-    if fits { Ok(()) } else { Err(Refusal::Malformed) }
 }

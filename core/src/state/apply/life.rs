@@ -5,7 +5,7 @@ use crate::id::{InstanceId, RecordRef, RunNumber, Token};
 use crate::member::SECOND;
 use crate::state::State;
 use crate::state::apply::{Changes, Finished};
-use crate::state::index::ready::ClassId;
+use crate::state::index::queues::ClassId;
 use crate::state::index::table::id_hash;
 use crate::state::outbox::Change;
 use crate::state::rows::attempts::Attempt;

@@ -10,8 +10,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, btree_map};
 use alloc::vec::Vec;
 
-use super::queues::QueueId;
-use super::ready::ClassId;
+use super::queues::{ClassId, QueueId};
 use crate::id::RecordRef;
 use crate::seeded_bugs::Bug;
 use crate::spec::Overlap;

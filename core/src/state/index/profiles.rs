@@ -11,7 +11,8 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use crate::cursor::DecodeError;
 use crate::spec::{Profile, codec};
 use crate::state::index::keys::KeyId;
-use crate::state::index::ready::{ClassId, Classes};
+use crate::state::index::queues::ClassId;
+use crate::state::index::ready::Classes;
 use crate::state::index::shares::Weight;
 
 /// One profile in use.

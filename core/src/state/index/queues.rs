@@ -5,7 +5,6 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::ready::ClassId;
 use crate::spec::Needs;
 use crate::state::rows::limits::Limits;
 
@@ -13,6 +12,11 @@ use crate::state::rows::limits::Limits;
 /// this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueId(pub u32);
+
+/// A match class: ready runs of one queue and type. Its number is local to a node's state and
+/// may be reused when no task of the class is left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClassId(pub u32);
 
 /// What a queue lets start, as its agreed rows say: here it is found without a look at any text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::keys::{KeyId, Keys};
-use super::queues::{Queue, QueueId, Queues};
+use super::queues::{ClassId, Queue, QueueId, Queues};
 use super::shares::{Shares, Weight};
 use super::slab::Slab;
 use crate::id::RecordRef;
@@ -223,11 +223,6 @@ fn link(slab: &mut Slab, slot: u32, change: impl FnOnce(&mut u32, &mut u32)) {
         change(prev, next);
     }
 }
-
-/// A match class: ready runs of one queue and type. Its number is local to a node's state and
-/// may be reused when no task of the class is left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClassId(pub u32);
 
 /// A match class with at least one ready run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use crate::limits;
 use crate::spec::Needs;
 use crate::state::State;
 use crate::state::index::keys::{Behind, KeyId};
-use crate::state::index::queues::QueueId;
-use crate::state::index::ready::{ClassId, PRIORITIES, ReadyRun};
+use crate::state::index::queues::{ClassId, QueueId};
+use crate::state::index::ready::{PRIORITIES, ReadyRun};
 use crate::state::rows::record::{NONE, Phase};
 use crate::time::Timestamp;
 

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::tasks::outcome_text;
 use crate::id::{RecordRef, Token};
 use crate::state::State;
-use crate::state::index::ready::ClassId;
+use crate::state::index::queues::ClassId;
 use crate::state::rows::record::{Phase, flag};
 use crate::state::view::{PauseView, RunView, TaskStatus};
 use crate::time::Timestamp;

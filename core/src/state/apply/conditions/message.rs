@@ -1,17 +1,28 @@
 //! The payloads of notification tasks. They are replicated state, so their wording is frozen like
 //! everything in [`crate::stored_text`].
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::notify::Notice;
+use crate::id::Serial;
 use crate::limits;
 use crate::spec::Event;
 use crate::spec::text::Json;
 use crate::state::rows::settings::Fault;
 use crate::state::view::RunView;
 use crate::time::Timestamp;
+
+/// One event to post.
+pub(super) struct Notice {
+    pub(super) event: Event,
+    pub(super) url: Box<str>,
+    /// The run that the event is about.
+    pub(super) run: RunView,
+    /// Makes the id of the notification task unique.
+    pub(super) serial: Serial,
+}
 
 /// What feature level 2 adds to a notification about a run.
 pub(super) struct Context<'a> {

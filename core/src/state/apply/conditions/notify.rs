@@ -6,8 +6,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::message;
-use crate::id::{RecordRef, Serial};
+use super::message::{self, Notice};
+use crate::id::RecordRef;
 use crate::member::SECOND;
 use crate::namespace;
 use crate::seeded_bugs::Bug;
@@ -17,7 +17,7 @@ use crate::spec::task::defaults;
 use crate::spec::{About, Backoff, Conditions, Event, Profile, Retry};
 use crate::state::State;
 use crate::state::apply::Changes;
-use crate::state::view::{RunCause, RunView, TaskStatus};
+use crate::state::view::{RunCause, TaskStatus};
 
 /// A receiver that is away for half an hour still hears of it.
 const RETRY: Retry = Retry {
@@ -28,16 +28,6 @@ const RETRY: Retry = Retry {
     no_retry_exit: Vec::new(),
 };
 const RUN_TIMEOUT_MS: u64 = 30_000;
-
-/// One event to post.
-pub(super) struct Notice {
-    pub(super) event: Event,
-    pub(super) url: Box<str>,
-    /// The run that the event is about.
-    pub(super) run: RunView,
-    /// Makes the id of the notification task unique.
-    pub(super) serial: Serial,
-}
 
 impl State {
     /// A run has just ended, and is not yet in its task's books.

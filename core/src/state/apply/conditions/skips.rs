@@ -6,7 +6,7 @@
 
 use core::time::Duration;
 
-use super::notify::Notice;
+use super::message::Notice;
 use crate::id::{RecordRef, Serial};
 use crate::member::SECOND;
 use crate::spec::Event;

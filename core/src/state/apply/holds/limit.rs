@@ -6,7 +6,7 @@ use alloc::collections::BTreeMap;
 use core::ops::Bound;
 
 use crate::state::command::limits::{Becomes, NewLimits};
-use crate::state::index::ready::ClassId;
+use crate::state::index::queues::ClassId;
 use crate::state::rows::limits::{ANY, Limits, put_limits};
 use crate::state::rows::tags::kind;
 use crate::state::{Applied, Refusal, State};
