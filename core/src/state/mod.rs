@@ -42,8 +42,9 @@ pub use command::{
 pub use index::keys::{Behind, KeyId};
 pub use index::queues::{ClassId, QueueId};
 pub use index::ready::{ReadyClass, ReadyRun};
-pub use read::due::{DueHand, DueSchedule, OpenAttempt};
+pub use read::due::{DueHand, DueSchedule};
 pub use read::lines::{Line, Rest};
+pub use read::lookup::OpenAttempt;
 pub use read::queues::{QueueView, TypeView, WorkView};
 pub use read::retries::{OwnPayload, RunInput};
 pub use read::samples::{AttemptEvent, AttemptSample};

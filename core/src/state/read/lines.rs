@@ -7,8 +7,8 @@ use crate::spec::Needs;
 use crate::state::State;
 use crate::state::index::keys::{Behind, KeyId};
 use crate::state::index::queues::{ClassId, QueueId};
-use crate::state::index::ready::{PRIORITIES, ReadyRun};
-use crate::state::rows::record::{NONE, Phase};
+use crate::state::index::ready::{PRIORITIES, ReadyClass, ReadyRun};
+use crate::state::rows::record::{NONE, Phase, Record};
 use crate::time::Timestamp;
 
 /// A class with runs that may start now.
@@ -29,6 +29,55 @@ pub struct Line {
 pub struct Rest([u32; PRIORITIES]);
 
 impl State {
+    /// Match classes with ready runs that may start, in a fixed order.
+    pub fn ready_classes(&self) -> impl Iterator<Item = ReadyClass<'_>> {
+        self.lines().filter(|class| self.room_for(class.class, self.meta.at) > 0)
+    }
+
+    /// The same, those of paused queues too.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = ReadyClass<'_>> {
+        self.classes.nonempty().filter_map(|class| {
+            let held = self.classes.at(class)?;
+            let head = self.ready(class).next()?;
+            let queue = &self.classes.queue_of(class)?.name;
+            Some(ReadyClass {
+                class,
+                queue,
+                kind: &held.kind,
+                needs: &held.needs,
+                len: held.len,
+                head,
+            })
+        })
+    }
+
+    /// The ready runs of a class by priority, then age.
+    pub fn ready(&self, class: ClassId) -> impl Iterator<Item = ReadyRun> + '_ {
+        self.classes.walk(&self.slab, class).filter_map(|slot| self.ready_run(slot))
+    }
+
+    fn ready_run(&self, slot: u32) -> Option<ReadyRun> {
+        let record = self.slab.at(slot)?;
+        let Phase::Ready { sequence, .. } = record.phase else { return None };
+        Some(self.run_of_record(slot, record, sequence))
+    }
+
+    fn run_of_record(&self, slot: u32, record: &Record, sequence: u64) -> ReadyRun {
+        ReadyRun {
+            target: record.named(slot),
+            attempt: record.attempts.saturating_add(1),
+            priority: record.priority,
+            sequence,
+            since: record.updated_at,
+            key: self.profiles.at(record.profile).and_then(|held| held.key),
+        }
+    }
+
+    /// Tells whether a run is ready.
+    pub fn is_ready(&self, run: RecordRef) -> bool {
+        self.record(run).is_some_and(|record| matches!(record.phase, Phase::Ready { .. }))
+    }
+
     /// Classes with ready runs that may start at `at`, in a fixed order.
     pub fn open_lines(&self, at: Timestamp) -> impl Iterator<Item = Line> + '_ {
         self.classes.nonempty().filter_map(move |class| {

@@ -3,6 +3,7 @@
 mod assignment;
 pub(super) mod due;
 pub(super) mod lines;
+pub(super) mod lookup;
 pub(super) mod queues;
 pub(super) mod retries;
 pub(super) mod samples;

@@ -4,6 +4,7 @@
 mod backfill;
 pub(super) mod debounce;
 mod edits;
+mod fires;
 pub(super) mod keys;
 mod overlap;
 mod reruns;
@@ -18,7 +19,7 @@ use crate::id::{InstanceId, RecordRef, Serial, Slot, Token};
 use crate::limits;
 use crate::spec::{Overlap, Rule, StopWhy};
 use crate::state::view::{BackfillView, TaskStatus};
-use crate::state::{Applied, Command, Create, Fire, Refusal, RequestId, Rerun, Start};
+use crate::state::{Applied, Command, Create, Refusal, RequestId, Start};
 use crate::time::Timestamp;
 
 /// Ten seconds: the fixed backoff of every profile in these tests.
@@ -401,67 +402,5 @@ impl Model {
             task.paused = false;
             task.stand = Stand::Done(if cancelled { TaskStatus::Cancelled } else { last });
         }
-    }
-
-    fn fire(&mut self, fire: &Fire<'_>) -> Result<Applied, Refusal> {
-        let serial = self.find(fire.target)?;
-        let task = &self.entities[&serial];
-        if task.overlap.is_none() {
-            return Err(Refusal::Malformed);
-        }
-        if matches!(task.stand, Stand::Done(_)) {
-            return Err(Refusal::Terminal);
-        }
-        if task.paused || self.pauses.contains("") {
-            return Err(Refusal::Paused);
-        }
-        let planned = fire.revision == task.revision && task.next == Some(fire.fire_time);
-        let later = fire.next.is_none_or(|next| next > fire.fire_time);
-        if !planned || !later || fire.fire_time > self.at {
-            return Err(Refusal::Stale);
-        }
-        let skip = fire.skip.is_some() || self.overlaps(serial);
-        self.at_mut(serial).next = fire.next;
-        Ok(self.run(serial, None, skip, fire.open))
-    }
-
-    /// A further run; `rerun` is the wish of whoever asked for it.
-    fn run(
-        &mut self,
-        parent: u64,
-        rerun: Option<Rerun<'_>>,
-        skip: bool,
-        open: Option<InstanceId>,
-    ) -> Applied {
-        let own = rerun.and_then(|rerun| rerun.payload);
-        let slot = self.lowest_slot();
-        let task = self.at_mut(parent);
-        task.runs += 1;
-        let child = Entity {
-            slot,
-            parent: Some(parent),
-            number: task.runs,
-            by_hand: rerun.is_some(),
-            beside: rerun.is_some_and(|rerun| rerun.beside),
-            own_payload: own.is_some(),
-            payload: own.map_or_else(|| task.payload.clone(), Into::into),
-            paused: false,
-            overlap: None,
-            next: None,
-            hand: None,
-            deleted: false,
-            nameless: false,
-            ..task.clone()
-        };
-        let serial = self.insert(child);
-        if skip {
-            self.finish(serial, TaskStatus::Skipped);
-            return Applied::Fired { run: None, opened: None };
-        }
-        let opened = self.ready(serial, open);
-        if !self.entities[&serial].beside {
-            self.make_way(parent, serial);
-        }
-        Applied::Fired { run: Some(self.reference(serial)), opened }
     }
 }
