@@ -1,4 +1,5 @@
-//! The state's own consistency, recomputed in full: for simulators and tests, between entries.
+//! A full consistency check of the state, which recomputes every index, counter and digest. Tests,
+//! the simulators and restores run it between entries.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -29,10 +30,11 @@ macro_rules! demand {
 }
 
 impl State {
-    /// Checks everything that must hold between entries; linear in the state's size.
+    /// Checks every invariant that must hold between entries, in time linear in the state's size.
     ///
     /// # Errors
-    /// The first finding, for people.
+    ///
+    /// A description of the first violation.
     pub fn audit(&self) -> Result<(), String> {
         demand!(self.dirty.is_empty(), "{} records are still touched", self.dirty.len());
         let mut counts = Counts::default();
@@ -47,23 +49,23 @@ impl State {
         self.audit_attempts(&counts)?;
         self.audit_courses()?;
         let (shares, known) = (self.weigh_anew(), &self.classes.shares);
-        demand!(shares == *known, "P12.10: namespaces weigh {shares:?}, {known:?} is known");
+        demand!(shares == *known, "P12.10: usage is {shares:?}, recorded {known:?}");
         self.audit_digest()
     }
 
-    /// Upholds S10: who waits for parts waits for one that can end, or is about to be looked at.
+    /// Upholds S10: a run with dependencies waits for an unfinished task, or has a due alarm.
     fn audit_courses(&self) -> Result<(), String> {
         demand!(self.courses.is_counted_right(), "alarms, waits or results are miscounted");
         for (slot, course) in self.courses.all() {
             let run = self.slab.at(slot).filter(|run| !run.has(flag::RECURRING));
-            demand!(run.is_some(), "slot {slot} has a course, and no run");
+            demand!(run.is_some(), "slot {slot} has run conditions but no run");
             let mut awaited = course.parts().iter().filter_map(Part::awaits).peekable();
             let moves =
                 awaited.peek().is_some() || course.head.alarm.is_some_and(|at| at <= self.meta.at);
             let waits = course.head.waits || !course.steps().is_empty();
             demand!(moves || !waits, "S10: slot {slot} waits for nothing: {course:?}");
             let live = awaited.all(|task| self.record(task).is_some_and(|task| !task.is_done()));
-            demand!(live, "S10: slot {slot} waits for what has ended: {course:?}");
+            demand!(live, "S10: slot {slot} waits for a finished task: {course:?}");
         }
         Ok(())
     }
@@ -71,8 +73,8 @@ impl State {
     fn audit_record(&self, slot: u32, record: &Record, into: &mut Counts) -> Result<(), String> {
         let name = record.named(slot);
         let meta = &self.meta;
-        demand!(record.serial < meta.next_serial, "{name:?}: its serial was never given");
-        demand!(record.last_token < meta.next_token, "{name:?}: its token was never given");
+        demand!(record.serial < meta.next_serial, "{name:?}: its serial was never issued");
+        demand!(record.last_token < meta.next_token, "{name:?}: its token was never issued");
         demand!(!record.has(flag::TOUCHED), "{name:?}: touched between entries");
         demand!(record.change <= self.changes(), "{name:?}: its change has no number");
         let profile = self.profiles.at(record.profile);
@@ -82,16 +84,16 @@ impl State {
         *into.profiles.entry(record.profile).or_default() += 1;
         into.records += 1;
         into.bytes += record.body.bytes().len() as u64;
-        // Upholds S10: an unfinished record is in exactly one structure that will move it on.
+        // Upholds S10: an unfinished record is in exactly one structure that will advance it.
         match record.phase {
             Phase::Waiting { .. } => into.waiting += 1,
-            // Upholds S32: it stands in line exactly when nothing holds it.
+            // Upholds S32: a run is queued if and only if nothing holds it.
             Phase::Ready { .. } => {
-                demand!(self.hold_of(slot, record).is_none(), "S32: {name:?} is in line and held");
+                demand!(self.hold_of(slot, record).is_none(), "S32: {name:?} is queued and held");
                 into.ready += 1;
                 if let Some(run) = self.keyed(slot) {
                     let own = self.classes.keys.standing(run.key).any(|other| other == slot);
-                    demand!(own, "S32: {name:?} stands in line, and not for its key");
+                    demand!(own, "S32: {name:?} is queued but not in the key index");
                     into.keys[0] += 1;
                 }
             }
@@ -101,12 +103,12 @@ impl State {
             Phase::Behind => {
                 demand!(self.hold_of(slot, record).is_none(), "S32: {name:?} waits, and is held");
                 let Some(run) = self.keyed(slot) else {
-                    return Err(format!("S32: {name:?} waits for others of no key"));
+                    return Err(format!("S32: {name:?} waits for a key but has none"));
                 };
                 let keys = &self.classes.keys;
                 let behind = keys.behind(run.rank()).any(|other| other == slot);
                 let waits = keys.is_standing(&run) || self.room_of_key(run.key) == 0;
-                demand!(behind && waits, "S32: nobody of its key is before {name:?}");
+                demand!(behind && waits, "S32: no run with its key is ahead of {name:?}");
                 into.keys[1] += 1;
             }
             Phase::Running => {
@@ -132,7 +134,7 @@ impl State {
             }
             Phase::Done(_) => into.pinned.add_record(record.body.bytes().len() as u64),
         }
-        demand!(self.is_known_to_key(slot), "{name:?}: the next task of its key does not meet it");
+        demand!(self.is_known_to_key(slot), "{name:?}: it is not indexed for debounce");
         let extras = self.extras.get(&slot);
         demand!(
             extras.is_some() == record.has(flag::EXTRAS),
@@ -146,7 +148,11 @@ impl State {
         into.bytes += extras.map_or(0, |extras| extras.bytes());
         if let Some(schedule) = self.schedules.at(slot) {
             let paused = extras.is_some_and(|extras| extras.paused.is_some());
-            demand!(schedule.stands == paused, "{name:?}: its clock stands: {}", schedule.stands);
+            demand!(
+                schedule.stands == paused,
+                "{name:?}: its schedule is paused: {}",
+                schedule.stands
+            );
         }
         if record.has(flag::RECURRING) {
             demand!(self.schedules.at(slot).is_some(), "{name:?}: its schedule is missing");
@@ -172,7 +178,7 @@ impl State {
             demand!(named || record.has(flag::DELETED), "S9: {name:?} has lost its id");
             let before = self.ids.ended(hash).filter(|ended| named && !ended.deleted);
             let same = before.is_none_or(|ended| ended.serial == record.serial);
-            demand!(same, "S9: {name:?} has ended before, as another creation");
+            demand!(same, "S9: {name:?} has a dedup entry of another incarnation");
         }
         if record.is_done() {
             let unstored = record.change > self.stored()
@@ -198,7 +204,7 @@ impl State {
         demand!(counts.keys == shared, "{:?} share keys, {shared:?} are known", counts.keys);
         let waiting: u64 = self.classes.keys.waiting().values().sum();
         demand!(waiting == shared[1] as u64, "{waiting} wait behind others of their key");
-        demand!(self.classes.keys.is_settled(), "a key is still to be asked");
+        demand!(self.classes.keys.is_settled(), "a key is still touched");
         demand!(counts.extras == self.extras.len(), "{} extras", self.extras.len());
         demand!(counts.schedules == self.schedules.len(), "{} schedules", self.schedules.len());
         demand!(counts.profiles.len() == self.profiles.len(), "{} profiles", self.profiles.len());
@@ -222,7 +228,7 @@ impl State {
         for queue in self.pauses.keys().chain(self.limits.keys()) {
             let found = self.classes.queues.find(queue).and_then(|it| self.classes.queues.at(it));
             let (is, shown) = (self.valve_of(queue), found.map(|queue| queue.valve));
-            demand!(shown == Some(is), "queue {queue} lets start {shown:?}; its rows say {is:?}");
+            demand!(shown == Some(is), "queue {queue} has the gate {shown:?}; its rows say {is:?}");
         }
         let indexed = self.ids.live_len() + self.ids.ended_len();
         demand!(indexed == self.ids.index_len(), "the id index holds {}", self.ids.index_len());
@@ -283,7 +289,7 @@ impl State {
         let mut pinned = counts.pinned;
         while let Some((found, attempt)) = self.attempts.from(token) {
             token = found + 1;
-            demand!(found < self.meta.next_token, "S11: token {found} was never given");
+            demand!(found < self.meta.next_token, "S11: token {found} was never issued");
             let entry: &mut (u32, u32) = held.entry(attempt.instance).or_default();
             entry.0 += u32::from(attempt.ending.is_none());
             entry.1 += 1;
@@ -300,7 +306,7 @@ impl State {
         }
         for (number, act) in &self.acts {
             let unstored = (self.stored() + 1..=self.changes()).contains(number);
-            demand!(unstored, "act {number}: stored, but in memory");
+            demand!(unstored, "audit entry {number}: stored, but in memory");
             pinned.add_attempt(act.bytes());
         }
         demand!(bytes == self.held_bytes, "{} bytes are held, not {bytes}", self.held_bytes);
@@ -315,7 +321,7 @@ impl State {
         Ok(())
     }
 
-    /// The digest from nothing.
+    /// Recomputes the digest from all rows.
     fn audit_digest(&self) -> Result<(), String> {
         let mut digest = Digest::new(seed(self.key));
         for slot in 0..self.slab.end() {
@@ -388,7 +394,7 @@ impl State {
     }
 }
 
-/// What a walk over the records counts.
+/// Totals from a scan of all records, to compare with the state's own counters.
 #[derive(Default)]
 struct Counts {
     records: usize,
@@ -401,7 +407,7 @@ struct Counts {
     schedules: usize,
     extras: usize,
     open: BTreeMap<QueueId, u32>,
-    /// Runs with a key that stand in line, wait behind others, and run.
+    /// Runs with a concurrency key that are queued, waiting and running.
     keys: [usize; 3],
     bytes: u64,
     pinned: Pinned,

@@ -1,9 +1,9 @@
-//! The digest (P5.3): the sum modulo 2^128 of a keyed hash of every replicated row, kept up to
-//! date row by row. Equal states have equal digests in whatever order they came about.
+//! The state checksum that replicas compare (P5.3): the sum modulo 2^128 of a keyed hash of every
+//! replicated row. It is updated row by row and does not depend on the order of changes.
 //!
-//! A record's hash is taken out at its first change within an entry and put back when the entry
-//! ends ([`crate::state::State::touch`]), so a record that changes three times in an entry is hashed
-//! twice. Bodies are rows of their own, so a payload is hashed once a spec.
+//! A record's hash is subtracted at its first change in an entry ([`State::touch`]) and added back
+//! at the end of the entry, so it is hashed twice however often it changes. A record's body is a
+//! separate row, so a payload is hashed once per spec.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -25,7 +25,7 @@ use crate::state::rows::schedules::{Schedules, Series};
 use crate::state::rows::tags::kind;
 use crate::time::Timestamp;
 
-/// The sum, its key, and a buffer for one row.
+/// A running sum of row hashes.
 #[derive(Debug)]
 pub(crate) struct Digest {
     seed: u64,
@@ -38,7 +38,7 @@ impl Digest {
         Self { seed, sum: 0, scratch: Vec::new() }
     }
 
-    /// The hash of one row.
+    /// Hashes the row that `put` encodes, without adding it to the sum.
     pub(crate) fn row(&mut self, kind: u8, put: impl FnOnce(&mut Vec<u8>)) -> u128 {
         self.scratch.clear();
         self.scratch.put_u8(kind);
@@ -59,12 +59,12 @@ impl Digest {
         })
     }
 
-    /// What stands for bytes that no row has in full.
+    /// Hashes bytes, such as a payload, that a row refers to by hash only.
     pub(crate) fn content(&self, bytes: &[u8]) -> u128 {
         xxh3_128_with_seed(bytes, self.seed)
     }
 
-    /// A body's row: the payload is hashed in place, never copied.
+    /// Hashes the row of a record's body without copying the payload.
     pub(crate) fn body(&mut self, slot: u32, serial: u64, body: &Body) -> u128 {
         let content = self.content(body.bytes());
         self.row(kind::BODY, |out| {
@@ -82,7 +82,7 @@ impl Digest {
         self.row(kind::DEDUP, |out| codec::put_ended(out, number, ended))
     }
 
-    /// The sum of a course's rows.
+    /// The sum of the hashes of a run's conditions and dependencies.
     pub(crate) fn course(&mut self, slot: u32, course: &Course) -> u128 {
         let head = self.head(slot, &course.head);
         let parts = course.parts().iter().enumerate();
@@ -121,7 +121,7 @@ impl Digest {
     }
 }
 
-/// The hash of a record's row, with what lies beside the record looked up.
+/// Hashes a record's row together with its profile, series and extras.
 pub(crate) fn record_hash(
     digest: &mut Digest,
     profiles: &Profiles,
@@ -144,12 +144,12 @@ pub(crate) const fn seed(key: IndexKey) -> u64 {
 }
 
 impl State {
-    /// The digest of everything replicated, at the applied index.
+    /// The digest of all replicated state at the applied index.
     pub fn digest(&self) -> u128 {
         self.digest_beside(self.outbox.newest(), self.outbox.stored())
     }
 
-    /// The digest with the outbox's numbers given: while a snapshot is loaded there is none yet.
+    /// The digest with explicit outbox positions, for the snapshot loader, which has no outbox yet.
     pub(crate) fn digest_beside(&self, newest: u64, stored: u64) -> u128 {
         let mut row = Vec::with_capacity(128);
         row.put_u8(kind::META);
@@ -161,12 +161,12 @@ impl State {
         self.digest.sum.wrapping_add(xxh3_128_with_seed(&row, self.digest.seed))
     }
 
-    /// Says that a record is about to change in this entry: its row leaves the digest, a running
-    /// snapshot walk keeps its old image, and it takes a change number (P9.1). `Slab::at_mut` sees to
-    /// it, in debug builds, that this comes first; later calls in an entry are free.
+    /// Must be called before a record changes. It subtracts the row from the digest, saves its
+    /// before-image for a running snapshot, and assigns a change number (P9.1). Later calls in the
+    /// same entry do nothing. In debug builds, `Slab::get_mut` asserts that it was called.
     ///
-    /// One number an entry suffices: rows are read between entries, and `HistoryStored` accepts no
-    /// number that was taken in its own entry.
+    /// One change number per entry is enough, because rows are read only between entries and
+    /// `HistoryStored` refuses a number from its own entry.
     pub(crate) fn touch(&mut self, slot: u32) {
         let Some(record) = self.slab.at(slot) else { return };
         if record.has(flag::TOUCHED) {
@@ -188,7 +188,7 @@ impl State {
         self.dirty.push(slot);
     }
 
-    /// Ends an entry: rows of touched records enter the digest again.
+    /// Adds the touched records back to the digest at the end of an entry.
     pub(crate) fn settle(&mut self) {
         while let Some(slot) = self.dirty.pop() {
             let touched = |record: &&mut Record| record.has(flag::TOUCHED);
@@ -200,7 +200,7 @@ impl State {
         }
     }
 
-    /// Changes the head of a run's course, which is made if it has none.
+    /// Edits the head of a run's conditions, which are created on first use.
     pub(crate) fn amend(&mut self, slot: u32, change: impl FnOnce(&mut Head)) {
         let Some(run) = self.slab.at(slot).map(|record| record.named(slot)) else { return };
         self.keep_record_image(slot);
@@ -216,7 +216,7 @@ impl State {
         self.edit_conditions(slot, |courses| courses.set_head(run, head));
     }
 
-    /// Replaces a part of a run's course, or adds it behind the last.
+    /// Replaces a run's dependency at index `place`, or appends it.
     pub(crate) fn set_part(&mut self, slot: u32, place: usize, part: Part) {
         self.keep_record_image(slot);
         let Some(course) = self.courses.at(slot) else { return };
@@ -229,7 +229,7 @@ impl State {
         self.edit_conditions(slot, |courses| courses.set_part(slot, place, part));
     }
 
-    /// Removes the course of a touched run, or of one that leaves memory.
+    /// Removes the conditions of a run that is touched or about to leave memory.
     pub(crate) fn drop_course(&mut self, slot: u32) {
         if let Some(course) = self.courses.at(slot)
             && let Some(record) = self.slab.at(slot)
@@ -241,7 +241,7 @@ impl State {
         }
     }
 
-    /// Says when a queue went on; `None` forgets it.
+    /// Sets or clears the time at which a queue last resumed.
     pub(crate) fn set_resumed(&mut self, queue: &str, at: Option<Timestamp>) {
         if let Some(before) = self.resumed.remove(queue) {
             let row = self.digest.resumed(queue, before);
@@ -254,7 +254,7 @@ impl State {
         }
     }
 
-    /// Says up to when no fire time runs.
+    /// Sets the time up to which all fire times are skipped.
     pub(crate) fn set_skips(&mut self, through: Timestamp) {
         if let Some(before) = self.skips_through.replace(through) {
             let row = self.digest.skips(before);
@@ -264,7 +264,7 @@ impl State {
         self.digest.add(row);
     }
 
-    /// The hash of a record's row as it is.
+    /// The current hash of a record's row.
     pub(crate) fn record_row(&mut self, slot: u32) -> Option<u128> {
         let record = self.slab.at(slot)?;
         let beside = (&self.schedules, &self.extras);

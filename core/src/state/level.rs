@@ -1,5 +1,4 @@
-//! At which feature level the cluster is, and whether this program can go on there (P15.1,
-//! P15.2).
+//! Raises the cluster's feature level, and checks that this binary supports it (P15.1, P15.2).
 
 use alloc::boxed::Box;
 
@@ -11,10 +10,11 @@ use crate::state::command::entry::{EntryRef, Head};
 use crate::state::snapshot::SnapshotError;
 
 impl State {
-    /// Whether this program can go on from here (P15.2).
+    /// Checks that this binary supports the state's feature level (P15.2).
     ///
     /// # Errors
-    /// With the program that can.
+    ///
+    /// It does not. The error names a release that does.
     pub fn fits(&self) -> Result<(), SnapshotError> {
         let (needed, known) = (self.meta.level, self.levels);
         if known.know(needed) {
@@ -23,8 +23,8 @@ impl State {
         Err(SnapshotError::Level { needed, known, release: release(needed).into() })
     }
 
-    /// Refuses an entry that this program does not know, before anything of it is read. To skip it
-    /// would make this replica another one (P5.1).
+    /// Rejects an entry with an unsupported frame version or level before decoding it. Skipping the
+    /// entry would make this replica diverge (P5.1).
     pub(super) fn check_head(&self, index: u64, entry: &[u8]) -> Result<(), ApplyError> {
         let Some(Head { version, level }) = Head::of(entry) else { return Ok(()) };
         if version != Head::VERSION {
@@ -37,8 +37,9 @@ impl State {
         Ok(())
     }
 
-    /// Refuses an entry that raises the cluster above what this program knows. Its node was given an
-    /// older program after it had announced the newer one, and the raise came first (P15.3).
+    /// Rejects an entry that raises the level above what this binary supports. That happens if the
+    /// node was downgraded after announcing the newer level, and the raise was committed first
+    /// (P15.3).
     pub(super) fn check_raise(&self, index: u64, entry: &EntryRef<'_>) -> Result<(), ApplyError> {
         let Some(Ok(Command::RaiseLevel(raise))) = entry.commands().next() else { return Ok(()) };
         if raise.to > self.levels.to && self.may_raise(raise.to, &raise.members) {
@@ -48,13 +49,13 @@ impl State {
         Ok(())
     }
 
-    /// Whether the next level is `to`, and each of these members has announced it.
+    /// Whether `to` is the next level and all these members have announced support for it.
     pub fn may_raise(&self, to: u32, members: &[NodeId]) -> bool {
         let knows = |id: &NodeId| self.members.get(id).is_some_and(|it| it.levels.know(to));
         to == self.meta.level.saturating_add(1) && !members.is_empty() && members.iter().all(knows)
     }
 
-    /// Upholds S24: from here on entries and rows of the new level may be written.
+    /// Upholds S24: entries and rows of the new level may be written only from here on.
     pub(super) fn raise_level(&mut self, raise: &RaiseLevel<'_>) -> Result<Applied, Refusal> {
         if !self.may_raise(raise.to, &raise.members) {
             return Err(Refusal::Stale);
@@ -63,7 +64,8 @@ impl State {
         Ok(Applied::Done)
     }
 
-    /// What the rehearsal level does differently: state decides, whatever the program knows.
+    /// Counts entries at the rehearsal level, which exists to test upgrades. The behavior depends
+    /// on the state's level, not on what the binary supports.
     pub(super) const fn rehearse(&mut self) {
         if self.meta.level >= REHEARSAL {
             self.meta.rehearsed += 1;

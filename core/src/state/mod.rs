@@ -1,11 +1,10 @@
-//! What all nodes agree on. Changes in one place, [`State::apply`], but for what a cluster begins with
-//! that is restored from a backup ([`State::begin_again`], [`Recall`]).
+//! The replicated state machine. On a running node it changes only in [`State::apply`]. A restore
+//! ([`State::restore`], [`Reconciler`]) changes it offline. It knows nothing of Raft or leadership,
+//! and uses no clock or randomness.
 //!
-//! Records (tasks and runs) live in a paged slab and are named by (slot, serial); everything else
-//! hangs on them by slot or token. Replicated: records and their bodies, schedules, attempts,
-//! instances, addresses, ended ids, counters. Derived, and rebuilt when a snapshot is loaded: the
-//! id index, free slots, ready lists, timers, the outbox, counts. This module knows neither raft
-//! nor leadership, reads no clock and draws no chance.
+//! Tasks and runs are *records* in a slab, identified by slot and serial (creation number). Other
+//! rows refer to them by slot or fencing token. Fields marked *derived* are not replicated, and are
+//! rebuilt when a snapshot is loaded.
 
 mod apply;
 pub mod audit;
@@ -56,58 +55,59 @@ pub use rows::ended::EndedTask;
 pub use rows::meta::Dropped;
 pub use rows::settings::{Fault, FaultKind, Retention, SettingsRow, Window};
 
-/// The replicated state of one raft group.
+/// The replicated state of a cluster, with its derived indexes.
 #[derive(Debug)]
 pub struct State {
     key: IndexKey,
-    /// What this program knows: local, never replicated.
+    /// The feature levels that this binary supports. Not replicated.
     levels: Levels,
     meta: rows::meta::Meta,
     slab: index::slab::Slab,
-    /// Tasks in memory and ended ids.
+    /// The ids of tasks in memory, and the dedup table.
     ids: index::ids::Ids,
     profiles: index::profiles::Profiles,
-    /// Derived.
+    /// The ready queues and the indexes of queues and keys. Derived.
     classes: index::ready::Classes,
-    /// Derived.
+    /// Waiting runs by due time. Derived.
     timers: index::timers::Timers,
     schedules: rows::schedules::Schedules,
-    /// Of tasks that were changed or paused.
+    /// Extra fields of tasks that were edited, paused or debounced.
     extras: rows::extras::AllExtras,
-    /// Of runs with conditions or steps.
+    /// The dependencies, alarms and checkpoints of runs.
     courses: rows::course::Courses,
-    /// When queues, or the cluster, went on after a pause: a `queue_timeout` begins anew there.
+    /// When each queue or the cluster last resumed, which restarts `queue_timeout`.
     resumed: BTreeMap<Box<str>, Timestamp>,
-    /// When the cluster last went on without what it had missed: no fire time up to then runs.
+    /// Fire times up to this time are skipped. It is set when the cluster resumes without catching
+    /// up.
     skips_through: Option<Timestamp>,
-    /// Of queues that do not let everything start.
+    /// The limits of each queue that has any.
     limits: BTreeMap<Box<str>, rows::limits::Limits>,
-    /// Queues that start nothing; the empty name is the whole cluster.
+    /// Paused queues. The empty name is the whole cluster.
     pauses: BTreeMap<Box<str>, view::PauseView>,
-    /// Whom the doors of all nodes let in.
+    /// The access token grants, by name.
     passes: Passes,
     /// The cluster's settings; `None` until they are first changed.
     settings: Option<Box<SettingsRow>>,
-    /// What callers did, by change number, until history has it.
+    /// Audit entries by change number, until history has stored them.
     acts: BTreeMap<u64, rows::acts::Act>,
     attempts: rows::attempts::Attempts,
     instances: rows::instances::Instances,
-    /// What the nodes say of themselves.
+    /// The addresses and feature levels that each node announced.
     members: BTreeMap<NodeId, Member>,
-    /// Derived.
+    /// The changes that history has not stored yet. Derived.
     outbox: outbox::HistoryOutbox,
     digest: digest::Digest,
     /// Slots touched by the entry that is being applied; empty between entries.
     dirty: Vec<u32>,
-    /// Tasks (not runs) that are not terminal. Derived.
+    /// The number of unfinished tasks, not counting child runs. Derived.
     live_tasks: u64,
-    /// Bytes of bodies and of closed attempts. Derived.
+    /// The size of all record bodies, retained payloads and attempt results. Derived.
     held_bytes: u64,
-    /// What waits in memory for history alone. Derived.
+    /// The memory that is held only because history has not stored it. Derived.
     pinned: outbox::Pinned,
     /// Set while an entry of release a33e213, which had no namespace quotas, is applied.
     ignores_quotas: bool,
-    /// A running snapshot walk: local, never replicated.
+    /// The snapshot in progress. Not replicated.
     walk: Option<Box<snapshot::Walk>>,
 }
 
@@ -148,38 +148,37 @@ impl State {
         }
     }
 
-    /// Keeps at most so many ended ids (P8.2). For a state that is still empty, and the same on
-    /// every node: it is agreed from then on.
+    /// Sets the capacity of the dedup table (P8.2). The value is replicated, so call this only on
+    /// an empty state, with the same value on every node.
     #[must_use]
     pub const fn keeping_ended_ids(mut self, most: u64) -> Self {
         self.meta.ended_max = most;
         self
     }
 
-    /// The same, in a program that knows these feature levels.
+    /// Overrides the feature levels that this binary supports.
     #[must_use]
     pub const fn knowing(mut self, levels: Levels) -> Self {
         self.levels = levels;
         self
     }
 
-    /// Whom the doors of all nodes let in.
+    /// The access token grants, by name.
     pub const fn passes(&self) -> &Passes {
         &self.passes
     }
 
-    /// The cluster's settings, if they were ever changed.
     pub fn settings(&self) -> Option<&SettingsRow> {
         self.settings.as_deref()
     }
 
-    /// What callers did after this change number, as far as history does not have it.
+    /// The audit entries after this change number that history has not stored yet.
     pub fn acts_after(&self, number: u64) -> impl Iterator<Item = (u64, &Act)> {
         self.acts.range(number + 1..).map(|(number, act)| (*number, act))
     }
 
-    /// Frees up to `pages` pages of 256 records and tells whether more remain: a state that was
-    /// replaced is thrown away in slices (P10.2). It must not be used for anything else then.
+    /// Frees up to `pages` pages of 256 records, and returns whether more remain. This lets a node
+    /// drop a replaced state incrementally (P10.2). The state must not be used afterwards.
     pub fn dismantle(&mut self, pages: usize) -> bool {
         self.slab.dismantle(pages)
     }

@@ -1,4 +1,4 @@
-//! A cluster that begins again from a backup (P14).
+//! Prepares the state of a backup to start a new cluster (P14).
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -10,56 +10,54 @@ use crate::state::command::entry::EntryBuilder;
 use crate::state::{Changes, Command, State};
 use crate::time::Timestamp;
 
-/// How far numbers that others may hold are raised, at least: more than can be given in a day.
+/// The minimum by which fencing tokens and serials are advanced. A cluster issues fewer in a day.
 const AHEAD: u64 = 1 << 32;
-/// And for each second since the backup: more than a cluster gives.
+/// The further advance for each second since the backup. A cluster issues fewer per second.
 const AHEAD_A_SECOND: u64 = 1_000_000;
 
-/// Why a state cannot begin again.
+/// Why a backup cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RebornError {
-    /// The clock shows an earlier time than the state.
+    /// The local clock is earlier than the backup.
     #[error(
         "this machine's clock ({now}) is earlier than the time of the backup ({then}); correct \
          the clock first"
     )]
-    Clock {
-        /// The clock.
-        now: Timestamp,
-        /// The state's time.
-        then: Timestamp,
-    },
-    /// Its first entry cannot be applied.
+    Clock { now: Timestamp, then: Timestamp },
+    /// The restored cluster's first entry cannot be applied.
     #[error("{0}")]
     Entry(String),
-    /// History holds what no node has written.
+    /// The history database has a row that no node would write.
     #[error("the history database has invalid data for {0}: {1}; fix or delete the row")]
     Row(Box<str>, Box<str>),
 }
 
 impl State {
-    /// Lets a state begin again at `now`, as what one founder has agreed with himself: the cluster is
-    /// paused, and no number that a worker, a caller or another system may have seen after the backup is
-    /// given a second time. What ended since then is not known, so a marked re-send of an id that is
-    /// unknown is not taken for a new task (P8.2).
+    /// Turns the state of a backup into the initial state of a new, paused cluster at time `now`.
+    ///
+    /// No fencing token or serial that the old cluster may have issued after the backup is issued
+    /// again. Tasks that finished after the backup are unknown, so a resent submit with an unknown
+    /// id is refused (P8.2).
     ///
     /// # Errors
-    /// See [`RebornError`].
+    ///
+    /// See [`RestoreError`].
     pub fn begin_again(&mut self, now: Timestamp, note: &str) -> Result<(), RebornError> {
         self.leap(now)?;
-        // Its history database is the old cluster's.
+        // The epoch belongs to the old cluster's history database.
         self.meta.epoch = 0;
         self.stand_still(note)
     }
 
-    /// Goes on at `now`, above all numbers that may have been given until then.
+    /// Advances the time to `now`, and the counters past all numbers that may have been issued by
+    /// then.
     pub(super) fn leap(&mut self, now: Timestamp) -> Result<(), RebornError> {
         let then = self.at();
         if now < then {
             return Err(RebornError::Clock { now, then });
         }
         let ahead = AHEAD + now.since(then).as_secs() * AHEAD_A_SECOND;
-        // Upholds S29.
+        // Upholds S29: no fencing token or serial is reused after a restore.
         self.meta.next_token += if Bug::RestoreReusesTokens.is_on() { 0 } else { ahead };
         self.meta.next_serial += ahead;
         self.meta.forgot = now;
@@ -67,7 +65,7 @@ impl State {
         Ok(())
     }
 
-    /// The first entry: nothing starts, and nobody of the old cluster is known.
+    /// Applies the first entry, which pauses the cluster and removes the old cluster's nodes.
     pub(super) fn stand_still(&mut self, note: &str) -> Result<(), RebornError> {
         let mut entry = EntryBuilder::new(self.level(), self.at());
         entry.push(&Command::Valve { queue: "", pause: Some(note) });

@@ -1,4 +1,5 @@
-//! Tasks, runs and attempts as callers and history see them: read from state, never part of it.
+//! The views of tasks, runs and attempts that clients and the history database get. They are built
+//! from the state on request.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -11,23 +12,19 @@ use crate::spec::codec::{put_profile, put_recurrence};
 use crate::spec::{AttemptOutcome, Fate, Profile, Recurrence, Trace};
 use crate::time::Timestamp;
 
-/// A task's status (docs/reference/task.md). Derives from the task and its latest run.
+/// The status of a task or run (docs/reference/task.md). A task's status derives from its runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum TaskStatus {
-    /// For a moment, a backoff, a dependency; a recurring task between its runs.
+    /// Waits for a start time, a backoff, a dependency or the next fire time.
     Waiting = 1,
-    /// For a worker.
+    /// Waits for a worker.
     Ready = 2,
-    /// An attempt is running.
     Running = 3,
-    /// Ended well.
     Succeeded = 4,
-    /// Ended badly.
     Failed = 5,
-    /// Stopped on request.
     Cancelled = 6,
-    /// Never ran, with a reason.
+    /// Did not run, for a recorded reason.
     Skipped = 7,
 }
 
@@ -43,7 +40,7 @@ impl From<Fate> for TaskStatus {
 }
 
 impl TaskStatus {
-    /// As people write it.
+    /// The name in the API and the CLI.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
@@ -56,7 +53,8 @@ impl TaskStatus {
         }
     }
 
-    /// What it means to those behind a run that has it for this reason; `None` until it has ended.
+    /// The outcome that dependents see for a run with this status and reason, or `None` if it is
+    /// unfinished.
     pub fn fate(self, reason: &str) -> Option<Fate> {
         match self {
             Self::Waiting | Self::Ready | Self::Running => None,
@@ -68,7 +66,7 @@ impl TaskStatus {
         }
     }
 
-    /// Whether a task in this status has ended.
+    /// Whether a task with this status has finished.
     pub const fn is_terminal(self) -> bool {
         match self {
             Self::Waiting | Self::Ready | Self::Running => false,
@@ -77,56 +75,45 @@ impl TaskStatus {
     }
 }
 
-/// A task as callers see it.
+/// A task as clients and the history database see it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TaskView {
-    /// Its id.
     pub id: Box<str>,
-    /// Which creation.
+    /// The incarnation, which distinguishes tasks that reused the id.
     pub serial: u64,
-    /// Display name (the id when none was given).
+    /// The display name, or the id if the task has none.
     pub name: Box<str>,
-    /// The definition: type, queue, retry, timeout; tasks share it.
+    /// The type, queue, retry policy and other settings that tasks share.
     pub profile: Arc<Profile>,
-    /// The payload.
     pub payload: Bytes,
-    /// 0..=9.
+    /// From 0 to 9, where 9 runs first.
     pub priority: u8,
-    /// `Some` for a recurring task.
+    /// Set if the task is a schedule.
     pub recurrence: Option<Recurrence>,
-    /// A one-shot's due time, if it was submitted with one.
+    /// The start time of a one-off task, if it was submitted with one.
     pub at: Option<Timestamp>,
-    /// Its status.
     pub status: TaskStatus,
-    /// Why it is not running.
     pub wait: Option<WaitView>,
-    /// The latest run.
     pub last_run: Option<RunView>,
-    /// Runs so far.
     pub runs_count: u32,
-    /// The latest success.
     pub last_success_at: Option<Timestamp>,
-    /// The latest failure.
     pub last_failure_at: Option<Timestamp>,
     /// Failures since the latest success.
     pub consecutive_failures: u32,
     /// When the first of 2 or more such failures happened, if known. See [`Self::failing_since`].
     pub streak_start: Option<Timestamp>,
-    /// Version of the spec.
+    /// The version of the spec, which increases with each edit.
     pub revision: u32,
     /// When the spec was last edited, if known. See [`Self::spec_changed_at`].
     pub edited_at: Option<Timestamp>,
-    /// When it was accepted.
     pub created_at: Timestamp,
-    /// Latest change.
     pub updated_at: Timestamp,
-    /// The next fire time or due time.
+    /// The next fire time, or the due time of a one-off task.
     pub next_run_at: Option<Timestamp>,
-    /// When it ended.
     pub finished_at: Option<Timestamp>,
-    /// Its runs are held, and its clock stands.
+    /// While this is set, the task's runs are held and it does not fire.
     pub paused: Option<PauseView>,
-    /// What is made up for.
+    /// The backfill in progress, if any.
     pub backfill: Option<BackfillView>,
     /// The trace context that was given with the submit.
     pub trace: Trace,
@@ -143,7 +130,7 @@ impl TaskView {
         if self.revision == 1 { Some(self.created_at) } else { self.edited_at }
     }
 
-    /// Whether a row of history is no heavier than a node writes one.
+    /// Whether a row from history is within the size limits of the rows that a node writes.
     pub fn is_bounded(&self) -> bool {
         let mut spec = alloc::vec::Vec::new();
         put_profile(&mut spec, &self.profile);
@@ -156,7 +143,7 @@ impl TaskView {
 }
 
 impl TaskView {
-    /// What filters of lists ask of it.
+    /// The fields that list filters need.
     pub fn glance(&self) -> TaskGlance<'_> {
         let schedule = self.recurrence.is_some();
         TaskGlance {
@@ -172,12 +159,12 @@ impl TaskView {
     }
 }
 
-/// A backfill that is under way.
+/// The cursor of a backfill in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackfillView {
     /// The fire time that runs next.
     pub next: Timestamp,
-    /// All of its fire times lie before.
+    /// The exclusive end of the range of fire times.
     pub end: Timestamp,
     /// How many of its runs may be unfinished at once.
     pub parallel: u32,
@@ -186,86 +173,75 @@ pub struct BackfillView {
 /// A pause of a task, a queue, or the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PauseView {
-    /// Since when.
     pub since: Timestamp,
-    /// For people: why.
+    /// The reason that the operator gave.
     pub note: Box<str>,
 }
 
-/// What filters of lists ask of a task.
+/// The fields of a task that list filters need, borrowed.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskGlance<'a> {
-    /// Its id.
     pub id: &'a str,
-    /// Display name (the id when none was given).
+    /// The display name, or the id if the task has none.
     pub name: &'a str,
-    /// Its type and queue, among others.
     pub profile: &'a Profile,
-    /// Its status.
     pub status: TaskStatus,
-    /// When it was accepted.
     pub created_at: Timestamp,
-    /// It has a schedule that has not ended.
+    /// The task is an unfinished schedule.
     pub recurring: bool,
-    /// Its latest runs failed, one at least since the last that succeeded.
+    /// At least one run has failed since the latest success.
     pub failing: bool,
-    /// Its clock goes: it has a next fire time.
+    /// The task has a next fire time and is not paused.
     pub planned: bool,
 }
 
 /// Why a task is not running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitView {
-    /// The code of docs/reference/task.md.
     pub code: WaitCode,
-    /// For people.
+    /// A readable explanation of `code`.
     pub message: String,
-    /// Since when.
     pub since: Timestamp,
-    /// Until when, if that is known.
+    /// When the wait ends, if that is known.
     pub until: Option<Timestamp>,
-    /// Its place among the runs of its type in its queue, from 1; filled in for whoever asks for this
-    /// task alone, as far as it is counted.
+    /// The position among the queued runs of its type, from 1. It is set only when a client gets
+    /// this one task, and only up to a limit.
     pub position: Option<u32>,
 }
 
-/// Why a task does not run, as docs/reference/task.md lists it.
+/// The reason why a task is not running, as listed in docs/reference/task.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum WaitCode {
-    /// Its time has not come.
+    /// The start time or fire time is in the future.
     NotDue,
-    /// It failed and waits for its retry.
+    /// An attempt failed, and the run waits for its retry.
     Backoff,
-    /// No connected worker runs its type (in its queue).
+    /// No connected worker serves the task's type in its queue.
     NoWorkerForType,
-    /// Some do, and none has the labels or the slots that it requires.
+    /// Workers serve the type, but none has the required labels or slots.
     NoWorkerForLabels,
-    /// A task that it comes after has not ended.
+    /// An upstream task has not finished.
     Dependency,
-    /// Workers that could are busy.
+    /// All suitable workers are busy.
     NoFreeSlot,
-    /// Another run of its task comes first.
+    /// The overlap policy makes the run wait for another run of the task.
     PreviousRun,
-    /// Its task is paused.
     PausedTask,
-    /// Its queue is paused.
     PausedQueue,
-    /// The cluster is paused.
     PausedCluster,
-    /// As many of its queue run as may at once.
+    /// The queue is at its concurrency limit.
     QueueLimit,
-    /// As many of its queue have started as may by now.
+    /// The queue is at its rate limit.
     RateLimit,
-    /// Others of its key are before it.
+    /// Other runs with the same concurrency key are ahead.
     KeyLimit,
-    /// Nobody leads.
     NoLeader,
-    /// It is due, and the leader's program does not know its time zone.
+    /// The schedule is due, but the leader's binary does not know its time zone.
     UnknownCalendar,
 }
 
 impl WaitCode {
-    /// Whether it waits by somebody's wish, however many workers there are.
+    /// Whether the wait results from a setting or a pause, so that more workers would not end it.
     pub const fn is_wished(self) -> bool {
         match self {
             Self::PreviousRun
@@ -287,76 +263,65 @@ impl WaitCode {
     }
 }
 
-/// One occasion.
+/// One run of a task, as clients and the history database see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunView {
-    /// Its number.
     pub run: RunNumber,
-    /// Why it exists.
     pub cause: RunCause,
-    /// The fire time, or when it was asked for.
+    /// The fire time, or the time at which the run was requested.
     pub scheduled_for: Timestamp,
-    /// Its status.
     pub status: TaskStatus,
-    /// Why it was skipped, or why it failed.
+    /// Why the run was skipped or failed.
     pub reason: Box<str>,
-    /// Attempts so far.
+    /// The number of attempts so far.
     pub attempts: u16,
-    /// The ended run that it repeats, by hand (P8.5).
+    /// The finished run that this manual retry repeats (P8.5).
     pub retry_of: Option<RunNumber>,
-    /// Its latest attempt.
+    /// The fencing token of the latest attempt.
     pub token: Option<Token>,
-    /// When that attempt was opened; `None` while the run waits.
+    /// When that attempt started, or `None` while the run waits.
     pub started_at: Option<Timestamp>,
-    /// When the run ended.
     pub finished_at: Option<Timestamp>,
 }
 
-/// Why a run exists.
+/// What caused a run to be created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum RunCause {
-    /// A one-shot's own run.
+    /// The first run of a one-off task.
     Submit = 1,
-    /// A fire time.
+    /// A fire time of a schedule.
     Schedule = 2,
-    /// By hand.
+    /// A client triggered the task.
     Trigger = 3,
-    /// By hand, to repeat one that has ended.
+    /// A client retried a finished run.
     Retry = 4,
-    /// A fire time of the past that somebody wanted made up for.
+    /// A past fire time that a backfill runs.
     Backfill = 5,
 }
 
-/// An attempt; users see it as an *execution*.
+/// One attempt of a run. The API calls it an *execution*.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttemptView {
-    /// The fencing token.
     pub token: Token,
-    /// Which run.
     pub run: RunNumber,
-    /// Which attempt of the run.
+    /// The attempt's number within its run, from 1.
     pub attempt: u16,
-    /// The worker's name.
     pub worker: Box<str>,
-    /// `None` while it runs.
+    /// `None` while the attempt is open.
     pub outcome: Option<AttemptOutcome>,
-    /// A stop was asked for.
     pub stop_requested: bool,
-    /// The result.
+    /// The handler's result, as opaque bytes.
     pub output: Bytes,
-    /// The tail of the live output.
+    /// The end of the handler's log output.
     pub tail: Bytes,
-    /// What went wrong.
     pub error: Box<str>,
-    /// The process's exit code.
     pub exit_code: Option<i32>,
-    /// The run's fire time.
     pub scheduled_for: Timestamp,
-    /// When its opening was committed (replicated time).
+    /// When the attempt started, in replicated time.
     pub opened_at: Timestamp,
     /// When the handler started, by the worker's clock.
     pub started_at: Option<Timestamp>,
-    /// When the handler ended, by the worker's clock; for `Lost`, replicated time.
+    /// When the handler ended, by the worker's clock. For `Lost`, this is replicated time.
     pub finished_at: Option<Timestamp>,
 }

@@ -17,31 +17,31 @@ use crate::state::rows::record::{Body, Record};
 use crate::state::rows::schedules::Series;
 
 impl State {
-    /// Namespaces that take nothing new.
+    /// The namespaces that are too full to accept a task of a new type.
     pub fn full_namespaces(&self) -> Vec<Box<str>> {
-        // A task of a type that is new there is refused sooner than others.
+        // Such a task also costs a match class, so it is refused before others are.
         let most = limits::NAMESPACE_WEIGHT_MAX - 2 * limits::CLASS_WEIGHT;
         let all = self.classes.shares.all();
         all.filter(|(_, it)| it.bytes >= most).map(|it| it.0.into()).collect()
     }
 
-    /// Whether the namespace of a profile takes nothing new.
+    /// Whether the namespace of a profile has reached its quota, and so accepts no new work.
     pub(super) fn is_full(&self, profile: u32) -> bool {
         self.share_by(profile).bytes >= limits::NAMESPACE_WEIGHT_MAX
     }
 
-    /// Whether what was accepted in the namespace of a record has grown as far again, by its fire times, its
-    /// steps or edits.
+    /// Whether the namespace of a record has reached twice its quota. Accepted work can grow until
+    /// then, through fire times, steps and edits.
     pub(super) fn overflows(&self, slot: u32) -> bool {
         self.share_of(slot).bytes >= 2 * limits::NAMESPACE_WEIGHT_MAX
     }
 
-    /// What the namespace of a record weighs.
+    /// The usage of a record's namespace.
     pub(super) fn share_of(&self, slot: u32) -> Weight {
         self.slab.at(slot).map(|record| self.share_by(record.profile)).unwrap_or_default()
     }
 
-    /// Its queue says whose a task is: its id may be of no namespace.
+    /// The queue determines the namespace, because a task's id may be outside it.
     fn share_by(&self, profile: u32) -> Weight {
         if self.classes.shares.is_empty() || self.ignores_quotas {
             return Weight::default();
@@ -145,7 +145,8 @@ impl State {
     }
 
     fn book(&mut self, slot: u32, entry: impl FnOnce(&mut Shares, &str, Weight)) {
-        // The profile of a record weighs before the record does.
+        // A profile is charged before its records, so empty usage means that no record has a
+        // namespace.
         if !self.classes.shares.is_empty()
             && let Some((profile, weight)) = self.weight_of(slot)
             && let Some(held) = self.profiles.at(profile)
@@ -154,7 +155,7 @@ impl State {
         }
     }
 
-    /// The profile of a record, and its weight.
+    /// The profile number and the cost of a record.
     fn weight_of(&self, slot: u32) -> Option<(u32, Weight)> {
         let record = self.slab.at(slot)?;
         let kept = self.extras.get(&slot).map_or(0, |extras| extras.bytes());
@@ -169,7 +170,7 @@ impl State {
         Some((record.profile, Weight { bytes, handed }))
     }
 
-    /// What the namespaces weigh, worked out in full.
+    /// Recomputes the usage of all namespaces, for the consistency check.
     pub(super) fn weigh_anew(&self) -> Shares {
         let (mut shares, mut profiles, mut classes) =
             <(Shares, BTreeSet<_>, BTreeSet<_>)>::default();
@@ -188,7 +189,7 @@ impl State {
     }
 }
 
-/// Whether a rule may name more than one fire time in a minute: a sixth field is for seconds.
+/// Whether a rule can fire more than once per minute. A cron expression with 6 fields has seconds.
 fn is_frequent(rule: &Rule) -> bool {
     match rule {
         Rule::Every { period_ms, .. } => *period_ms < 60_000,

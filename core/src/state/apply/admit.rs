@@ -1,7 +1,8 @@
-//! The one way into a line: whoever makes a run, or lets one go on, asks here.
+//! Admission of a run to its ready queue. Every command that creates or releases a run calls
+//! [`State::admit`].
 //!
-//! Whether something holds a run is no counter that events keep, but the answer to a question about
-//! agreed rows. It is asked again after each event that may change it; to ask twice does no harm.
+//! Whether a run is held is computed from replicated rows, not tracked in a counter. It is
+//! recomputed after each event that can change it, and recomputing it twice is harmless.
 
 use crate::id::{InstanceId, Token};
 use crate::seeded_bugs::Bug;
@@ -15,7 +16,7 @@ use crate::state::rows::schedules::Series;
 use crate::state::view::RunCause;
 
 impl State {
-    /// What holds a run that exists, and whose moment has come.
+    /// Returns what keeps a due run out of its ready queue, if anything does.
     pub(in crate::state) fn hold_of(&self, slot: u32, record: &Record) -> Option<Hold> {
         let upstream =
             self.courses.at(slot).is_some_and(|it| it.head.waits).then_some(Hold::Upstream);
@@ -30,8 +31,8 @@ impl State {
         upstream.or_else(|| self.previous(slot, record, &head).map(Hold::Previous))
     }
 
-    /// Whether its task's pause holds a run, once it does not run. What a person asks for it does not
-    /// hold: people pause a schedule to try it by hand.
+    /// Whether the task's pause applies to this run. It does not apply to manual runs, because
+    /// operators pause a schedule in order to test it manually.
     fn rests(&self, head: &RunHead<'_>) -> bool {
         !is_by_hand(head.cause) && self.is_paused(head.parent.slot.0)
     }
@@ -40,16 +41,17 @@ impl State {
         self.extras.get(&task).is_some_and(|extras| extras.paused.is_some())
     }
 
-    /// The run that an unfinished one waits for. Upholds S35: unless its policy allows it, one run of a
-    /// task stands in line or has begun, and the others wait; what has begun goes on to its end.
+    /// The slot of the run that this run must wait for. Upholds S35: unless the overlap policy
+    /// allows more, one run of a task is queued or started and the others wait. A started run never
+    /// waits.
     fn previous(&self, slot: u32, record: &Record, head: &RunHead<'_>) -> Option<u32> {
         let schedule = self.schedules.at(head.parent.slot.0)?;
         let alone = schedule.live.len() <= 1 || record.attempts > 0 || head.beside;
         if alone || schedule.allows_overlap() { None } else { self.first_up(schedule, Some(slot)) }
     }
 
-    /// The run of a task that stands in line, waits for its key or has begun, but for the one in slot
-    /// `beside`.
+    /// The first run of a task that is queued, waits for its concurrency key or has started, other
+    /// than the one in slot `except`.
     fn first_up(&self, schedule: &Series, beside: Option<u32>) -> Option<u32> {
         let mut others = self.group(schedule).filter(|(slot, run)| {
             Some(*slot) != beside && !(Bug::RunOverlapsStoppingRun.is_on() && run.has(flag::CANCEL))
@@ -57,12 +59,12 @@ impl State {
         others.find(|(_, run)| run.is_up() || self.goes_on(run)).map(|(slot, _)| slot)
     }
 
-    /// Whether a run has begun, and waits for no pause to end: a retry that does keeps nobody waiting.
+    /// Whether a run has started and is not held by a pause. A paused retry blocks no other run.
     fn goes_on(&self, run: &Record) -> bool {
         run.phase == Phase::Running || run.attempts > 0 && !self.rests(&run.body.run_head())
     }
 
-    /// The unfinished runs of a task that wait for each other, oldest first.
+    /// The unfinished runs of a task that are subject to its overlap policy, oldest first.
     pub(super) fn group<'a>(
         &'a self,
         schedule: &'a Series,
@@ -71,8 +73,8 @@ impl State {
         runs.filter(|(_, run)| !run.body.run_head().beside)
     }
 
-    /// Lets a touched run that is in no structure go on: into its line, or at once to the worker
-    /// `open`, when that one takes attempts and the queue starts any (P2.2).
+    /// Moves a touched, unlinked run to its ready queue, unless something holds it. If the worker
+    /// `open` accepts attempts and the queue has capacity, starts an attempt on it instead (P2.2).
     pub(super) fn admit(
         &mut self,
         slot: u32,
@@ -87,7 +89,7 @@ impl State {
         let held = self.profiles.at(record.profile)?;
         let (class, open) = (held.class, open.filter(|_| held.plain));
         let member = self.keyed(slot);
-        // Whoever of its key stands in line goes before it.
+        // The run must not overtake a queued run with the same concurrency key.
         let alone = |run: Member| self.classes.keys.standing(run.key).next().is_none();
         let open = open.filter(|_| member.is_none_or(alone));
         if let Some(member) = member.filter(|member| self.is_behind(member)) {
@@ -111,7 +113,8 @@ impl State {
         None
     }
 
-    /// Moves a touched run that has just come into its line to the front (P17.5). Keys keep their turns.
+    /// Moves a touched run that was just queued to the front of its ready queue (P17.5). Runs with
+    /// a concurrency key stay in place, which preserves the round-robin order of keys.
     pub(super) fn step_to_front(&mut self, slot: u32) {
         if let Some(Phase::Ready { sequence, .. }) = self.slab.at(slot).map(|run| run.phase)
             && let Some(front) =
@@ -126,8 +129,8 @@ impl State {
         }
     }
 
-    /// A run of a touched task has ended, or stands in line no more: the oldest that waited for it goes
-    /// on.
+    /// Admits the oldest held run of a touched task, after another of its runs has finished or left
+    /// the ready queue.
     pub(super) fn step_up(&mut self, task: u32, changes: &mut Changes) {
         let Some(schedule) = self.schedules.at(task) else { return };
         let stops = self.slab.at(task).is_none_or(|task| task.has(flag::CANCEL));
@@ -144,20 +147,19 @@ impl State {
         }
     }
 
-    /// Whether a new run of a task could start at once.
+    /// Whether the overlap policy would let a new run of the task start immediately.
     pub(in crate::state) fn starts_at_once(&self, schedule: &Series) -> bool {
         schedule.allows_overlap() || self.group(schedule).next().is_none()
     }
 }
 
 impl Series {
-    /// Whether its runs never wait for each other.
     pub(in crate::state) fn allows_overlap(&self) -> bool {
         self.recurrence.as_ref().is_none_or(|it| it.overlap == Overlap::Allow)
     }
 }
 
-/// Whether a person asked for a run.
+/// Whether a client requested the run: a trigger, a retry or a backfill.
 pub(super) const fn is_by_hand(cause: RunCause) -> bool {
     match cause {
         RunCause::Submit | RunCause::Schedule => false,

@@ -1,7 +1,7 @@
-//! A further run of a task that has ended, also when history alone still has it (P8.5).
+//! Reruns of finished tasks, including archived tasks, which only the history database has (P8.5).
 //!
-//! What ended stays ended (S13): the task's record comes back, its ended run stays what it is, and
-//! a further run is a record of its own.
+//! A finished run never changes (S13). The task's record is reactivated, and the new run gets a
+//! record of its own.
 
 use super::EntryProfiles;
 use super::schedules::recurring::NewRun;
@@ -17,7 +17,7 @@ use crate::state::view::{RunCause, RunView, TaskStatus};
 use crate::state::{Applied, Past, Refusal, Rerun, State, Wish};
 
 impl State {
-    /// A trigger or retry; a request id that came before changes nothing (P8.3).
+    /// Applies a trigger or a manual retry. A repeated request id changes nothing (P8.3).
     pub(super) fn rerun(
         &mut self,
         target: RecordRef,
@@ -27,7 +27,7 @@ impl State {
         if let Some(answer) = self.asked_before(rerun.key) {
             return answer;
         }
-        // What only goes sooner makes nothing new.
+        // Only a new run counts against the quota. Starting an existing run early does not.
         if let (slot, Phase::Done(_) | Phase::Scheduled, flags) = self.named(target)?
             && flags & (flag::RUN | flag::DELETED) == 0
             && self.only_run(slot).is_none()
@@ -48,7 +48,7 @@ impl State {
         Ok(answer)
     }
 
-    /// The same for a task that history told of.
+    /// Applies a trigger or a manual retry of an archived task.
     pub(super) fn again(
         &mut self,
         past: &Past<'_>,
@@ -59,15 +59,15 @@ impl State {
         if let Some(answer) = self.asked_before(rerun.key) {
             return answer;
         }
-        // Before it is back: what it brings along may fill its namespace.
+        // Check the quota before loading the task, because the task itself may fill its namespace.
         let profile = table.resolve(self, past.profile)?;
         self.check_share(profile)?;
         let target = self.come_back(past, Some(&rerun), table)?;
         self.run_as_asked(target, rerun, changes)
     }
 
-    /// The task comes back as it ended, if it is not here by now; then it is as any other. It stays
-    /// away if the `rerun` for which it comes would be refused.
+    /// Loads an archived task into memory in its finished state, unless it is already there. Loads
+    /// nothing if `rerun` would be refused.
     pub(super) fn come_back(
         &mut self,
         past: &Past<'_>,
@@ -82,18 +82,18 @@ impl State {
             }
         };
         let target = self.reference(slot);
-        // Upholds S9: the id names another creation by now.
+        // Upholds S9: the id may belong to another incarnation by now.
         if target.serial == past.serial { Ok(target) } else { Err(Refusal::Stale) }
     }
 
-    /// P2.2: refuses what was planned on another creation, or would be refused once the task is
-    /// back. Upholds S9.
+    /// Refuses a command that was planned on another incarnation (S9), or that would be refused
+    /// after the task is loaded (P2.2).
     fn check_past(&self, past: &Past<'_>, rerun: Option<&Rerun<'_>>) -> Result<(), Refusal> {
         if past.serial.0 >= self.meta.next_serial {
             return Err(Refusal::Stale);
         }
-        // Upholds S13: since history was read the task may have run again and ended anew, or a later
-        // creation of the id may have come and gone.
+        // Upholds S13: since the history row was read, the task may have run and finished again, or
+        // a later incarnation of the id may have been created and archived.
         match self.ids.newest(id_hash(self.key, past.id.as_bytes())) {
             Some((number, ended))
                 if ended.serial != past.serial.0
@@ -126,7 +126,8 @@ impl State {
         if self.live_tasks < limits::LIVE_TASKS_MAX { Ok(()) } else { Err(Refusal::Full) }
     }
 
-    /// The task's record as it ended. It counts as changed: its row is written again.
+    /// Recreates the record of an archived task. This counts as a change, so its history row is
+    /// written again.
     fn bring_back(
         &mut self,
         past: &Past<'_>,
@@ -168,8 +169,8 @@ impl State {
         Ok(slot)
     }
 
-    /// Upholds S9: history tells the spec that a task has now. The submit that made it may still come
-    /// again, with the first one.
+    /// Upholds S9: history has only the task's current spec, but the original submit may still be
+    /// resent with the first spec.
     fn recall_first_spec(&mut self, slot: u32, hash: u64) {
         let Some(record) = self.slab.at(slot) else { return };
         let known = self.ids.ended(hash).filter(|ended| ended.serial == record.serial);
@@ -178,7 +179,7 @@ impl State {
         }
     }
 
-    /// Makes a further run of an ended task, whose record lives again by it.
+    /// Creates a new run of a finished task and reactivates the task.
     pub(super) fn run_again(
         &mut self,
         slot: u32,
@@ -203,7 +204,7 @@ impl State {
         self.new_run(task, &NewRun::by_hand(rerun, retry_of, at), rerun.open, changes)
     }
 
-    /// Whether a run may have a payload of its own beside what the task keeps.
+    /// Checks a run's own payload against the size limit and the task's limit on retained payloads.
     pub(super) fn check_own_payload(&self, slot: u32, own: Option<&[u8]>) -> Result<(), Refusal> {
         check_payload(own)?;
         let kept = self.extras.get(&slot).map_or(0, |extras| extras.bytes());
@@ -214,7 +215,7 @@ impl State {
         Ok(())
     }
 
-    /// Which ended run a wish repeats.
+    /// The finished run that a retry repeats, or `None` for a trigger.
     pub(super) fn retried_run(
         &self,
         slot: u32,
@@ -243,14 +244,14 @@ impl State {
         if self.meta.level < SECOND || same_run && !edited { Ok(()) } else { Err(Refusal::Stale) }
     }
 
-    /// A one-shot is its own run. Before it gets a second one its first becomes a record of its
-    /// own, ended as it ended, with its attempts.
+    /// A one-off task's record is also its first run. Before the second run, this moves the first
+    /// run and its outcome to a child record.
     fn split_first_run(&mut self, slot: u32) -> Result<(), Refusal> {
         let Some(record) = self.slab.at(slot) else { return Err(Refusal::NotFound) };
         let (serial, ended_at) = (record.serial, record.updated_at);
         let held = (record.last_token, record.failures);
         if record.has(flag::RECURRING) {
-            // One that came back has no record of its first run either.
+            // A one-off task that was loaded from history has no record of its first run either.
             let first = self.schedules.at(slot).filter(|schedule| schedule.recurrence.is_none());
             let run = first.and_then(|schedule| schedule.last_run.clone());
             return match run.filter(|run| run.cause == RunCause::Submit) {
@@ -276,8 +277,8 @@ impl State {
         self.keep_first_run(slot, &run, held)
     }
 
-    /// A one-shot's ended run as a child record; `held` are the newest of its attempts that are in
-    /// memory, and its failures.
+    /// Stores the finished first run of a one-off task as a child record. `last_token` is its
+    /// newest attempt in memory, or 0.
     fn keep_first_run(
         &mut self,
         parent: u32,
@@ -311,10 +312,10 @@ impl State {
         Ok(())
     }
 
-    /// The last attempt of a run that has become another record goes with it: it says how the run
-    /// ended. Those before it stay with the task, of whose first run they tell as well, and their rows in
-    /// history are the same. While history is away there may be thousands with a megabyte each, and to
-    /// hash them all in one command would stop every node (P1.5).
+    /// Reassigns a closed attempt to another record. Only a run's last attempt moves, because it
+    /// holds the outcome. Earlier attempts stay with the task, which gives them the same history
+    /// rows. During a history outage there can be thousands of 1 MiB each, and rehashing them all
+    /// in one command would stall every node (P1.5).
     pub(super) fn move_attempt(&mut self, token: u64, to: RecordRef) {
         self.keep_attempt_image(token);
         let Some(attempt) = self.attempts.closed_mut(token) else { return };
@@ -327,12 +328,13 @@ impl State {
     }
 }
 
-/// A step that ran again by itself would lack what came before it, and run twice with its task's retry.
+/// Refuses to edit or rerun a workflow step on its own. It would lack the results of earlier steps,
+/// and would run twice when its workflow is retried.
 pub(super) fn check_own(id: &str) -> Result<(), Refusal> {
     if steps::named_by(id).is_some() { Err(Refusal::Step) } else { Ok(()) }
 }
 
-/// Which of `runs` runs a wish repeats: it must have ended.
+/// The run that a retry repeats, out of `runs` runs. It must have finished.
 fn repeated_run(
     wish: Wish,
     runs: u32,
@@ -359,7 +361,7 @@ const fn is_end(status: TaskStatus) -> bool {
     }
 }
 
-/// P2.2: as of a task's payload.
+/// A run's own payload has the same size limit as a task's (P2.2).
 fn check_payload(payload: Option<&[u8]>) -> Result<(), Refusal> {
     let fits = payload.is_none_or(|payload| payload.len() <= limits::PAYLOAD_BYTES_MAX);
     if fits { Ok(()) } else { Err(Refusal::Malformed) }

@@ -1,113 +1,101 @@
-//! What applying a command answered: the leader matches these to waiting requests by
-//! (term, index, ordinal).
+//! The result of applying a command. The leader matches results to pending requests by term, index
+//! and position in the entry.
 
 use crate::id::{RecordRef, Token};
 
-/// The answer of `apply` to one command; an entry's answers stand in its commands' order.
+/// The result of one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
-    /// A task was accepted; `opened` when its first attempt opened in the same command.
+    /// A task was accepted.
     Created {
-        /// The new record.
         task: RecordRef,
-        /// The first attempt's token.
+        /// The fencing token of the first attempt, if the same command started it.
         opened: Option<Token>,
     },
-    /// The same id and spec was accepted before (P8.2). `live` is its record while it has one.
+    /// The same id and spec were accepted before (P8.2).
     Repeated {
-        /// The record, while the task is in memory.
+        /// The task's record, if it is still in memory.
         live: Option<RecordRef>,
     },
-    /// An attempt opened.
-    Opened {
-        /// Its token.
-        token: Token,
-        /// Its record.
-        target: RecordRef,
-    },
-    /// An attempt ended, and what became of its run.
+    /// An attempt started with this fencing token.
+    Opened { token: Token, target: RecordRef },
+    /// The attempt with this fencing token finished.
     Closed {
-        /// Its record.
         target: RecordRef,
-        /// Its token.
         token: Token,
-        /// Whether the run goes on to another attempt.
+        /// Whether the run gets another attempt.
         retried: bool,
     },
-    /// A fire time was taken: its run (a child record) exists, or was recorded as skipped.
+    /// A fire time or trigger was handled: its run exists, or was recorded as skipped.
     Fired {
-        /// The run's record, unless skipped.
+        /// `None` if the run was skipped.
         run: Option<RecordRef>,
-        /// Its first attempt's token when it opened in the same command.
+        /// The fencing token of the first attempt, if the same command started it.
         opened: Option<Token>,
     },
-    /// A stop was recorded; `stopping` is a running attempt that must be told.
-    Stopping {
-        /// The record.
-        target: RecordRef,
-        /// The attempt.
-        token: Token,
-    },
-    /// Done, with nothing further to say.
+    /// A stop was recorded, and the worker must be told to stop this attempt.
+    Stopping { target: RecordRef, token: Token },
+    /// The command succeeded and has no further result.
     Done,
     /// The command changed nothing.
     Refused(Refusal),
 }
 
-/// Why `apply` changed nothing.
+/// Why `apply` refused a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The id names a task with another spec.
+    /// The id belongs to a task with a different spec.
     IdConflict,
-    /// A marked re-send of an id that is unknown, while ids that ended within their window had to
-    /// be forgotten: it may have been run (P8.2).
+    /// The request is a resend with an unknown id, and the dedup table has evicted ids within their
+    /// window. The original request may have been applied (P8.2).
     Forgotten,
-    /// A marked re-send of a submit that was accepted, and whose task was deleted since (P8.2).
+    /// The request resends an accepted submit whose task has since been deleted (P8.2).
     Deleted,
-    /// The record does not exist (any more): deleted, ended, or another creation.
+    /// The record is not in memory, was deleted, or is another incarnation.
     NotFound,
-    /// The token is not the record's open attempt (S12).
+    /// The fencing token does not belong to an open attempt (S12).
     StaleToken,
-    /// The command was planned on a state that has moved on (revision, attempt, fire time).
+    /// The state changed after the command was planned, such as its revision, attempt or fire time.
     Stale,
-    /// The task has already ended.
+    /// The task has already finished.
     Terminal,
-    /// An attempt is running and the command did not say to stop it.
+    /// An attempt is running, and the command does not ask to stop it.
     Running,
-    /// The worker's instance is not registered.
+    /// The worker instance is not registered.
     UnknownInstance,
-    /// The task has no run of this number.
+    /// The task has no run with this number.
     NoSuchRun,
-    /// The request id came before, with another request (P8.3).
+    /// The request id was used before for a different request (P8.3).
     RequestReused,
-    /// The spec has another revision than the change was written on.
+    /// The edit is based on an outdated revision of the spec.
     Revision,
-    /// The only run has begun, and keeps its spec.
+    /// A one-off task cannot be edited after it has started.
     Begun,
-    /// Nothing starts in the queue, or in the cluster.
+    /// A pause or a limit keeps the run from starting.
     Paused,
-    /// A backfill of the task is under way.
+    /// The task already has a backfill in progress.
     Backfilling,
-    /// The only run of the task has not begun: an edit changes its payload.
+    /// A trigger has a payload, but the task's only run is unfinished. An edit changes that
+    /// payload.
     OwnPayload,
-    /// An edit names another type, and a run waits that has a payload of its own.
+    /// An edit changes the type or queue while a run with its own payload has not started.
     OtherKind,
-    /// Runs that have begun hold too many payloads of earlier specs.
+    /// Unfinished runs already retain the maximum of payload bytes.
     PayloadsKept,
-    /// It comes after a task that is not in memory, and of which history has told nothing.
+    /// An upstream task is not in memory, and the command does not carry its outcome.
     UpstreamUnknown,
-    /// It comes after a task that as many wait for as may.
+    /// An upstream task already has the maximum number of dependents.
     Awaited,
-    /// An edit names other tasks to come after.
+    /// An edit changes the upstream tasks.
     OtherUpstreams,
-    /// It is a step, which is changed and run again with its task.
+    /// The task is a workflow step, which is edited and rerun only with its workflow.
     Step,
-    /// Whoever asked for it has no pass any more, or one that does not reach so far.
+    /// The client's access token is revoked or expired, or its role or scope is insufficient.
     Forbidden,
-    /// Its namespace weighs all that it may.
+    /// The namespace has reached its quota.
     NamespaceFull,
-    /// A bound of `limits.rs` is reached.
+    /// A limit in `limits.rs` is reached.
     Full,
-    /// The bytes decode but make no sense.
+    /// The command cannot be decoded, or its values are invalid.
     Malformed,
 }

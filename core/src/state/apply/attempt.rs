@@ -1,4 +1,4 @@
-//! Opening and closing attempts, and what follows a close (P7.6, P7.7, P7.8).
+//! Starts and finishes attempts, and decides whether a run is retried (P7.6, P7.7, P7.8).
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -21,18 +21,18 @@ use crate::state::view::TaskStatus;
 use crate::state::{Applied, Close, Open, Refusal, State, digest};
 use crate::stored_text;
 
-/// Hand-backs after which a run stands in line at once. Then it waits, or a worker that declines everything
-/// would make it spin (P17.5).
+/// How many times an interrupted run is requeued without delay. After that it backs off, so that a
+/// worker that declines everything cannot make it spin (P17.5).
 const HAND_BACKS_FREE: u16 = 3;
-/// The shortest wait that a handler may ask for, in milliseconds.
+/// The shortest delay that a handler can request before it runs again.
 const AGAIN_MS_MIN: u64 = 100;
 
-/// What follows an attempt.
+/// What happens to a run after an attempt.
 enum Next {
     Finish(TaskStatus),
-    /// The run fails by one of its conditions.
+    /// The run fails because of one of its conditions.
     Fail(Why),
-    /// Another attempt, after so many microseconds.
+    /// Another attempt follows after `wait` microseconds. `counts` is true if it uses up a retry.
     Retry {
         wait: i64,
         counts: bool,
@@ -58,7 +58,7 @@ impl State {
         Ok(Applied::Opened { token, target: open.target })
     }
 
-    /// The slot of a run that stands in line and may start.
+    /// Checks that a run is queued and may start, and returns its slot.
     pub(super) fn check_start(&self, target: RecordRef) -> Result<u32, Refusal> {
         let (slot, phase, _) = self.named(target)?;
         match phase {
@@ -72,7 +72,8 @@ impl State {
                 return Err(Refusal::Stale);
             }
         }
-        // Upholds S44 and S21: it was planned before the queue was paused, or it or the key was full.
+        // Upholds S44 and S21: the command may have been planned before the queue was paused, or
+        // before the queue or the concurrency key reached its limit.
         let record = self.slab.at(slot);
         let held = record.and_then(|record| self.profiles.at(record.profile));
         let held = held.filter(|_| !(Bug::OpenIgnoresPause.is_on() && self.pause_of("").is_some()));
@@ -81,12 +82,14 @@ impl State {
         }) {
             return Err(Refusal::Paused);
         }
-        // Upholds S41: the look at the entry's end would find it running.
+        // Upholds S41: a run must not start after its deadline. The alarm at the end of this entry
+        // would be too late to prevent that.
         let deadline = record.zip(held).and_then(|(run, held)| deadline(run, &held.profile));
         if deadline.is_some_and(|at| at <= self.meta.at) { Err(Refusal::Stale) } else { Ok(slot) }
     }
 
-    /// Upholds S38: what is saved lies with the run.
+    /// Stores a handler's checkpoint. Upholds S38: the checkpoint belongs to the run, not the
+    /// attempt.
     pub(super) fn save(&mut self, token: Token, data: &[u8]) -> Result<Applied, Refusal> {
         let slot = self.attempts.open(token.0).ok_or(Refusal::StaleToken)?.slot;
         if data.len() > limits::SAVED_BYTES_MAX {
@@ -107,7 +110,8 @@ impl State {
         close: &Close<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        // Upholds S12: the token alone names the attempt; one that is not open changes nothing.
+        // Upholds S12: only the fencing token identifies the attempt, and a stale one changes
+        // nothing.
         let open =
             self.attempts.open(close.token.0).filter(|it| it.instance != InstanceId::SCHEDULER);
         self.close_open(open.ok_or(Refusal::StaleToken)?.slot, close, changes)
@@ -151,7 +155,7 @@ impl State {
                         self.step_to_front(slot);
                     }
                 }
-                // Under a pause it waits on, and what somebody asked for goes before it.
+                // A paused retry no longer blocks a manual run of the same task.
                 if let Some(task) = self.parent_of(slot) {
                     self.step_up(task.slot.0, changes);
                 }
@@ -204,7 +208,7 @@ impl State {
         self.attempts.insert(token, attempt);
     }
 
-    /// What follows, as a function of agreed state alone. Upholds S13 and S14.
+    /// Decides what follows an attempt, from replicated state only. Upholds S13 and S14.
     fn follows(&self, slot: u32, close: &Bounded<'_>) -> Next {
         let Some(record) = self.slab.at(slot) else { return Next::Finish(TaskStatus::Failed) };
         let Some(profile) = self.profiles.at(record.profile).map(|held| &held.profile) else {
@@ -215,7 +219,7 @@ impl State {
         else {
             return next;
         };
-        // Upholds S37: a handler that was interrupted may have done its work, unless it asked for that.
+        // Upholds S37: an interrupted handler may have done its work, unless it asked to run again.
         let Close { started_at, again_after_ms, .. } = close.told;
         let broken_off = close.outcome == AttemptOutcome::Interrupted
             && started_at.is_some()
@@ -233,7 +237,7 @@ impl State {
         if too_late { Next::Fail(Why::Deadline) } else { next }
     }
 
-    /// The same, of a run without conditions.
+    /// Decides what follows an attempt by the retry policy, ignoring the run's conditions.
     fn by_retries(&self, record: &Record, profile: &Profile, close: &Bounded<'_>) -> Next {
         let stopped = record.has(flag::CANCEL);
         let spent = record.failures >= profile.retry.max_retries;
@@ -243,7 +247,7 @@ impl State {
             Next::Retry { wait: backoff.max(at_least), counts: true }
         };
         match close.outcome {
-            // A stopped attempt's real outcome counts if it came first.
+            // If the attempt finished before the stop reached it, its real outcome counts.
             AttemptOutcome::Succeeded => Next::Finish(TaskStatus::Succeeded),
             AttemptOutcome::Cancelled => Next::Finish(TaskStatus::Cancelled),
             AttemptOutcome::Failed => {
@@ -258,7 +262,7 @@ impl State {
                 }
             }
             AttemptOutcome::TimedOut | AttemptOutcome::Lost => {
-                // Upholds S17: after a cancel nothing starts any more.
+                // Upholds S17: no attempt starts after a cancel.
                 if stopped {
                     Next::Finish(TaskStatus::Cancelled)
                 } else if spent {
@@ -294,7 +298,8 @@ impl State {
         millis.min(retry.backoff_max_ms).min(limits::DURATION_MS_MAX) as i64 * 1_000
     }
 
-    /// The wait before a retry, in microseconds: integers alone, jitter from a keyed hash (P2.1).
+    /// The delay before a retry, in microseconds. It is deterministic: the arithmetic is integer,
+    /// and the jitter comes from a keyed hash (P2.1).
     fn backoff(&self, retry: &Retry, serial: u64, failures: u16, attempt: u16) -> i64 {
         let most = retry.backoff_max_ms.max(retry.backoff_base_ms);
         let micros = match retry.backoff {
@@ -312,7 +317,7 @@ impl State {
     }
 }
 
-/// A close with its texts cut to the bounds of `limits.rs`.
+/// A `Close` command whose result, error and output tail are within their size limits.
 struct Bounded<'a> {
     told: &'a Close<'a>,
     outcome: AttemptOutcome,
@@ -322,7 +327,8 @@ struct Bounded<'a> {
     tail: &'a [u8],
 }
 
-/// A report is never refused: what is too large fails the attempt for good, tail kept (P7.8).
+/// Truncates a worker's report, which is never refused for its size. An oversized result fails the
+/// attempt permanently, but the output tail is kept (P7.8).
 fn bounded<'a>(close: &'a Close<'a>) -> Bounded<'a> {
     let tail = &close.tail[close.tail.len().saturating_sub(limits::OUTPUT_TAIL_BYTES_MAX)..];
     if close.output.len() > limits::RESULT_BYTES_MAX {

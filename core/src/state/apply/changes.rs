@@ -1,4 +1,4 @@
-//! What applying entries produced.
+//! The outputs and errors of applying a log entry.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,52 +12,42 @@ use crate::state::view::TaskStatus;
 /// Why an entry could not be applied. The node halts (P5.1, P15.1).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// Another program wrote it.
+    /// The entry has an unknown frame version.
     #[error(
         "log entry {index} has frame version {version}, which this version does not support; \
          start the version of DTask that wrote it"
     )]
-    Frame {
-        /// The entry.
-        index: u64,
-        /// Its frame's version.
-        version: u8,
-    },
-    /// It needs a newer program.
+    Frame { index: u64, version: u8 },
+    /// The entry needs a feature level that this binary does not support.
     #[error(
         "log entry {index} needs feature level {needed}, but this version supports {known}; start \
          DTask {release} or newer"
     )]
     Level {
-        /// The entry.
         index: u64,
-        /// What it needs.
         needed: u32,
-        /// What this program knows.
         known: Levels,
-        /// The first release that knows what it needs.
+        /// The first release that supports `needed`.
         release: Box<str>,
     },
 }
 
-/// What applying entries produced, in order. The caller clears it between entries.
+/// The events that applying an entry produced, in order. The caller clears it between entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// One answer for each command of the entry, in order.
+    /// One result for each command of the entry.
     pub answers: Vec<Applied>,
-    /// Attempts that opened.
     pub opened: Vec<(Token, RecordRef, InstanceId)>,
     /// Running attempts that must be told to stop.
     pub stops: Vec<(Token, InstanceId, StopWhy)>,
-    /// Attempts that ended; their slots are free.
+    /// Attempts that finished, which frees their worker slots.
     pub closed: Vec<(Token, InstanceId)>,
-    /// Runs and recurring tasks that became terminal.
     pub finished: Vec<Finished>,
-    /// Tasks that nobody submitted: steps and notifications.
+    /// Tasks that the scheduler created: workflow steps and notifications.
     pub made: Vec<RecordRef>,
-    /// How often a run was told of an end that it waited for.
+    /// How many dependencies were resolved. This counts against the entry's work limit.
     pub told: usize,
-    /// Doors let others in than before.
+    /// Whether the token grants changed.
     pub passes: bool,
 }
 
@@ -75,15 +65,13 @@ impl Changes {
     }
 }
 
-/// A run, or a whole recurring task, that became terminal.
+/// A run, or a whole schedule, that has finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Finished {
-    /// The record that became terminal.
     pub target: RecordRef,
-    /// Its task: itself, or the parent of a child run.
+    /// The record's task: the record itself, or the parent of a child run.
     pub task: RecordRef,
-    /// Which run of that task; the latest one when the recurring task itself ended.
+    /// The run's number. If the schedule itself finished, its latest run.
     pub run: RunNumber,
-    /// How.
     pub status: TaskStatus,
 }

@@ -1,4 +1,4 @@
-//! Accepting tasks, and recognising repeats (P8.2).
+//! Creates tasks, and deduplicates repeated submits by id and spec hash (P8.2).
 
 use alloc::vec::Vec;
 
@@ -21,7 +21,7 @@ use crate::state::view::TaskStatus;
 use crate::state::{Applied, Create, Refusal, Start, State, digest};
 use crate::time::Timestamp;
 
-/// A name of `NAME_CHARS_MAX` characters takes at most four bytes each.
+/// A character takes at most 4 bytes in UTF-8.
 const NAME_BYTES_MAX: usize = 4 * limits::NAME_CHARS_MAX;
 
 impl State {
@@ -37,12 +37,12 @@ impl State {
         }
         let profile = table.resolve(self, create.profile)?;
         let hash = id_hash(self.key, create.id.as_bytes());
-        // Upholds S9: one id, one task, the same answer.
+        // Upholds S9: an id has one task, and a repeated submit gets the same reply.
         let deleted = match self.earlier(create, profile, hash) {
             Earlier::Answer(answer) => return answer,
             Earlier::Free { deleted } => deleted,
         };
-        // Upholds S9: the first sending may have been run, and forgotten since.
+        // Upholds S9: the original submit may have run and then been evicted from the dedup table.
         if create.retry && self.forgets_too_soon() {
             return Err(Refusal::Forgotten);
         }
@@ -67,8 +67,8 @@ impl State {
         self.start_task(slot, create, changes)
     }
 
-    /// Makes a task that nobody has submitted, under an id that nobody else can have. It follows from work
-    /// that was accepted, so the bound of live tasks does not refuse it.
+    /// Creates a workflow step or a notification, under an id that no client can submit. It results
+    /// from accepted work, so the limit on live tasks does not apply.
     pub(super) fn make_task(
         &mut self,
         (id, name): (&str, &str),
@@ -104,37 +104,38 @@ impl State {
         Ok(made)
     }
 
-    /// Upholds P12.10: a namespace that is full takes nothing new, and the others do.
+    /// Upholds P12.10: a full namespace accepts no new work, and other namespaces are unaffected.
     pub(super) fn check_share(&self, profile: u32) -> Result<(), Refusal> {
         if self.is_full(profile) { Err(Refusal::NamespaceFull) } else { Ok(()) }
     }
 
-    /// The same for a task in memory.
+    /// Checks the namespace quota of the task in this slot.
     pub(super) fn check_share_of(&self, task: u32) -> Result<(), Refusal> {
         self.slab.at(task).map_or(Ok(()), |task| self.check_share(task.profile))
     }
 
-    /// Ids were forgotten that are still in their window (P8.2).
+    /// Whether ids were evicted from the dedup table that are still within their window (P8.2).
     pub(super) fn forgets_too_soon(&self) -> bool {
         let forgot = self.meta.forgot;
         forgot != Timestamp::default() && self.meta.at < forgot + limits::DEDUP_WINDOW
     }
 
-    /// Whether a record can hold these.
+    /// Checks that an id and a name fit in a record.
     pub(super) const fn check_names(id: &str, name: &str) -> Result<(), Refusal> {
         let fits = !id.is_empty() && id.len() <= NAME_BYTES_MAX && name.len() <= NAME_BYTES_MAX;
         if fits { Ok(()) } else { Err(Refusal::Malformed) }
     }
 
-    /// What earlier submits of this id make of this one. A deleted id is free at once (P8.2): the
-    /// answer of a task that is gone would say "accepted", and nothing would ever run.
+    /// Compares a submit with earlier submits of the same id. A deleted task's id is free
+    /// immediately (P8.2). Otherwise the reply would be "accepted" and nothing would ever run.
     fn earlier(&self, create: &Create<'_>, profile: u32, hash: u64) -> Earlier {
         let held = self.ids.live(hash, |slot| {
             self.slab.at(slot).is_some_and(|held| held.body.id_bytes() == create.id.as_bytes())
         });
         let known = match held.and_then(|slot| Some((slot, self.slab.at(slot)?))) {
             Some((slot, record)) => {
-                // Each of ten thousand small submits would else have a megabyte hashed.
+                // Compare lengths first, or each of 10,000 small submits could hash a 1 MiB
+                // payload.
                 let alike = record.body.payload().len() == create.payload.len();
                 let spec = alike.then(|| self.spec_hash(slot, record));
                 let first = self.extras.get(&slot).and_then(|extras| extras.first_spec);
@@ -147,12 +148,12 @@ impl State {
         };
         let texts = (create.id, create.name, create.payload);
         let spec = self.spec_hash_of(texts, create.priority, profile, &create.start);
-        // Upholds S9: the task may have been changed since it was accepted.
+        // Upholds S9: the task may have been edited since it was accepted.
         let same = known == Some(spec) || first == Some(spec);
         if same && !deleted {
             return Earlier::Answer(Ok(Applied::Repeated { live }));
         }
-        // Whoever has the id by now: the first sending was accepted, and its task is gone.
+        // The original submit was accepted and its task deleted, even if the id has a new task.
         let is_resend = create.retry && !Bug::ResendCreatesSecondTask.is_on();
         if is_resend && (same || self.ids.was_deleted(hash, spec)) {
             return Earlier::Answer(Err(Refusal::Deleted));
@@ -209,7 +210,7 @@ impl State {
                 let schedule = Series::new(Some(Recurrence::clone(recurrence)), *next);
                 self.add_schedule(slot, task.serial.0, schedule);
                 if next.is_none() {
-                    // The rule names no instant: it ends as it was accepted, and says so.
+                    // The rule has no fire time, so the task finishes immediately as skipped.
                     self.finish(slot, TaskStatus::Skipped, changes);
                 }
             }
@@ -217,7 +218,7 @@ impl State {
         Ok(Applied::Created { task, opened })
     }
 
-    /// A task that runs once waits for its moment, or goes on, unless it gives way to another one.
+    /// Debounces a new one-off task, and then admits it or makes it wait until it is due.
     fn start_once(
         &mut self,
         slot: u32,
@@ -235,7 +236,7 @@ impl State {
         None
     }
 
-    /// Stores a record under the next serial; it counts as touched.
+    /// Stores a record under the next serial and marks it as touched.
     pub(super) fn insert_record(&mut self, mut record: Record) -> Result<u32, Refusal> {
         record.serial = self.meta.next_serial;
         let slot = self.insert_known(record)?;
@@ -243,7 +244,7 @@ impl State {
         Ok(slot)
     }
 
-    /// Stores a record under the serial that it names; it counts as touched.
+    /// Stores a record under its existing serial and marks it as touched.
     pub(super) fn insert_known(&mut self, mut record: Record) -> Result<u32, Refusal> {
         let serial = record.serial;
         record.flags |= flag::TOUCHED;
@@ -262,7 +263,6 @@ impl State {
         Ok(slot)
     }
 
-    /// The reference to the record in `slot`.
     pub(super) fn reference(&self, slot: u32) -> RecordRef {
         match self.slab.at(slot) {
             Some(record) => record.named(slot),
@@ -270,7 +270,7 @@ impl State {
         }
     }
 
-    /// The hash of everything that the task's owner wrote.
+    /// The hash of every field that the client submitted.
     pub(in crate::state) fn spec_hash(&self, slot: u32, record: &Record) -> u64 {
         let when = match self.schedules.at(slot) {
             Some(Series { recurrence: Some(recurrence), .. }) => When::Recurring(recurrence),
@@ -307,7 +307,7 @@ impl State {
         let payload = xxh3_128_with_seed(texts.1, seed);
         let profile = self.profiles.at(profile).map_or(0, |held| held.hash);
         if let ("", When::Now) = (texts.0, when) {
-            // The same bytes as below: each plain task comes here, and pays for no allocation.
+            // A fast path for plain tasks: the same bytes as below, without an allocation.
             let mut row = [0; 36];
             row[2..18].copy_from_slice(&payload.to_le_bytes());
             row[19..35].copy_from_slice(&profile.to_le_bytes());
@@ -334,15 +334,15 @@ impl State {
     }
 }
 
-/// What is known of a new task's id.
+/// What earlier submits mean for the id of a new task.
 enum Earlier {
-    /// A task has it, or had it lately: that decides.
+    /// A current or recent task has the id, which decides the result.
     Answer(Result<Applied, Refusal>),
-    /// Nobody has it. `deleted` is a deleted task that had it and is still in memory.
+    /// The id is available. `deleted` is the slot of a deleted task that still holds it.
     Free { deleted: Option<u32> },
 }
 
-/// A name that is the id is none: history shows the two alike.
+/// A name that equals the id counts as no name, because history cannot tell the two apart.
 fn own_name<'a>(id: &[u8], name: &'a str) -> &'a str {
     if name.as_bytes() == id { "" } else { name }
 }

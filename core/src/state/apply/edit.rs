@@ -1,5 +1,5 @@
-//! Changing a task. What has begun keeps the spec that it began with, retries included; an edit
-//! reaches all runs that have not, and loses no fire time.
+//! Edits of tasks. A started run keeps its original spec, also for its retries. An edit applies to
+//! all other runs and loses no fire time.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -38,15 +38,15 @@ impl State {
         Self::check_names(id, update.name)?;
         check_own(id)?;
         let profile = table.resolve(self, update.profile)?;
-        // Whoever did not hear the answer asks again, and names the revision that he has changed.
+        // A client that lost the reply resends the edit with the old revision.
         if self.same_spec(slot, update, profile) {
             return Ok(Applied::Done);
         }
-        // Upholds S34: two who have seen the same revision do not both change it.
+        // Upholds S34: of two edits based on the same revision, only one succeeds.
         if self.revision(slot) != update.revision && !Bug::StaleRevisionAccepted.is_on() {
             return Err(Refusal::Revision);
         }
-        // P18.6: only what existed before it can come before it, so no cycle arises.
+        // P18.6: upstream tasks always predate their dependents, which rules out cycles.
         if self
             .slab
             .at(slot)
@@ -66,7 +66,8 @@ impl State {
         }
     }
 
-    /// A task that runs once is its own run: it is changed whole, or not any more.
+    /// Edits a one-off task. Its record is also its run, so it cannot be edited once it has
+    /// started.
     fn update_once(
         &mut self,
         update: &Update<'_>,
@@ -79,7 +80,7 @@ impl State {
         if self.schedules.at(slot).is_some_and(|schedule| schedule.recurrence.is_some()) {
             return Err(Refusal::Malformed);
         }
-        // Upholds S33.
+        // Upholds S33: a started run keeps its spec.
         if record.attempts > 0 || record.has(flag::RECURRING) {
             return Err(Refusal::Begun);
         }
@@ -91,7 +92,7 @@ impl State {
         extras.changes = extras.changes.saturating_add(1);
         let Some(record) = self.slab.at_mut(slot) else { return Err(Refusal::NotFound) };
         record.flags = record.flags & !flag::HAS_AT | if due.is_some() { flag::HAS_AT } else { 0 };
-        // What was due later is due now: its deadline counts from here.
+        // A task that was due later is due now, and its deadline counts from now.
         record.scheduled_for =
             due.unwrap_or(record.scheduled_for.clamp(record.created_at.min(at), at));
         match due {
@@ -117,8 +118,9 @@ impl State {
             return Err(Refusal::Malformed);
         };
         self.check_kind(slot, profile)?;
-        // Upholds S34: an edit that leaves the rule leaves the clock; another one waits until what is
-        // due has fired, or says that it never will.
+        // Upholds S34: an edit that keeps the rule keeps the next fire time. An edit that changes
+        // the rule is refused while a fire time is due, unless it records that fire time as
+        // skipped.
         let new_rule = held.is_set_by(recurrence);
         let passed = self.due_at(slot).filter(|_| new_rule).map(|_| update.passed);
         if new_rule {
@@ -153,15 +155,17 @@ impl State {
         Ok(Applied::Done)
     }
 
-    /// Runs that have not begun go to the end of their new line.
+    /// Applies an edit to the runs that have not started. They go to the back of their new ready
+    /// queue.
     fn update_runs(&mut self, task: u32, priority: u8, profile: u32, changes: &mut Changes) {
         let begun = |run: u32| self.slab.at(run).is_none_or(|record| record.attempts > 0);
         let mut runs = self.waiting_runs(task);
         runs.retain(|run| !begun(*run));
-        // All leave their lines first: by a new policy the oldest goes on, and the others wait for it.
+        // Unlink all runs first, so that a new overlap policy admits the oldest and holds the
+        // others.
         for &run in &runs {
             self.touch_run(run);
-            // One whose moment has not come waits on.
+            // A run that is not due yet keeps its timer.
             let waits = |record: &Record| matches!(record.phase, Phase::Waiting { .. });
             let waits = self.slab.at(run).is_some_and(waits);
             if !waits {
@@ -180,7 +184,7 @@ impl State {
         }
     }
 
-    /// Gives a touched task, which is in no structure, its new spec but for its times.
+    /// Gives a touched, unlinked task its new spec, except for its start time or recurrence.
     fn replace_spec(&mut self, slot: u32, update: &Update<'_>, profile: u32) {
         let Some(record) = self.slab.at(slot) else { return };
         let first = self.spec_hash(slot, record);
@@ -196,8 +200,9 @@ impl State {
         extras.edited_at = edited_at;
     }
 
-    /// A payload that somebody gave a run was meant, and allowed, for the type and queue of its time: whoever makes
-    /// the task a command, or moves it to other machines, would else run what somebody else has written.
+    /// Refuses a change of type or queue while an unstarted run has its own payload. That payload
+    /// was authorized for the old type and queue. The edit could otherwise run another client's
+    /// payload as a command, or on other machines.
     fn check_kind(&self, slot: u32, profile: u32) -> Result<(), Refusal> {
         let (Some(extras), Some(schedule)) = (self.extras.get(&slot), self.schedules.at(slot))
         else {
@@ -211,7 +216,7 @@ impl State {
         if changes { Err(Refusal::OtherKind) } else { Ok(()) }
     }
 
-    /// The payload, for the runs that have begun with it, when there are any and it changes.
+    /// The old payload and the started runs that must retain it, if an edit changes the payload.
     fn payload_to_keep(&self, slot: u32, new: &[u8]) -> Result<Option<Kept>, Refusal> {
         let Some(payload) = self.slab.at(slot).map(|record| record.body.payload()) else {
             return Err(Refusal::NotFound);
@@ -233,14 +238,14 @@ impl State {
         Ok(Some(Kept { hash: self.digest.content(payload), payload: payload.into(), runs }))
     }
 
-    /// Gives a run of a touched task a payload of its own, which no edit changes.
+    /// Gives a run of a touched task its own payload, which edits do not change.
     pub(super) fn keep_own_payload(&mut self, task: u32, run: RunNumber, own: &[u8]) {
         let hash = self.digest.content(own);
         let kept = Kept { hash, payload: own.into(), runs: alloc::vec![run.0] };
         self.retain_payload(task, kept);
     }
 
-    /// The extras of a touched task, made if it has none.
+    /// The extras of a touched task, created on first use.
     pub(in crate::state) fn extras_mut(&mut self, slot: u32) -> &mut Extras {
         if let Some(record) = self.slab.at_mut(slot) {
             record.flags |= flag::EXTRAS;
@@ -248,7 +253,7 @@ impl State {
         self.extras.entry(slot).or_default()
     }
 
-    /// Removes a touched task's extras when they say nothing.
+    /// Removes a touched task's extras if they are empty.
     pub(in crate::state) fn shed_extras(&mut self, slot: u32) {
         if self.extras.get(&slot).is_some_and(|extras| extras.is_empty()) {
             self.extras.remove(&slot);
@@ -265,7 +270,7 @@ impl State {
         self.spec_hash(slot, record) == new
     }
 
-    /// Version of a task's spec: each change raises it.
+    /// The revision of a task's spec, which starts at 1 and increases with each edit.
     pub(in crate::state) fn revision(&self, slot: u32) -> u32 {
         match self.schedules.at(slot) {
             Some(schedule) => schedule.revision,

@@ -159,8 +159,8 @@ impl State {
         }
     }
 
-    /// Sets `beside` on those queued runs of the task in `slot` that level 1 would hold back behind
-    /// another run, and clears it on all others. In a33e213 these manual runs did not wait.
+    /// Sets `concurrent` on those queued runs of the task in `slot` that level 1 would hold back
+    /// behind another run, and clears it on all others. In a33e213 these manual runs did not wait.
     pub(in crate::state) fn mark_concurrent_runs(&mut self, slot: u32) {
         let Some(task) = self.schedules.at(slot) else { return };
         let exclusive = !task.allows_overlap();
@@ -172,8 +172,8 @@ impl State {
         }
     }
 
-    /// Rewrites a run's cause and `beside` flag. The body keeps its length and is a digest row of
-    /// its own, so the record takes no change number.
+    /// Rewrites a run's cause and `concurrent` flag. The body keeps its length and is a digest row
+    /// of its own, so the record takes no change number.
     fn rewrite_run(&mut self, slot: u32, beside: bool) {
         let Some(record) = self.slab.at(slot) else { return };
         let head = record.body.run_head();

@@ -1,5 +1,8 @@
-//! The steps of a run's life that several commands share: wait, become ready, open, finish, and
-//! leave memory.
+//! The lifecycle transitions that several commands share: a run waits, starts an attempt, finishes,
+//! and leaves memory.
+//!
+//! A run is *unlinked* when it is in no timer heap, ready queue or key index. A record must be
+//! *touched* ([`State::touch`]) before it changes.
 
 use crate::id::{InstanceId, RecordRef, RunNumber, Token};
 use crate::member::SECOND;
@@ -15,7 +18,7 @@ use crate::state::view::{RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;
 
 impl State {
-    /// Touches a run, and its task when that is another record: a task's row shows its latest run.
+    /// Touches a run and its parent task, whose history row shows its latest run.
     pub(super) fn touch_run(&mut self, slot: u32) {
         self.touch(slot);
         if let Some(parent) = self.parent_of(slot) {
@@ -23,13 +26,13 @@ impl State {
         }
     }
 
-    /// The recurring task of a child run.
+    /// The task of a child run, or `None` if `slot` holds a task.
     pub(in crate::state) fn parent_of(&self, slot: u32) -> Option<RecordRef> {
         let record = self.slab.at(slot)?;
         record.has(flag::RUN).then(|| record.body.run_head().parent)
     }
 
-    /// Makes a touched run wait.
+    /// Makes a touched run wait until the given time.
     pub(super) fn make_wait(&mut self, slot: u32, until: Timestamp, backoff: bool) {
         if let Some(record) = self.slab.at_mut(slot) {
             record.phase = Phase::Waiting { until, position: NONE, backoff };
@@ -37,7 +40,7 @@ impl State {
         self.timers.insert(&mut self.slab, slot);
     }
 
-    /// Takes a run out of the structure that its phase names.
+    /// Removes a run from the timer heap, ready queue or key index, according to its phase.
     pub(super) fn unlink(&mut self, slot: u32) {
         let Some(record) = self.slab.at(slot) else { return };
         let phase = record.phase;
@@ -57,8 +60,8 @@ impl State {
         }
     }
 
-    /// Opens the next attempt of a touched run that is in no structure. Upholds S11: the token is
-    /// taken here, and the counter only rises (P7.1).
+    /// Starts the next attempt of a touched, unlinked run. Upholds S11: fencing tokens are issued
+    /// here, from a counter that only increases (P7.1).
     pub(super) fn start_attempt(
         &mut self,
         slot: u32,
@@ -70,7 +73,8 @@ impl State {
         let target = self.reference(slot);
         let change = self.outbox.push(Change::Attempt { token });
         let (mut number, mut previous) = (0, 0);
-        // Steps count against the limits of queues; their run would take a place from them.
+        // A workflow does not count against queue limits, or it would take capacity from its own
+        // steps.
         if let Some(class) = self.class_at(slot)
             && instance != InstanceId::SCHEDULER
         {
@@ -108,12 +112,11 @@ impl State {
         Token(token)
     }
 
-    /// The match class of the run in `slot`.
     pub(super) fn class_at(&self, slot: u32) -> Option<ClassId> {
         self.profiles.at(self.slab.at(slot)?.profile).map(|held| held.class)
     }
 
-    /// Ends a touched run, or a recurring task, for good (S13). It is in no structure.
+    /// Permanently finishes a touched, unlinked run or schedule (S13).
     pub(super) fn finish(&mut self, slot: u32, status: TaskStatus, changes: &mut Changes) {
         let Some(record) = self.slab.at_mut(slot) else { return };
         record.phase = Phase::Done(status);
@@ -127,7 +130,7 @@ impl State {
             self.notify_of_end(slot, status, changes);
         }
         if !child {
-            // What has ended is not paused.
+            // A finished task is never paused.
             if self.extras.get(&slot).is_some_and(|extras| extras.paused.is_some()) {
                 self.unpause(slot);
             }
@@ -143,15 +146,15 @@ impl State {
         self.note_run(task.slot.0, view, changes);
     }
 
-    /// Enters a finished run into its (touched) task's books, and ends the task when it was the
-    /// last one.
+    /// Updates the counters of a touched task for a finished run, and finishes the task if this was
+    /// its last run.
     fn note_run(&mut self, parent: u32, run: RunView, changes: &mut Changes) {
         let at = self.meta.at;
         let Some(schedule) = self.schedules.at_mut(parent) else { return };
         let (number, status, cause) = (run.run.0, run.status, run.cause);
         schedule.remove_live(number, cause);
         match run.status {
-            // What is made up for says nothing of today.
+            // A backfill run does not reflect the schedule's current health.
             _ if run.cause == RunCause::Backfill => {}
             TaskStatus::Succeeded => {
                 schedule.last_success_at = Some(at);
@@ -184,7 +187,7 @@ impl State {
         self.step_up(parent, changes);
     }
 
-    /// Ends a touched recurring task that has neither a fire time nor an unfinished run left.
+    /// Finishes a touched schedule that has no next fire time, backfill or unfinished run.
     pub(super) fn end_schedule_if_over(&mut self, slot: u32, changes: &mut Changes) {
         let Some(record) = self.slab.at(slot) else { return };
         let Some(schedule) = self.schedules.at(slot) else { return };
@@ -192,7 +195,7 @@ impl State {
         if record.is_done() || goes_on || !schedule.live.is_empty() {
             return;
         }
-        // A one-shot that ran again ends as that run did, whatever was asked meanwhile.
+        // A one-off task that was rerun takes the status of that run, even after a cancel.
         let status = if record.has(flag::CANCEL) && schedule.recurrence.is_some() {
             TaskStatus::Cancelled
         } else {
@@ -201,8 +204,8 @@ impl State {
         self.finish(slot, status, changes);
     }
 
-    /// Lets a terminal record go once history has everything of it up to `through` (P9.1): its own
-    /// row, its attempts, and of a recurring task its runs.
+    /// Frees a finished record once history has stored all its changes, up to number `through`
+    /// (P9.1): its own row, its attempts, and its runs if it has any.
     pub(super) fn free_if_stored(&mut self, slot: u32, serial: u64, through: u64) {
         let Some(record) = self.slab.at(slot).filter(|record| record.serial == serial) else {
             return;
@@ -254,8 +257,8 @@ impl State {
         self.release_profile(record.profile);
     }
 
-    /// A deleted task that is still in memory gives its id to another one (P8.2): its attempts may
-    /// be stopping, or history may not have its row yet.
+    /// Frees the id of a deleted task for a new task (P8.2). The record stays in memory while its
+    /// attempts stop, or until history has its row.
     pub(super) fn release_id(&mut self, slot: u32) {
         self.touch(slot);
         self.end_id(slot);
@@ -266,7 +269,7 @@ impl State {
         }
     }
 
-    /// The task's id has ended.
+    /// Moves a task's id to the dedup table.
     fn end_id(&mut self, slot: u32) {
         let Some(record) = self.slab.at(slot) else { return };
         let status = match record.phase {

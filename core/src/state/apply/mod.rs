@@ -1,5 +1,7 @@
-//! `apply`: total, small, dull (P2.1, P2.2, P2.5). A command that does not fit the state it meets
-//! is refused and changes nothing; nothing here can fail, assert or look around.
+//! Applies committed log entries to the state, and dispatches each command (P2.1, P2.2, P2.5).
+//!
+//! The code below this module is deterministic and must not panic or read anything but the state
+//! and the entry. A command that does not fit the current state is refused and changes nothing.
 
 mod admit;
 mod again;
@@ -33,14 +35,15 @@ use crate::state::command::entry::EntryRef;
 use crate::state::rows::record::Phase;
 
 impl State {
-    /// Applies the entry at `index`. Empty data is raft's own entry: it carries nothing, but due
-    /// runs are woken. An entry that cannot be decoded is refused as a whole and counts as
-    /// applied. An index that was applied before changes nothing.
+    /// Applies the log entry at `index` and appends the results to `changes`, one for each command.
     ///
-    /// `changes` is appended to; `answers` gets one answer for each command of the entry.
+    /// An empty entry, which Raft itself writes, still wakes due runs. An entry that cannot be
+    /// decoded is refused as a whole and counts as applied. An index that was already applied is
+    /// ignored.
     ///
     /// # Errors
-    /// When the entry needs a newer program: nothing was applied, and the node halts (P5.1).
+    ///
+    /// The entry needs a newer release. Nothing was applied, and the node must halt (P5.1).
     pub fn apply(
         &mut self,
         index: u64,
@@ -58,7 +61,7 @@ impl State {
         let entry = if data.is_empty() { None } else { EntryRef::parse(data).ok() };
         if let Some(entry) = &entry {
             self.check_raise(index, entry)?;
-            // Upholds S16: whatever a leader stamps, time does not fall.
+            // Upholds S16: replicated time never decreases, whatever timestamp a leader writes.
             self.meta.at = self.meta.at.max(entry.at());
         }
         self.meta.applied = index;
@@ -157,7 +160,7 @@ impl State {
         answer.unwrap_or_else(Applied::Refused)
     }
 
-    /// Readies waiting runs whose time has come, earliest first, ties by serial (P2.1).
+    /// Admits waiting runs that are due, ordered by due time and then by serial (P2.1).
     fn wake(&mut self, changes: &mut Changes) {
         for _ in 0..limits::ROWS_PER_COMMAND_MAX {
             let Some((due, slot)) = self.timers.first() else { return };
@@ -170,7 +173,7 @@ impl State {
         }
     }
 
-    /// Drops ended ids beyond the bounds of P8.2, so many at a time.
+    /// Evicts a limited number of dedup entries that exceed the table's size or window (P8.2).
     fn forget_ended(&mut self) {
         for _ in 0..limits::ROWS_PER_COMMAND_MAX {
             if !self.ids.is_over(self.meta.ended_max, self.meta.at) {
@@ -196,7 +199,7 @@ impl State {
         self.profiles.release(number, &mut self.classes);
     }
 
-    /// The record that a command names, if it is that creation.
+    /// The slot, phase and flags of a command's target, if the slot still holds that incarnation.
     fn named(&self, target: crate::id::RecordRef) -> Result<(u32, Phase, u8), Refusal> {
         let slot = target.slot.0;
         match self.slab.at(slot) {
@@ -208,8 +211,8 @@ impl State {
     }
 }
 
-/// An entry's profiles and the numbers they were interned under while the entry is applied. No
-/// number crosses entries (P5.2): each is held for the entry and given back at its end.
+/// The profile table of the entry that is being applied. Profiles are interned on first use and
+/// released at the end of the entry, so no profile number outlives it (P5.2).
 pub(super) struct EntryProfiles<'a> {
     bytes: &'a [&'a [u8]],
     held: Vec<Option<u32>>,
@@ -220,7 +223,7 @@ impl<'a> EntryProfiles<'a> {
         Self { bytes, held: alloc::vec![None; bytes.len()] }
     }
 
-    /// The state's number for the entry's profile `number`.
+    /// Maps the entry's profile `number` to the state's.
     fn resolve(&mut self, state: &mut State, number: u16) -> Result<u32, Refusal> {
         let place = self.held.get_mut(usize::from(number)).ok_or(Refusal::Malformed)?;
         if let Some(held) = *place {

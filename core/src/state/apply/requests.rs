@@ -1,5 +1,5 @@
-//! Requests that were answered before (P8.3): their ids share the table of ended ids (P8.2), each
-//! with a hash of what it asked for.
+//! Deduplicates requests by request id (P8.3). The ids share the dedup table with task ids (P8.2),
+//! and each entry stores a hash of the request's content.
 
 use alloc::boxed::Box;
 
@@ -13,8 +13,8 @@ use crate::state::view::TaskStatus;
 use crate::state::{Applied, Refusal, RequestId, State};
 
 impl State {
-    /// The answer to a request whose id came before: as the first was answered, or a refusal when
-    /// it asked for something else (P8.3). It is the same whatever became of the task since.
+    /// The result for a request id that was seen before: `Repeated`, or a refusal if the content
+    /// differs (P8.3). It does not depend on what happened to the task since.
     pub fn asked_before(&self, key: Option<RequestId<'_>>) -> Option<Result<Applied, Refusal>> {
         let RequestId { request, content, retry } =
             key.filter(|_| !Bug::RequestIdForgotten.is_on())?;
@@ -22,7 +22,7 @@ impl State {
             return Some(Err(Refusal::Malformed));
         }
         let Some(known) = self.ids.ended(self.request_hash(request)) else {
-            // Upholds S9: the first sending may have been done, and forgotten since.
+            // Upholds S9: the original request may have been applied and then evicted.
             let lost = retry && self.forgets_too_soon();
             return lost.then_some(Err(Refusal::Forgotten));
         };
@@ -30,8 +30,8 @@ impl State {
         Some(if same { Ok(Applied::Repeated { live: None }) } else { Err(Refusal::RequestReused) })
     }
 
-    /// Stops a task or run; a request id that came before changes nothing: what was stopped may
-    /// run again by now.
+    /// Cancels a task or run. A repeated request id changes nothing, because the task may be
+    /// running again by now.
     pub(super) fn cancel_once(
         &mut self,
         target: RecordRef,
@@ -46,8 +46,8 @@ impl State {
         Ok(answer)
     }
 
-    /// Puts a request id on record. What is created in its name is told from a repeat by its own
-    /// id, so a claim whose tasks never came does no harm: the repeat brings them.
+    /// Records a request id. The tasks created for it are deduplicated by their own ids, so a claim
+    /// whose tasks were lost is harmless: the resent request creates them.
     pub(super) fn claim(&mut self, request: &str, content: u64) -> Result<Applied, Refusal> {
         let key = Some(RequestId { request, content, retry: false });
         if let Some(answer) = self.asked_before(key) {
@@ -74,7 +74,7 @@ impl State {
         self.digest.add(row);
     }
 
-    /// Request ids share the table of ended ids; no id begins with a zero byte.
+    /// The leading zero byte separates request ids from task ids, which never start with one.
     fn request_hash(&self, request: &str) -> u64 {
         let mut name: Box<[u8]> = alloc::vec![0; request.len() + 1].into_boxed_slice();
         name[1..].copy_from_slice(request.as_bytes());

@@ -1,4 +1,4 @@
-//! Stopping: cancel, run timeout, delete (P7.6).
+//! Stops tasks and runs: cancel, run timeout and delete (P7.6).
 
 use alloc::vec::Vec;
 
@@ -85,8 +85,8 @@ impl State {
         }
     }
 
-    /// Stops a run or a whole recurring task that is not terminal. What does not run ends at once;
-    /// a running attempt is asked, and its slot stays taken until it has closed.
+    /// Stops an unfinished run or schedule. A run without an open attempt finishes immediately. A
+    /// running attempt is asked to stop, and keeps its worker slot until it closes.
     pub(super) fn stop(
         &mut self,
         slot: u32,
@@ -117,7 +117,8 @@ impl State {
         }
     }
 
-    /// At most `UNFINISHED_RUNS_MAX` runs, with an attempt each: within P1.5.
+    /// Stops a schedule. It has at most `UNFINISHED_RUNS_MAX` runs, which keeps the work within
+    /// P1.5.
     fn stop_recurring(&mut self, slot: u32, target: RecordRef, changes: &mut Changes) -> Applied {
         self.schedules.set_next(slot, target.serial.0, None);
         self.drop_hand(target);
@@ -137,8 +138,8 @@ impl State {
         answer
     }
 
-    /// Agrees on the stop of an open attempt; one that is agreed already is not told again, but a
-    /// cancel replaces a timeout: then nothing is retried. What is to be killed stays so.
+    /// Records a stop request for an open attempt, unless it has the same one. A cancel replaces a
+    /// timeout, so that the run is not retried. Nothing replaces `Terminated`.
     pub(super) fn stop_attempt(&mut self, token: u64, why: StopWhy, changes: &mut Changes) {
         let agreed = |stop| stop == why || stop == StopWhy::Terminated;
         if self.attempts.open(token).is_none_or(|attempt| attempt.stop.is_some_and(agreed)) {

@@ -1,4 +1,4 @@
-//! What history has taken over leaves memory (P9.1).
+//! Frees finished records, attempts and audit entries once history has stored them (P9.1).
 
 use crate::limits;
 use crate::state::outbox::Change;
@@ -8,11 +8,11 @@ use crate::state::rows::tags::kind;
 use crate::state::{Applied, Refusal, State};
 
 impl State {
-    /// Cleans up to `ROWS_PER_COMMAND_MAX` changes (P1.5). With more outstanding up to `through`,
-    /// the rest stays: `State::stored` tells how far it came, and the leader proposes again.
+    /// Removes up to `ROWS_PER_COMMAND_MAX` changes from the outbox (P1.5). If more remain up to
+    /// `through`, [`State::stored`] shows the progress and the leader proposes the command again.
     ///
-    /// `newest` is the newest number before this entry: a number that is taken within it may stand
-    /// for a change that history cannot have seen.
+    /// `newest` is the newest change number before this entry. History cannot have seen a later
+    /// one.
     pub(super) fn history_stored(
         &mut self,
         epoch: u64,
@@ -20,13 +20,13 @@ impl State {
         newest: u64,
     ) -> Result<Applied, Refusal> {
         let another = epoch != 0 && self.meta.epoch != 0 && self.meta.epoch != epoch;
-        // Upholds S18: what a database took that the log does not name is no reason to let go. One
-        // that holds nothing takes the place of the one before, which was lost (P9.2).
-        // No snapshot that named an epoch beyond all numbers could be read again.
+        // Upholds S18: changes stored in a database that the log does not name must stay in memory.
+        // Only an empty database can replace a lost one (P9.2). An epoch above `NUMBER_MAX` would
+        // make snapshots unreadable.
         if through > newest || (another && through > 0) || epoch > crate::limits::NUMBER_MAX {
             return Err(Refusal::Stale);
         }
-        // Epoch zero stores to nowhere (`--history none`), which is no database to remember.
+        // Epoch 0 means `--history none`, so there is no database to record.
         if epoch != 0 {
             self.meta.epoch = epoch;
         }
@@ -34,8 +34,8 @@ impl State {
         Ok(Applied::Done)
     }
 
-    /// P9.5: history is away and memory is short, so the oldest changes go as if they were stored,
-    /// and are counted. Runs that have not ended stay: what history misses is what has.
+    /// Drops the oldest changes as if they were stored, and counts them, because history is
+    /// unavailable and memory is short (P9.5). Unfinished runs stay in memory.
     pub(super) fn history_dropped(
         &mut self,
         through: u64,
@@ -88,14 +88,14 @@ impl State {
     }
 
     fn attempt_stored(&mut self, token: u64, number: u64) {
-        // An open attempt, or one that changed since, stays: its later number brings it back.
+        // Keep an attempt that is open or has changed again. Its later change number will free it.
         let Some(attempt) = self.attempts.at(token) else { return };
         if attempt.change != number || attempt.ending.is_none() {
             return;
         }
         let (slot, serial) = (attempt.slot, attempt.serial);
-        // A finished run's last attempt says why it failed: it goes with the run, whose row may be
-        // written again (a delete) after the attempt's was stored.
+        // A finished run's last attempt holds its error, so it is freed with the run. A delete can
+        // make history write the run's row again after the attempt's row was stored.
         let last = self.slab.at(slot).is_some_and(|run| run.is_done() && run.last_token == token);
         if !last {
             self.drop_attempt(token);
@@ -103,7 +103,7 @@ impl State {
         self.free_if_stored(slot, serial, number);
     }
 
-    /// Lets a closed attempt go.
+    /// Frees a closed attempt.
     pub(super) fn drop_attempt(&mut self, token: u64) {
         self.keep_attempt_image(token);
         let Some(attempt) = self.attempts.take_closed(token) else { return };

@@ -1,4 +1,4 @@
-//! One command as bytes: a tag, then its fields in declaration order.
+//! Encodes a command as a tag followed by its fields.
 
 use alloc::vec::Vec;
 
@@ -15,7 +15,6 @@ use crate::state::{
     Close, Command, Create, Fire, Passed, Past, RequestId, Rerun, Start, Update, Wish,
 };
 
-/// Appends a command.
 pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
     match command {
         Command::Create(create) => put_create(out, create),
@@ -222,7 +221,7 @@ fn put_start(out: &mut Vec<u8>, start: &Start) {
     }
 }
 
-/// What is done to it stands behind its id and serial, under a tag of its own.
+/// Encodes a command on an archived task. The operation's tag and fields follow the id and serial.
 fn put_past(out: &mut Vec<u8>, past: &Past<'_>, tag: u8, deed: impl FnOnce(&mut Vec<u8>)) {
     out.put_u8(command::ARCHIVED);
     out.put_text(past.id);
@@ -278,7 +277,6 @@ fn put_rerun(out: &mut Vec<u8>, rerun: Rerun<'_>) {
     put_instance(out, rerun.open);
 }
 
-/// Appends a wish.
 pub(crate) fn put_wish(out: &mut Vec<u8>, wish: Wish) {
     match wish {
         Wish::Trigger => out.put_u8(rerun::TRIGGER),
@@ -316,7 +314,7 @@ fn put_fire(out: &mut Vec<u8>, fire: &Fire<'_>) {
     out.put_option(fire.skip, Vec::put_text);
     out.put_u32(fire.also_missed);
     put_instance(out, fire.open);
-    // The last field, absent in what was written before there were backfills.
+    // This last field is omitted when false, so entries from before backfills stay valid.
     if fire.again {
         out.put_flag(true);
     }

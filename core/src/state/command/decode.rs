@@ -1,4 +1,4 @@
-//! The way back from the bytes of a command.
+//! Decodes a command from the bytes that `codec` writes.
 
 use alloc::boxed::Box;
 
@@ -20,10 +20,11 @@ use crate::state::{
     RequestId, Rerun, Start, Update, Wish,
 };
 
-/// Reads a command that fills `bytes`.
+/// Decodes a command.
 ///
 /// # Errors
-/// When it does not.
+///
+/// `bytes` is not exactly one valid command.
 pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
     let mut from = Cursor::new(bytes);
     let command = match from.u8()? {

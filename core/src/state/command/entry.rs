@@ -1,12 +1,13 @@
-//! The entry's bytes (P5.1, P5.2): versioned, little-endian, read by a borrowing cursor.
+//! The encoding of a log entry (P5.1, P5.2), which holds a timestamp, profiles and commands. It is
+//! versioned and little-endian, and is decoded without copying.
 //!
 //! ```text
 //! version u8 = 1 | level u32 | at i64 µs
 //! profiles u16, each: len u32, bytes        (each distinct profile of the entry once)
 //! commands u32, each: len u32, tag u8, fields
 //! ```
-//! The length before each command lets a reader go on after one that it cannot decode: that one is
-//! refused, never the entry (P2.5). Nothing here looks at what the fields mean.
+//! Each command has a length, so a reader can skip one that it cannot decode. Only that command is
+//! refused, never the whole entry (P2.5).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -20,10 +21,10 @@ use crate::time::Timestamp;
 pub use crate::cursor::{Cursor, DecodeError, Put};
 
 const VERSION: u8 = 1;
-/// Version, level, at, and the two counts.
+/// The size of the version, level, timestamp and both counts.
 const FRAME_BYTES: usize = 1 + 4 + 8 + 2 + 4;
 
-/// Collects the commands of one entry.
+/// Encodes the commands of one log entry.
 #[derive(Clone, Debug)]
 pub struct EntryBuilder {
     level: u32,
@@ -36,7 +37,7 @@ pub struct EntryBuilder {
 }
 
 impl EntryBuilder {
-    /// An empty entry that needs feature level `level` and is stamped `at`.
+    /// Starts an entry that needs feature level `level` and has the timestamp `at`.
     pub const fn new(level: u32, at: Timestamp) -> Self {
         Self {
             level,
@@ -49,8 +50,9 @@ impl EntryBuilder {
         }
     }
 
-    /// The number of `profile` in this entry's table; equal profiles share one. An entry has room
-    /// for 65,536 (its commands are bounded far below that); beyond, the last number is returned.
+    /// Returns the index of `profile` in this entry's table, adding it if it is new. The table
+    /// holds 65,536 profiles, far more than an entry has commands. Beyond that, this returns the
+    /// last index.
     pub fn intern(&mut self, profile: &Profile) -> u16 {
         self.scratch.clear();
         crate::spec::codec::put_profile(&mut self.scratch, profile);
@@ -63,7 +65,7 @@ impl EntryBuilder {
         number
     }
 
-    /// Appends a command and returns its ordinal: its answer's place in `Changes::answers`.
+    /// Appends a command and returns its position, which is also its index in `Changes::answers`.
     pub fn push(&mut self, command: &Command<'_>) -> u32 {
         let length_at = self.commands.len();
         self.commands.put_u32(0);
@@ -74,17 +76,16 @@ impl EntryBuilder {
         self.count - 1
     }
 
-    /// How many commands it holds.
+    /// The number of commands so far.
     pub const fn commands(&self) -> usize {
         self.count as usize
     }
 
-    /// How long the finished entry will be.
+    /// The encoded size of the entry.
     pub fn bytes(&self) -> usize {
         FRAME_BYTES + self.profiles.len() + self.commands.len()
     }
 
-    /// The entry's bytes.
     pub fn finish(self) -> Bytes {
         let mut out = Vec::with_capacity(self.bytes());
         out.put_u8(VERSION);
@@ -98,28 +99,28 @@ impl EntryBuilder {
     }
 }
 
-/// What every entry begins with, whatever comes behind it: these five bytes never change, so that
-/// any program can tell an entry that it does not know (P15.1).
+/// The first 5 bytes of every entry. Their layout never changes, so that any release can detect an
+/// entry that it does not support (P15.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// The frame's version.
+    /// The version of the entry's framing.
     pub version: u8,
     /// The feature level that the entry needs.
     pub level: u32,
 }
 
 impl Head {
-    /// The frame version that this program knows.
+    /// The frame version that this release supports.
     pub const VERSION: u8 = VERSION;
 
-    /// Reads it; `None` when there are fewer bytes, which no program writes.
+    /// Returns `None` if the entry is too short for a header, which no release writes.
     pub fn of(entry: &[u8]) -> Option<Self> {
         let &[version, a, b, c, d] = entry.first_chunk()?;
         Some(Self { version, level: u32::from_le_bytes([a, b, c, d]) })
     }
 }
 
-/// An entry, read in place.
+/// A parsed log entry that borrows its bytes.
 #[derive(Clone, Debug)]
 pub struct EntryRef<'a> {
     level: u32,
@@ -130,10 +131,11 @@ pub struct EntryRef<'a> {
 }
 
 impl<'a> EntryRef<'a> {
-    /// Reads the frame: everything but the insides of profiles and commands.
+    /// Parses the framing. Profiles and commands are decoded later, on access.
     ///
     /// # Errors
-    /// When the frame is malformed; then nothing of the entry can be trusted.
+    ///
+    /// The framing is malformed, so no part of the entry can be used.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut from = Cursor::new(bytes);
         let version = from.u8()?;
@@ -156,41 +158,40 @@ impl<'a> EntryRef<'a> {
         Ok(Self { level, at, profiles, commands, count })
     }
 
-    /// The feature level that it needs.
     pub const fn level(&self) -> u32 {
         self.level
     }
 
-    /// Its stamp.
+    /// The leader's timestamp for the entry.
     pub const fn at(&self) -> Timestamp {
         self.at
     }
 
-    /// How many commands it holds.
+    /// The number of commands.
     pub const fn len(&self) -> usize {
         self.count as usize
     }
 
-    /// Tells whether it holds no command.
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The bytes of its profiles (canonical: equal profiles have equal bytes).
+    /// The encoded profiles. The encoding is canonical, so equal profiles have equal bytes.
     pub fn profile_bytes(&self) -> &[&'a [u8]] {
         &self.profiles
     }
 
-    /// A profile of its table.
+    /// Decodes a profile of the entry's table.
     ///
     /// # Errors
-    /// When there is no such number or its bytes are malformed.
+    ///
+    /// The index is out of range, or the profile is malformed.
     pub fn profile(&self, number: u16) -> Result<Profile, DecodeError> {
         let bytes = self.profiles.get(usize::from(number));
         crate::spec::codec::read_profile(bytes.ok_or(DecodeError::Range("a profile's number"))?)
     }
 
-    /// Its commands in order; one that cannot be decoded does not end the iteration.
+    /// Decodes the commands in order. A malformed command does not end the iteration.
     pub fn commands(&self) -> impl Iterator<Item = Result<Command<'a>, DecodeError>> + use<'a> {
         let mut from = self.commands;
         (0..self.count).map(move |_| from.bytes().and_then(super::codec::read_command))

@@ -1,5 +1,5 @@
-//! What becomes of a queue's limits: those that a caller does not name stay, so that two who set
-//! different ones do not undo each other's.
+//! A partial update of a queue's limits. Limits that it omits keep their values, so two clients
+//! that set different limits do not overwrite each other.
 
 use alloc::vec::Vec;
 
@@ -7,20 +7,17 @@ use crate::cursor::{Cursor, DecodeError, Put};
 use crate::spec::Rate;
 use crate::state::rows::tags::{limit, patch};
 
-/// What becomes of something that may be there or not.
+/// A change to an optional value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Becomes<T> {
-    /// It stays as it is.
     #[default]
     Same,
-    /// There is none from then on.
     Lifted,
-    /// This.
     Is(T),
 }
 
 impl<T> Becomes<T> {
-    /// What there is then, in place of what there was.
+    /// Returns the value after the change.
     pub fn over(self, before: Option<T>) -> Option<T> {
         match self {
             Self::Same => before,
@@ -30,15 +27,15 @@ impl<T> Becomes<T> {
     }
 }
 
-/// The limits of a queue, as somebody wants them.
+/// The changes to each limit of a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewLimits {
-    /// How many attempts may be open at once: at least one.
+    /// The maximum number of open attempts, at least 1.
     pub concurrency: Becomes<u32>,
-    /// How many may open in a while.
+    /// The maximum rate at which attempts start.
     pub rate: Becomes<Rate>,
-    /// How many attempts of one key may be open at once: one, where nobody has said so. Lifted, keys
-    /// only take turns.
+    /// The maximum number of open attempts per concurrency key, 1 by default. If it is cleared,
+    /// keys have no limit but still start round-robin.
     pub per_key: Becomes<u32>,
 }
 
@@ -57,7 +54,7 @@ pub(super) fn put_limits(out: &mut Vec<u8>, new: &NewLimits) {
     }
 }
 
-/// Reads what [`put_limits`] wrote, up to its end.
+/// Reads what [`put_limits`] wrote, to the end of the input.
 pub(super) fn read_limits(from: &mut Cursor<'_>) -> Result<NewLimits, DecodeError> {
     let mut new =
         NewLimits { concurrency: read_becomes(from, Cursor::u32)?, ..NewLimits::default() };

@@ -4,20 +4,19 @@ use super::RequestId;
 use crate::id::{InstanceId, RunNumber};
 use crate::time::Timestamp;
 
-/// A wish for one more run, by hand.
+/// The parameters of a trigger or a manual retry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rerun<'a> {
-    /// Of what.
     pub wish: Wish,
-    /// The caller's request id: a second command that carries it makes no second run (P8.3).
+    /// The client's request id. A second command with it creates no second run (P8.3).
     pub key: Option<RequestId<'a>>,
-    /// Open at once on this worker if the run becomes ready.
+    /// The worker on which to start the run if it becomes ready.
     pub open: Option<InstanceId>,
-    /// It runs beside the task's other runs, whatever the policy says.
+    /// The run is exempt from the task's overlap policy.
     pub beside: bool,
-    /// What it carries instead of the task's payload.
+    /// The payload that replaces the task's.
     pub payload: Option<&'a [u8]>,
-    /// As in [`super::Create`], and as its bytes; empty for nearly all.
+    /// The encoded outcomes of archived upstream tasks, as in [`super::Create`]. Usually empty.
     pub recalled: &'a [u8],
     /// The run that a retry repeats. Required from level 2 on, and refused before.
     pub original: Option<Original<'a>>,
@@ -35,7 +34,6 @@ impl<'a> Rerun<'a> {
 pub struct Original<'a> {
     /// The run's number. The retry is refused if it would repeat another run by now.
     pub run: RunNumber,
-    /// The run's fire time.
     pub scheduled_for: Timestamp,
     /// The run's own payload, if it had one and the caller gives no other.
     pub payload: Option<&'a [u8]>,
@@ -44,14 +42,14 @@ pub struct Original<'a> {
     pub revision: u32,
 }
 
-/// What a further run stands for.
+/// Whether a manual run is a new run or repeats a finished one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Wish {
-    /// Itself; a task that only waits for its moment runs now instead.
+    /// A new run. A one-off task that is still waiting starts now instead.
     #[default]
     Trigger,
-    /// The latest run, which has ended.
+    /// Repeats the latest run, which must have finished.
     RetryLatest,
-    /// This run, which has ended.
+    /// Repeats this run, which must have finished.
     Retry(RunNumber),
 }

@@ -6,7 +6,6 @@ use crate::time::Timestamp;
 /// Moves a schedule's next fire time without creating a run or changing its revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reschedule {
-    /// The recurring task.
     pub target: RecordRef,
     /// The revision of the spec that the leader planned on.
     pub revision: u32,

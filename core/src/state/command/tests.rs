@@ -1,4 +1,4 @@
-//! The flat layout: round trips, every truncation, arbitrary bytes.
+//! Property tests of the entry encoding: round trips, truncation and arbitrary bytes.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -25,7 +25,7 @@ use crate::state::{
 };
 use crate::time::Timestamp;
 
-/// What the borrowed commands borrow from.
+/// Random owned values from which a command borrows its fields.
 #[derive(Clone, Debug)]
 struct Material {
     text: String,
@@ -44,7 +44,7 @@ struct Material {
 
 fn profiles() -> impl Strategy<Value = Profile> {
     let numbers = any::<(u16, bool, u64, u64, u64)>();
-    // What has the sign is no tag, but the key.
+    // A tag whose name contains `=` would be decoded as the concurrency key.
     let tags = btree_map("[^=]{0,4}", ".{0,4}", 0..3);
     (".{0,8}", ".{0,8}", numbers, vec(any::<i32>(), 0..4), (".{0,4}", tags)).prop_map(
         |(kind, queue, (max_retries, fixed, base, max, timeout), no_retry_exit, about)| Profile {
@@ -105,7 +105,7 @@ fn recurrences() -> impl Strategy<Value = Recurrence> {
     })
 }
 
-/// Half of them say nothing.
+/// Half of the generated values are the default.
 fn details() -> impl Strategy<Value = Details> {
     let day = any::<(u16, u8, u8)>().prop_map(|(year, month, day)| Day { year, month, day });
     let rest = any::<(Option<i64>, Option<i64>, Option<u32>, Option<u32>, u64, bool)>();
@@ -370,7 +370,7 @@ fn build(level: u32, at: i64, materials: &[Material]) -> (bytes::Bytes, Vec<u16>
     (entry, numbers)
 }
 
-/// Reads everything that can be read.
+/// Decodes every profile and command, and counts the valid ones.
 fn read_all(bytes: &[u8]) -> Result<usize, DecodeError> {
     let entry = EntryRef::parse(bytes)?;
     let profiles = (0..entry.profile_bytes().len()).filter(|&n| entry.profile(n as u16).is_ok());
@@ -379,7 +379,7 @@ fn read_all(bytes: &[u8]) -> Result<usize, DecodeError> {
 
 proptest! {
     #[test]
-    fn entries_come_back_as_they_were_built(
+    fn entries_round_trip(
         level: u32, at: i64, materials in vec(materials(), 0..12),
     ) {
         let (bytes, numbers) = build(level, at, &materials);

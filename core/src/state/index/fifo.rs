@@ -1,18 +1,17 @@
-//! A first-in-first-out queue in chunks, addressed by the running number of each element: a deque
-//! that doubles would copy tens of megabytes in one step.
+//! A chunked FIFO queue whose elements have consecutive numbers. A `VecDeque` would copy tens of
+//! megabytes in one step when it doubles.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 const CHUNK: usize = 2_048;
 
-/// The queue. Elements are numbered by `first`, `first + 1`, …
+/// A queue whose elements are numbered from `first`, without gaps.
 #[derive(Debug)]
 pub(crate) struct Fifo<T> {
     chunks: VecDeque<Vec<T>>,
-    /// The number of the oldest element.
     first: u64,
-    /// Elements already taken from the oldest chunk.
+    /// How many elements were popped from the oldest chunk.
     taken: usize,
     len: usize,
 }
@@ -27,7 +26,6 @@ impl<T: Copy> Fifo<T> {
         self.len
     }
 
-    /// The number of the oldest element.
     pub(crate) const fn first(&self) -> u64 {
         self.first
     }
@@ -54,7 +52,7 @@ impl<T: Copy> Fifo<T> {
         let element = *chunk.get(self.taken)?;
         self.taken += 1;
         if self.taken == chunk.len() {
-            // A short chunk is the only one; it is empty and goes too.
+            // Only the last chunk can be short, and it is removed too once it is empty.
             self.chunks.pop_front();
             self.taken = 0;
         }
@@ -63,7 +61,6 @@ impl<T: Copy> Fifo<T> {
         Some(element)
     }
 
-    /// The element with this number.
     pub(crate) fn at(&self, number: u64) -> Option<T> {
         let offset = usize::try_from(number.checked_sub(self.first)?).ok()?;
         if offset >= self.len {
@@ -73,7 +70,7 @@ impl<T: Copy> Fifo<T> {
         self.chunks.get(place / CHUNK)?.get(place % CHUNK).copied()
     }
 
-    /// Replaces the element with this number.
+    /// Replaces an element. Returns false if the number is out of range.
     pub(crate) fn set(&mut self, number: u64, element: T) -> bool {
         let Some(offset) = number.checked_sub(self.first).and_then(|n| usize::try_from(n).ok())
         else {

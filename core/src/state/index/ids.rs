@@ -1,6 +1,7 @@
-//! What ids stand for: the slot of a task in memory, or an entry of the ended ids. One index for
-//! both, because most tasks pass from one to the other, and a look-up costs little beside the
-//! memory that it touches.
+//! Maps an id to the slot of a task in memory, or to its entry in the dedup table.
+//!
+//! Both share one hash index, because most tasks move from one to the other and the cost of a
+//! lookup is mostly its cache misses.
 
 use alloc::vec::Vec;
 
@@ -10,31 +11,31 @@ use crate::limits;
 use crate::state::rows::ended::Ended;
 use crate::time::Timestamp;
 
-/// Set in the index's number of an ended id, whose other bits are the low ones of its number. Slots
-/// lie below.
+/// Marks an index value as a dedup entry. The other bits are the low bits of the entry's number.
+/// Smaller values are slots.
 const ENDED: u32 = 1 << 31;
 
-// A slot never reaches the mark, and the low bits tell all entries of the table apart.
+// A slot never has this bit, and 31 bits distinguish all entries of the dedup table.
 const _: () = assert!(4 * limits::LIVE_TASKS_MAX < ENDED as u64);
 const _: () = assert!((limits::DEDUP_IDS_MAX as u64) < ENDED as u64);
 
-/// The two tables.
+/// The id index and the dedup table.
 #[derive(Debug)]
 pub(crate) struct Ids {
-    /// First in, first out.
+    /// The dedup table, oldest entry first.
     ended: Fifo<Ended>,
-    /// From id hash. Derived.
+    /// Keyed by id hash. Derived.
     index: Index,
-    /// How many of the index's entries are tasks in memory. Derived.
+    /// How many index entries are tasks in memory. Derived.
     live: usize,
-    /// Deleted tasks in memory whose ids were let go of. Derived.
+    /// How many deleted tasks in memory have released their ids. Derived.
     nameless: usize,
-    /// Ends of which the index has not heard: hash, slot, number. Empty between commands.
+    /// Pending index updates as (hash, slot, entry number). Empty between commands.
     ending: Vec<(u64, u32, u64)>,
 }
 
 impl Ids {
-    /// Empty tables; the next ended id gets the number `first`.
+    /// Creates empty tables whose first dedup entry gets the number `first`.
     pub(crate) fn starting_at(first: u64) -> Self {
         Self {
             ended: Fifo::starting_at(first),
@@ -45,40 +46,38 @@ impl Ids {
         }
     }
 
-    /// Tasks in memory that have their ids.
+    /// The number of tasks in memory that still own their ids.
     pub(crate) const fn live_len(&self) -> usize {
         self.live
     }
 
-    /// Tasks in memory.
+    /// The number of tasks in memory.
     pub(crate) const fn tasks_len(&self) -> usize {
         self.live + self.nameless
     }
 
-    /// A task in memory has no id.
+    /// Counts a task in memory that has released its id.
     pub(crate) const fn add_nameless(&mut self) {
         self.nameless += 1;
     }
 
-    /// A task without an id leaves memory.
     pub(crate) const fn remove_nameless(&mut self) {
         self.nameless -= 1;
     }
 
-    /// The slot with this hash that `same` accepts.
+    /// The first slot with this id hash that `same` accepts.
     pub(crate) fn live(&self, hash: u64, mut same: impl FnMut(u32) -> bool) -> Option<u32> {
         debug_assert!(self.ending.is_empty(), "ends were not settled");
         self.index.find(hash, |number| number < ENDED && same(number))
     }
 
-    /// Enters a task in memory.
     pub(crate) fn enter(&mut self, hash: u64, slot: u32) {
         self.index.insert(hash, slot);
         self.live += 1;
     }
 
-    /// A task leaves memory: its id has ended. Returns the entry's number. [`Ids::settle`] follows before
-    /// an id is looked up.
+    /// Moves a task's id to the dedup table and returns the entry's number. Call [`Ids::flush`]
+    /// before the next lookup.
     pub(crate) fn end(&mut self, slot: u32, ended: Ended) -> u64 {
         let number = self.ended.end();
         self.ended.push(ended);
@@ -86,8 +85,8 @@ impl Ids {
         number
     }
 
-    /// Tells the index of those ends. They come by the thousand, and their lines have long left the caches:
-    /// asked for together, many are on their way at once.
+    /// Applies the pending index updates. They come in thousands and their cache lines are cold, so
+    /// prefetching them together overlaps the misses.
     pub(crate) fn settle(&mut self) {
         self.index.fetch(self.ending.iter().map(|(hash, ..)| *hash));
         for (hash, slot, number) in self.ending.drain(..) {
@@ -99,7 +98,7 @@ impl Ids {
         }
     }
 
-    /// Appends an ended id that is not in memory and returns its number.
+    /// Appends a dedup entry for an id that has no task in memory, and returns its number.
     pub(crate) fn push(&mut self, ended: Ended) -> u64 {
         let number = self.ended.end();
         self.ended.push(ended);
@@ -111,7 +110,7 @@ impl Ids {
         self.ended.len()
     }
 
-    /// Numbers of the oldest ended id and of the next one.
+    /// The numbers of the oldest dedup entry and of the next one.
     pub(crate) const fn ended_numbers(&self) -> (u64, u64) {
         (self.ended.first(), self.ended.end())
     }
@@ -120,12 +119,12 @@ impl Ids {
         self.ended.at(number)
     }
 
-    /// The newest end of this id.
+    /// The newest dedup entry for this id.
     pub(crate) fn ended(&self, hash: u64) -> Option<Ended> {
         self.newest(hash).map(|(_, ended)| ended)
     }
 
-    /// The newest end of this id, and its number: a task that runs again ends again (P8.5).
+    /// The newest dedup entry for this id, with its number. Each rerun adds an entry (P8.5).
     pub(crate) fn newest(&self, hash: u64) -> Option<(u64, Ended)> {
         let mut newest = None;
         self.index.find(hash, |marked| {
@@ -142,7 +141,7 @@ impl Ids {
         newest
     }
 
-    /// Tells whether a task with this id and this specification was deleted, whatever came later.
+    /// Whether a task with this id and spec was deleted, even if the id was reused since.
     pub(crate) fn was_deleted(&self, hash: u64, spec: u64) -> bool {
         let found = self.index.find(hash, |marked| {
             marked >= ENDED
@@ -154,13 +153,14 @@ impl Ids {
         found.is_some()
     }
 
-    /// Tells whether the oldest ended id must go: more than `most`, or out of the window.
+    /// Whether the oldest dedup entry must be evicted: there are more than `max`, or it has
+    /// expired.
     pub(crate) fn is_over(&self, most: u64, at: Timestamp) -> bool {
         self.ended.len() as u64 > most
             || self.ended.at(self.ended.first()).is_some_and(|ended| ended.is_out_of_window(at))
     }
 
-    /// Removes the oldest ended id.
+    /// Removes the oldest dedup entry.
     pub(crate) fn forget(&mut self) -> Option<(u64, Ended)> {
         let number = self.ended.first();
         let ended = self.ended.pop()?;
@@ -168,7 +168,7 @@ impl Ids {
         Some((number, ended))
     }
 
-    /// Entries of the index: those of both tables.
+    /// The number of index entries, for tasks and dedup entries together.
     pub(crate) fn index_len(&self) -> usize {
         self.index.len()
     }
@@ -178,8 +178,7 @@ const fn mark(number: u64) -> u32 {
     number as u32 | ENDED
 }
 
-/// The number at or after `first` whose low bits are those of `marked`: the table holds far fewer
-/// than 2^31.
+/// Recovers an entry's full number from its low 31 bits. The table holds far fewer than 2^31.
 const fn widen(first: u64, marked: u32) -> u64 {
     first + (marked.wrapping_sub(first as u32) & !ENDED) as u64
 }

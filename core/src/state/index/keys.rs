@@ -1,10 +1,9 @@
-//! Runs that share a key: of each key, class and priority at most one stands in line, and none comes
-//! there while as many attempts of the key are open as may be. So whoever has a million tasks stands in
-//! line once, as everybody does; and whoever stands there while the key is full keeps his place, and
-//! is passed over.
+//! The index of runs by concurrency key. It is derived, and a key exists while a profile uses it.
 //!
-//! Derived: a key is here while a profile names it. Which of its runs may stand is a question about
-//! them, asked again at the end of each command that has touched the key (`state/apply/follow.rs`).
+//! At most one run per key, class and priority is in the ready queue, so a key with a million tasks
+//! takes one position like any other. The other runs wait here. No run is promoted while the key is
+//! at its limit. A run that is already queued keeps its position, and dispatch skips it. `apply`
+//! re-evaluates each touched key after every command.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, btree_map};
@@ -15,26 +14,26 @@ use crate::id::RecordRef;
 use crate::seeded_bugs::Bug;
 use crate::spec::Overlap;
 
-/// A key's number. It is local to a node's state, and given to another key once nothing names this one.
+/// Identifies a concurrency key on one node. The id is reused once no profile has the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyId(pub u32);
 
-/// One key of one queue.
+/// A concurrency key within one queue.
 #[derive(Debug)]
 pub(crate) struct Key {
     pub(crate) queue: QueueId,
     pub(crate) name: Box<str>,
-    /// Its runs with an open attempt.
+    /// The number of open attempts with this key.
     pub(crate) open: u32,
-    /// It is in `touched`.
+    /// Whether the key is in the list of touched keys.
     touched: bool,
     refs: u32,
 }
 
-/// Of the runs of a key, a class and a priority one stands in line.
+/// A key, class and priority. At most one run of each group is in the ready queue.
 pub(crate) type Rank = (KeyId, ClassId, u8);
 
-/// A run of a key, by what gives it its place among the others.
+/// A run with a concurrency key, reduced to the fields that order it among the others.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Member {
     pub(crate) key: KeyId,
@@ -44,30 +43,31 @@ pub(crate) struct Member {
     pub(crate) slot: u32,
 }
 
-/// All keys.
+/// All concurrency keys, with their queued, waiting and running runs.
 #[derive(Debug, Default)]
 pub(crate) struct Keys {
     keys: Vec<Option<Key>>,
     free: Vec<u32>,
     by_name: BTreeMap<(QueueId, Box<str>), KeyId>,
-    /// Who stands in line.
+    /// The slot of the queued run of each group.
     standing: BTreeMap<Rank, u32>,
-    /// Those that wait behind them, or behind those that run: of a rank the one first that was made first.
+    /// The slots of the waiting runs of each group, ordered by serial.
     behind: BTreeMap<(Rank, u64), u32>,
-    /// Ranks of which somebody waits and nobody stands: a key may have thousands of others.
+    /// Groups with waiting runs but no queued run. This avoids a scan: a key can have thousands of
+    /// groups.
     vacant: BTreeSet<Rank>,
-    /// How many of each queue wait.
+    /// The number of waiting runs in each queue.
     waiting: BTreeMap<QueueId, u64>,
     running: BTreeSet<(KeyId, u32)>,
-    /// The newest task that others of the key and policy meet, as long as it waits: whoever asks looks at
-    /// it (`state/apply/debounce.rs`).
+    /// The latest debounced task of each key and policy. It may be stale, so callers check the
+    /// task.
     newest: BTreeMap<(KeyId, Overlap), RecordRef>,
-    /// Keys to be asked again, in the order of the events.
+    /// Keys to re-evaluate, in the order in which they were touched.
     touched: Vec<KeyId>,
 }
 
 impl Keys {
-    /// Finds or makes a key and counts one more profile of it.
+    /// Finds or creates a key, and adds a profile's reference to it.
     pub(crate) fn retain(&mut self, queue: QueueId, name: &str) -> KeyId {
         let place = (queue, Box::from(name));
         if let Some(&known) = self.by_name.get(&place) {
@@ -86,7 +86,7 @@ impl Keys {
         KeyId(number)
     }
 
-    /// Counts one profile less; a key without any has no runs and is forgotten.
+    /// Drops a profile's reference. A key without references has no runs and is removed.
     pub(crate) fn release(&mut self, key: KeyId) {
         let Some(Some(held)) = self.keys.get_mut(key.0 as usize) else { return };
         held.refs -= 1;
@@ -97,7 +97,6 @@ impl Keys {
             self.touched.retain(|other| *other != key);
         }
         for overlap in [Overlap::BufferOne, Overlap::BufferLatest] {
-            // Mostly it is empty.
             self.newest.remove(&(key, overlap));
         }
         if let Some(gone) = self.keys[key.0 as usize].take() {
@@ -110,18 +109,16 @@ impl Keys {
         self.keys.get(key.0 as usize)?.as_ref()
     }
 
-    /// Whether nobody of a run's rank stands in line, nor waits to.
+    /// Whether the run's group has neither a queued nor a waiting run.
     pub(crate) fn is_clear(&self, run: &Member) -> bool {
         !self.is_standing(run) && self.behind(run.rank()).next().is_none()
     }
 
-    /// A run stands in line.
     pub(crate) fn stand(&mut self, run: Member) {
         self.standing.insert(run.rank(), run.slot);
         self.vacant.remove(&run.rank());
     }
 
-    /// A run waits behind others.
     pub(crate) fn wait(&mut self, run: Member) {
         self.behind.insert((run.rank(), run.serial), run.slot);
         self.review(&run);
@@ -141,12 +138,12 @@ impl Keys {
         }
     }
 
-    /// How many runs of each queue wait behind others.
+    /// The number of waiting runs in each queue.
     pub(crate) const fn waiting(&self) -> &BTreeMap<QueueId, u64> {
         &self.waiting
     }
 
-    /// A run is neither in line nor behind others, whatever it was.
+    /// Removes a run, whether it is queued or waiting.
     pub(crate) fn leave(&mut self, run: Member) {
         if self.standing.get(&run.rank()) == Some(&run.slot) {
             self.standing.remove(&run.rank());
@@ -165,23 +162,22 @@ impl Keys {
         }
     }
 
-    /// One who waited comes into line.
+    /// Moves a run from waiting to queued.
     pub(crate) fn step_up(&mut self, run: Member) {
         self.wait_no_more(&run);
         self.stand(run);
     }
 
-    /// The newest task of the key that came with this policy.
+    /// The latest task with this key and debounce policy.
     pub(crate) fn newest(&self, key: KeyId, overlap: Overlap) -> Option<RecordRef> {
         self.newest.get(&(key, overlap)).copied()
     }
 
-    /// A task has come that the next one may meet.
     pub(crate) fn set_newest(&mut self, key: KeyId, overlap: Overlap, task: RecordRef) {
         self.newest.insert((key, overlap), task);
     }
 
-    /// An attempt of a run has opened.
+    /// Counts an attempt that has started.
     pub(crate) fn opened(&mut self, key: KeyId, slot: u32) {
         self.running.insert((key, slot));
         if let Some(Some(held)) = self.keys.get_mut(key.0 as usize) {
@@ -190,7 +186,7 @@ impl Keys {
         self.touch(key);
     }
 
-    /// It has ended.
+    /// Counts an attempt that has finished.
     pub(crate) fn closed(&mut self, key: KeyId, slot: u32) {
         self.running.remove(&(key, slot));
         if let Some(Some(held)) = self.keys.get_mut(key.0 as usize) {
@@ -201,7 +197,7 @@ impl Keys {
         }
     }
 
-    /// Has a key asked again.
+    /// Marks a key for re-evaluation at the end of the command.
     pub(crate) fn touch(&mut self, key: KeyId) {
         if let Some(Some(held)) = self.keys.get_mut(key.0 as usize)
             && !core::mem::replace(&mut held.touched, true)
@@ -210,7 +206,6 @@ impl Keys {
         }
     }
 
-    /// Takes out the keys that are to be asked again.
     pub(crate) fn take_touched(&mut self) -> Vec<KeyId> {
         let touched = core::mem::take(&mut self.touched);
         for key in &touched {
@@ -221,47 +216,47 @@ impl Keys {
         touched
     }
 
-    /// Whether no key is to be asked again.
+    /// Whether no key is touched.
     pub(crate) const fn is_settled(&self) -> bool {
         self.touched.is_empty()
     }
 
-    /// The runs of a key that stand in line, one of each rank.
+    /// The slots of a key's queued runs, one per group.
     pub(crate) fn standing(&self, key: KeyId) -> impl Iterator<Item = u32> + '_ {
         let all = (key, ClassId(0), 0)..=(key, ClassId(u32::MAX), u8::MAX);
         self.standing.range(all).map(|(_, slot)| *slot)
     }
 
-    /// Whether somebody of a run's rank stands in line.
+    /// Whether the run's group has a queued run.
     pub(crate) fn is_standing(&self, run: &Member) -> bool {
         self.standing.contains_key(&run.rank())
     }
 
-    /// The runs of a key that wait and are the first of a rank of which nobody stands in line.
+    /// The first waiting run of each group of this key that has no queued run.
     pub(crate) fn firsts(&self, key: KeyId) -> impl Iterator<Item = u32> + '_ {
         let all = (key, ClassId(0), 0)..=(key, ClassId(u32::MAX), u8::MAX);
         self.vacant.range(all).filter_map(|rank| self.behind(*rank).next())
     }
 
-    /// All who wait in a rank, in their order.
+    /// The waiting runs of a group, oldest first.
     pub(crate) fn behind(&self, rank: Rank) -> Behind<'_> {
         Behind(self.behind.range((rank, 0)..=(rank, u64::MAX)))
     }
 
-    /// Somebody because of whom a run waits.
+    /// The slot of a run that blocks this one: a running one, or else the queued one of its group.
     pub(crate) fn holder(&self, run: &Member) -> Option<u32> {
         let running = self.running.range((run.key, 0)..=(run.key, u32::MAX)).next();
         running.map(|(_, slot)| *slot).or_else(|| self.standing.get(&run.rank()).copied())
     }
 
-    /// Keys that have an open attempt.
+    /// The keys that have an open attempt.
     pub(crate) fn running(&self) -> impl Iterator<Item = KeyId> + '_ {
         let mut last = None;
         let keys = self.running.iter().map(|(key, _)| *key);
         keys.filter(move |key| last.replace(*key) != Some(*key))
     }
 
-    /// Those of a queue by name: an order that all nodes share.
+    /// The keys of a queue that have an open attempt, sorted by name so that all nodes agree.
     pub(crate) fn running_in(&self, queue: QueueId) -> Vec<KeyId> {
         let named = self.running().filter_map(|key| {
             let held = self.at(key).filter(|held| held.queue == queue)?;
@@ -271,7 +266,7 @@ impl Keys {
         named.into_values().collect()
     }
 
-    /// How many runs stand in line, wait and run, for the audit.
+    /// The numbers of queued, waiting and running runs, for the consistency check.
     pub(crate) fn counts(&self) -> [usize; 3] {
         [self.standing.len(), self.behind.len(), self.running.len()]
     }
@@ -283,7 +278,7 @@ impl Member {
     }
 }
 
-/// Runs that wait behind others of their key, class and priority.
+/// An iterator over the slots of the runs that wait behind others of their key, class and priority.
 #[derive(Clone, Debug)]
 pub struct Behind<'a>(btree_map::Range<'a, (Rank, u64), u32>);
 

@@ -1,5 +1,5 @@
-//! How what is stored is found: by place, by id, by token, by time, by who could run it. Derived, and
-//! rebuilt when a snapshot is loaded.
+//! The containers and indexes of the state: records by slot, id, due time, ready queue and
+//! concurrency key. The indexes are not stored in snapshots, and are rebuilt on load.
 
 pub(super) mod fifo;
 pub(super) mod ids;

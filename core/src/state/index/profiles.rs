@@ -1,5 +1,7 @@
-//! Interned profiles: what many tasks share is held once and counted. Numbers are local to a
-//! state; rows and entries name profiles by content, so replicas may number them differently.
+//! Interned, reference-counted profiles. A profile holds the settings that many tasks share, such
+//! as type, queue and retry policy.
+//!
+//! Profile numbers are local to a node. Rows and entries identify a profile by its content.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -15,30 +17,30 @@ use crate::state::index::queues::ClassId;
 use crate::state::index::ready::Classes;
 use crate::state::index::shares::Weight;
 
-/// One profile in use.
+/// An interned profile and the values derived from it.
 #[derive(Debug)]
 pub(crate) struct Interned {
     pub(crate) profile: Arc<Profile>,
-    /// Its canonical bytes.
+    /// The profile's canonical encoding.
     pub(crate) bytes: Box<[u8]>,
-    /// Of the bytes; stands for the profile in rows and in spec hashes.
+    /// The hash of `bytes`, which represents the profile in rows and spec hashes.
     pub(crate) hash: u128,
-    /// The class of its ready runs.
+    /// The match class of its runs.
     pub(crate) class: ClassId,
-    /// The key of all its runs.
+    /// The concurrency key of its runs.
     pub(crate) key: Option<KeyId>,
-    /// It has neither conditions nor steps.
+    /// Whether the profile has neither conditions nor steps.
     pub(crate) plain: bool,
     refs: u32,
 }
 
-/// The table.
+/// The table of interned profiles.
 pub(crate) struct Profiles {
     seed: u64,
     interned: Vec<Option<Interned>>,
     free: Vec<u32>,
     by_hash: HashTable<u32>,
-    /// How many are not plain.
+    /// How many profiles have conditions or steps.
     special: usize,
 }
 
@@ -57,17 +59,16 @@ impl Profiles {
         self.interned.get(number as usize)?.as_ref()
     }
 
-    /// Whether none has conditions or steps.
+    /// Whether no profile has conditions or steps.
     pub(crate) const fn are_plain(&self) -> bool {
         self.special == 0
     }
 
-    /// How many are in use.
     pub(crate) fn len(&self) -> usize {
         self.by_hash.len()
     }
 
-    /// Finds or adds the profile with these canonical bytes and counts one more reference to it.
+    /// Finds or adds the profile with this canonical encoding, and adds a reference to it.
     pub(crate) fn retain(
         &mut self,
         bytes: &[u8],
@@ -108,14 +109,14 @@ impl Profiles {
         Ok(number)
     }
 
-    /// Counts one more reference to a profile in use.
+    /// Adds a reference to an interned profile.
     pub(crate) fn retain_number(&mut self, number: u32) {
         if let Some(Some(held)) = self.interned.get_mut(number as usize) {
             held.refs += 1;
         }
     }
 
-    /// Gives one reference back; with the last one the number becomes free.
+    /// Drops a reference. The last one frees the profile and its number.
     pub(crate) fn release(&mut self, number: u32, classes: &mut Classes) {
         let Some(place) = self.interned.get_mut(number as usize) else { return };
         let Some(held) = place else { return };
@@ -137,7 +138,7 @@ impl Profiles {
         classes.release(class);
     }
 
-    /// References held, for the audit.
+    /// The reference count, for the consistency check.
     pub(crate) fn refs(&self, number: u32) -> u32 {
         self.at(number).map_or(0, |held| held.refs)
     }

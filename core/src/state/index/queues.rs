@@ -1,5 +1,5 @@
-//! Queues by number: how many attempts of each are open, and what it lets start. Derived: a queue is
-//! here while a profile names it, or a pause or a limit does.
+//! The index of queues, with the open attempts, pause and limits of each. It is derived, and a
+//! queue exists while a profile, a pause or a limit refers to it.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -8,39 +8,36 @@ use alloc::vec::Vec;
 use crate::spec::Needs;
 use crate::state::rows::limits::Limits;
 
-/// A queue's number. It is local to a node's state, and given to another queue once nothing names
-/// this one.
+/// Identifies a queue on one node. The id is reused once nothing refers to the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueId(pub u32);
 
-/// A match class: ready runs of one queue and type. Its number is local to a node's state and
-/// may be reused when no task of the class is left.
+/// Identifies a match class on one node: the runs with the same queue, type and worker
+/// requirements. The id is reused once the class has no tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClassId(pub u32);
 
-/// What a queue lets start, as its agreed rows say: here it is found without a look at any text.
+/// A copy of a queue's replicated pause and limits, so that dispatch needs no lookup by name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Valve {
-    /// Nothing.
     pub(crate) paused: bool,
     pub(crate) limits: Limits,
 }
 
-/// What tells the classes of a queue apart.
+/// The type and worker requirements that distinguish the classes of a queue.
 pub(super) type Sort = (Box<str>, Needs);
 
-/// One queue.
+/// The derived state of one queue.
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(crate) name: Box<str>,
-    /// Attempts of its runs that are open.
+    /// The number of open attempts.
     pub(crate) open: u32,
     pub(crate) valve: Valve,
-    /// Its classes by type and needs.
     kinds: BTreeMap<Sort, ClassId>,
 }
 
-/// All of them.
+/// All queues, by id and by name.
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     queues: Vec<Option<Queue>>,
@@ -61,7 +58,6 @@ impl Queues {
         self.queues.get_mut(queue.0 as usize)?.as_mut()
     }
 
-    /// Says what a queue lets start.
     pub(crate) fn set_valve(&mut self, name: &str, valve: Valve) {
         let queue = self.enter(name);
         if let Some(held) = self.at_mut(queue) {
@@ -89,7 +85,6 @@ impl Queues {
         self.leave(queue);
     }
 
-    /// Its classes.
     pub(crate) fn classes(&self, queue: QueueId) -> impl Iterator<Item = ClassId> + '_ {
         self.at(queue).into_iter().flat_map(|held| held.kinds.values().copied())
     }
@@ -114,7 +109,7 @@ impl Queues {
         queue
     }
 
-    /// Forgets a queue that nothing names.
+    /// Removes a queue that has no class, pause or limit.
     fn leave(&mut self, queue: QueueId) {
         let named = |held: &Queue| !held.kinds.is_empty() || held.valve != Valve::default();
         if self.at(queue).is_none_or(named) {
@@ -126,7 +121,7 @@ impl Queues {
         }
     }
 
-    /// Queues with open attempts, and how many.
+    /// The number of open attempts of each queue that has any.
     pub(crate) fn all_open(&self) -> BTreeMap<QueueId, u32> {
         let queues = (0..).map(QueueId).zip(&self.queues);
         let open = queues.filter_map(|(id, queue)| Some((id, queue.as_ref()?.open)));

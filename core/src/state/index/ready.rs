@@ -1,6 +1,8 @@
-//! Ready runs: an intrusive first-in-first-out list for each match class (queue, type, needs) and
-//! priority. Any run leaves in constant time; classes are merged by the ready sequence that each
-//! run took, so a million runs that no worker can take never stand before another class.
+//! The ready queues: an intrusive FIFO list for each match class (queue, type and worker
+//! requirements) and priority. Any run can be removed in constant time.
+//!
+//! Dispatch merges classes by each run's ready sequence, so a million runs that no worker can take
+//! never block another class.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -15,7 +17,7 @@ use crate::spec::Needs;
 use crate::state::rows::record::{NONE, Phase};
 use crate::time::Timestamp;
 
-/// 0..=9.
+/// Priorities range from 0 to 9.
 pub(crate) const PRIORITIES: usize = 10;
 
 #[derive(Clone, Copy, Debug)]
@@ -24,20 +26,20 @@ struct Ends {
     tail: u32,
 }
 
-/// The runs of one queue and type.
+/// The ready runs that share a queue, a type and worker requirements.
 #[derive(Debug)]
 pub(crate) struct Class {
     pub(crate) queue: QueueId,
     pub(crate) kind: Box<str>,
     pub(crate) needs: Needs,
     pub(crate) len: usize,
-    /// Which class that has had this number: whoever remembers one by its number compares this.
+    /// Distinguishes this class from earlier ones with the same id. Caches must compare it.
     pub(crate) born: u64,
     lists: [Ends; PRIORITIES],
     refs: u32,
 }
 
-/// All match classes. Derived: rebuilt from the records' sequences.
+/// All match classes, with the indexes that profiles refer to. Derived.
 #[derive(Debug, Default)]
 pub(crate) struct Classes {
     classes: Vec<Option<Class>>,
@@ -46,12 +48,12 @@ pub(crate) struct Classes {
     pub(crate) keys: Keys,
     pub(crate) shares: Shares,
     nonempty: BTreeSet<ClassId>,
-    /// Classes that ever were.
+    /// How many classes were ever created.
     born: u64,
 }
 
 impl Classes {
-    /// Finds or makes a class and counts one more profile of it.
+    /// Finds or creates a class, and adds a profile's reference to it.
     pub(crate) fn retain(&mut self, queue: &str, kind: &str, needs: &Needs) -> ClassId {
         let sort = (kind.into(), needs.clone());
         if let Some(class) = self.queues.class(queue, &sort) {
@@ -75,7 +77,7 @@ impl Classes {
         class
     }
 
-    /// Counts one profile less; a class without any is forgotten (its lists are empty then).
+    /// Drops a profile's reference. A class without references has no runs and is removed.
     pub(crate) fn release(&mut self, class: ClassId) {
         let Some(held) = self.at_mut(class) else { return };
         held.refs -= 1;
@@ -94,17 +96,16 @@ impl Classes {
         self.classes.get(class.0 as usize)?.as_ref()
     }
 
-    /// How many there are.
     pub(crate) const fn len(&self) -> usize {
         self.classes.len() - self.free.len()
     }
 
-    /// Classes that have a ready run, ascending.
+    /// The classes that have a ready run, in order of id.
     pub(crate) fn nonempty(&self) -> impl Iterator<Item = ClassId> + '_ {
         self.nonempty.iter().copied()
     }
 
-    /// Appends a run to its list. Its phase is `Ready` with the sequence set.
+    /// Appends a run to its list. Its phase must be `Ready`, with the sequence set.
     pub(crate) fn push(&mut self, slab: &mut Slab, class: ClassId, slot: u32) {
         let Some(record) = slab.at(slot) else { return };
         let priority = usize::from(record.priority).min(PRIORITIES - 1);
@@ -122,7 +123,7 @@ impl Classes {
         link(slab, slot, |prev, next| (*prev, *next) = (before, NONE));
     }
 
-    /// The same, before all others of its list.
+    /// Like [`Self::push`], but inserts the run at the front.
     pub(crate) fn push_front(&mut self, slab: &mut Slab, class: ClassId, slot: u32) {
         let Some(record) = slab.at(slot) else { return };
         let priority = usize::from(record.priority).min(PRIORITIES - 1);
@@ -135,7 +136,7 @@ impl Classes {
         link(slab, slot, |prev, next| (*prev, *next) = (NONE, behind));
     }
 
-    /// Takes a run out of its list, wherever it stands.
+    /// Removes a run from any position in its list.
     pub(crate) fn remove(&mut self, slab: &mut Slab, class: ClassId, slot: u32) {
         let Some(record) = slab.at(slot) else { return };
         let Phase::Ready { prev, next, .. } = record.phase else { return };
@@ -155,7 +156,7 @@ impl Classes {
         link(slab, next, |link, _| *link = prev);
     }
 
-    /// The slots of a class by priority, then sequence.
+    /// The slots of a class's ready runs, by descending priority and then by sequence.
     pub(crate) fn walk<'a>(
         &'a self,
         slab: &'a Slab,
@@ -177,23 +178,22 @@ impl Classes {
         })
     }
 
-    /// The first run of each priority, lowest first.
+    /// The slot of the first run of each priority, indexed by priority.
     pub(crate) fn heads(&self, class: ClassId) -> [u32; PRIORITIES] {
         self.at(class).map_or([NONE; PRIORITIES], |held| held.lists.map(|list| list.head))
     }
 
-    /// Whether somebody stands in a queue.
+    /// Whether a queue has a ready run.
     pub(crate) fn stand_in(&self, queue: QueueId) -> bool {
         let mut classes = self.queues.classes(queue).filter_map(|class| self.at(class));
         classes.any(|class| class.len > 0)
     }
 
-    /// The queue of a class.
     pub(crate) fn queue_of(&self, class: ClassId) -> Option<&Queue> {
         self.queues.at(self.at(class)?.queue)
     }
 
-    /// An attempt of the class has opened.
+    /// Counts a started attempt against the class's queue.
     pub(crate) fn opened(&mut self, class: ClassId) {
         if let Some(queue) =
             self.at(class).map(|held| held.queue).and_then(|it| self.queues.at_mut(it))
@@ -202,7 +202,7 @@ impl Classes {
         }
     }
 
-    /// An attempt of the class has ended, however it did.
+    /// Releases the count of an attempt that has finished.
     pub(crate) fn closed(&mut self, class: ClassId) {
         if let Some(queue) =
             self.at(class).map(|held| held.queue).and_then(|it| self.queues.at_mut(it))
@@ -227,33 +227,29 @@ fn link(slab: &mut Slab, slot: u32, change: impl FnOnce(&mut u32, &mut u32)) {
 /// A match class with at least one ready run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadyClass<'a> {
-    /// Its number.
     pub class: ClassId,
-    /// The queue.
     pub queue: &'a str,
-    /// The type.
     pub kind: &'a str,
-    /// What its runs need of workers.
+    /// The labels and slots that its runs require of a worker.
     pub needs: &'a Needs,
-    /// How many runs are ready.
+    /// The number of ready runs.
     pub len: usize,
-    /// The best of them.
+    /// The oldest run of the highest priority.
     pub head: ReadyRun,
 }
 
-/// A ready run, as dispatch needs it.
+/// The fields of a ready run that dispatch needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadyRun {
-    /// Its record.
     pub target: RecordRef,
-    /// The number that its next attempt gets.
+    /// The number of its next attempt.
     pub attempt: u16,
-    /// 0..=9, 9 first.
+    /// From 0 to 9, where 9 runs first.
     pub priority: u8,
-    /// Orders runs of equal priority across classes: smaller became ready earlier.
+    /// Orders runs of equal priority across classes. Lower values go first.
     pub sequence: u64,
-    /// When it became ready.
+    /// When the run became ready.
     pub since: Timestamp,
-    /// The key that it shares with others.
+    /// The run's concurrency key.
     pub key: Option<KeyId>,
 }

@@ -1,41 +1,41 @@
-//! What each namespace weighs in memory, so that one team does not fill the cluster (P12.10). Derived, and
-//! the same on all nodes: `apply` refuses by it. What is in no namespace is not weighed.
+//! The memory that each namespace uses, so that one team cannot fill the cluster (P12.10).
+//!
+//! Usage is derived, but identical on all nodes, because `apply` refuses commands based on it.
+//! Tasks outside any namespace are not counted.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
 use crate::{limits, namespace};
 
-/// Of one namespace, or of something in it.
+/// The bytes charged to a namespace, in total or for one item.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Weight {
-    /// All of it.
     pub(crate) bytes: u64,
-    /// Of these, results that are handed on.
+    /// The part of `bytes` that holds the results of upstream tasks and steps.
     pub(crate) handed: u64,
 }
 
-/// By namespace.
+/// The total cost of each namespace that has any.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shares(BTreeMap<Box<str>, Weight>);
 
 impl Weight {
-    /// Of a class: every plan looks at it.
+    /// The cost of a match class, which every dispatch pass has to visit.
     pub(crate) const CLASS: Self = Self { bytes: limits::CLASS_WEIGHT, handed: 0 };
 
-    /// Of a profile with so many bytes, which is held as it came and as it was read.
+    /// The cost of a profile with this encoded size. It is held both encoded and decoded.
     pub(crate) const fn of_profile(bytes: usize) -> Self {
         Self { bytes: limits::RECORD_WEIGHT + 2 * bytes as u64, handed: 0 }
     }
 }
 
 impl Shares {
-    /// Whether no namespace has anything.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// What the namespace of a queue weighs.
+    /// The usage of the namespace that contains this queue.
     pub(crate) fn of(&self, queue: &str) -> Weight {
         self.0.get(namespace::of(queue)).copied().unwrap_or_default()
     }
@@ -44,7 +44,7 @@ impl Shares {
         self.0.iter().map(|(name, weight)| (&**name, *weight))
     }
 
-    /// Something has come to the namespace of a queue.
+    /// Charges a cost to the namespace that contains this queue.
     pub(crate) fn add(&mut self, queue: &str, more: Weight) {
         let home = namespace::of(queue);
         if let Some(all) = self.0.get_mut(home) {
@@ -55,7 +55,7 @@ impl Shares {
         }
     }
 
-    /// It has left.
+    /// Refunds a cost to the namespace that contains this queue.
     pub(crate) fn subtract(&mut self, queue: &str, less: Weight) {
         let home = namespace::of(queue);
         let Some(all) = self.0.get_mut(home) else { return };

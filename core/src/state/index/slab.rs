@@ -1,5 +1,5 @@
-//! Records in fixed pages: growth allocates one page and moves nothing. The lowest free slot is
-//! used first, so that pages at the end empty out and bitmaps stay dense.
+//! The slab that stores all records, in fixed-size pages. Growth allocates one page and moves
+//! nothing. The lowest free slot is used first, which keeps the records and the bitmaps dense.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -9,12 +9,11 @@ use crate::state::rows::record::{Record, flag};
 const PAGE: usize = 256;
 const WORD: usize = 64;
 
-/// The paged slab.
+/// Records addressed by slot number.
 #[derive(Debug, Default)]
 pub(crate) struct Slab {
-    /// One that has not held a record yet is empty: a snapshot may begin far up.
+    /// A page is allocated on first use, because a snapshot may start at a high slot.
     pages: Vec<Box<[Option<Record>]>>,
-    /// One bit a slot: set when free. Derived.
     free: FreeSlots,
     len: usize,
 }
@@ -24,12 +23,12 @@ impl Slab {
         self.len
     }
 
-    /// One past the highest slot that was ever used.
+    /// An exclusive upper limit for the slots in use.
     pub(crate) fn end(&self) -> u32 {
         (self.pages.len() * PAGE) as u32
     }
 
-    /// Puts a record into the lowest free slot. `None` when every slot number is used.
+    /// Stores a record in the lowest free slot. Returns `None` if no slot number is left.
     pub(crate) fn insert(&mut self, record: Record) -> Option<u32> {
         let slot = match self.free.lowest() {
             Some(slot) => slot,
@@ -42,7 +41,7 @@ impl Slab {
         Some(slot)
     }
 
-    /// Puts a record into a certain slot, as a snapshot names it. False when it is taken.
+    /// Stores a record in a specific slot, for a snapshot. Returns false if it is occupied.
     pub(crate) fn insert_at(&mut self, slot: u32, record: Record) -> bool {
         while self.end() <= slot {
             if self.grow().is_none() {
@@ -60,7 +59,7 @@ impl Slab {
         self.pages.get(slot as usize / PAGE)?.get(slot as usize % PAGE)?.as_ref()
     }
 
-    /// A record that changes in this entry: `State::touch` was told.
+    /// Mutable access to a record, which must have been passed to `State::touch` in this entry.
     pub(crate) fn at_mut(&mut self, slot: u32) -> Option<&mut Record> {
         let record = self.derived_mut(slot)?;
         debug_assert!(
@@ -71,7 +70,8 @@ impl Slab {
         Some(record)
     }
 
-    /// A record of which nothing changes that its row has: only links, places and marks.
+    /// Mutable access without a touch, for fields that are not in the record's row: links, heap
+    /// positions and the touched flag.
     pub(crate) fn derived_mut(&mut self, slot: u32) -> Option<&mut Record> {
         self.pages.get_mut(slot as usize / PAGE)?.get_mut(slot as usize % PAGE)?.as_mut()
     }
@@ -84,7 +84,7 @@ impl Slab {
         Some(record)
     }
 
-    /// Drops up to `pages` pages; false when none is left. Only for a state that is thrown away.
+    /// Drops up to `pages` pages of a discarded state. Returns false once none is left.
     pub(crate) fn dismantle(&mut self, pages: usize) -> bool {
         self.pages.truncate(self.pages.len().saturating_sub(pages));
         !self.pages.is_empty()
@@ -112,8 +112,8 @@ impl Slab {
     }
 }
 
-/// A bitmap of free slots with one summary bit a word, so that finding the lowest costs two scans
-/// of a few words. `hint` is a summary word below which nothing is free.
+/// A bitmap of free slots with one summary bit per word, so that the lowest is found in two short
+/// scans. No summary word below `hint` has a free slot.
 #[derive(Debug, Default)]
 struct FreeSlots {
     words: Vec<u64>,

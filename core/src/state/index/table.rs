@@ -1,11 +1,10 @@
-//! A hash index from something with a 64-bit keyed hash to a number: 1,024 small tables, because
-//! one large table stalls for 300 ms when it grows at ten million entries. It has no iterator:
-//! its order depends on the hash and must never become behaviour.
+//! A hash index from a 64-bit keyed hash to a `u32`. It has 1,024 shards, because a single table
+//! stalls for 300 ms when it grows at 10 million entries. It has no iterator, so its order cannot
+//! affect behavior.
 //!
-//! With a million ids every look-up leaves the caches, and what it costs is the memory that it
-//! touches. So an entry keeps half of its hash (a growing table reads nothing else), and a table is
-//! made of cache lines that hold seven entries each and know whether a search ends with them: a
-//! library's table touches its tags in one place and its entries in another.
+//! With a million ids, the cost of a lookup is its cache misses. An entry therefore stores half of
+//! its hash, so growth reads nothing else. Each cache line holds 7 entries and records whether a
+//! search can stop there. A library table would touch its tags and its entries in separate lines.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -16,13 +15,13 @@ use siphasher::sip::SipHasher13;
 use crate::id::IndexKey;
 
 const SHARDS: usize = 1_024;
-/// Entries of a line.
+/// The number of entries in a cache line.
 const LINE: usize = 7;
-/// A table grows when its lines hold more than so many entries on average: one in eight is full
-/// then, and few searches read a second line.
+/// A shard grows at this mean number of entries per line. About 1 line in 8 is then full, so few
+/// searches read a second line.
 const LINE_MEAN_MAX: usize = 5;
 
-/// The index.
+/// A multimap from hashes to numbers.
 pub(crate) struct Index {
     shards: Box<[Shard]>,
 }
@@ -40,13 +39,14 @@ impl Default for Index {
 }
 
 impl Index {
-    /// The number with this hash that `same` accepts; `same` decides, for hashes may be equal.
+    /// The first number with this hash that `same` accepts. Hashes can collide, so `same` must
+    /// check.
     pub(crate) fn find(&self, hash: u64, same: impl FnMut(u32) -> bool) -> Option<u32> {
         let shard = &self.shards[shard(hash)];
         shard.place(hash as u32, same).map(|(line, place)| shard.lines[line].numbers[place])
     }
 
-    /// Brings the lines of these hashes into the caches.
+    /// Prefetches the cache lines for these hashes.
     pub(crate) fn fetch(&self, hashes: impl Iterator<Item = u64>) {
         for hash in hashes {
             let shard = &self.shards[shard(hash)];
@@ -58,7 +58,7 @@ impl Index {
         self.shards[shard(hash)].insert(hash as u32, number);
     }
 
-    /// Puts a number in another's place; false when that one is not there.
+    /// Replaces `number` with `by`. Returns false if `number` is not present.
     pub(crate) fn replace(&mut self, hash: u64, number: u32, by: u32) -> bool {
         let shard = &mut self.shards[shard(hash)];
         let Some((line, place)) = shard.place(hash as u32, |held| held == number) else {
@@ -77,34 +77,34 @@ impl Index {
     }
 }
 
-/// The shard comes from bits that the entry's half does not hold: within a shard the halves differ
-/// in all their bits, and none of them is wasted on the choice.
+/// The shard comes from hash bits that entries do not store, so all 32 stored bits distinguish
+/// entries within a shard.
 const fn shard(hash: u64) -> usize {
     (hash >> 40) as usize % SHARDS
 }
 
-/// One table. An entry lies in its home line, or in the first one after it that had room.
+/// An open-addressing table. An entry is in its home line, or in the first later line that had
+/// room.
 #[derive(Default)]
 struct Shard {
     lines: Vec<Line>,
     len: usize,
 }
 
-/// One cache line.
 #[derive(Clone, Copy, Default)]
 #[repr(align(64))]
 struct Line {
     halves: [u32; LINE],
     numbers: [u32; LINE],
-    /// Entries that it holds, the first ones of both lists.
+    /// The number of entries, which fill both arrays from the start.
     len: u32,
-    /// Entries that found it full on their way and lie further on: with none a search ends here.
+    /// How many entries overflowed past this line. If there are none, a search ends here.
     passed: u32,
 }
 
 impl Shard {
-    /// The line where the search for this half begins: its share of all halves, of all lines. Any
-    /// number of lines serves.
+    /// The line where a search for this half hash starts. The mapping works for any number of
+    /// lines.
     const fn home(&self, half: u32) -> usize {
         ((half as u64 * self.lines.len() as u64) >> 32) as usize
     }
@@ -113,7 +113,7 @@ impl Shard {
         if line + 1 == self.lines.len() { 0 } else { line + 1 }
     }
 
-    /// Line and place of the first entry with this half whose number `same` accepts.
+    /// The line and position of the first entry with this half hash whose number `same` accepts.
     fn place(&self, half: u32, mut same: impl FnMut(u32) -> bool) -> Option<(usize, usize)> {
         let mut at = self.home(half);
         for _ in 0..self.lines.len() {
@@ -138,7 +138,7 @@ impl Shard {
         self.put(half, number);
     }
 
-    /// Ends: a table is never full.
+    /// The loop ends because a shard is never full.
     fn put(&mut self, half: u32, number: u32) {
         let mut at = self.home(half);
         while self.lines[at].len as usize == LINE {
@@ -168,7 +168,7 @@ impl Shard {
         true
     }
 
-    /// By half, so that a table is never much larger than what it holds.
+    /// Grows by 50%, so that a shard is never much larger than its contents.
     fn grow(&mut self) {
         let lines = self.lines.len() + self.lines.len() / 2 + 1;
         let before = core::mem::replace(&mut self.lines, alloc::vec![Line::default(); lines]);
@@ -181,7 +181,7 @@ impl Shard {
     }
 }
 
-/// The keyed hash of an id: users choose ids, so an unkeyed hash would let them choose collisions.
+/// The keyed hash of an id. Users choose ids, so an unkeyed hash would let them force collisions.
 pub(crate) fn id_hash(key: IndexKey, id: &[u8]) -> u64 {
     let mut hasher = SipHasher13::new_with_key(&key.0);
     hasher.write(id);
@@ -196,14 +196,14 @@ mod tests {
 
     use super::*;
 
-    /// Few hashes, all of one shard: lines overflow, and equal hashes stand for several numbers.
+    /// Maps to a few hashes in one shard, so that lines overflow and hashes collide.
     fn crowded(hash: u8) -> u64 {
         u64::from(u32::from(hash % 32) << 26 | u32::from(hash))
     }
 
     proptest! {
         #[test]
-        fn an_index_holds_what_was_put_and_not_taken(
+        fn index_matches_a_set_model(
             steps in prop::collection::vec((0..4_u8, any::<u8>(), 0..6_u32), 0..600),
         ) {
             let mut index = Index::default();
@@ -241,9 +241,9 @@ mod tests {
         }
     }
 
-    /// A search for what is not there ends, though every line was full once.
+    /// A search for a missing entry must end even if every line has overflowed.
     #[test]
-    fn a_search_ends_in_a_table_whose_lines_were_all_passed() {
+    fn search_ends_when_every_line_has_overflowed() {
         let mut shard = Shard { lines: alloc::vec![Line::default(); 3], len: 0 };
         let home = |line: u64| ((line << 32) / 3 + 1) as u32;
         for number in 0..8 {
@@ -258,7 +258,7 @@ mod tests {
         for number in 15..22 {
             shard.put(home(2), number);
         }
-        assert!(shard.lines.iter().all(|line| line.passed > 0), "the case that is meant");
+        assert!(shard.lines.iter().all(|line| line.passed > 0), "every line has overflowed");
         assert_eq!(shard.place(home(1), |number| number == 99), None);
     }
 }

@@ -1,6 +1,7 @@
-//! Waiting runs by due time: an indexed 4-ary heap whose records know their place, so that a cancel
-//! is as cheap as an insert. Equal times are ordered by serial. Stored in chunks: growth moves
-//! nothing. Derived: rebuilt from the records.
+//! Waiting runs ordered by due time and then by serial. Derived from the records.
+//!
+//! It is a 4-ary heap, and each record stores its position, so a removal is as cheap as an insert.
+//! The heap is stored in chunks, so growth moves nothing.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -19,7 +20,7 @@ struct Timer {
     slot: u32,
 }
 
-/// The heap.
+/// The min-heap of waiting runs.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     chunks: Vec<Box<[Timer]>>,
@@ -31,12 +32,12 @@ impl Timers {
         self.len
     }
 
-    /// The earliest due time and whose it is.
+    /// The earliest due time and the slot of its run.
     pub(crate) fn first(&self) -> Option<(Timestamp, u32)> {
         (self.len > 0).then(|| (self.at(0).due, self.at(0).slot))
     }
 
-    /// Whose time has come by `at`, in no order. The rest of the heap is not looked at.
+    /// The slots of the runs that are due by `at`, unordered. The rest of the heap is not visited.
     pub(crate) fn due(&self, at: Timestamp) -> impl Iterator<Item = u32> + '_ {
         let mut places = alloc::vec![0];
         core::iter::from_fn(move || {
@@ -50,8 +51,8 @@ impl Timers {
         })
     }
 
-    /// Records behind a due time and serial, by these. At most `most` places of the heap are looked
-    /// at, those before the beginning too; `None` is the last word when there are more.
+    /// The slots of the runs after a (due time, serial) position, in order. Visits at most `max`
+    /// heap nodes, including those before `after`, and yields a final `None` if it stops early.
     pub(crate) fn in_order<'a>(
         &'a self,
         slab: &'a Slab,
@@ -62,7 +63,7 @@ impl Timers {
             let timer: Timer = self.at(place);
             (timer.due, slab.at(timer.slot).map_or(0, |record| record.serial))
         };
-        // What has no order yet, and the places of which nothing is known but that they come later.
+        // `reached` holds visited nodes that were not yet yielded, and `unseen` the nodes to visit.
         let mut reached = BTreeSet::new();
         let mut unseen = alloc::vec![0];
         core::iter::from_fn(move || {
@@ -71,7 +72,7 @@ impl Timers {
                     continue;
                 }
                 if most == 0 {
-                    // Whatever was reached may come behind what was not looked at.
+                    // An unvisited node may precede the reached ones, so they cannot be yielded.
                     (reached, unseen) = (BTreeSet::new(), Vec::new());
                     return Some(None);
                 }
@@ -104,7 +105,7 @@ impl Timers {
         self.rise(slab, place, timer);
     }
 
-    /// Takes a waiting record out, wherever it stands.
+    /// Removes a waiting record from any position in the heap.
     pub(crate) fn remove(&mut self, slab: &mut Slab, slot: u32) {
         let Some(Phase::Waiting { position, .. }) = slab.at(slot).map(|record| record.phase) else {
             return;
@@ -122,7 +123,7 @@ impl Timers {
                 self.sink(slab, place, last);
             }
         }
-        // One spare chunk stays, so that a heap at a boundary does not allocate at every step.
+        // Keep one spare chunk, so that a heap at a chunk boundary does not allocate at every step.
         while self.chunks.len() * CHUNK >= self.len + 2 * CHUNK {
             self.chunks.pop();
         }
@@ -176,7 +177,7 @@ impl Timers {
         self.set(slab, place, timer);
     }
 
-    /// Places and slots as they are, for the audit.
+    /// The position, due time and slot of every timer, for the consistency check.
     pub(crate) fn places(&self) -> impl Iterator<Item = (usize, Timestamp, u32)> + '_ {
         (0..self.len).map(|place| (place, self.at(place).due, self.at(place).slot))
     }

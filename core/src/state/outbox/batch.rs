@@ -1,4 +1,4 @@
-//! Batches of the outbox: the rows that change numbers stand for, as they are now (P9.1).
+//! Builds batches for the history database from the current rows of the outbox's changes (P9.1).
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -14,9 +14,9 @@ use crate::state::rows::record::{Record, flag};
 use crate::state::view::{AttemptView, TaskView};
 
 impl State {
-    /// Rows for the changes after number `after`, up to `max` rows, or fewer of large ones. `None`
-    /// when there are none, or when `after` lies before what is still in memory (`stored`). The
-    /// caller fills `cluster` and, while the state knows none, `epoch`.
+    /// The rows for the changes after number `after`: at most `max`, or fewer if they are large.
+    /// Returns `None` if there are none, or if those changes have left memory. The caller sets
+    /// `cluster`, and also `epoch` while the state has none.
     pub fn history_batch(&self, after: u64, max: usize) -> Option<HistoryBatch> {
         if after < self.stored() || after >= self.changes() {
             return None;
@@ -32,13 +32,13 @@ impl State {
             attempts: Vec::new(),
             acts: Vec::new(),
         };
-        // Most changes are of one-shot tasks and of their attempts, in equal parts. Rows are large:
-        // growing lists of them were half of this function's time.
+        // Most changes are one-off tasks and their attempts, in equal numbers. Rows are large, and
+        // growing these vectors would take half of this function's time.
         let expected = max.min((self.changes() - after) as usize) / 2 + 1;
         batch.tasks.reserve(expected);
         batch.attempts.reserve(expected);
         let (mut rows, mut bytes) = (0, 0);
-        // References that were overtaken cost little, but not nothing: they are bounded too.
+        // Superseded changes are cheap to skip but not free, so limit them too.
         let scan = (max as u64).saturating_mul(8);
         for number in after + 1..=self.changes().min(after.saturating_add(scan)) {
             if rows >= max || bytes >= limits::HISTORY_BATCH_BYTES_MAX {
@@ -54,9 +54,8 @@ impl State {
         Some(batch)
     }
 
-    /// What has ended among the changes after number `after`, for whoever counts it where nothing stores
-    /// it (`--history none`). Rows have neither names nor texts: these would cost each task some
-    /// allocations, and nobody reads them.
+    /// The runs and attempts that finished after change `after`, for the metrics of a cluster with
+    /// `--history none`. The rows omit names and output, which saves several allocations per task.
     pub fn history_counts(&self, after: u64, max: usize) -> HistoryBatch {
         let first = after.max(self.stored());
         let through = self.changes().min(first.saturating_add(max as u64));
@@ -81,16 +80,18 @@ impl State {
         batch
     }
 
-    /// What a database lacks whose cursor stands at `after`, below what is in memory (P9.3).
+    /// The changes that a database with its cursor at `after` lacks and that have left memory
+    /// (P9.3).
     pub fn gap_after(&self, after: u64) -> HistoryGap {
         HistoryGap { from: after + 1, to: self.stored(), dropped: self.dropped() }
     }
 
-    /// P9.3: a batch for a database that lacks `gap`: up to `max` rows, fewer of large ones, of current
-    /// tasks from slot `slot` on, and where to go on. The last batch, which has no further slot, passes
-    /// the gap; those before it leave the cursor where it is, so a leader that ends in between costs
-    /// only repeats. The gap is that of the first batch: what leaves memory meanwhile may touch tasks
-    /// that were passed already, and is a gap of its own.
+    /// A batch that rewrites current tasks for a database that lacks `gap` (P9.3). Returns at most
+    /// `max` rows from `slot` on, and the slot at which to continue.
+    ///
+    /// Only the last batch moves the cursor past the gap, so a leader change in between only
+    /// repeats work. Pass the same gap for all batches: changes that leave memory meanwhile may
+    /// affect tasks that were already rewritten, and form a new gap.
     pub fn history_again(
         &self,
         gap: HistoryGap,
@@ -100,10 +101,9 @@ impl State {
         let (after, to) = (gap.from - 1, gap.to);
         let (mut tasks, mut bytes) = (Vec::new(), 0);
         let next = self.walk_tasks(slot, max.saturating_mul(8), |task| {
-            // One that has ended waits in the outbox and comes from there, or leaves memory unstored,
-            // in the gap: an outage at the bound leaves a gigabyte of them.
-            // What has not changed since `after` stands there as it is: a further gap costs only what
-            // it touched.
+            // Skip a finished task that is still in the outbox: it is written from there or
+            // dropped, and a long outage leaves a gigabyte of them. Also skip a task that has not
+            // changed since `after`, so that a gap costs only the tasks that it affected.
             if let Some(record) = self.record(task)
                 && record.change > after
                 && !(record.is_done() && record.change > to)
@@ -130,8 +130,8 @@ impl State {
         (batch, next)
     }
 
-    /// Rows of runs and attempts refer to their task's row. One whose task changed again beyond the
-    /// batch brings that row along: a row may be newer than the batch (S18), and comes again later.
+    /// Adds the task rows that the batch's runs and attempts refer to, if their latest change is
+    /// beyond the batch. Such a row is newer than the batch (S18), and is written again later.
     fn add_tasks_ahead(&self, batch: &mut HistoryBatch) {
         let mut present: Vec<u64> = batch.tasks.iter().map(|row| row.view.serial).collect();
         present.sort_unstable();
@@ -147,7 +147,7 @@ impl State {
             let Some((slot, record)) = record.filter(|(_, record)| record.serial == serial) else {
                 continue;
             };
-            // At or below the batch's end its row is in this batch or in an earlier one.
+            // The row is in this batch or an earlier one.
             if record.change <= batch.through {
                 continue;
             }
@@ -158,8 +158,8 @@ impl State {
         }
     }
 
-    /// Adds the row that a change number stands for; what it weighs, with the task's row that it may
-    /// bring along. `None` when it was overtaken.
+    /// Adds the row for a change number, and returns its size including the task row that it may
+    /// need. Returns `None` if a later change superseded it.
     fn add_row(&self, number: u64, batch: &mut HistoryBatch) -> Option<usize> {
         match self.outbox.at(number) {
             Some(Change::Record { slot, serial }) => {
@@ -200,8 +200,8 @@ impl State {
         Some(weight)
     }
 
-    /// An attempt as it is counted by. Only that of a task with several runs names its task: its run's
-    /// row says why it ran.
+    /// A closed attempt with only the fields that metrics need. The task id is set only for a child
+    /// run, so that the caller can find the run's cause.
     fn ended_attempt(&self, number: u64, token: u64) -> Option<AttemptRow> {
         let attempt = self.attempts.at(token).filter(|attempt| attempt.change == number)?;
         let ending = attempt.ending.as_deref()?;
@@ -251,7 +251,8 @@ impl State {
         Some(weight)
     }
 
-    /// A task's row keeps the fire time that a pause of the cluster hides: a restore goes on there.
+    /// The task's view for history. It includes the next fire time that a cluster pause hides from
+    /// clients, because a restore continues from there.
     fn stored_view(&self, task: RecordRef) -> Option<TaskView> {
         let mut view = self.task_view(task)?;
         if view.recurrence.is_some() && view.paused.is_none() && self.pause_of("").is_some() {

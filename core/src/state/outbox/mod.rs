@@ -1,6 +1,8 @@
-//! The history outbox (P9.1): references by change number. A reference whose number is not its
-//! row's latest is skipped, so a short task costs one write and no later change hides behind an
-//! earlier reference. Derived: rebuilt from the rows' numbers.
+//! The history backlog (P9.1): a queue with a reference to the changed row for each change number.
+//! It is derived from the change numbers in the rows.
+//!
+//! A reference is skipped unless it is its row's latest change. A short task therefore costs one
+//! write, and a later change is never acknowledged through an earlier reference.
 
 mod batch;
 mod pinned;
@@ -11,42 +13,43 @@ pub use rows::{ActRow, AttemptRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
 
 use crate::state::index::fifo::Fifo;
 
-/// What a change number stands for.
+/// The row that a change number refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// A task or run.
-    Record { slot: u32, serial: u64 },
-    /// An attempt.
-    Attempt { token: u64 },
-    /// Something that a caller did.
+    Record {
+        slot: u32,
+        serial: u64,
+    },
+    Attempt {
+        token: u64,
+    },
     Act,
-    /// Something that has changed again since, or is gone.
+    /// The row has changed again or left memory.
     Passed,
 }
 
-/// The outbox.
+/// The changes that history has not stored, by change number.
 #[derive(Debug)]
 pub(super) struct HistoryOutbox {
     changes: Fifo<Change>,
 }
 
 impl HistoryOutbox {
-    /// Everything up to and including `stored` is in history.
+    /// An empty outbox for a database that has all changes up to and including `stored`.
     pub(super) const fn after(stored: u64) -> Self {
         Self { changes: Fifo::starting_at(stored + 1) }
     }
 
-    /// The newest change number.
     pub(super) const fn newest(&self) -> u64 {
         self.changes.end() - 1
     }
 
-    /// The last change number that history has.
+    /// The last change number that history has stored.
     pub(super) const fn stored(&self) -> u64 {
         self.changes.first() - 1
     }
 
-    /// Takes the next number for a change.
+    /// Appends a change and returns its number.
     pub(super) fn push(&mut self, change: Change) -> u64 {
         self.changes.push(change);
         self.newest()
@@ -56,14 +59,14 @@ impl HistoryOutbox {
         self.changes.at(number)
     }
 
-    /// Removes the oldest reference.
+    /// Removes the oldest change and returns it with its number.
     pub(super) fn pop(&mut self) -> Option<(u64, Change)> {
         let number = self.changes.first();
         self.changes.pop().map(|change| (number, change))
     }
 
-    /// Puts a reference back where its row's number says, while the outbox is rebuilt. False when
-    /// no such number is outstanding.
+    /// Sets the reference for a number while a snapshot is loaded. Returns false if the number is
+    /// not in the outbox.
     pub(super) fn restore(&mut self, number: u64, change: Change) -> bool {
         self.changes.set(number, change)
     }

@@ -1,4 +1,4 @@
-//! Rows for the history database: what a batch of the outbox stands for (P9.1).
+//! The rows and batches that are written to the history database (P9.1).
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -13,23 +13,23 @@ use crate::state::view::{AttemptView, RunCause, RunView, TaskView};
 /// Rows to be stored in one transaction that also moves the cursor from `after` to `through`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HistoryBatch {
-    /// Whose database it must be.
+    /// The cluster that must own the database.
     pub cluster: ClusterId,
-    /// The database's epoch.
+    /// The epoch that the database must have.
     pub epoch: u64,
-    /// The cursor must stand here.
+    /// The cursor position that the database must have.
     pub after: u64,
-    /// The cursor will stand here.
+    /// The cursor position after the batch.
     pub through: u64,
-    /// Changes that the database will never hold; the batch's last, which passes them.
+    /// Changes that the database will never get. Set only in the batch that moves past them.
     pub gap: Option<HistoryGap>,
-    /// Upserted by id.
+    /// Upserted by task id.
     pub tasks: Vec<TaskRow>,
-    /// Upserted by (task id, incarnation, run). One-shot tasks have none.
+    /// Upserted by task id, incarnation and run. A one-off task has none until it is rerun.
     pub runs: Vec<RunRow>,
-    /// Upserted by token.
+    /// Upserted by fencing token.
     pub attempts: Vec<AttemptRow>,
-    /// Inserted unless they are there.
+    /// Inserted unless they already exist.
     pub acts: Vec<ActRow>,
 }
 
@@ -46,12 +46,12 @@ impl HistoryBatch {
 /// Changes that history will never hold (P9.3, P9.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryGap {
-    /// The first change number that is missing.
+    /// The first missing change number.
     pub from: u64,
-    /// The last one.
+    /// The last missing change number.
     pub to: u64,
-    /// What has left memory unstored up to here, ever: the database names what its earlier gaps do
-    /// not. Of what a lost or restored database had held nothing is known.
+    /// The total of all rows ever dropped. The database subtracts its earlier gaps. The total
+    /// excludes what a lost or restored database once held.
     pub dropped: Dropped,
 }
 
@@ -60,24 +60,21 @@ pub struct HistoryGap {
 pub struct TaskRow {
     /// The number of the record's latest change.
     pub number: u64,
-    /// The task was deleted: the row is kept and marked.
+    /// The task was deleted. Its row is kept and marked.
     pub deleted: bool,
-    /// The columns.
     pub view: TaskView,
 }
 
 /// A row of `runs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunRow {
-    /// The number of the record's latest change.
+    /// The number of the run's latest change.
     pub number: u64,
-    /// The task's id.
     pub task_id: Box<str>,
-    /// The task's serial.
+    /// The serial of the run's task.
     pub incarnation: u64,
-    /// The queue in which it was; counted by, and no column: empty in rows that come back.
+    /// The run's queue, for metrics. It is not a column, so it is empty in rows that are read back.
     pub queue: Box<str>,
-    /// The columns.
     pub view: RunView,
     /// The payload of a manual run. Lists leave it out.
     pub payload: OwnPayload,
@@ -86,25 +83,21 @@ pub struct RunRow {
 /// A row of `dtask_audit`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActRow {
-    /// Its change number.
+    /// The entry's change number.
     pub number: u64,
-    /// The columns.
     pub act: Act,
 }
 
 /// A row of `execution_logs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttemptRow {
-    /// The number of the record's latest change.
+    /// The number of the attempt's latest change.
     pub number: u64,
-    /// The task's id.
     pub task_id: Box<str>,
-    /// The task's serial.
+    /// The serial of the attempt's task.
     pub incarnation: u64,
-    /// The run's number.
     pub run: RunNumber,
-    /// The queue in which it was.
+    /// The queue in which the attempt ran.
     pub queue: Box<str>,
-    /// The columns.
     pub view: AttemptView,
 }

@@ -1,4 +1,5 @@
-//! What dispatch, firing, leases and requests read from the state. Nothing here changes it.
+//! Queries for what is due: timers, fire times and backfills. The leader plans its commands and
+//! wake-ups from them.
 
 use alloc::vec::Vec;
 
@@ -11,8 +12,8 @@ use crate::state::view::BackfillView;
 use crate::time::Timestamp;
 
 impl State {
-    /// The earliest moment at which something is due: a waiting run (apply wakes it) or a fire
-    /// time. It may lie in the past when more was due than one entry wakes.
+    /// The earliest time at which a waiting run, an alarm or a fire time is due. It is in the past
+    /// if more was due than one entry could handle.
     pub fn next_due(&self) -> Option<Timestamp> {
         let timer = self.next_wake();
         let fire = self.next_fire();
@@ -22,13 +23,13 @@ impl State {
         }
     }
 
-    /// The earliest due time of a waiting run, or of an alarm.
+    /// The earliest due time of a waiting run, an alarm or a notification summary.
     pub fn next_wake(&self) -> Option<Timestamp> {
         let runs = self.timers.first().into_iter().chain(self.courses.first_alarm());
         runs.map(|(due, _)| due).chain(self.settings().and_then(|row| row.summary_due())).min()
     }
 
-    /// The waiting runs whose moment has come by `at`, in no order: queue and type of each that may
+    /// One item for each waiting run that is due by `at`, unordered: its queue and type if it could
     /// start then.
     pub fn waking(&self, at: Timestamp) -> impl Iterator<Item = Option<(&str, &str)>> {
         self.timers.due(at).map(move |slot| {
@@ -44,7 +45,7 @@ impl State {
         self.fires().next().map(|(due, _)| due)
     }
 
-    /// The next fire time of each schedule, earliest first. While the cluster is paused nothing fires.
+    /// The next fire time of each schedule, earliest first. Empty while the cluster is paused.
     pub fn fires(&self) -> impl Iterator<Item = (Timestamp, RecordRef)> + '_ {
         self.fires_after(None)
     }
@@ -58,8 +59,9 @@ impl State {
         next.map(|((due, _), task)| (due, task))
     }
 
-    /// Up to `max` schedules whose fire time is not after `at`, of those that `wanted` accepts. Those that
-    /// are on time come first: behind a long outage they would be late too. Each sort is earliest first.
+    /// Up to `max` schedules that are due by `at` and that `wanted` accepts. Those that are on time
+    /// come first, so that the backlog of a long outage does not make them late too. Each group is
+    /// ordered by fire time.
     pub fn due_schedules(
         &self,
         at: Timestamp,
@@ -84,8 +86,8 @@ impl State {
             .collect()
     }
 
-    /// Second hands that may go on: fewer of their runs are unfinished than may be. While the cluster is
-    /// paused none does.
+    /// The backfills that have fewer unfinished runs than their limit. Empty while the cluster is
+    /// paused.
     pub fn due_hands(&self) -> impl Iterator<Item = DueHand<'_>> {
         let paused = self.pause_of("").is_some();
         let free = self.schedules.hands().take_while(move |_| !paused);
@@ -99,73 +101,63 @@ impl State {
         })
     }
 
-    /// How many unfinished runs a recurring task has.
     pub fn unfinished_runs(&self, task: RecordRef) -> usize {
         self.schedules.at(task.slot.0).map_or(0, |schedule| schedule.live.len())
     }
 
-    /// Whether a further run of a task could start at once: none before it is unfinished, or the
-    /// policy does not care.
+    /// Whether the overlap policy would let a new run of the task start immediately.
     pub fn would_start(&self, task: RecordRef) -> bool {
         self.schedules.at(task.slot.0).is_none_or(|schedule| self.starts_at_once(schedule))
     }
 
-    /// The rule and policies of a recurring task.
     pub fn recurrence(&self, task: RecordRef) -> Option<&Recurrence> {
         self.record(task)?;
         self.schedules.at(task.slot.0)?.recurrence.as_ref()
     }
 
-    /// Whether another spec sets the clock of a recurring task.
+    /// Whether an edit to `new` resets the schedule's next fire time.
     pub fn sets_clock(&self, task: RecordRef, new: &Recurrence) -> bool {
         self.schedules.at(task.slot.0).is_some_and(|schedule| schedule.is_set_by(new))
     }
 
-    /// The fire time of a task that has come by `at` and was not taken.
+    /// The task's next fire time, if it is due by `at`.
     pub fn due_time(&self, task: RecordRef, at: Timestamp) -> Option<Timestamp> {
         self.record(task)?;
         self.schedules.at(task.slot.0)?.next_run_at.filter(|due| *due <= at)
     }
 
-    /// The latest fire time of a task that was taken.
+    /// The latest fire time that has fired or was skipped.
     pub fn last_fire_time(&self, task: RecordRef) -> Option<Timestamp> {
         self.record(task)?;
         self.schedules.at(task.slot.0)?.last_fire_time
     }
 
-    /// Whether a task's fire times are taken when they come: no pause stops its clock.
+    /// Whether a schedule fires when it is due, because neither it nor the cluster is paused.
     pub fn is_ticking(&self, task: RecordRef) -> bool {
         let stands = self.schedules.at(task.slot.0).is_none_or(|schedule| schedule.stands);
         !stands && self.pause_of("").is_none()
     }
 }
 
-/// A recurring task whose fire time has come.
+/// A schedule whose next fire time is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DueSchedule {
-    /// The task.
     pub task: RecordRef,
-    /// The revision of its spec.
     pub revision: u32,
-    /// The task's `next_run_at`.
     pub fire_time: Timestamp,
-    /// The rule and its policies.
     pub recurrence: Recurrence,
-    /// Its run could start at once: none before it is unfinished, or the policy does not care.
+    /// Whether the run could start immediately: it has no jitter, and the overlap policy allows it.
     pub starts: bool,
-    /// It fell into a pause of the cluster that ended then, and is not to be made up for (P16.1).
+    /// Set if the fire time fell into a cluster pause that ended at this time and must be skipped
+    /// (P16.1).
     pub skips_through: Option<Timestamp>,
 }
 
-/// A backfill that may go on.
+/// A backfill that may create its next run.
 #[derive(Clone, Copy, Debug)]
 pub struct DueHand<'a> {
-    /// The task.
     pub task: RecordRef,
-    /// The revision of its spec.
     pub revision: u32,
-    /// The rule and its policies.
     pub recurrence: &'a Recurrence,
-    /// Where the second hand stands.
     pub hand: BackfillView,
 }

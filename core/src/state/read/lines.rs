@@ -1,5 +1,5 @@
-//! The lines as dispatch sees them: in numbers alone, so that a plan compares no text however many
-//! queues there are.
+//! Read access to the ready queues for dispatch. It uses numeric ids, so planning compares no
+//! strings however many queues there are.
 
 use crate::id::RecordRef;
 use crate::limits;
@@ -11,30 +11,28 @@ use crate::state::index::ready::{PRIORITIES, ReadyClass, ReadyRun};
 use crate::state::rows::record::{NONE, Phase, Record};
 use crate::time::Timestamp;
 
-/// A class with runs that may start now.
+/// A match class with runs that may start now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// The class.
     pub class: ClassId,
-    /// Tells it from another one that has had its number.
+    /// Distinguishes the class from earlier ones with the same id.
     pub born: u64,
-    /// Its queue.
     pub queue: QueueId,
-    /// How many runs of that queue may start; `u32::MAX` where workers alone decide.
+    /// How many runs the queue's limits allow to start, or `u32::MAX` without limits.
     pub room: u32,
 }
 
-/// What a plan has left of a line: of each priority the first run that it has not taken.
+/// A planner's position in one class: for each priority, the first run that it has not assigned.
 #[derive(Clone, Copy, Debug)]
 pub struct Rest([u32; PRIORITIES]);
 
 impl State {
-    /// Match classes with ready runs that may start, in a fixed order.
+    /// The classes with ready runs that may start now, in order of id.
     pub fn ready_classes(&self) -> impl Iterator<Item = ReadyClass<'_>> {
         self.lines().filter(|class| self.room_for(class.class, self.meta.at) > 0)
     }
 
-    /// The same, those of paused queues too.
+    /// All classes with ready runs, including those of paused or full queues.
     pub(crate) fn lines(&self) -> impl Iterator<Item = ReadyClass<'_>> {
         self.classes.nonempty().filter_map(|class| {
             let held = self.classes.at(class)?;
@@ -51,7 +49,7 @@ impl State {
         })
     }
 
-    /// The ready runs of a class by priority, then age.
+    /// The ready runs of a class, by descending priority and then oldest first.
     pub fn ready(&self, class: ClassId) -> impl Iterator<Item = ReadyRun> + '_ {
         self.classes.walk(&self.slab, class).filter_map(|slot| self.ready_run(slot))
     }
@@ -73,12 +71,12 @@ impl State {
         }
     }
 
-    /// Tells whether a run is ready.
+    /// Whether a run is in its ready queue.
     pub fn is_ready(&self, run: RecordRef) -> bool {
         self.record(run).is_some_and(|record| matches!(record.phase, Phase::Ready { .. }))
     }
 
-    /// Classes with ready runs that may start at `at`, in a fixed order.
+    /// The classes with ready runs that may start at `at`, in order of id.
     pub fn open_lines(&self, at: Timestamp) -> impl Iterator<Item = Line> + '_ {
         self.classes.nonempty().filter_map(move |class| {
             let held = self.classes.at(class)?;
@@ -87,12 +85,12 @@ impl State {
         })
     }
 
-    /// How many classes there are, with ready runs or without.
+    /// The number of classes, including those without ready runs.
     pub const fn classes_len(&self) -> usize {
         self.classes.len()
     }
 
-    /// When a rate will let somebody start who stands in line, and whom nothing else keeps from it.
+    /// The earliest time at which a rate limit releases a ready run that nothing else blocks.
     pub fn next_start(&self, at: Timestamp) -> Option<Timestamp> {
         let closed = self.limits.iter().filter(|(_, limits)| limits.starts_at(at) == 0);
         let waited_for = closed.filter(|(name, limits)| {
@@ -103,7 +101,8 @@ impl State {
         waited_for.map(|(_, limits)| limits.next_start).min()
     }
 
-    /// The place of a task's run in its line, from 1; `None` when none stands there, or far behind.
+    /// The position of a task's run in its ready queue, from 1. `None` if the run is not queued, or
+    /// is beyond `POSITION_MAX`.
     pub fn position_of(&self, task: RecordRef) -> Option<u32> {
         self.record(task)?;
         let run = self.in_line(task.slot.0)?;
@@ -113,7 +112,7 @@ impl State {
         u32::try_from(before + 1).ok()
     }
 
-    /// The run of a task that stands in line, the newest of several.
+    /// The slot of the task's newest queued run.
     pub(super) fn in_line(&self, task: u32) -> Option<u32> {
         let ready = |slot: &u32| {
             self.slab.at(*slot).is_some_and(|run| matches!(run.phase, Phase::Ready { .. }))
@@ -124,41 +123,41 @@ impl State {
         }
     }
 
-    /// Queue, type and needs of a class.
+    /// The queue, type and worker requirements of a class.
     pub fn names_of(&self, class: ClassId) -> Option<(&str, &str, &Needs)> {
         let held = self.classes.at(class)?;
         Some((&self.classes.queue_of(class)?.name, &held.kind, &held.needs))
     }
 
-    /// All of a line.
+    /// A cursor at the start of a class.
     pub fn rest(&self, class: ClassId) -> Rest {
         Rest(self.classes.heads(class))
     }
 
-    /// The first of what is left: of the highest priority the one that has stood longest.
+    /// The oldest remaining run of the highest priority.
     pub fn first_of(&self, rest: &Rest) -> Option<ReadyRun> {
         let first = rest.0.iter().rev().find(|slot| **slot != NONE);
         first.and_then(|slot| self.ready_run(*slot))
     }
 
-    /// The one that has stood longest, whatever its priority.
+    /// The oldest remaining run of any priority.
     pub fn oldest_of(&self, rest: &Rest) -> Option<ReadyRun> {
         let heads = rest.0.iter().filter(|slot| **slot != NONE);
         heads.filter_map(|slot| self.ready_run(*slot)).min_by_key(|run| run.sequence)
     }
 
-    /// Runs that wait behind others of their key, class and priority, in their order.
+    /// The runs that wait behind others of this key, class and priority, oldest first.
     pub fn behind(&self, key: KeyId, class: ClassId, priority: u8) -> Behind<'_> {
         self.classes.keys.behind((key, class, priority))
     }
 
-    /// Such a run, as it will be once it stands in line.
+    /// A run that waits for its key, as it will appear once it is queued.
     pub fn run_behind(&self, slot: u32) -> Option<ReadyRun> {
         let record = self.slab.at(slot).filter(|record| record.phase == Phase::Behind)?;
         Some(self.run_of_record(slot, record, 0))
     }
 
-    /// Takes the first run of its priority from what is left.
+    /// Advances the cursor past `run`, which must be the first of its priority.
     pub fn pass(&self, rest: &mut Rest, run: &ReadyRun) {
         let next = match self.slab.at(run.target.slot.0).map(|record| record.phase) {
             Some(Phase::Ready { next, .. }) => next,

@@ -14,84 +14,82 @@ use crate::state::rows::record::{Record, flag};
 use crate::time::Timestamp;
 
 impl State {
-    /// The last index applied.
+    /// The index of the last applied log entry.
     pub const fn applied_index(&self) -> u64 {
         self.meta.applied
     }
 
-    /// Replicated time: the stamp of the newest entry, never falling.
+    /// Replicated time: the highest timestamp of any applied entry.
     pub const fn at(&self) -> Timestamp {
         self.meta.at
     }
 
-    /// The cluster's feature level.
     pub const fn level(&self) -> u32 {
         self.meta.level
     }
 
-    /// The key that the state was made with.
+    /// The cluster-wide key for id hashes and the digest.
     pub const fn key(&self) -> crate::id::IndexKey {
         self.key
     }
 
-    /// Tasks (not runs) that are not terminal.
+    /// The number of unfinished tasks, not counting child runs.
     pub const fn live_tasks(&self) -> u64 {
         self.live_tasks
     }
 
-    /// Attempts that were ever opened.
+    /// The number of fencing tokens issued so far.
     pub const fn attempts_opened(&self) -> u64 {
         self.meta.next_token.saturating_sub(1)
     }
 
-    /// Attempts that have not ended.
     pub fn attempts_running(&self) -> u64 {
         self.attempts.open_len() as u64
     }
 
-    /// Records in memory: tasks and runs, terminal ones too.
+    /// The number of tasks and runs in memory, including finished ones.
     pub const fn records(&self) -> usize {
         self.slab.len()
     }
 
-    /// Bytes of bodies and of closed attempts' texts in memory.
+    /// The size of all record bodies, retained payloads and attempt results in memory.
     pub const fn held_bytes(&self) -> u64 {
         self.held_bytes
     }
 
-    /// The task with this id while it is in memory (finished ones until history has them); deleted
-    /// ones are not found.
+    /// The task with this id, if it is in memory. A finished task stays until history has stored
+    /// it. A deleted task is not found once it has stopped.
     pub fn find(&self, id: &str) -> Option<RecordRef> {
         let slot = self.slot_of(id.as_bytes())?;
         let record = self.slab.at(slot)?;
         (!(record.is_done() && record.has(flag::DELETED))).then(|| record.named(slot))
     }
 
-    /// What is known of an id whose task has left memory (P8.2).
+    /// The dedup entry of a task that has left memory (P8.2).
     pub fn ended(&self, id: &str) -> Option<EndedTask> {
         self.ids.ended(id_hash(self.key, id.as_bytes())).map(|ended| ended.view())
     }
 
-    /// Tells whether what is known of the id's newest end is this: the creation `serial` ended at
-    /// `at`, and was not deleted.
+    /// Whether the id's newest dedup entry says that incarnation `serial` finished at `at` and was
+    /// not deleted.
     pub fn remembers_end(&self, id: &str, serial: u64, at: Timestamp) -> bool {
         self.ids.newest(id_hash(self.key, id.as_bytes())).is_some_and(|(_, ended)| {
             ended.serial == serial && ended.ended_at == at && !ended.deleted
         })
     }
 
-    /// The number that the next id gets which leaves memory.
+    /// The number that the next dedup entry gets.
     pub const fn ended_end(&self) -> u64 {
         self.ids.ended_numbers().1
     }
 
-    /// Tells whether this creation is in memory.
+    /// Whether this incarnation is in memory.
     pub fn holds(&self, record: RecordRef) -> bool {
         self.record(record).is_some()
     }
 
-    /// Tells whether the newest creation of this id was deleted. History may learn of that later:
-    /// what it shows of the id until then is older than the answer to the caller who deleted it.
+    /// Whether the newest incarnation of this id was deleted. History may learn of the delete
+    /// later, so its row can be older than the reply that the client received.
     pub fn is_deleted(&self, id: &str) -> bool {
         match self.slot_of(id.as_bytes()).and_then(|slot| self.slab.at(slot)) {
             Some(record) => record.is_done() && record.has(flag::DELETED),
@@ -99,8 +97,7 @@ impl State {
         }
     }
 
-    /// The child run with this number while it is in memory and unfinished; a one-shot's run 1 is
-    /// the task itself.
+    /// The unfinished child run with this number. For a one-off task, run 1 is the task itself.
     pub fn live_run(&self, task: RecordRef, run: crate::id::RunNumber) -> Option<RecordRef> {
         let record = self.record(task)?;
         match self.schedules.at(task.slot.0) {
@@ -118,8 +115,8 @@ impl State {
         Some(self.parent_of(record.slot.0).unwrap_or(record))
     }
 
-    /// Calls `each` for tasks (not runs, nor deleted ones) from slot `from` on, looking at no more
-    /// than `scan` slots, until it returns false. Returns where to go on, or `None` at the end.
+    /// Calls `each` for the tasks from slot `from` on, except deleted ones, until it returns false
+    /// or `scan` slots were visited. Returns the slot at which to continue, or `None` at the end.
     pub fn walk_tasks(
         &self,
         from: u64,
@@ -140,8 +137,8 @@ impl State {
         (next < u64::from(end)).then_some(next)
     }
 
-    /// The same for tasks with a schedule, which stand in a table of their own, or only for those of
-    /// them that fail: a few among many tasks are found at once.
+    /// Like [`Self::walk_tasks`], but visits only tasks with child runs, or only failing schedules.
+    /// They have their own index, so a few are found quickly among many tasks.
     pub fn walk_recurring(
         &self,
         (from, failing): (u64, bool),
@@ -164,23 +161,22 @@ impl State {
         None
     }
 
-    /// Queue and type of a record.
+    /// The queue and type of a record.
     pub fn class_of(&self, record: RecordRef) -> Option<(&str, &str)> {
         let profile = self.record(record)?.profile;
         self.profiles.at(profile).map(|held| (&*held.profile.queue, &*held.profile.kind))
     }
 
-    /// Version of a task's spec.
+    /// The revision of a task's spec, or 0 if the task is not in memory.
     pub fn revision_of(&self, task: RecordRef) -> u32 {
         self.record(task).map_or(0, |_| self.revision(task.slot.0))
     }
 
-    /// Running attempts, oldest first.
+    /// All open attempts, oldest first.
     pub fn open_attempts(&self) -> impl Iterator<Item = OpenAttempt> + '_ {
         self.attempts.all_open().map(|(token, attempt)| self.open_view(token, attempt))
     }
 
-    /// A running attempt.
     pub fn open_attempt(&self, token: Token) -> Option<OpenAttempt> {
         self.attempts.open(token.0).map(|attempt| self.open_view(token.0, attempt))
     }
@@ -198,13 +194,13 @@ impl State {
         }
     }
 
-    /// A registered instance's name.
+    /// The name of a registered worker instance.
     pub fn instance(&self, instance: InstanceId) -> Option<&str> {
         self.instances.at(instance).filter(|known| !known.retired).map(|known| &*known.name)
     }
 
-    /// How long an instance's leases last: the same for every leader, so that none ends what an
-    /// earlier one has promised.
+    /// The lease duration of a worker instance. It is replicated, so that a new leader never cuts
+    /// short a lease that an earlier one granted.
     pub fn lease_of(&self, instance: InstanceId) -> Duration {
         match self.instances.at(instance).map_or(0, |known| known.lease_ms) {
             0 => limits::LEASE_TTL,
@@ -212,18 +208,18 @@ impl State {
         }
     }
 
-    /// Registered instances: id, name, running attempts; ascending.
+    /// The id, name and number of open attempts of each registered worker instance, in order of id.
     pub fn instances(&self) -> impl Iterator<Item = (InstanceId, &str, u32)> {
         let registered = self.instances.all().filter(|(_, known)| !known.retired);
         registered.map(|(id, known)| (id, &*known.name, known.open))
     }
 
-    /// What a node says of itself.
+    /// The addresses and feature levels that a node announced.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         self.members.get(&node)
     }
 
-    /// Nodes that have said something of themselves.
+    /// The nodes that have announced their addresses.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.members.keys().copied()
     }
@@ -238,22 +234,22 @@ impl State {
         self.outbox.newest()
     }
 
-    /// The last change number that history is known to have.
+    /// The last change number that history is known to have stored.
     pub const fn stored(&self) -> u64 {
         self.outbox.stored()
     }
 
-    /// The epoch of the history database that is written; zero until one was (P9.2).
+    /// The epoch of the history database, or 0 before the first write (P9.2).
     pub const fn history_epoch(&self) -> u64 {
         self.meta.epoch
     }
 
-    /// What has ever left memory without being stored (P9.5).
+    /// The total of rows that left memory without being stored (P9.5).
     pub const fn dropped(&self) -> crate::state::Dropped {
         self.meta.dropped
     }
 
-    /// Where the task with this id is, deleted ones too.
+    /// The slot of the task with this id, even if it was deleted.
     pub(crate) fn slot_of(&self, id: &[u8]) -> Option<u32> {
         self.ids.live(id_hash(self.key, id), |slot| {
             self.slab.at(slot).is_some_and(|held| held.body.id_bytes() == id)
@@ -265,21 +261,18 @@ impl State {
     }
 }
 
-/// A running attempt.
+/// An attempt that has started and not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpenAttempt {
-    /// The fencing token.
     pub token: Token,
-    /// Its run's record.
     pub target: RecordRef,
-    /// Who runs it.
     pub instance: InstanceId,
-    /// When its opening was committed (replicated time).
+    /// When the attempt started, in replicated time.
     pub opened_at: Timestamp,
-    /// The longest it may run, by the worker's clock.
+    /// The run timeout, measured by the worker's clock.
     pub run_timeout_ms: u64,
-    /// A stop was agreed (P7.6).
+    /// Set once a stop request is committed (P7.6).
     pub stop: Option<StopWhy>,
-    /// Slots that it takes beyond the first.
+    /// The worker slots that the attempt takes beyond the first.
     pub more_slots: u32,
 }

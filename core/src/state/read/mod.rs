@@ -1,4 +1,4 @@
-//! What is shown of the state. Nothing here changes it.
+//! Read-only queries on the state, for the leader's planning and for replies to clients.
 
 mod assignment;
 pub(super) mod due;

@@ -1,4 +1,5 @@
-//! Queues: what stands in them, and whether they start anything.
+//! Queries on queues: their contents, their capacity under pauses and limits, and why a run in one
+//! cannot start.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -20,28 +21,27 @@ use crate::time::Timestamp;
 /// The kinds of work that describe a queue with no ready runs. Each is compared with every worker.
 const IDLE_WORK_MAX: usize = 100;
 
-/// A queue as it stands.
+/// The current status of a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueView {
-    /// Its name; empty for the whole cluster.
+    /// The empty name is the whole cluster.
     pub name: Box<str>,
-    /// It starts nothing.
     pub paused: Option<PauseView>,
-    /// How many attempts may be open at once.
+    /// The maximum number of open attempts.
     pub concurrency: Option<u32>,
-    /// How many may open in a while.
+    /// The maximum rate at which attempts start.
     pub rate: Option<Rate>,
-    /// How many attempts of one key may be open at once; `None` for any number.
+    /// The maximum number of open attempts per concurrency key, or `None` for no limit.
     pub per_key: Option<u32>,
-    /// How many are.
+    /// The number of open attempts.
     pub running: u32,
-    /// Runs that wait for a worker.
+    /// The number of runs that wait for a worker.
     pub ready: u64,
-    /// Runs that wait for others of their key.
+    /// The number of runs that wait for others with their concurrency key.
     pub behind: u64,
-    /// Why none of them starts now, however many workers there are: a pause or a limit.
+    /// The pause or limit that keeps all its runs from starting, however many workers there are.
     pub held: Option<WaitCode>,
-    /// What they are, by type.
+    /// The ready runs, by type.
     pub types: Vec<TypeView>,
     /// What its ready runs require of a worker or, if none is ready, what its other tasks require.
     pub work: Vec<WorkView>,
@@ -50,36 +50,34 @@ pub struct QueueView {
 /// What some tasks of a queue require of a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkView {
-    /// The task type.
     pub kind: Box<str>,
-    /// The labels and slots.
+    /// The required labels and slots.
     pub needs: Needs,
 }
 
-/// Runs of one type that wait in a queue for a worker.
+/// The ready runs of one type in a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TypeView {
-    /// The type.
     pub kind: Box<str>,
-    /// How many.
     pub ready: u64,
-    /// Since when the one waits that has stood longest.
+    /// When the oldest of them became ready.
     pub since: Timestamp,
 }
 
 impl State {
-    /// The pause of a queue; of the whole cluster, when the name is empty.
+    /// The pause of a queue. The empty name is the whole cluster.
     pub fn pause_of(&self, queue: &str) -> Option<&PauseView> {
-        // Nearly always there is none.
+        // This is a fast path: there are usually no pauses.
         if self.pauses.is_empty() { None } else { self.pauses.get(queue) }
     }
 
-    /// Whether there is a queue that may not start whatever comes. Nearly always there is none.
+    /// Whether any queue has a pause or a limit, which is rare.
     pub(crate) fn has_valves(&self) -> bool {
         !(self.pauses.is_empty() && self.limits.is_empty())
     }
 
-    /// How many runs of this queue may start now. A limit that fell below what is open stops nobody.
+    /// How many runs of this queue may start now. It is 0 if more attempts are open than a limit
+    /// allows.
     pub fn room_in(&self, queue: &str) -> u32 {
         self.room_in_at(queue, self.meta.at)
     }
@@ -88,7 +86,7 @@ impl State {
         if !self.has_valves() {
             return u32::MAX;
         }
-        // A queue that is paused or limited has a number, whether it has tasks or not.
+        // A paused or limited queue is in the index even if it has no tasks.
         let queue = self.classes.queues.find(queue).and_then(|queue| self.classes.queues.at(queue));
         match queue {
             Some(queue) => self.room(queue, at),
@@ -97,7 +95,7 @@ impl State {
         }
     }
 
-    /// The same of the queue of a class, at `at`.
+    /// How many runs of the class's queue may start at `at`.
     pub(crate) fn room_for(&self, class: ClassId, at: Timestamp) -> u32 {
         if !self.has_valves() {
             return u32::MAX;
@@ -114,19 +112,20 @@ impl State {
         places.min(limits.starts_at(at))
     }
 
-    /// How many more attempts of a key may open.
+    /// How many more attempts with this concurrency key may start.
     pub fn room_of_key(&self, key: KeyId) -> u32 {
         let Some(held) = self.classes.keys.at(key) else { return 0 };
         let most = self.classes.queues.at(held.queue).map_or(1, |it| it.valve.limits.per_key);
         most.saturating_sub(held.open)
     }
 
-    /// Whether as many attempts of a run's key are open as may be: in its line it is passed over.
+    /// Whether the key is at its limit, so that dispatch skips its queued runs.
     pub fn is_key_full(&self, key: Option<KeyId>) -> bool {
         key.is_some_and(|key| self.room_of_key(key) == 0)
     }
 
-    /// How many of each class stand in line whose keys are full: no further worker would start them.
+    /// The number of queued runs in each class whose key is at its limit. More workers would not
+    /// start them.
     pub fn passed(&self) -> BTreeMap<ClassId, usize> {
         let keys = &self.classes.keys;
         let full = keys.running().filter(|key| self.is_key_full(Some(*key)));
@@ -137,7 +136,7 @@ impl State {
         passed
     }
 
-    /// Why a run waits that others of its key are before.
+    /// The wait reason of a run that is blocked by its concurrency key.
     pub(super) fn wait_for_key(&self, slot: u32, since: Timestamp) -> Option<WaitView> {
         let member = self.keyed(slot)?;
         let key = self.classes.keys.at(member.key)?;
@@ -161,13 +160,13 @@ impl State {
         Some(WaitView { code: WaitCode::KeyLimit, message, since, until: None, position: None })
     }
 
-    /// What the rows of a queue let start.
+    /// A queue's pause and limits, from the replicated rows.
     pub(crate) fn valve_of(&self, queue: &str) -> Valve {
         let paused = self.pauses.contains_key(queue);
         Valve { paused, limits: self.limits.get(queue).copied().unwrap_or_default() }
     }
 
-    /// Queues that are paused or limited, or have runs that go or wait for a worker, by name.
+    /// The queues that are paused or limited, or have running or ready runs, sorted by name.
     pub fn queues(&self) -> Vec<QueueView> {
         let mut types: BTreeMap<&str, Vec<TypeView>> = BTreeMap::new();
         let passed = self.passed();
@@ -185,7 +184,7 @@ impl State {
         types.into_iter().map(|(name, types)| self.queue_with(name, types, &behind)).collect()
     }
 
-    /// How many runs of each queue wait for others of their key, in line or behind it.
+    /// The number of runs in each queue that their concurrency key blocks, whether queued or not.
     fn behind_keys(&self, passed: &BTreeMap<ClassId, usize>) -> BTreeMap<QueueId, u64> {
         let mut behind = self.classes.keys.waiting().clone();
         for (&class, &runs) in passed {
@@ -196,7 +195,6 @@ impl State {
         behind
     }
 
-    /// One queue.
     pub fn queue(&self, name: &str) -> QueueView {
         let passed = self.passed();
         let types = self.lines().filter(|class| class.queue == name);
@@ -221,7 +219,7 @@ impl State {
         behind: &BTreeMap<QueueId, u64>,
     ) -> QueueView {
         types.sort_by(|a, b| a.kind.cmp(&b.kind));
-        // Runs of one type with other needs stand in other lines.
+        // Runs of one type can be in several classes, if their requirements differ.
         types.dedup_by(|other, first| {
             let same = other.kind == first.kind;
             if same {
@@ -262,8 +260,7 @@ impl State {
         queue.map_or(0, |queue| queue.open)
     }
 
-    /// Says of a ready task that its queue or its key starts nothing now, and of a schedule that nothing
-    /// fires.
+    /// Adds the wait reasons that come from a queue, a concurrency key or a cluster pause.
     pub(super) fn explain_pause(&self, task: u32, mut view: TaskView) -> TaskView {
         if let (Some(_), Some(pause)) = (&view.recurrence, self.pause_of("")) {
             let waits = view.status == TaskStatus::Waiting && view.paused.is_none();
@@ -279,8 +276,8 @@ impl State {
         view
     }
 
-    /// Why a run that stands in line does not start, whatever workers there are. One that has begun stays
-    /// in the queue in which it did, also when its task has another one since.
+    /// Why a queued run cannot start on any worker. A run that has started before stays in its
+    /// original queue, even if its task was moved.
     fn explain_line(&self, run: u32, since: Timestamp) -> Option<WaitView> {
         let held = self.profiles.at(self.slab.at(run)?.profile)?;
         let key = held.key.filter(|_| !Bug::FullKeyNotReported.is_on());
@@ -288,7 +285,7 @@ impl State {
         self.explain_queue(&held.profile.queue, since).or_else(full)
     }
 
-    /// Why a run that has been ready since `since` does not start, if its queue lets nothing start.
+    /// The wait reason of a run that has been ready since `since`, if its queue can start nothing.
     fn explain_queue(&self, queue: &str, since: Timestamp) -> Option<WaitView> {
         match (self.pause_of(""), self.pause_of(queue)) {
             (Some(pause), _) => Some(paused(WaitCode::PausedCluster, "the cluster", pause)),
@@ -320,7 +317,7 @@ impl State {
     }
 }
 
-/// Why something waits that is paused.
+/// The wait reason for a pause.
 pub(super) fn paused(code: WaitCode, what: &str, pause: &PauseView) -> WaitView {
     let message = match &*pause.note {
         "" => format!("{what} is paused"),

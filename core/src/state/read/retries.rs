@@ -15,7 +15,6 @@ use crate::time::Timestamp;
 pub struct RunInput {
     /// The incarnation of the run's task.
     pub serial: u64,
-    /// The run's number.
     pub run: RunNumber,
     /// The run's fire time.
     pub scheduled_for: Timestamp,
@@ -33,7 +32,7 @@ pub enum OwnPayload {
     Absent,
     /// The run had this payload.
     Given {
-        /// The payload; never empty.
+        /// The payload, which is never empty.
         bytes: Bytes,
         /// The task type for which it was accepted.
         kind: Box<str>,

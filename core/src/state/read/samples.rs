@@ -14,7 +14,6 @@ use crate::state::view::RunCause;
 /// One event of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttemptSample {
-    /// The attempt.
     pub token: Token,
     /// Has the queue and type of the attempt's run. It is shared, so a sample copies no text.
     pub profile: Arc<Profile>,
@@ -32,9 +31,7 @@ pub enum AttemptEvent {
         /// The time since the run was due.
         wait: Duration,
     },
-    /// The attempt finished.
     Finished {
-        /// Its final status.
         outcome: AttemptOutcome,
         /// How long the handler ran, if the worker reported when it started.
         duration: Option<Duration>,

@@ -1,4 +1,4 @@
-//! Steps and what a run comes after, as handlers and people are told of them.
+//! Queries on workflow steps and upstream tasks, and their JSON forms for handlers and clients.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -18,7 +18,6 @@ use crate::state::view::{TaskStatus, WaitCode, WaitView};
 use crate::time::Timestamp;
 
 impl State {
-    /// The profile of a task or a run.
     pub fn profile_of(&self, record: RecordRef) -> Option<&Profile> {
         Some(&self.profiles.at(self.record(record)?.profile)?.profile)
     }
@@ -28,12 +27,12 @@ impl State {
         self.profiles.are_plain()
     }
 
-    /// Whether more runs were to be looked at than the last entry could.
+    /// Whether alarms are due that the last entry could not handle.
     pub fn is_behind_alarms(&self) -> bool {
         self.courses.first_alarm().is_some_and(|(at, _)| at <= self.meta.at)
     }
 
-    /// How many runs wait for the end of this task, or of the task of this run.
+    /// How many runs wait for this task, or for this run's task, to finish.
     pub fn awaiting(&self, record: RecordRef) -> usize {
         if self.courses.is_empty() {
             return 0;
@@ -43,12 +42,12 @@ impl State {
             .map_or(0, BTreeSet::len)
     }
 
-    /// How many steps a run's table has.
+    /// The number of steps in a run's workflow.
     pub fn steps_len(&self, run: RecordRef) -> usize {
         self.rows_of(run.slot.0).len()
     }
 
-    /// Upholds S33: a run that has begun keeps its payload.
+    /// The payload that a run uses. Upholds S33: a started run keeps its payload.
     pub(in crate::state) fn payload_of(&self, slot: u32) -> &[u8] {
         let Some(run) = self.slab.at(slot) else { return &[] };
         if !run.has(flag::RUN) {
@@ -60,14 +59,14 @@ impl State {
         kept.or_else(|| Some(self.record(head.parent)?.body.payload())).unwrap_or_default()
     }
 
-    /// The table of a run; a broadcast has none.
+    /// The table of steps of a workflow run. A broadcast has none.
     pub(in crate::state) fn rows_of(&self, slot: u32) -> Vec<Row<'_>> {
         let held = self.slab.at(slot).and_then(|run| self.profiles.at(run.profile));
         let own = held.filter(|held| *held.profile.kind == *steps::KIND);
         own.and_then(|_| steps::rows(self.payload_of(slot)).ok()).unwrap_or_default()
     }
 
-    /// What came before a run, as JSON; empty when nothing did.
+    /// The outcomes of a run's dependencies as JSON, or an empty string if it has none.
     pub(super) fn upstreams_of(&self, run: RecordRef, is_step: bool) -> String {
         let before = match is_step {
             true => self.before_step(run),
@@ -77,7 +76,7 @@ impl State {
         if told.is_empty() { String::new() } else { format!("{{{}}}", told.join(",")) }
     }
 
-    /// A step that comes after no other is given what its run came after.
+    /// The dependencies of a step. A step without predecessors gets those of its workflow.
     fn before_step(&self, step: RecordRef) -> Option<Vec<&Part>> {
         let &(slot, place) = self.courses.awaiting(step.serial)?.first()?;
         let (course, rows) = (self.courses.at(slot)?, self.rows_of(slot));
@@ -87,7 +86,7 @@ impl State {
         Some(if before.is_empty() { course.upstreams().iter().collect() } else { before })
     }
 
-    /// How the steps of a run stand: as the JSON of a `Graph`, and as lines for people.
+    /// The status of a run's steps, as the JSON of a `Graph` and as lines of text.
     pub(in crate::state) fn graph(&self, slot: u32, token: Token) -> (String, String) {
         let (steps, rows) =
             (self.courses.at(slot).map_or(&[][..], Course::steps), self.rows_of(slot));
@@ -124,7 +123,7 @@ impl State {
         (format!(r#"{{"steps":[{}]}}"#, told.join(",")), lines)
     }
 
-    /// Why a run waits that comes after other tasks.
+    /// The wait reason of a run with unfinished upstream tasks.
     pub(super) fn wait_for_upstream(&self, slot: u32, since: Timestamp) -> Option<WaitView> {
         let mut left = self.courses.at(slot)?.upstreams().iter().filter(|it| it.end.is_none());
         let message = match (left.next(), left.count()) {
@@ -140,7 +139,7 @@ impl State {
 
 fn upstream(part: &Part) -> Option<String> {
     let end = part.end.as_ref()?;
-    // A handler finds it by the same name in each namespace.
+    // A handler sees the local name, which is the same in every namespace.
     let name = namespace::short(namespace::of(&part.name), &part.name);
     let (name, status) = (Json(name), TaskStatus::from(end.fate).name());
     let execution = end.execution.map(|it| format!(r#","execution":{it}"#)).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Tasks, runs and attempts as callers and history see them.
+//! Builds the views of tasks, runs and attempts for clients and for the history database.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -25,16 +25,16 @@ impl State {
         self.schedules.due_len() as u64
     }
 
-    /// A task as it stands. Of a child run: its task. `wait` is filled where the state alone knows
-    /// the reason (not due, backoff); the leader fills what depends on workers.
+    /// The view of a task, or of a child run's task. `wait` has only the reasons that the state
+    /// knows. The leader adds those that depend on workers.
     pub fn task_view(&self, record: RecordRef) -> Option<TaskView> {
         let brief = self.task_brief(record)?;
         let body = &self.record(self.task_of(record)?)?.body;
         Some(TaskView { payload: Bytes::copy_from_slice(body.payload()), ..brief })
     }
 
-    /// The same without the payload, as lists show it: what it costs does not depend on how large
-    /// tasks are.
+    /// Like [`Self::task_view`] without the payload, so the cost of a list does not depend on
+    /// payload sizes.
     pub fn task_brief(&self, record: RecordRef) -> Option<TaskView> {
         let task = self.task_of(record)?;
         let slot = task.slot.0;
@@ -46,12 +46,13 @@ impl State {
         view.map(|view| self.explain_pause(slot, view))
     }
 
-    /// What an attempt has printed last, once it has ended.
+    /// The end of a finished attempt's log output.
     pub fn tail_of(&self, token: Token) -> &[u8] {
         self.attempts.at(token.0).and_then(|it| it.ending.as_deref()).map_or(&[], Ending::tail)
     }
 
-    /// Whether a new task may stand otherwise than it asked for: by others of its key, or its conditions.
+    /// Whether debounce or conditions can give a new task another status than its start time
+    /// implies.
     pub fn is_conditional(&self, task: RecordRef) -> bool {
         self.profile_of(task).is_some_and(|it| it.debounce.is_some() || it.conditions.is_some())
     }
@@ -83,7 +84,7 @@ impl State {
         })
     }
 
-    /// What filters of lists ask of a task, without a copy of anything.
+    /// The fields that list filters need, without copying anything.
     pub fn task_glance(&self, task: RecordRef) -> Option<TaskGlance<'_>> {
         let record = self.record(task)?;
         let schedule = self.schedules.at(task.slot.0);
@@ -141,7 +142,7 @@ impl State {
             (TaskStatus::Waiting, Some((_, &slot))) => {
                 self.slab.at(slot).and_then(|run| self.wait_of(slot, run, pause))
             }
-            // One runs, and the latest waits for it.
+            // One run is running, and the latest one may be waiting for it.
             (TaskStatus::Running, Some((_, &slot))) => {
                 let waits = |run: &&Record| matches!(run.phase, Phase::Held | Phase::Behind);
                 let latest = self.slab.at(slot).filter(waits);
@@ -180,7 +181,7 @@ impl State {
         })
     }
 
-    /// Why a waiting run waits, as far as the state knows.
+    /// The wait reason of a run, as far as the state knows it.
     fn wait_of(&self, slot: u32, record: &Record, pause: Option<&PauseView>) -> Option<WaitView> {
         match record.phase {
             Phase::Waiting { until, backoff: false, .. } => Some(not_due(record.updated_at, until)),
@@ -212,7 +213,7 @@ impl State {
         Some(WaitView { code: WaitCode::PreviousRun, message, since, until: None, position: None })
     }
 
-    /// The columns that one-shot and recurring tasks share.
+    /// The fields that one-off tasks and schedules share.
     fn bare_view(&self, slot: u32, record: &Record) -> Option<TaskView> {
         let id = record.body.id();
         let name = record.body.name();
@@ -245,7 +246,7 @@ impl State {
         })
     }
 
-    /// The run of a record in `slot`; `None` for a recurring task, which is not a run.
+    /// The view of the run in `slot`, or `None` for a task that has child runs.
     pub(crate) fn run_view(&self, slot: u32) -> Option<RunView> {
         let record = self.slab.at(slot).filter(|record| !record.has(flag::RECURRING))?;
         let status = status_of(record.phase);
@@ -253,7 +254,7 @@ impl State {
             let head = record.body.run_head();
             (head.number, head.cause, head.retry_of, head.reason)
         } else {
-            // By its own policy alone a task is skipped that runs once.
+            // Without a reason in its conditions, a one-off task is skipped only by debounce.
             let skipped = self.debounce_of(slot).filter(|_| status == TaskStatus::Skipped);
             let why = skipped.map_or("", |(_, debounce)| debounce.reason());
             (RunNumber(1), RunCause::Submit, None, why)
@@ -282,7 +283,7 @@ impl State {
         })
     }
 
-    /// A run with its task's id; `None` for a recurring task, which is not a run.
+    /// The task id and view of a run, or `None` for a task that has child runs.
     pub fn run_of(&self, run: RecordRef) -> Option<(Box<str>, RunView)> {
         let task = self.record(self.task_of(run)?)?;
         Some((task.body.id().into(), self.run_view(run.slot.0)?))
@@ -309,8 +310,8 @@ impl State {
         }
     }
 
-    /// Runs in memory, oldest first: of a one-shot its own, of a recurring task the unfinished ones
-    /// and the latest finished one, of a child run that run.
+    /// The runs of a record that are in memory, oldest first. For a task with child runs, these are
+    /// the unfinished ones and the latest finished one.
     pub fn run_views(&self, record: RecordRef) -> Vec<RunView> {
         if self.record(record).is_none() {
             return Vec::new();
@@ -324,13 +325,14 @@ impl State {
         runs
     }
 
-    /// Attempts in memory, oldest first: of a one-shot or child run its own, of a recurring task
-    /// those of its unfinished runs and of its latest one.
+    /// The attempts of a record that are in memory, oldest first. For a task with child runs, these
+    /// belong to the unfinished runs and the latest finished one.
     pub fn attempt_views(&self, record: RecordRef) -> Vec<AttemptView> {
         self.attempt_briefs(record, |_| true)
     }
 
-    /// The same; only those that `whole` names come with what they gave and printed.
+    /// Like [`Self::attempt_views`], but only attempts that `with_output` accepts include their
+    /// result and log.
     pub fn attempt_briefs(
         &self,
         record: RecordRef,
@@ -345,7 +347,7 @@ impl State {
                 for &slot in schedule.live.values() {
                     self.add_attempts(slot, &whole, &mut attempts);
                 }
-                // Where there is no history, this is all that tells why it failed.
+                // Without a history database, this is the only record of why the run failed.
                 let last = schedule.last_run.as_ref().and_then(|run| run.token);
                 self.add_chain(last.map_or(0, |token| token.0), &whole, &mut attempts);
             }
@@ -364,7 +366,7 @@ impl State {
     fn add_chain(&self, last: u64, whole: &impl Fn(Token) -> bool, into: &mut Vec<AttemptView>) {
         let chain = self.attempts.chain(last);
         into.extend(chain.filter_map(|(token, attempt)| match whole(Token(token)) {
-            // Until it has a result, that says how its steps stand.
+            // A running workflow shows the current status of its steps as its result.
             true if attempt.instance == InstanceId::SCHEDULER && attempt.ending.is_none() => {
                 let output = self.graph(attempt.slot, Token(token)).0.into();
                 Some(AttemptView { output, ..self.attempt_brief(token, attempt)? })
@@ -407,7 +409,7 @@ impl State {
     }
 }
 
-/// The status that a phase shows as.
+/// The public status of a phase.
 const fn status_of(phase: Phase) -> TaskStatus {
     match phase {
         Phase::Waiting { .. } | Phase::Held | Phase::Behind | Phase::Scheduled => {
@@ -430,7 +432,7 @@ fn backfilling(since: Timestamp, next: Timestamp) -> WaitView {
     WaitView { code: WaitCode::NotDue, message, since, until: None, position: None }
 }
 
-/// Why a run failed whose worker said nothing.
+/// The reason of a failed run whose worker reported no error.
 pub(super) const fn outcome_text(outcome: AttemptOutcome) -> &'static str {
     match outcome {
         AttemptOutcome::Succeeded => "succeeded",

@@ -1,5 +1,5 @@
-//! What people should look at. Each question costs what its answer does: schedules that fail, or
-//! cannot keep up, stand in sets of their own.
+//! Queries for `dtask troubles`. Failing and overrunning schedules have their own indexes, so the
+//! cost of a query depends only on the size of its result.
 
 use alloc::vec::Vec;
 
@@ -11,46 +11,41 @@ use crate::state::rows::record::{Phase, flag};
 use crate::state::view::{PauseView, RunView, TaskStatus};
 use crate::time::Timestamp;
 
-/// A schedule that has failed since it last succeeded.
+/// A schedule whose latest runs have failed.
 #[derive(Clone, Copy, Debug)]
 pub struct FailingSchedule<'a> {
-    /// The task's id.
     pub id: &'a str,
-    /// How often, in a row.
+    /// The number of consecutive failures.
     pub failures: u32,
     /// When the first of these failures happened or, if that is unknown, the latest success.
     pub since: Timestamp,
-    /// How the latest run ended.
+    /// The latest finished run.
     pub last_run: Option<&'a RunView>,
 }
 
 /// A schedule whose fire times come while an earlier run is unfinished.
 #[derive(Clone, Copy, Debug)]
 pub struct BusySchedule<'a> {
-    /// The task's id.
     pub id: &'a str,
     /// When its oldest unfinished run was due.
     pub since: Timestamp,
-    /// An attempt of that run is at work.
+    /// Whether that run has an open attempt.
     pub running: bool,
-    /// Runs that came after it.
+    /// The number of runs that were created after it.
     pub later: u32,
-    /// The latest of them was skipped.
+    /// Whether the latest finished run was skipped.
     pub skips: bool,
 }
 
 /// A run of a task that has no schedule.
 #[derive(Clone, Copy, Debug)]
 pub struct OneOffRun<'a> {
-    /// Its queue, with the namespace.
+    /// The qualified name of its queue.
     pub queue: &'a str,
-    /// Its type.
     pub kind: &'a str,
-    /// Its attempts that failed and were retried.
+    /// The number of attempts that failed and were retried.
     pub retries: u16,
-    /// It has not ended.
     pub is_live: bool,
-    /// An attempt is in progress.
     pub is_running: bool,
 }
 
@@ -82,7 +77,7 @@ impl State {
         self.schedules.missed().len()
     }
 
-    /// The active ones among the first `most` of these schedules: each id with its skipped run.
+    /// The active ones among the first `max` of these schedules: each id with its skipped run.
     pub fn missed(&self, most: usize) -> impl Iterator<Item = (&str, &RunView)> {
         self.schedules.missed().iter().take(most).filter_map(|&slot| {
             let (record, schedule) = (self.slab.at(slot)?, self.schedules.at(slot)?);
@@ -91,12 +86,11 @@ impl State {
         })
     }
 
-    /// How many schedules fail.
     pub fn failing_len(&self) -> usize {
         self.schedules.failing().len()
     }
 
-    /// Schedules that fail.
+    /// The unfinished schedules whose latest runs have failed.
     pub fn failing(&self) -> impl Iterator<Item = FailingSchedule<'_>> {
         self.schedules.failing().iter().filter_map(|&slot| {
             let (record, schedule) = (self.slab.at(slot)?, self.schedules.at(slot)?);
@@ -113,17 +107,16 @@ impl State {
         })
     }
 
-    /// How many schedules do not keep up with their fire times.
     pub fn busy_len(&self) -> usize {
         self.schedules.busy().len()
     }
 
-    /// Schedules that do not keep up with their fire times.
+    /// The schedules whose oldest unfinished run has outlasted a later fire time.
     pub fn busy(&self) -> impl Iterator<Item = BusySchedule<'_>> {
         self.schedules.busy().iter().filter_map(|&slot| {
             let (record, schedule) = (self.slab.at(slot)?, self.schedules.at(slot)?);
             let mut runs = schedule.live.iter().map(|(number, run)| (*number, self.slab.at(*run)));
-            // Whoever runs beside the others, as a backfill does, keeps nobody waiting.
+            // A concurrent run, such as a backfill run, blocks no other run.
             let (number, run) = runs.find_map(|(number, run)| {
                 let run = run.filter(|run| !run.body.run_head().beside)?;
                 Some((number, run))
@@ -140,8 +133,8 @@ impl State {
         })
     }
 
-    /// Paused tasks with their pauses, among the first `most` that somebody has ever changed; and
-    /// whether there are more of these.
+    /// The paused tasks among the first `max` tasks that have extras, and whether there are more
+    /// such tasks.
     pub fn paused_tasks(&self, most: usize) -> (Vec<(&str, &PauseView)>, bool) {
         let paused = self.extras.iter().take(most).filter_map(|(&slot, extras)| {
             Some((self.slab.at(slot)?.body.id(), extras.paused.as_ref()?))
@@ -149,13 +142,12 @@ impl State {
         (paused.collect(), self.extras.len() > most)
     }
 
-    /// Paused queues; the empty name is the whole cluster.
+    /// All paused queues. The empty name is the whole cluster.
     pub fn paused_queues(&self) -> impl Iterator<Item = (&str, &PauseView)> {
         self.pauses.iter().map(|(queue, pause)| (&**queue, pause))
     }
 
-    /// Since when the run waits that has been ready for longest, of those of a class whose keys let them
-    /// start.
+    /// When the oldest run of a class became ready, ignoring runs whose key is at its limit.
     pub fn oldest_ready(&self, class: ClassId) -> Option<Timestamp> {
         let mut rest = self.rest(class);
         loop {

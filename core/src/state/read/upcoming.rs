@@ -1,4 +1,4 @@
-//! What comes next: schedules by their next fire time, and tasks that wait for a moment.
+//! Lists upcoming work in order of time: schedules by next fire time, and delayed one-off tasks.
 
 use crate::id::{RecordRef, Serial, Slot};
 use crate::spec::Recurrence;
@@ -6,19 +6,17 @@ use crate::state::State;
 use crate::state::rows::record::{Phase, flag};
 use crate::time::Timestamp;
 
-/// A task's place in the order of what comes next: its moment, then its age.
+/// A task's position in the list of upcoming work: its due time, then its serial.
 pub type Moment = (Timestamp, Serial);
 
 /// A schedule's stored next fire time, with the facts that a leader needs to verify it.
 #[derive(Clone, Copy, Debug)]
 pub struct StoredFire<'a> {
-    /// The rule and its policies.
     pub recurrence: &'a Recurrence,
-    /// The task's `next_run_at`.
     pub next: Timestamp,
-    /// The latest fire time that was taken.
+    /// The latest fire time that has fired or was skipped.
     pub last: Option<Timestamp>,
-    /// When the task last changed. No occurrence after this time has been taken or passed over.
+    /// When the task last changed. No later occurrence has fired or been skipped.
     pub updated_at: Timestamp,
 }
 
@@ -34,8 +32,8 @@ impl State {
         })
     }
 
-    /// Schedules whose clocks go, behind a place, by their next fire time. A pause of the cluster
-    /// changes nothing: the order stays when it ends.
+    /// The unpaused schedules after a position, by next fire time. A cluster pause is ignored,
+    /// because the order is the same after it.
     pub fn next_schedules(
         &self,
         after: Option<Moment>,
@@ -47,8 +45,8 @@ impl State {
         })
     }
 
-    /// Tasks that run once and wait for their moment, behind a place. At most `most` waiting runs are
-    /// looked at, those before the place too; `None` is the last word when there are more.
+    /// The delayed one-off tasks after a position. Visits at most `max` waiting runs, including
+    /// those before the position, and yields a final `None` if it stops early.
     pub fn next_waiting(
         &self,
         after: Option<Moment>,
@@ -58,7 +56,7 @@ impl State {
         self.timers.in_order(&self.slab, after, most).filter_map(|slot| {
             let Some(slot) = slot else { return Some(None) };
             let record = self.slab.at(slot)?;
-            // A retry is no moment that anybody has named.
+            // A retry's backoff is not a start time that a client chose.
             let Phase::Waiting { until, backoff: false, .. } = record.phase else { return None };
             let hidden = record.has(flag::RUN | flag::NAMELESS);
             (!hidden).then(|| Some(((until, Serial(record.serial)), record.named(slot))))

@@ -1,4 +1,5 @@
-//! What callers did, until history has it (P12.8).
+//! Audit log entries and their encoding. They stay in the state until history has stored them
+//! (P12.8).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -6,69 +7,54 @@ use alloc::vec::Vec;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::time::Timestamp;
 
-/// Something that a caller did.
+/// The record of one change that a client made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Act {
-    /// When it took effect.
+    /// When the command was applied.
     pub at: Timestamp,
-    /// The name of his pass; empty for whoever has the cluster's key.
+    /// The name of the client's access token, or empty if it used the cluster key.
     pub by: Box<str>,
-    /// What he did.
     pub verb: Verb,
-    /// To which task, queue or token.
+    /// The affected task, queue or access token.
     pub target: Box<str>,
-    /// More of it, for people: a note, a run.
+    /// Readable details, such as a pause's note or a run number.
     pub detail: Box<str>,
 }
 
 impl Act {
-    /// What it holds in memory beside its row.
+    /// The size of the entry's text.
     pub(crate) fn bytes(&self) -> u64 {
         (self.by.len() + self.target.len() + self.detail.len()) as u64
     }
 }
 
-/// What can be done.
+/// The action of an audit entry. The discriminants are stored, so add new ones only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
-    /// A task with a schedule was submitted.
+    /// A schedule was submitted. One-off tasks are not audited.
     Submit = 1,
-    /// A task got another spec.
     Update,
-    /// A task was paused.
     Pause,
-    /// A paused task goes on.
     Resume,
-    /// A task or one of its runs was cancelled.
     Cancel,
-    /// A task was run by hand.
     Trigger,
-    /// A run was run again.
     Retry,
-    /// Fire times of the past are made up for, or no more.
+    /// A backfill was started or stopped.
     Backfill,
-    /// A task was deleted.
     Delete,
-    /// A queue starts nothing.
     PauseQueue,
-    /// It goes on.
     ResumeQueue,
-    /// It got other limits.
     LimitQueue,
-    /// Nothing starts.
     PauseCluster,
-    /// Everything goes on.
     ResumeCluster,
-    /// A token was made.
     CreateToken,
-    /// A token was taken back.
     RevokeToken,
     /// The cluster's settings were updated. Level 2.
     UpdateSettings,
 }
 
 impl Verb {
-    /// All of them, with their names.
+    /// Every action with its public name.
     pub const ALL: [(&str, Self); 17] = [
         ("submit", Self::Submit),
         ("update", Self::Update),
@@ -89,13 +75,12 @@ impl Verb {
         ("update_settings", Self::UpdateSettings),
     ];
 
-    /// As people read it.
     pub fn name(self) -> &'static str {
         Self::ALL.into_iter().find_map(|(name, verb)| (verb == self).then_some(name)).unwrap_or("")
     }
 }
 
-/// Appends an act with its change number.
+/// Appends an audit entry with its change number.
 pub(crate) fn put_act(out: &mut Vec<u8>, number: u64, act: &Act) {
     out.put_u64(number);
     out.put_time(act.at);
@@ -105,7 +90,6 @@ pub(crate) fn put_act(out: &mut Vec<u8>, number: u64, act: &Act) {
     out.put_text(&act.detail);
 }
 
-/// Reads what [`put_act`] wrote.
 pub(crate) fn read_act(from: &mut Cursor<'_>) -> Result<(u64, Act), DecodeError> {
     let (number, at, by) = (from.u64()?, from.time()?, from.text()?.into());
     let tag = from.u8()?;

@@ -1,5 +1,7 @@
-//! Attempts by token: open ones, and closed ones until history has them. A record names its latest
-//! attempt, each attempt the one before it; a chain ends where history has taken over.
+//! Attempts by fencing token: open ones, and closed ones until history has stored them.
+//!
+//! A record points to its latest attempt, and each attempt to the previous one. The chain ends at
+//! the first attempt that has left memory.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -10,29 +12,29 @@ use crate::spec::{AttemptOutcome, StopWhy};
 use crate::state::rows::by_token::ByToken;
 use crate::time::Timestamp;
 
-/// An attempt, open or closed.
+/// One try of a run on one worker, either open or closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Attempt {
-    /// Its run's record. When a one-shot runs again, its first run becomes another record, and all
-    /// attempts but the last of it still name the task.
+    /// The slot of the run. When a one-off task is rerun, only the last attempt of its first run
+    /// moves to the new child record.
     pub(crate) slot: u32,
     pub(crate) serial: u64,
-    /// From 1.
+    /// The attempt's number within its run, from 1.
     pub(crate) number: u16,
     pub(crate) instance: InstanceId,
-    /// Replicated time.
+    /// When the attempt started, in replicated time.
     pub(crate) opened_at: Timestamp,
-    /// A stop was agreed (P7.6).
+    /// Set once a stop request is committed (P7.6).
     pub(crate) stop: Option<StopWhy>,
     /// The number of its latest change (P9.1).
     pub(crate) change: u64,
-    /// The token of the attempt before it, zero for none.
+    /// The fencing token of the run's previous attempt, or 0.
     pub(crate) previous: u64,
-    /// How it ended; `None` while it runs.
+    /// `None` while the attempt is open.
     pub(crate) ending: Option<Box<Ending>>,
 }
 
-/// How an attempt ended.
+/// The outcome, times and output of a closed attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ending {
     pub(crate) outcome: AttemptOutcome,
@@ -68,7 +70,7 @@ impl Ending {
         }
     }
 
-    /// What it weighs beyond its fixed part.
+    /// The size of the error, output and tail.
     pub(crate) const fn bytes(&self) -> u64 {
         self.texts.len() as u64
     }
@@ -87,7 +89,7 @@ impl Ending {
     }
 }
 
-/// The two tables.
+/// All attempts in memory, with open and closed ones in separate maps.
 #[derive(Debug, Default)]
 pub(crate) struct Attempts {
     open: ByToken<Attempt>,
@@ -111,7 +113,7 @@ impl Attempts {
         self.open.at_mut(token)
     }
 
-    /// Open or closed.
+    /// Finds an attempt, whether it is open or closed.
     pub(crate) fn at(&self, token: u64) -> Option<&Attempt> {
         self.closed.at(token).or_else(|| self.open.at(token))
     }
@@ -143,7 +145,7 @@ impl Attempts {
         }
     }
 
-    /// A run's attempts in memory, newest first.
+    /// The attempts in memory that lead up to the token `last`, newest first.
     pub(crate) fn chain(&self, last: u64) -> impl Iterator<Item = (u64, &Attempt)> {
         let mut token = last;
         core::iter::from_fn(move || {

@@ -1,21 +1,21 @@
-//! A map from tokens, in their order. Tokens are given in sequence and mostly go in sequence, so
-//! the map is a tree of chunks of neighbours: it is searched as any tree, and changes its shape once
-//! for so many tokens. A tree with a value for each key spends more on moving values between its
-//! nodes than `apply` does on all the rest of an attempt.
+//! An ordered map keyed by fencing token. Tokens are issued in sequence and mostly removed in
+//! sequence, so the map is a B-tree of chunks of adjacent tokens, and is rebalanced only once per
+//! chunk. With one tree entry per token, moving values between nodes would cost more than the rest
+//! of applying an attempt.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
-/// Neighbours of a chunk. More would make the tree smaller still, but a run that goes on for months
-/// keeps a whole chunk.
+/// The tokens per chunk. More would shrink the tree, but an attempt that runs for months pins a
+/// whole chunk.
 const CHUNK: u64 = 8;
 
 type Chunk<T> = Box<[Option<T>; CHUNK as usize]>;
 
-/// The map.
+/// An ordered map from fencing tokens to values.
 #[derive(Debug)]
 pub(crate) struct ByToken<T> {
-    /// By token / `CHUNK`; none is empty.
+    /// Keyed by `token / CHUNK`. No chunk is empty.
     chunks: BTreeMap<u64, Chunk<T>>,
     len: usize,
 }
@@ -57,7 +57,7 @@ impl<T> ByToken<T> {
         Some(taken)
     }
 
-    /// All values from this token on.
+    /// The entries from this token on, in order.
     pub(crate) fn from(&self, token: u64) -> impl Iterator<Item = (u64, &T)> {
         let chunks = self.chunks.range(token / CHUNK..);
         let all = chunks.flat_map(|(&number, chunk)| {
@@ -83,7 +83,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_map_by_token_does_what_a_tree_does(
+        fn token_map_matches_a_btree_map(
             steps in prop::collection::vec((0..3_u8, 0..60_u64), 0..300),
         ) {
             let (mut map, mut model) = (ByToken::default(), BTreeMap::new());

@@ -1,5 +1,5 @@
-//! The stored encoding of every replicated row: what the digest hashes and the snapshot holds.
-//! Derived fields (timer places, links, counts) are left out.
+//! The encoding of the main replicated rows, which the digest hashes and snapshots store. Derived
+//! fields, such as links and heap positions, are omitted.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -19,7 +19,7 @@ use crate::spec::codec::{put_recurrence, read_outcome, read_recurrence};
 use crate::state::view::{BackfillView, PauseView, RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;
 
-/// Appends a record's row without its body, its profile, and the payloads that it keeps.
+/// Appends a record's row, without its body, profile and retained payloads.
 pub(crate) fn put_record(
     out: &mut Vec<u8>,
     slot: u32,
@@ -66,10 +66,10 @@ pub(crate) fn put_record(
     }
 }
 
-/// A record, and what lies beside it.
+/// A decoded record with its slot, series and extras.
 pub(crate) type RecordRow = (u32, Record, Option<Series>, Option<Extras>);
 
-/// Reads what [`put_record`] wrote; payloads that the record keeps are still empty.
+/// Reads what [`put_record`] wrote. The caller must fill in the retained payloads.
 pub(crate) fn read_record(from: &mut Cursor<'_>) -> Result<RecordRow, DecodeError> {
     let slot = from.u32()?;
     let mut record = Record {
@@ -107,7 +107,7 @@ pub(crate) fn read_record(from: &mut Cursor<'_>) -> Result<RecordRow, DecodeErro
     Ok((slot, record, schedule, extras))
 }
 
-/// Beside the number of kept payloads, which is small: what only tasks have that met others.
+/// Flags in the high bits of the number of retained payloads, for the optional debounce fields.
 const ROW_SINCE: u16 = 0x8000;
 const ASKED: u16 = 0x4000;
 /// The time of the latest edit follows. Level 2.
@@ -162,19 +162,17 @@ fn read_pause(from: &mut Cursor<'_>) -> Result<PauseView, DecodeError> {
     Ok(PauseView { since: from.time()?, note: from.text()?.into() })
 }
 
-/// Appends the pause of a queue.
 pub(crate) fn put_queue_pause(out: &mut Vec<u8>, queue: &str, pause: &PauseView) {
     out.put_text(queue);
     put_pause(out, pause);
 }
 
-/// Appends when a queue went on after a pause.
+/// Appends the time at which a queue last resumed.
 pub(crate) fn put_resumed(out: &mut Vec<u8>, queue: &str, at: Timestamp) {
     out.put_text(queue);
     out.put_time(at);
 }
 
-/// Reads what [`put_queue_pause`] wrote.
 pub(crate) fn read_queue_pause(
     from: &mut Cursor<'_>,
 ) -> Result<(Box<str>, PauseView), DecodeError> {
@@ -197,7 +195,7 @@ fn put_schedule(out: &mut Vec<u8>, schedule: &Series) {
             | match (&schedule.recurrence, schedule.hand) {
                 (None, _) => series::ONE_OFF,
                 (Some(_), None) => series::SCHEDULE,
-                // What nearly no schedule has follows at the end.
+                // The backfill cursor follows at the end of the row.
                 (Some(_), Some(_)) => series::BACKFILLING,
             },
     );
@@ -224,24 +222,23 @@ fn put_schedule(out: &mut Vec<u8>, schedule: &Series) {
     }
 }
 
-/// Appends the second hand of a clock.
 pub(crate) fn put_hand(out: &mut Vec<u8>, hand: &BackfillView) {
     out.put_time(hand.next);
     out.put_time(hand.end);
     out.put_u32(hand.parallel);
 }
 
-/// Reads what [`put_hand`] wrote.
 pub(crate) fn read_hand(from: &mut Cursor<'_>) -> Result<BackfillView, DecodeError> {
     Ok(BackfillView { next: from.time()?, end: from.time()?, parallel: from.u32()? })
 }
 
-/// Nearly no schedule has details, and what follows from them.
+/// Whether the schedule has optional details. Only then does its row have the fields that track
+/// them.
 fn is_detailed(schedule: &Series) -> bool {
     schedule.recurrence.as_ref().is_some_and(|it| it.details != Details::default())
 }
 
-/// Appends a run as it ended.
+/// Appends a finished run.
 pub(crate) fn put_run(out: &mut Vec<u8>, run: &RunView) {
     out.put_u32(run.run.0);
     out.put_u8(run.cause as u8);
@@ -255,7 +252,6 @@ pub(crate) fn put_run(out: &mut Vec<u8>, run: &RunView) {
     out.put_option(run.finished_at, Vec::put_time);
 }
 
-/// Reads what [`put_run`] wrote.
 pub(crate) fn read_run(from: &mut Cursor<'_>) -> Result<RunView, DecodeError> {
     Ok(RunView {
         run: RunNumber(from.u32()?),
@@ -305,7 +301,6 @@ pub(crate) fn read_status(from: &mut Cursor<'_>) -> Result<TaskStatus, DecodeErr
     from.u8().and_then(|tag| tags::status(tag).ok_or(DecodeError::Tag("a status", tag)))
 }
 
-/// Appends an attempt's row.
 pub(crate) fn put_attempt(out: &mut Vec<u8>, token: u64, attempt: &Attempt) {
     out.put_fixed::<55>(|out| {
         out.put_u64(token);
@@ -329,7 +324,6 @@ pub(crate) fn put_attempt(out: &mut Vec<u8>, token: u64, attempt: &Attempt) {
     });
 }
 
-/// Reads what [`put_attempt`] wrote.
 pub(crate) fn read_attempt(from: &mut Cursor<'_>) -> Result<(u64, Attempt), DecodeError> {
     let token = from.u64()?;
     let attempt = Attempt {
@@ -357,7 +351,6 @@ fn read_ending(from: &mut Cursor<'_>) -> Result<Box<Ending>, DecodeError> {
     Ok(Box::new(Ending::new(outcome, times, exit_code, texts)))
 }
 
-/// Appends an instance's row.
 pub(crate) fn put_instance(out: &mut Vec<u8>, id: InstanceId, known: &Instance) {
     out.put_u64(id.0);
     out.put_text(&known.name);
@@ -365,7 +358,6 @@ pub(crate) fn put_instance(out: &mut Vec<u8>, id: InstanceId, known: &Instance) 
     put_lease(out, known.lease_ms);
 }
 
-/// Appends what a node says of itself.
 pub(crate) fn put_member(out: &mut Vec<u8>, node: NodeId, member: &Member) {
     out.put_u64(node.0);
     out.put_text(&member.grpc);
@@ -374,14 +366,12 @@ pub(crate) fn put_member(out: &mut Vec<u8>, node: NodeId, member: &Member) {
     out.put_u32(member.levels.to);
 }
 
-/// Reads what [`put_member`] wrote.
 pub(crate) fn read_member(from: &mut Cursor<'_>) -> Result<(NodeId, Member), DecodeError> {
     let (node, grpc, http) = (NodeId(from.u64()?), from.text()?.into(), from.text()?.into());
     let levels = Levels { from: from.u32()?, to: from.u32()? };
     Ok((node, Member { grpc, http, levels }))
 }
 
-/// Appends an ended id's row.
 pub(crate) fn put_ended(out: &mut Vec<u8>, number: u64, ended: &Ended) {
     out.put_fixed::<50>(|out| {
         out.put_u64(number);
@@ -395,7 +385,6 @@ pub(crate) fn put_ended(out: &mut Vec<u8>, number: u64, ended: &Ended) {
     });
 }
 
-/// Reads what [`put_ended`] wrote.
 pub(crate) fn read_ended(from: &mut Cursor<'_>) -> Result<(u64, Ended), DecodeError> {
     let number = from.u64()?;
     let ended = Ended {
@@ -410,18 +399,14 @@ pub(crate) fn read_ended(from: &mut Cursor<'_>) -> Result<(u64, Ended), DecodeEr
     Ok((number, ended))
 }
 
-/// Appends an instance's lease, the last field where it stands: what was written before there was a
-/// choice lacks it.
+/// Appends a lease duration unless it is 0. It must be the last field, because older data omits it.
 pub(crate) fn put_lease(out: &mut Vec<u8>, lease_ms: u32) {
     if lease_ms > 0 {
         out.put_u32(lease_ms);
     }
 }
 
-/// Reads what [`put_lease`] appended.
-///
-/// # Errors
-/// When something else stands there.
+/// Reads what [`put_lease`] wrote, or 0 if the field is absent.
 pub(crate) fn read_lease(from: &mut Cursor<'_>) -> Result<u32, DecodeError> {
     match from.remaining() {
         0 => Ok(0),

@@ -1,6 +1,8 @@
-//! The course of a run that has conditions or steps, or has saved something: what it waits for, and when
-//! it is looked at. A plain run has none. It lies beside the record and changes without it, so history
-//! hears nothing of it.
+//! The runtime state of a run's conditions: its dependencies, its alarm and its checkpoint. A plain
+//! run has none.
+//!
+//! This state is stored beside the record and changes without touching it, so it causes no history
+//! writes.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -14,37 +16,37 @@ use crate::limits;
 use crate::spec::{Fate, Handed};
 use crate::time::Timestamp;
 
-/// One run's.
+/// The dependencies, alarm and checkpoint of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Course {
     pub(crate) head: Head,
-    /// The tasks that it comes after, then its steps. Each is a row of the digest, so that one of a
-    /// thousand changes at the price of one.
+    /// The upstream tasks, then the steps. Each is a separate digest row, so changing one of 1,000
+    /// rehashes only that one.
     parts: Vec<Part>,
-    /// What their results weigh. Derived.
+    /// The total size of the dependencies' results. Derived.
     handed: usize,
 }
 
-/// All of a course but its parts.
+/// The fields of a run's conditions other than its dependencies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Head {
-    /// When it is looked at next; too early does no harm (P17.1).
+    /// When the run is checked next. An early alarm is harmless (P17.1).
     pub(crate) alarm: Option<Timestamp>,
-    /// Since when its `queue_timeout` counts.
+    /// The start of the period that `queue_timeout` measures.
     pub(crate) since: Option<Timestamp>,
-    /// Somebody was told that it is late.
+    /// Whether the `late` event was already handled.
     pub(crate) told_late: bool,
-    /// How many of the parts are tasks that it comes after.
+    /// How many of the dependencies are upstream tasks.
     pub(crate) upstreams: u16,
-    /// These have not been judged yet: it is held.
+    /// Whether the run is still held for its upstream tasks.
     pub(crate) waits: bool,
-    /// Why it ended, where no attempt says that.
+    /// Why the run finished, if no attempt explains it.
     pub(crate) why: Option<Why>,
-    /// What an attempt has left for the next one.
+    /// The checkpoint that an attempt saved for the next one.
     pub(crate) saved: Bytes,
 }
 
-/// Why a run ended by its conditions.
+/// The condition that finished a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Why {
     QueueTimeout,
@@ -54,28 +56,28 @@ pub(crate) enum Why {
     NotNeeded,
 }
 
-/// Something that a run waits for.
+/// An upstream task or workflow step that a run waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
-    /// A step's name, or a task's id.
+    /// The step's name or the upstream task's id.
     pub(crate) name: Box<str>,
-    /// The task whose end counts; `None` for a step that has not begun, or never did.
+    /// The task to wait for, or `None` for a step that has not started.
     pub(crate) task: Option<RecordRef>,
-    /// How it ended.
+    /// The outcome and result, once the task has finished.
     pub(crate) end: Option<Handed>,
-    /// Why, in a few words.
+    /// A short reason for the outcome.
     pub(crate) reason: Box<str>,
 }
 
-/// All courses, by slot.
+/// The conditions of all runs, indexed by slot, by alarm and by awaited task.
 #[derive(Debug, Default)]
 pub(crate) struct Courses {
     by_slot: BTreeMap<u32, Box<Course>>,
-    /// (moment, serial, slot). Derived.
+    /// Ordered by time, serial and slot. Derived.
     alarms: BTreeSet<(Timestamp, Serial, u32)>,
-    /// By the serial of a task: slots of the runs that wait for it, and which part it is of each. Derived.
+    /// For each awaited task's serial, the slot and dependency index of each waiting run. Derived.
     awaited: BTreeMap<Serial, BTreeSet<(u32, usize)>>,
-    /// What all results weigh. Derived.
+    /// The total size of all results. Derived.
     handed: usize,
 }
 
@@ -83,12 +85,12 @@ impl Why {
     const ALL: [Self; 5] =
         [Self::QueueTimeout, Self::Deadline, Self::OutcomeUnknown, Self::Upstream, Self::NotNeeded];
 
-    /// Of something that ends so without running.
+    /// The reason for a run or step that gets this outcome without running.
     pub(crate) const fn of(fate: Fate) -> Self {
         if matches!(fate, Fate::NotNeeded) { Self::NotNeeded } else { Self::Upstream }
     }
 
-    /// As docs/reference/task.md lists it.
+    /// The public reason code, as listed in docs/reference/task.md.
     pub(crate) const fn word(self) -> &'static str {
         match self {
             Self::QueueTimeout => "queue_timeout",
@@ -105,19 +107,18 @@ impl Course {
         &self.parts
     }
 
-    /// What it weighs, and how much of that are results.
+    /// The total size, and the part of it that is results.
     pub(crate) const fn bytes(&self) -> (u64, u64) {
         const PART: usize = 256;
         let all = self.parts.len() * PART + self.head.saved.len() + self.handed;
         (all as u64, self.handed as u64)
     }
 
-    /// The tasks that it comes after.
     pub(crate) fn upstreams(&self) -> &[Part] {
         self.parts.get(..self.head.upstreams.into()).unwrap_or(&self.parts)
     }
 
-    /// Its steps, once it has begun.
+    /// The steps, which exist once the workflow has started.
     pub(crate) fn steps(&self) -> &[Part] {
         &self.parts[self.upstreams().len()..]
     }
@@ -127,7 +128,7 @@ impl Course {
         out.put_list(&self.parts, |out, part| part.put(out));
     }
 
-    /// Reads what [`Course::put`] wrote.
+    /// Reads what [`Self::put`] wrote.
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<(Head, Vec<Part>), DecodeError> {
         Ok((Head::read(from)?, from.list(limits::UPSTREAMS_MAX + limits::STEPS_MAX, Part::read)?))
     }
@@ -158,7 +159,7 @@ impl Head {
 }
 
 impl Part {
-    /// One that has neither begun nor ended.
+    /// A dependency that has neither started nor finished.
     pub(crate) fn named(name: &str) -> Self {
         Self { name: name.into(), task: None, end: None, reason: Box::default() }
     }
@@ -167,7 +168,7 @@ impl Part {
         self.end.as_ref().map(|end| end.fate)
     }
 
-    /// Its task, until that has ended.
+    /// The task, as long as it is unfinished.
     pub(crate) fn awaits(&self) -> Option<RecordRef> {
         self.task.filter(|_| self.end.is_none())
     }
@@ -211,24 +212,24 @@ impl Courses {
         self.by_slot.iter().map(|(slot, course)| (*slot, &**course))
     }
 
-    /// The earliest alarm, and whose it is.
+    /// The earliest alarm and the slot of its run.
     pub(crate) fn first_alarm(&self) -> Option<(Timestamp, u32)> {
         self.alarms.first().map(|&(at, _, slot)| (at, slot))
     }
 
-    /// Who waits for a task, and which of its parts that is.
+    /// The slot and dependency index of each run that waits for this task.
     pub(crate) fn awaiting(&self, task: Serial) -> Option<&BTreeSet<(u32, usize)>> {
         self.awaited.get(&task)
     }
 
-    /// How many bytes of results a run may still be handed (P18.4).
+    /// How many more bytes of results a run may hold (P18.4).
     pub(crate) fn room(&self, slot: u32) -> usize {
         let own = self.at(slot).map_or(0, |course| course.handed);
         let all = limits::HANDED_ALL_BYTES_MAX.saturating_sub(self.handed);
         limits::HANDED_OF_RUN_BYTES_MAX.saturating_sub(own).min(all)
     }
 
-    /// Gives a run's course, which is made if it has none, another head.
+    /// Replaces the head of a run's conditions, which are created on first use.
     pub(crate) fn set_head(&mut self, run: RecordRef, head: Head) {
         let course = self.by_slot.entry(run.slot.0).or_default();
         if let Some(at) = course.head.alarm {
@@ -238,7 +239,7 @@ impl Courses {
         course.head = head;
     }
 
-    /// Replaces a part, or adds it behind the last.
+    /// Replaces the dependency at index `place`, or appends it.
     pub(crate) fn set_part(&mut self, slot: u32, place: usize, part: Part) {
         self.forget_part(slot, place);
         let Some(course) = self.by_slot.get_mut(&slot) else { return };
@@ -263,7 +264,7 @@ impl Courses {
         }
     }
 
-    /// Takes a part out of all that is derived.
+    /// Removes a dependency from the derived indexes and totals.
     fn forget_part(&mut self, slot: u32, place: usize) {
         let Some(course) = self.by_slot.get_mut(&slot) else { return };
         let Some(part) = course.parts.get(place) else { return };
@@ -278,7 +279,7 @@ impl Courses {
         }
     }
 
-    /// Whether what is derived is as large as the rows say, for the audit.
+    /// Whether the derived indexes and totals match the rows, for the consistency check.
     pub(crate) fn is_counted_right(&self) -> bool {
         let parts = || self.by_slot.values().flat_map(|course| &course.parts);
         self.alarms.len() == self.all().filter(|(_, it)| it.head.alarm.is_some()).count()

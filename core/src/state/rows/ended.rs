@@ -1,16 +1,16 @@
-//! Ids of tasks that have left memory, so that a repeated submit is answered and never run again
-//! (P8.2): first in, first out, bounded by count and by the window.
+//! The entries of the dedup table, which remembers the ids of tasks that have left memory so that a
+//! repeated submit does not run again (P8.2). The table is a FIFO, limited by count and by age.
 
 use crate::limits;
 use crate::state::view::TaskStatus;
 use crate::time::Timestamp;
 
-/// 48 bytes.
+/// The 48-byte dedup entry of a task that has left memory, or of a request id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ended {
-    /// Keyed hash of the id.
+    /// The keyed hash of the id.
     pub(crate) id: u64,
-    /// Hash of everything that the owner wrote.
+    /// The hash of the submitted spec, or of the request's content.
     pub(crate) spec: u64,
     pub(crate) serial: u64,
     pub(crate) created_at: Timestamp,
@@ -20,7 +20,7 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    /// The id is not reserved any longer.
+    /// Whether the id is no longer reserved at time `at`.
     pub(crate) fn is_out_of_window(&self, at: Timestamp) -> bool {
         self.ended_at + limits::DEDUP_WINDOW <= at
     }
@@ -36,17 +36,13 @@ impl Ended {
     }
 }
 
-/// What is known of an id after its task has left memory (P8.2).
+/// What the dedup table knows about a task that has left memory (P8.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndedTask {
-    /// Which creation.
+    /// The incarnation of the id.
     pub serial: u64,
-    /// How it ended.
     pub status: TaskStatus,
-    /// When it was accepted.
     pub created_at: Timestamp,
-    /// When it ended.
     pub ended_at: Timestamp,
-    /// It was deleted.
     pub deleted: bool,
 }

@@ -1,5 +1,5 @@
-//! What a task has beyond its record once somebody has changed or paused it, or it has taken another
-//! one's place. A plain task has none.
+//! Rarely used task fields, kept outside the record to keep it small. Only a task that was edited,
+//! paused or debounced, or that retains payloads, has them.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -8,56 +8,56 @@ use alloc::vec::Vec;
 use crate::state::view::PauseView;
 use crate::time::Timestamp;
 
-/// By slot.
+/// The extras of all tasks, by slot.
 pub(crate) type AllExtras = BTreeMap<u32, Box<Extras>>;
 
-/// Stored as part of the record's row.
+/// The optional fields of one task. They are stored as part of the record's row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extras {
-    /// Its runs are held, and its clock stands.
+    /// While this is set, the task's runs are held and it does not fire.
     pub(crate) paused: Option<PauseView>,
-    /// How often a task that runs once was changed; a schedule counts for itself.
+    /// How many times a one-off task was edited. A task with child runs has a revision in its
+    /// series.
     pub(crate) changes: u32,
     /// When the spec was last edited. Never set at level 1.
     pub(crate) edited_at: Option<Timestamp>,
-    /// The hash of the spec that it was accepted with, once it has another: a submit whose answer was
-    /// lost comes again with that one (P8.2).
+    /// The hash of the original spec, set by the first edit. A submit whose reply was lost is
+    /// resent with that spec (P8.2).
     pub(crate) first_spec: Option<u64>,
-    /// Payloads of earlier specs, for the runs that had begun with them.
+    /// Payloads that unfinished runs use instead of the task's current one.
     pub(crate) kept: Vec<Kept>,
-    /// When the first of the tasks came that took each other's place, of which it is the latest.
+    /// When the first task of this task's debounce burst was submitted.
     pub(crate) row_since: Option<Timestamp>,
-    /// Somebody asked for this very one of them: none takes its place.
+    /// The task was triggered, so debounce does not replace it.
     pub(crate) asked: bool,
 }
 
-/// A payload that the task itself has no more.
+/// A payload from an earlier spec or from a manual run, kept while runs use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Kept {
     pub(crate) payload: Box<[u8]>,
-    /// Keyed, of the payload: stands for it in the row, which is hashed with each change of the task.
+    /// The keyed hash of the payload. The row has only this, because it is rehashed at each change.
     pub(crate) hash: u128,
-    /// Numbers of unfinished runs, ascending; never empty.
+    /// The numbers of the unfinished runs that use the payload, ascending. Never empty.
     pub(crate) runs: Vec<u32>,
 }
 
 impl Extras {
-    /// Whether the record can do without.
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// What the kept payloads weigh.
+    /// The total size of the retained payloads.
     pub(crate) fn bytes(&self) -> u64 {
         self.kept.iter().map(|kept| kept.payload.len() as u64).sum()
     }
 
-    /// The payload that this run began with, if the task has another one since.
+    /// The payload that this run uses, if it differs from the task's current one.
     pub(crate) fn kept_for(&self, run: u32) -> Option<&[u8]> {
         self.kept.iter().find(|kept| kept.runs.contains(&run)).map(|kept| &*kept.payload)
     }
 
-    /// A run has ended: its payload goes with the last one that needs it.
+    /// Removes a finished run, and drops any payload that no other run uses.
     pub(crate) fn let_go(&mut self, run: u32) {
         for kept in &mut self.kept {
             kept.runs.retain(|held| *held != run);

@@ -1,34 +1,32 @@
-//! Registered worker instances (P7.2). One that was retired is kept until history has every
-//! attempt that it ran: their rows show its name.
+//! Registered worker instances (P7.2). A retired instance is kept until history has stored all its
+//! attempts, because their rows include its name.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
 use crate::id::InstanceId;
 
-/// One life of a worker process.
+/// One lifetime of a worker process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Instance {
-    /// The worker's name.
     pub(crate) name: Box<str>,
-    /// How long its leases last, as it said itself.
+    /// The lease duration that the worker requested, or 0 for the default.
     pub(crate) lease_ms: u32,
-    /// No new attempt goes to it.
+    /// A retired instance gets no new attempts.
     pub(crate) retired: bool,
-    /// Its running attempts. Derived.
+    /// The number of open attempts. Derived.
     pub(crate) open: u32,
-    /// Its attempts in memory, closed ones too. Derived.
+    /// The number of attempts in memory, including closed ones. Derived.
     pub(crate) held: u32,
 }
 
 impl Instance {
-    /// One without attempts.
     pub(crate) fn new(name: &str, lease_ms: u32, retired: bool) -> Self {
         Self { name: name.into(), lease_ms, retired, open: 0, held: 0 }
     }
 }
 
-/// The registry.
+/// All worker instances, by id.
 #[derive(Debug, Default)]
 pub(crate) struct Instances(BTreeMap<InstanceId, Instance>);
 
@@ -41,7 +39,7 @@ impl Instances {
         self.0.get_mut(&id)
     }
 
-    /// Tells whether new attempts may go to it.
+    /// Whether the instance is registered and may get new attempts.
     pub(crate) fn accepts(&self, id: InstanceId) -> bool {
         self.0.get(&id).is_some_and(|instance| !instance.retired)
     }

@@ -1,4 +1,5 @@
-//! What a queue lets start at most. A queue without such a row lets everything start.
+//! The row with a queue's concurrency, rate and per-key limits. A queue without one has only the
+//! default limit of 1 attempt per concurrency key.
 
 use alloc::vec::Vec;
 
@@ -8,25 +9,24 @@ use crate::spec::Rate;
 use crate::state::rows::tags::limit;
 use crate::time::Timestamp;
 
-/// How far ahead of its rate a queue may start: a leader need not wake for each run, and a clock that
-/// leaps ahead wins no more than this.
+/// How far a queue may run ahead of its rate. The leader then need not wake for each run, and a
+/// clock jump allows no larger burst than this.
 pub(crate) const AHEAD_MICROS: i64 = 100_000;
 
-/// The limits of one queue.
+/// The limits of one queue, and the state of its rate limiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// How many attempts may be open at once.
+    /// The maximum number of open attempts.
     pub(crate) concurrency: Option<u32>,
-    /// How many may open in a while.
+    /// The maximum rate at which attempts start.
     pub(crate) rate: Option<Rate>,
-    /// When its rate lets the next one open. Every start moves it on: it is agreed, so that a new
-    /// leader goes on where the old one stopped.
+    /// When the rate allows the next start. It is replicated, so a new leader continues from it.
     pub(crate) next_start: Timestamp,
-    /// How many attempts of one key may be open at once; [`ANY`] when keys only take turns.
+    /// The maximum number of open attempts per concurrency key, or [`UNLIMITED`].
     pub(crate) per_key: u32,
 }
 
-/// Any number.
+/// The per-key limit of a queue whose keys only start round-robin.
 pub(crate) const ANY: u32 = u32::MAX;
 
 impl Default for Limits {
@@ -36,8 +36,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// How many may open at `at` as far as the rate goes: when they all do, `next_start` is at most
-    /// [`AHEAD_MICROS`] ahead before the last.
+    /// How many attempts the rate allows to start at `at`, using the [`AHEAD_MICROS`] allowance.
     pub(crate) fn starts_at(&self, at: Timestamp) -> u32 {
         let Some(rate) = self.rate else { return u32::MAX };
         let ahead =
@@ -48,7 +47,7 @@ impl Limits {
         u32::try_from(1 + ahead.min(AHEAD_MICROS) / rate.gap_micros()).unwrap_or(u32::MAX)
     }
 
-    /// One opens at `at`. What was not used is lost: there is no burst after a rest.
+    /// Counts a start at `at`. Unused capacity expires, so an idle period causes no burst.
     pub(crate) fn count_start(&mut self, at: Timestamp) {
         if let Some(rate) = self.rate {
             let from = if Bug::RateLimitDrifts.is_on() { at } else { self.next_start.max(at) };
@@ -56,7 +55,8 @@ impl Limits {
         }
     }
 
-    /// Another rate, from `at` on: nobody waits for longer than it says, however slow the last one was.
+    /// Changes the rate at `at`. The next start waits at most one new interval, however slow the
+    /// old rate was.
     pub(crate) fn set_rate(&mut self, rate: Option<Rate>, at: Timestamp) {
         self.rate = rate;
         self.next_start = match rate {
@@ -65,13 +65,12 @@ impl Limits {
         };
     }
 
-    /// Whether the queue can do without.
+    /// Whether all limits have their defaults, so that no row is needed.
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// Appends a queue's row.
 pub(crate) fn put_limits(out: &mut Vec<u8>, queue: &str, limits: &Limits) {
     out.put_text(queue);
     out.put_u32(limits.concurrency.unwrap_or(0));
@@ -87,7 +86,7 @@ pub(crate) fn put_limits(out: &mut Vec<u8>, queue: &str, limits: &Limits) {
     }
 }
 
-/// Reads what [`put_limits`] wrote, up to its end.
+/// Reads what [`put_limits`] wrote, to the end of the input.
 pub(crate) fn read_limits<'a>(from: &mut Cursor<'a>) -> Result<(&'a str, Limits), DecodeError> {
     let queue = from.text()?;
     let concurrency = Some(from.u32()?).filter(|most| *most > 0);

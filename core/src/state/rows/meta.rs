@@ -1,4 +1,4 @@
-//! The state's single row: counters and replicated time.
+//! The singleton row with the state's counters and replicated time.
 
 use alloc::vec::Vec;
 
@@ -7,33 +7,32 @@ use crate::limits;
 use crate::member::{FIRST, REHEARSAL};
 use crate::time::Timestamp;
 
-/// Counters rise by one and never come this far; `apply` may add to one that was read.
+/// The largest counter that a snapshot may have, so that `apply` cannot overflow it.
 const COUNTER_MAX: u64 = 1 << 62;
 
-/// Counters and replicated time.
+/// The counters, feature level and replicated time of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Meta {
     /// The cluster's feature level (P5.1).
     pub(crate) level: u32,
-    /// Entries applied at the rehearsal level; not there below it.
+    /// The number of entries applied at the rehearsal level. It is not stored below that level.
     pub(crate) rehearsed: u64,
-    /// The last index applied.
+    /// The index of the last applied entry.
     pub(crate) applied: u64,
-    /// Replicated time; never falls (S16).
+    /// Replicated time, which never decreases (S16).
     pub(crate) at: Timestamp,
-    /// The serial that the next record gets.
     pub(crate) next_serial: u64,
-    /// The token that the next attempt gets. Upholds S11: it only rises.
+    /// The fencing token of the next attempt. Upholds S11: it only increases.
     pub(crate) next_token: u64,
-    /// The sequence that the next ready run gets.
+    /// The queue position of the next run that becomes ready.
     pub(crate) next_sequence: u64,
-    /// The history database that is written; zero until one was (P9.2).
+    /// The epoch of the history database, or 0 before the first write (P9.2).
     pub(crate) epoch: u64,
-    /// What history will miss (P9.5).
+    /// The rows that history will never get (P9.5).
     pub(crate) dropped: Dropped,
-    /// How many ended ids are kept at most (P8.2): agreed, since what is forgotten decides.
+    /// The capacity of the dedup table (P8.2). It is replicated because evictions affect results.
     pub(crate) ended_max: u64,
-    /// When the newest of the ids ended that were forgotten for want of room; zero for none.
+    /// The finish time of the newest dedup entry that was evicted within its window, or 0.
     pub(crate) forgot: Timestamp,
 }
 
@@ -102,16 +101,13 @@ impl Meta {
     }
 }
 
-/// What has left memory without being stored, since history last came level (P9.5).
+/// The numbers of rows that left memory without being stored in history (P9.5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Dropped {
-    /// Ended tasks.
     pub tasks: u64,
-    /// Ended runs of recurring tasks.
     pub runs: u64,
-    /// Closed attempts.
     pub attempts: u64,
 }
 
-/// Sequences count up from here, and down for runs that go to the front of their line (P17.5).
+/// Queue positions count up from here, and down for runs that go to the front (P17.5).
 pub(crate) const FIRST_SEQUENCE: u64 = 1 << 56;

@@ -1,4 +1,4 @@
-//! What is stored: every replicated row, its bytes, and their digest.
+//! The replicated rows and their encodings, which the digest hashes and snapshots store.
 
 pub(super) mod acts;
 pub(super) mod attempts;

@@ -1,4 +1,4 @@
-//! The row of a pass, which is also how a command carries it.
+//! The encoding of an access token grant, in its row and in commands.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -6,16 +6,15 @@ use alloc::vec::Vec;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::pass::{Pass, Role};
 
-/// In the byte of the role.
+/// A flag in the role byte: the token is confined to a namespace.
 const INSIDE: u8 = 0x80;
 
-/// Appends a pass with its name.
+/// Appends a grant with its name.
 pub(crate) fn put_named(out: &mut Vec<u8>, name: &str, pass: &Pass) {
     out.put_text(name);
     put_pass(out, pass);
 }
 
-/// Appends a pass.
 pub(crate) fn put_pass(out: &mut Vec<u8>, pass: &Pass) {
     out.raw(&pass.hash);
     out.put_u8(pass.role as u8 | if pass.inside { INSIDE } else { 0 });
@@ -29,7 +28,6 @@ pub(crate) fn put_pass(out: &mut Vec<u8>, pass: &Pass) {
     out.put_option(pass.until, Vec::put_time);
 }
 
-/// Reads what [`put_pass`] wrote.
 pub(crate) fn read_pass(from: &mut Cursor<'_>) -> Result<Pass, DecodeError> {
     let mut hash = [0; 32];
     hash.copy_from_slice(from.take(32)?);

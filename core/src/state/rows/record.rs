@@ -1,4 +1,5 @@
-//! A record of the slab: a task (a one-shot is its own run) or a child run of a recurring task.
+//! The record, the in-memory form of a task or of a child run. A one-off task's record is also its
+//! only run, while a schedule has a child record for each run.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -10,90 +11,87 @@ use crate::spec::Trace;
 use crate::state::view::{RunCause, TaskStatus};
 use crate::time::Timestamp;
 
-/// "No slot", in links and positions.
+/// The null value for slots in links, and for heap positions.
 pub(crate) const NONE: u32 = u32::MAX;
 
-/// One record. Kept small: ten million of them fit a node.
+/// A task or a child run. It is kept small so that a node can hold 10 million.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
-    /// Which creation. Fixed.
+    /// The creation number, which identifies this incarnation.
     pub(crate) serial: u64,
     /// The number of its latest change (P9.1).
     pub(crate) change: u64,
-    /// When it was accepted. Fixed.
     pub(crate) created_at: Timestamp,
-    /// When it last changed; of a terminal record, when it ended.
+    /// When the record last changed. For a finished record, when it finished.
     pub(crate) updated_at: Timestamp,
-    /// A one-shot's due time or acceptance, a run's fire time.
+    /// A one-off task's start or submit time, or a run's fire time.
     pub(crate) scheduled_for: Timestamp,
-    /// Its latest attempt's token; zero before the first.
+    /// The fencing token of the latest attempt, or 0.
     pub(crate) last_token: u64,
-    /// What it carries. A child run's is fixed, but for the reason of one that another replaces.
+    /// The variable-length fields. A child run's change only when the run is replaced.
     pub(crate) body: Body,
-    /// Where its run stands.
     pub(crate) phase: Phase,
-    /// Its profile's number, local to this state.
+    /// The number of the interned profile, which is local to this node.
     pub(crate) profile: u32,
-    /// Attempts opened so far.
+    /// The number of attempts started so far.
     pub(crate) attempts: u16,
-    /// Of these, how many count against its retries.
+    /// How many of the attempts used up a retry.
     pub(crate) failures: u16,
-    /// 0..=9.
+    /// From 0 to 9, where 9 runs first.
     pub(crate) priority: u8,
-    /// See [`flag`].
+    /// A combination of the [`flag`] bits.
     pub(crate) flags: u8,
 }
 
-/// Bits of [`Record::flags`].
+/// The bit masks for [`Record::flags`].
 pub(crate) mod flag {
-    /// A child run; its body names the parent.
+    /// A child run. Its body identifies the parent.
     pub(crate) const RUN: u8 = 1;
-    /// A task whose runs are records of their own, with a row in the side table of schedules: one that
-    /// recurs, or one that was run again.
+    /// A task with child runs and a series: a schedule, or a one-off task that was rerun.
     pub(crate) const RECURRING: u8 = 2;
-    /// A one-shot whose owner named a time.
+    /// A one-off task with an explicit start time.
     pub(crate) const HAS_AT: u8 = 4;
-    /// A stop was asked for: no further attempt opens (P7.6).
+    /// A stop was requested, so no further attempt starts (P7.6).
     pub(crate) const CANCEL: u8 = 8;
-    /// It was deleted, or will be once it has ended.
+    /// The task was deleted. It may still be stopping.
     pub(crate) const DELETED: u8 = 16;
-    /// It was deleted, and another task has its id (P8.2).
+    /// The task was deleted, and another task now has its id (P8.2).
     pub(crate) const NAMELESS: u8 = 32;
-    /// It was changed or paused: more of it lies beside.
+    /// The task has an entry in the table of extras.
     pub(crate) const EXTRAS: u8 = 64;
-    /// It changed in the entry that is being applied. Never set between entries, never stored.
+    /// The record changed in the entry that is being applied. Never stored or set between entries.
     pub(crate) const TOUCHED: u8 = 128;
     /// The bits that are replicated.
     pub(crate) const STORED: u8 = RUN | RECURRING | HAS_AT | CANCEL | DELETED | NAMELESS | EXTRAS;
 }
 
-/// Where a run stands. `position`, `prev` and `next` are derived.
+/// The lifecycle phase of a record. `position`, `prev` and `next` are derived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// For a moment; `position` is its place in the timer heap.
+    /// Waits for a start time or a backoff. `position` is its index in the timer heap.
     Waiting { until: Timestamp, position: u32, backoff: bool },
-    /// For a worker; linked into its class's list.
+    /// Waits for a worker, linked into its class's ready queue.
     Ready { sequence: u64, prev: u32, next: u32 },
-    /// In no line: its task is paused, or another run of it comes first.
+    /// Due, but not queued because of a [`Hold`].
     Held,
-    /// In no line: others of its key are before it.
+    /// Due, but not queued because other runs with its concurrency key are ahead.
     Behind,
     /// The attempt `last_token` is open.
     Running,
-    /// A recurring task that has not ended.
+    /// An unfinished task with child runs.
     Scheduled,
-    /// Terminal, and kept until history has it.
+    /// Finished, and kept until history has stored it.
     Done(TaskStatus),
 }
 
-/// Why a run whose moment has come may not stand in line.
+/// Why a due run is kept out of its ready queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hold {
-    /// Its task is paused.
+    /// The run's task is paused.
     Pause,
-    /// A task that it comes after has not ended.
+    /// An upstream task has not finished.
     Upstream,
-    /// The run in this slot comes first: it stands in line, waits for its key, or has begun.
+    /// The overlap policy makes it wait for the run in this slot.
     Previous(u32),
 }
 
@@ -106,7 +104,7 @@ impl Record {
         matches!(self.phase, Phase::Done(_))
     }
 
-    /// It stands in line, or would but for others of its key.
+    /// Whether the run is queued or waits only for its concurrency key.
     pub(crate) const fn is_up(&self) -> bool {
         matches!(self.phase, Phase::Ready { .. } | Phase::Behind)
     }
@@ -119,19 +117,19 @@ impl Record {
         if repeats { self.created_at } else { self.scheduled_for }
     }
 
-    /// The reference to this record when it lies in `slot`.
+    /// The reference to this record, given its slot.
     pub(crate) const fn named(&self, slot: u32) -> RecordRef {
         RecordRef { slot: Slot(slot), serial: Serial(self.serial) }
     }
 }
 
-/// Texts and payload of a task, or what a child run is a run of: one allocation.
+/// The variable-length fields of a record, packed into one allocation.
 ///
-/// A task: id length u16, name length u16 (with [`TRACED`]), id, name, with [`TRACED`] its trace
-/// context (length u16, text), payload. A run: parent slot u32, parent
-/// serial u64, number u32, cause u8 (with [`BESIDE`]), the run that it repeats u32 (zero for none),
-/// with [`RECORDED`] its own payload (length u32, bytes), and the reason for which it was skipped or, of
-/// one that came back from history, why it failed.
+/// - A task: id length u16, name length u16 (with [`TRACED`]), id, name, the trace context if
+///   `TRACED` (length u16, text), payload.
+/// - A child run: parent slot u32, parent serial u64, number u32, cause u8 (with [`CONCURRENT`] and
+///   [`RECORDED`]), the repeated run u32 (0 for none), its own payload if `RECORDED` (length u32,
+///   bytes), and the reason why it was skipped or, if it was loaded from history, why it failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Body(Box<[u8]>);
 
@@ -139,16 +137,16 @@ const TASK_HEAD: usize = 4;
 const RUN_HEAD: usize = 21;
 /// A bit of a task's name length, from level 2 on: a trace context follows the name.
 const TRACED: u16 = 0x8000;
-/// Where a run's cause stands.
+/// The offset of a run's cause byte.
 const CAUSE: usize = 16;
-/// Beside the cause: it neither waits for the task's other runs nor keeps them waiting.
+/// A flag in the cause byte: the run is exempt from the overlap policy.
 const BESIDE: u8 = 0x80;
-/// Beside the cause, from level 2 on: a manual run records its own payload, which is empty if it has none.
-/// A retry of the run needs it after the run has ended.
+/// A flag in the cause byte, from level 2 on: a manual run records its own payload, which is empty
+/// if it has none. A retry needs it after the run has finished.
 const RECORDED: u8 = 0x40;
 
 impl Body {
-    /// A task's body. Texts are within `limits::NAME_CHARS_MAX`.
+    /// Builds a task's body. The id and name must be within `limits::NAME_CHARS_MAX`.
     pub(crate) fn task(id: &str, name: &str, trace: &str, payload: &[u8]) -> Self {
         let (traced, trace_bytes) =
             if trace.is_empty() { (0, 0) } else { (TRACED, 2 + trace.len()) };
@@ -165,7 +163,7 @@ impl Body {
         Self(out.into_boxed_slice())
     }
 
-    /// A child run's body.
+    /// Builds a child run's body.
     pub(crate) fn run(
         parent: RecordRef,
         number: RunNumber,
@@ -182,7 +180,7 @@ impl Body {
         Self(out.into_boxed_slice())
     }
 
-    /// The same run, beside the task's others.
+    /// Marks a run as exempt from the overlap policy.
     pub(crate) fn beside(mut self) -> Self {
         if let Some(cause) = self.0.get_mut(CAUSE) {
             *cause |= BESIDE;
@@ -190,7 +188,7 @@ impl Body {
         self
     }
 
-    /// The same run, with a record of its own payload.
+    /// Adds a run's own payload to its body.
     pub(crate) fn recording(self, payload: &[u8]) -> Self {
         let (head, reason) = self.0.split_at(RUN_HEAD.min(self.0.len()));
         let mut out = Vec::with_capacity(self.0.len() + 4 + payload.len());
@@ -203,7 +201,7 @@ impl Body {
         Self(out.into_boxed_slice())
     }
 
-    /// Takes stored bytes over.
+    /// Validates and copies a stored body.
     pub(crate) fn read(bytes: &[u8], run: bool) -> Result<Self, DecodeError> {
         let body = Self(bytes.into());
         let fits = if run {
@@ -241,25 +239,23 @@ impl Body {
         self.0.get(from..from + len).unwrap_or(&[])
     }
 
-    /// A task's id.
     pub(crate) fn id(&self) -> &str {
         let (id, _) = self.lengths();
         core::str::from_utf8(self.part(TASK_HEAD, id)).unwrap_or("")
     }
 
-    /// A task's id, as bytes: comparing needs no check of UTF-8.
+    /// The task's id without the cost of UTF-8 validation.
     pub(crate) fn id_bytes(&self) -> &[u8] {
         let (id, _) = self.lengths();
         self.part(TASK_HEAD, id)
     }
 
-    /// A task's display name; empty when its owner gave none.
+    /// The task's display name, or empty if it has none.
     pub(crate) fn name(&self) -> &str {
         let (id, name) = self.lengths();
         core::str::from_utf8(self.part(TASK_HEAD + id, name)).unwrap_or("")
     }
 
-    /// A task's payload.
     pub(crate) fn payload(&self) -> &[u8] {
         self.trace_and_payload().1
     }
@@ -281,7 +277,7 @@ impl Body {
         (trace, from.take(from.remaining()).unwrap_or(&[]))
     }
 
-    /// What a child run is a run of.
+    /// Decodes the body of a child run.
     pub(crate) fn run_head(&self) -> RunHead<'_> {
         let mut from = Cursor::new(&self.0);
         let slot = Slot(from.u32().unwrap_or(NONE));
@@ -312,13 +308,13 @@ fn run_tail(body: &[u8]) -> Result<(Option<&[u8]>, &[u8]), DecodeError> {
     Ok((payload, from.take(from.remaining())?))
 }
 
-/// What a child run's body says.
+/// The decoded body of a child run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RunHead<'a> {
     pub(crate) parent: RecordRef,
     pub(crate) number: RunNumber,
     pub(crate) cause: RunCause,
-    /// It neither waits for the task's other runs nor keeps them waiting.
+    /// The run is exempt from the overlap policy: it neither waits for other runs nor blocks them.
     pub(crate) beside: bool,
     pub(crate) retry_of: Option<RunNumber>,
     /// The payload that a manual run was given, empty if none. `None` for scheduled runs, and for manual

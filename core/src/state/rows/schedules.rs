@@ -1,4 +1,4 @@
-//! The side table of recurring tasks: what their records have no room for.
+//! The side table for tasks with child runs, and its indexes by next fire time and by trouble.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -10,18 +10,19 @@ use crate::spec::schedule::is_misfire;
 use crate::state::view::{BackfillView, RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;
 
-/// What a recurring task has beyond its record. Stored as part of the record's row.
+/// The recurrence, next fire time and run counters of a task with child runs. It is stored as part
+/// of the record's row.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Series {
-    /// The rule and its policies; `None` for a one-shot that was run again (P8.5).
+    /// `None` for a one-off task that was rerun (P8.5).
     pub(crate) recurrence: Option<Recurrence>,
-    /// Version of the spec.
+    /// The revision of the task's spec.
     pub(crate) revision: u32,
-    /// The next fire time; `None` once the schedule has ended.
+    /// The next fire time. `None` if there is none, or if it depends on the end of a run.
     pub(crate) next_run_at: Option<Timestamp>,
-    /// The latest fire time that was taken.
+    /// The latest fire time that has fired or was skipped.
     pub(crate) last_fire_time: Option<Timestamp>,
-    /// Runs so far, skipped ones too: the latest run's number.
+    /// The number of runs so far, including skipped ones. This is also the latest run's number.
     pub(crate) runs: u32,
     pub(crate) last_success_at: Option<Timestamp>,
     pub(crate) last_failure_at: Option<Timestamp>,
@@ -29,23 +30,23 @@ pub(crate) struct Series {
     pub(crate) failures: u32,
     /// When the first of 2 or more such failures happened. Never set at level 1.
     pub(crate) streak_start: Option<Timestamp>,
-    /// The latest run that has ended, as it ended.
+    /// The finished run with the highest number.
     pub(crate) last_run: Option<RunView>,
-    /// Runs of fire times, where that many end it.
+    /// The number of scheduled runs that count against `max_runs`.
     pub(crate) counted: u32,
-    /// Its next fire time counts from the end of the run that is under way.
+    /// The next fire time will be set when the current run finishes.
     pub(crate) rests: bool,
-    /// The second hand of its clock, while a backfill is under way.
+    /// The backfill cursor, while a backfill is in progress.
     pub(crate) hand: Option<BackfillView>,
     /// The streaks of skipped fire times that have been notified. Never set at level 1.
     pub(crate) notified: Notified,
-    /// Its task is paused: no fire time is due. Derived.
+    /// The task is paused, so it does not fire. Derived.
     pub(crate) stands: bool,
-    /// Unfinished child runs by number. Derived.
+    /// The slots of the unfinished child runs, by run number. Derived.
     pub(crate) live: BTreeMap<u32, u32>,
-    /// How many of these are the second hand's. Derived.
+    /// How many of the unfinished runs belong to a backfill. Derived.
     pub(crate) backfilling: u32,
-    /// Child records in memory, finished ones too. Derived.
+    /// The number of child records in memory, including finished ones. Derived.
     pub(crate) children: u32,
     /// Slots of the child records that record their payload, by run number. Derived.
     pub(crate) recorded: BTreeMap<u32, u32>,
@@ -59,30 +60,28 @@ pub(crate) struct Notified {
 }
 
 impl Series {
-    /// Whether the second hand may go on: so many of its runs are unfinished at once as somebody said.
+    /// Whether a backfill is in progress and below its limit of unfinished runs.
     pub(crate) fn may_backfill(&self) -> bool {
         let room = self.live.len() < limits::UNFINISHED_RUNS_MAX;
         self.hand.is_some_and(|hand| room && self.backfilling < hand.parallel)
     }
 
-    /// Whether no run but the second hand's is unfinished.
+    /// Whether all unfinished runs, if any, belong to a backfill.
     pub(crate) fn is_at_rest(&self) -> bool {
         self.live.len() == self.backfilling as usize
     }
 
-    /// A run is unfinished.
     pub(crate) fn add_live(&mut self, number: u32, slot: u32, cause: RunCause) {
         self.live.insert(number, slot);
         self.backfilling += u32::from(cause == RunCause::Backfill);
     }
 
-    /// It has ended.
     pub(crate) fn remove_live(&mut self, number: u32, cause: RunCause) {
         let was = self.live.remove(&number).is_some();
         self.backfilling -= u32::from(was && cause == RunCause::Backfill);
     }
 
-    /// It failed since it last succeeded.
+    /// Whether this is a schedule that has failed since its latest success.
     const fn is_failing(&self) -> bool {
         self.recurrence.is_some() && self.failures > 0
     }
@@ -93,7 +92,7 @@ impl Series {
         latest.is_some_and(|run| run.status == TaskStatus::Skipped && is_misfire(&run.reason))
     }
 
-    /// Further runs came while an earlier one was unfinished.
+    /// Whether a schedule has created runs after one that is still unfinished.
     fn is_busy(&self) -> bool {
         let first = self.live.first_key_value().map(|(number, _)| *number);
         self.recurrence.is_some() && first.is_some_and(|first| first < self.runs)
@@ -124,17 +123,18 @@ impl Series {
     }
 }
 
-/// All of them, by slot and by next fire time.
+/// The series of all tasks, by slot and by next fire time.
 #[derive(Debug, Default)]
 pub(crate) struct Schedules {
     by_slot: BTreeMap<u32, Box<Series>>,
-    /// (next fire time, serial, slot). Derived.
+    /// The next fire time, serial and slot of each unpaused schedule. Derived.
     due: BTreeSet<(Timestamp, u64, u32)>,
-    /// Slots of those with a second hand that may go on: those that wait cost no turn anything. Derived.
+    /// The slots of the backfills that may create a run, so that the leader never visits the
+    /// others. Derived.
     hands: BTreeSet<u32>,
-    /// Slots of those that fail. Derived.
+    /// The slots of the failing schedules. Derived.
     failing: BTreeSet<u32>,
-    /// Slots of those that do not keep up with their fire times. Derived.
+    /// The slots of the schedules that do not keep up with their fire times. Derived.
     busy: BTreeSet<u32>,
     /// Slots of the schedules whose latest run is a missed fire time. Derived.
     missed: BTreeSet<u32>,
@@ -151,13 +151,11 @@ impl Schedules {
         self.judge(slot);
     }
 
-    /// Looks again at whether a schedule fails, keeps up and may backfill: for whoever has changed its
-    /// failures or its runs.
+    /// Updates the derived sets for a schedule. Call it after changing its failures or runs.
     pub(crate) fn judge(&mut self, slot: u32) {
         let schedule = self.by_slot.get(&slot);
         let judge = |set: &mut BTreeSet<u32>, belongs: bool| match belongs {
             true => set.insert(slot),
-            // Mostly it is empty.
             false => set.remove(&slot),
         };
         judge(&mut self.failing, schedule.is_some_and(|schedule| schedule.is_failing()));
@@ -178,7 +176,7 @@ impl Schedules {
         &self.missed
     }
 
-    /// What the four sets hold, and what they should, for the audit.
+    /// The actual and expected contents of each derived set, for the consistency check.
     pub(crate) fn judged(&self) -> [(&BTreeSet<u32>, BTreeSet<u32>); 4] {
         let those = |is: fn(&Series) -> bool| {
             self.by_slot
@@ -195,14 +193,14 @@ impl Schedules {
         ]
     }
 
-    /// Sets the second hand, or ends it.
+    /// Sets or clears the backfill cursor.
     pub(crate) fn set_hand(&mut self, slot: u32, hand: Option<BackfillView>) {
         let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
         schedule.hand = hand;
         self.judge(slot);
     }
 
-    /// Schedules with a second hand that may go on.
+    /// The schedules whose backfill may create a run.
     pub(crate) fn hands(&self) -> impl Iterator<Item = (u32, &Series)> {
         self.hands.iter().filter_map(|&slot| Some((slot, self.at(slot)?)))
     }
@@ -220,14 +218,15 @@ impl Schedules {
         self.by_slot.get(&slot).map(Box::as_ref)
     }
 
-    /// Slots from this one on, ascending; all, or those of schedules that fail.
+    /// The slots from `from` on, ascending: of all series, or only of failing schedules.
     pub(crate) fn slots(&self, from: u32, failing: bool) -> impl Iterator<Item = u32> + '_ {
         let all = (!failing).then(|| self.by_slot.range(from..).map(|(slot, _)| *slot));
         let failing = failing.then(|| self.failing.range(from..).copied());
         all.into_iter().flatten().chain(failing.into_iter().flatten())
     }
 
-    /// For everything but `next_run_at` and `hand`; [`Schedules::judge`] is told of failures and runs.
+    /// Do not change `next_run_at` or `backfill` through this. Call [`Self::reindex`] after
+    /// changing failures or runs.
     pub(crate) fn at_mut(&mut self, slot: u32) -> Option<&mut Series> {
         self.by_slot.get_mut(&slot).map(Box::as_mut)
     }
@@ -244,7 +243,7 @@ impl Schedules {
         }
     }
 
-    /// Stops a clock, or lets it go on.
+    /// Pauses or resumes a schedule's firing.
     pub(crate) fn stand(&mut self, slot: u32, serial: u64, stands: bool) {
         let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
         schedule.stands = stands;
@@ -256,12 +255,12 @@ impl Schedules {
         }
     }
 
-    /// (next fire time, serial, slot), earliest first.
+    /// The next fire time, serial and slot of each unpaused schedule, earliest first.
     pub(crate) fn due(&self) -> impl Iterator<Item = (Timestamp, u64, u32)> + '_ {
         self.due.iter().copied()
     }
 
-    /// The same, behind the place of a schedule.
+    /// Like [`Self::due`], starting after a fire time and serial.
     pub(crate) fn due_after(
         &self,
         after: Option<(Timestamp, u64)>,

@@ -33,7 +33,6 @@ pub struct SettingsRow {
 /// One window of the limit on default notifications. The first notification opens it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Window {
-    /// When it opened.
     pub start: Timestamp,
     /// Notifications sent about one-off tasks.
     pub one_offs: u32,
@@ -43,7 +42,7 @@ pub struct Window {
     pub suppressed: [u64; Event::ALL.len()],
 }
 
-/// The default retention.
+/// The cluster's default retention period for history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// How long history is kept after it has finished.
@@ -55,7 +54,6 @@ pub struct Retention {
 /// A fault of a node or of the history database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fault {
-    /// What is wrong.
     pub kind: FaultKind,
     /// The affected node, or 0 for the history database.
     pub node: NodeId,
@@ -105,7 +103,6 @@ impl Fault {
 }
 
 impl Window {
-    /// When it closes.
     pub fn end(&self) -> Timestamp {
         self.start + limits::NOTIFY_WINDOW
     }

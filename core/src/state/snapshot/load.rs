@@ -1,6 +1,7 @@
-//! The way back: a stream of items becomes a shadow state, in pieces of any size (P10.2). Total:
-//! arbitrary bytes give an error, never a panic. Derived structures are built as rows arrive, or at
-//! the end where they need order; the digest that the stream carries decides whether it is used.
+//! Builds a new state from a snapshot stream that arrives in pieces of any size (P10.2).
+//!
+//! Arbitrary bytes give an error, never a panic. Derived structures are built as rows arrive, or at
+//! the end if they need sorting. The state is used only if it matches the stream's digest.
 
 use alloc::vec::Vec;
 
@@ -26,7 +27,7 @@ use crate::state::rows::settings::SettingsRow;
 use crate::state::rows::tags::kind;
 use crate::{limits, member};
 
-/// An item's kind and length.
+/// The size of an item's kind and length.
 const ITEM_HEAD: usize = 5;
 /// The largest item: a record with its payload, or an attempt with result, tail and error.
 const ITEM_BYTES_MAX: usize = limits::PAYLOAD_BYTES_MAX
@@ -35,44 +36,43 @@ const ITEM_BYTES_MAX: usize = limits::PAYLOAD_BYTES_MAX
     + limits::OUTPUT_TAIL_BYTES_MAX
     + limits::HANDED_OF_RUN_BYTES_MAX
     + (64 << 10);
-/// Changes that may be outstanding: bounds what a hostile header makes us allocate.
+/// The longest outbox that a header may declare, which limits what a malformed one can allocate.
 const OUTSTANDING_MAX: u64 = 1 << 28;
 
-/// Decodes a snapshot.
+/// Decodes a snapshot stream into a [`State`].
 #[derive(Debug, Default)]
 pub struct Loader {
     levels: Levels,
     pending: Vec<u8>,
     state: Option<State>,
     digest: u128,
-    /// The state's numbers of the stream's profiles, each held once until the end.
+    /// The state's number for each profile of the stream. Each holds a reference until the end.
     profiles: Vec<u32>,
     ready: Vec<(u64, u32)>,
     runs: Vec<u32>,
     behind: Vec<u32>,
-    /// The newest change number.
     newest: u64,
-    /// What the rows say of the outbox. It is built at the end: a header that lies about its
-    /// length is found by the digest, before anything is allocated for it.
+    /// The outbox references found in the rows. The outbox is built last, so that the digest
+    /// exposes a wrong length in the header before memory is allocated for it.
     changes: Vec<(u64, Change)>,
     ended: bool,
 }
 
 impl Loader {
-    /// Waits for the first piece.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The same, in a program that knows these feature levels.
+    /// A loader for a binary that supports these feature levels.
     pub fn knowing(levels: Levels) -> Self {
         Self { levels, ..Self::default() }
     }
 
-    /// Takes the next piece of the stream in; pieces may be cut anywhere.
+    /// Decodes the next piece of the stream. Pieces may be split at any byte.
     ///
     /// # Errors
-    /// When the stream is malformed or contradicts itself; the loader is of no further use.
+    ///
+    /// The stream is malformed or inconsistent. The loader cannot be used afterwards.
     pub fn push(&mut self, piece: &[u8]) -> Result<(), SnapshotError> {
         self.pending.extend_from_slice(piece);
         let pending = core::mem::take(&mut self.pending);
@@ -90,11 +90,11 @@ impl Loader {
         Ok(())
     }
 
-    /// The state, complete and checked.
+    /// Returns the complete, verified state.
     ///
     /// # Errors
-    /// When the stream has not ended, its rows contradict each other, or they do not sum to the
-    /// digest that it carries.
+    ///
+    /// The stream is incomplete, or its rows are inconsistent or do not match its digest.
     pub fn finish(mut self) -> Result<State, SnapshotError> {
         let mut state = match self.state.take() {
             Some(state) if self.ended && self.pending.is_empty() => state,
@@ -132,7 +132,7 @@ impl Loader {
                 state.classes.keys.wait(member);
             }
         }
-        // Whoever wrote the snapshot had asked them all.
+        // A snapshot is taken between entries, when all keys have been evaluated.
         state.classes.keys.take_touched();
         let stored = state.outbox.stored();
         let found = state.digest_beside(self.newest, stored);
@@ -162,7 +162,7 @@ impl Loader {
                 self.change(change, Change::Attempt { token })?;
             }
             kind::INSTANCE => instance(self.state()?, &mut from)?,
-            kind::MEMBER => member(self.state()?, &mut from)?,
+            kind::MEMBER => load_member(self.state()?, &mut from)?,
             kind::PAUSE => pause(self.state()?, &mut from)?,
             kind::RESUMED => self.state()?.set_resumed(from.text()?, Some(from.time()?)),
             kind::SKIPS => self.state()?.set_skips(from.time()?),
@@ -176,7 +176,7 @@ impl Loader {
                 let number = act(self.state()?, &mut from)?;
                 self.change(number, Change::Act)?;
             }
-            kind::DEDUP => ended(self.state()?, &mut from)?,
+            kind::DEDUP => load_dedup_entry(self.state()?, &mut from)?,
             kind::END => {
                 self.state()?;
                 self.ended = true;
@@ -238,7 +238,7 @@ impl Loader {
         Ok(())
     }
 
-    /// Keeps what a row says of the outbox.
+    /// Collects a row's outbox reference, unless history has stored the change.
     fn change(&mut self, number: u64, change: Change) -> Result<(), SnapshotError> {
         if number > self.newest {
             return Err(SnapshotError::Inconsistent("a change number is out of range"));
@@ -335,7 +335,7 @@ fn course(state: &mut State, slot: u32, from: &mut Cursor<'_>) -> Result<(), Dec
     Ok(())
 }
 
-/// Gives recurring tasks their runs back.
+/// Links child runs to their tasks.
 fn link_runs(state: &mut State, runs: &[u32]) -> Result<(), SnapshotError> {
     for &slot in runs {
         let Some(record) = state.slab.at(slot) else { continue };
@@ -360,7 +360,7 @@ fn link_runs(state: &mut State, runs: &[u32]) -> Result<(), SnapshotError> {
     Ok(())
 }
 
-/// Reads an attempt; returns its change number and token.
+/// Loads an attempt, and returns its change number and fencing token.
 fn attempt(state: &mut State, from: &mut Cursor<'_>) -> Result<(u64, u64), SnapshotError> {
     let (token, attempt) = codec::read_attempt(from)?;
     if token >= state.meta.next_token || attempt.previous >= token {
@@ -393,7 +393,7 @@ fn instance(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotErro
     Ok(())
 }
 
-fn member(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
+fn load_member(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
     let (node, member) = codec::read_member(from)?;
     let row = state.digest.row(kind::MEMBER, |out| codec::put_member(out, node, &member));
     state.digest.add(row);
@@ -427,7 +427,7 @@ fn pass(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
     Ok(())
 }
 
-/// Reads an act; returns its change number.
+/// Loads an audit entry, and returns its change number.
 fn act(state: &mut State, from: &mut Cursor<'_>) -> Result<u64, SnapshotError> {
     let (number, act) = read_act(from)?;
     if number <= state.outbox.stored() || state.acts.contains_key(&number) {
@@ -440,7 +440,7 @@ fn act(state: &mut State, from: &mut Cursor<'_>) -> Result<u64, SnapshotError> {
     Ok(number)
 }
 
-fn ended(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
+fn load_dedup_entry(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
     let (number, ended) = codec::read_ended(from)?;
     if number != state.ids.ended_numbers().1 {
         return Err(SnapshotError::Inconsistent("finished task ids are out of order"));

@@ -1,12 +1,13 @@
-//! Snapshots (P10.1): an incremental walk over all replicated rows, and its way back.
+//! Snapshots (P10.1): `walk` encodes the state incrementally while entries are applied, and `load`
+//! decodes it.
 //!
-//! The stream is a sequence of items `kind u8, len u32, bytes`: a header, instances, addresses and pauses,
-//! then records, attempts, ended ids and acts in any order of kinds (before-images come early), and an
-//! end mark. The header begins with the layout's version, the state's feature level and the first
-//! release that knows it, for ever: a program that cannot go on from there says which one can
-//! (P15.2). A record's item carries its body and the stream's own number of its profile, whose
-//! item stands before the first record that names it. Free slots, links, timers, the id index and
-//! the outbox are derived, so they are not stored.
+//! The stream is a sequence of items `kind u8, len u32, bytes`. The header and the small tables
+//! come first. Records, attempts, dedup entries and audit entries follow, interleaved because
+//! before-images are written early. An end mark is last. A profile's item precedes the first record
+//! that uses it. Derived structures are not stored.
+//!
+//! The header always starts with the layout version, the feature level and the first release that
+//! supports it, so that any binary can name the release that it needs (P15.2).
 
 pub mod legacy;
 mod load;
@@ -27,61 +28,55 @@ use crate::state::rows::limits::put_limits;
 use crate::state::rows::passes::put_named;
 use crate::state::rows::tags::kind;
 
-/// The stream's layout version.
+/// The version of the stream's layout.
 const VERSION: u8 = 1;
-/// A step of a walk.
+/// The output of one step of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotStep {
-    /// What follows in the stream; may be empty.
+    /// The next bytes of the stream, which may be empty.
     pub data: Bytes,
-    /// This was the last step: the stream is complete, the walk has ended.
+    /// Whether the stream is complete.
     pub done: bool,
 }
 
 /// Why a snapshot cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// No walk is running.
     #[error("no snapshot is in progress")]
     NotRunning,
-    /// The walked rows do not sum to the digest that the state had: the stream must be thrown
-    /// away. Memory was damaged, or the walk has a bug.
+    /// The rows do not sum to the state's digest, so the stream must be discarded. Either memory
+    /// was corrupted or the snapshot code has a bug.
     #[error(
         "the snapshot's digest {walked:032x} does not match the state's digest {expected:032x}"
     )]
     Diverged {
-        /// Over the rows of the stream.
+        /// The digest of the rows in the stream.
         walked: u128,
-        /// When the walk began.
+        /// The state's digest when the snapshot began.
         expected: u128,
     },
-    /// The stream cannot be decoded.
     #[error("the snapshot is malformed")]
     Decode(#[from] DecodeError),
-    /// Another program wrote it (P15.2).
+    /// This binary does not support the data's feature level (P15.2).
     #[error(
         "the data is at feature level {needed}, but this version supports {known}; start DTask \
          {release}{}",
         if *needed > known.to { " or newer" } else { ", then start this version after the level has risen" }
     )]
     Level {
-        /// The state's level.
         needed: u32,
-        /// What this program knows.
         known: Levels,
-        /// The first release that knows what is needed.
+        /// The first release that supports `needed`.
         release: Box<str>,
     },
-    /// Rows contradict each other.
     #[error("the snapshot is inconsistent: {0}")]
     Inconsistent(&'static str),
-    /// The stream ends before its end mark.
     #[error("the snapshot is truncated")]
     Incomplete,
 }
 
 impl State {
-    /// Begins a walk over the state as of the applied index; one that was running is dropped.
+    /// Starts a snapshot at the applied index, and drops any that is in progress.
     pub fn begin_snapshot(&mut self) {
         let mut walk = Walk::new(self);
         walk.item(kind::META, |out| {
@@ -122,12 +117,13 @@ impl State {
         self.walk = Some(Box::new(walk));
     }
 
-    /// Goes on with the walk until about `bytes` have been encoded. Between steps entries may be
-    /// applied; the stream stays at the walk's index.
+    /// Encodes about `bytes` more of the snapshot. Entries may be applied between steps, and the
+    /// stream still shows the state at the snapshot's index.
     ///
     /// # Errors
-    /// When no walk runs, or the finished stream disagrees with the state's digest: then it must
-    /// not become a snapshot.
+    ///
+    /// No snapshot is in progress, or the finished stream does not match the digest and must be
+    /// discarded.
     pub fn step_snapshot(&mut self, bytes: usize) -> Result<SnapshotStep, SnapshotError> {
         let mut walk = self.walk.take().ok_or(SnapshotError::NotRunning)?;
         let done = walk.advance(self, bytes);
@@ -140,22 +136,20 @@ impl State {
         Ok(SnapshotStep { data, done })
     }
 
-    /// Drops a running walk.
     pub fn abort_snapshot(&mut self) {
         self.walk = None;
     }
 
-    /// Bytes of before-images that wait for the next step; intake slows when this grows large.
+    /// The size of the before-images that wait for the next step. Intake slows when this is large.
     pub fn snapshot_backlog(&self) -> usize {
         self.walk.as_ref().map_or(0, |walk| walk.backlog())
     }
 
-    /// Tells whether a walk is running.
     pub const fn is_walking(&self) -> bool {
         self.walk.is_some()
     }
 
-    /// Before a record changes or goes.
+    /// Saves a record's before-image. Call it before the record changes or is freed.
     pub(super) fn keep_record_image(&mut self, slot: u32) {
         if let Some(mut walk) = self.walk.take() {
             walk.keep_record(self, slot);
@@ -163,14 +157,15 @@ impl State {
         }
     }
 
-    /// A record with an old serial came back.
+    /// Excludes a record that was loaded from history, under its old serial, after the snapshot
+    /// began.
     pub(super) fn leave_out_of_walk(&mut self, slot: u32) {
         if let Some(walk) = &mut self.walk {
             walk.leave_out(slot);
         }
     }
 
-    /// Before an attempt changes or goes.
+    /// Saves an attempt's before-image. Call it before the attempt changes or is freed.
     pub(super) fn keep_attempt_image(&mut self, token: u64) {
         if let Some(mut walk) = self.walk.take() {
             walk.keep_attempt(self, token);
@@ -178,7 +173,7 @@ impl State {
         }
     }
 
-    /// Before the oldest act goes.
+    /// Saves the oldest audit entry before it is removed.
     pub(super) fn keep_act_image(&mut self, number: u64) {
         if let Some(mut walk) = self.walk.take() {
             walk.keep_act(self, number);
@@ -186,7 +181,7 @@ impl State {
         }
     }
 
-    /// Before the oldest ended id goes.
+    /// Saves the oldest dedup entry before it is evicted.
     pub(super) fn keep_ended_image(&mut self) {
         if let Some(mut walk) = self.walk.take() {
             walk.keep_oldest_ended(self);

@@ -1,7 +1,9 @@
-//! The walk: a cursor over slots, then tokens, then ended ids, then acts. A row beyond the cursor that existed
-//! when the walk began is encoded before its first change; rows that are younger are left out. So
-//! the stream is the state at the walk's index, whatever is applied meanwhile, and the cost of not
-//! walking is one comparison a change.
+//! The incremental snapshot encoder: a cursor over records, attempts, dedup entries and audit
+//! entries, in that order.
+//!
+//! A row ahead of the cursor is encoded just before its first change (its *before-image*), and rows
+//! created after the start are omitted. The stream therefore shows the state at the starting index.
+//! While no snapshot runs, this costs one comparison per change.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -17,36 +19,36 @@ use crate::state::rows::codec;
 use crate::state::rows::record::Record;
 use crate::state::rows::tags::kind;
 
-/// The most room that is made ahead: twice what a step encodes.
+/// The largest output buffer that is preallocated: twice the size of a step.
 const ROOM_MAX: usize = 256 << 10;
 
-/// A walk in progress.
+/// The cursors and pending output of a snapshot in progress.
 #[derive(Debug)]
 pub struct Walk {
     out: Vec<u8>,
-    /// Over the rows that were encoded; compared with the state's digest at the end.
+    /// The digest of the encoded rows, which must equal `expected` at the end.
     digest: Digest,
     expected: u128,
-    /// Slots below are done.
+    /// The next slot to encode.
     slot: u32,
     slot_end: u32,
-    /// Records from this serial on are younger than the walk.
+    /// Records from this serial on were created after the snapshot began.
     serial_end: u64,
-    /// Slots at or above the cursor that were encoded early.
+    /// Slots ahead of the cursor that were already encoded or are excluded.
     early_slots: BTreeSet<u32>,
-    /// Tokens below are done.
+    /// The next fencing token to encode.
     token: u64,
     token_end: u64,
     early_tokens: BTreeSet<u64>,
-    /// Ended ids below are done.
+    /// The next dedup entry to encode.
     ended: u64,
     ended_end: u64,
-    /// Acts below are done.
+    /// The change number from which audit entries remain to be encoded.
     act: u64,
     act_end: u64,
-    /// The stream's numbers of profiles that it has shown, by the state's. A number may be freed
-    /// and reused meanwhile, but never come up again: a record that is older than the walk holds
-    /// its profile until it has been encoded, and younger ones are left out.
+    /// Maps the state's profile numbers to the stream's. The state may reuse a number meanwhile,
+    /// which is safe: an old record holds its profile until it is encoded, and new records are
+    /// omitted.
     profiles: BTreeMap<u32, u32>,
     next_profile: u32,
 }
@@ -74,7 +76,7 @@ impl Walk {
         }
     }
 
-    /// Encodes rows until about `bytes` are waiting; true at the end of the stream.
+    /// Encodes rows until about `bytes` are pending. Returns true at the end of the stream.
     pub(super) fn advance(&mut self, state: &State, bytes: usize) -> bool {
         while self.out.len() < bytes {
             if self.slot < self.slot_end {
@@ -131,7 +133,8 @@ impl Walk {
         }
     }
 
-    /// Before the act of this number goes. They go in order, so the cursor moves along.
+    /// Encodes an audit entry before it is removed. Entries are removed in order, so the cursor
+    /// follows.
     pub(super) fn keep_act(&mut self, state: &State, number: u64) {
         if let Some(act) = state.acts.get(&number)
             && (self.act..self.act_end).contains(&number)
@@ -141,7 +144,7 @@ impl Walk {
         }
     }
 
-    /// Before the record in `slot` changes or goes.
+    /// Encodes the record in `slot` before it changes or is freed, unless that is already done.
     pub(super) fn keep_record(&mut self, state: &State, slot: u32) {
         if slot < self.slot || slot >= self.slot_end || self.early_slots.contains(&slot) {
             return;
@@ -152,15 +155,15 @@ impl Walk {
         }
     }
 
-    /// A record that is older than the walk came back into `slot` (P8.5): it was not there when the
-    /// walk began.
+    /// Skips a record with an old serial that was loaded into `slot` after the snapshot began
+    /// (P8.5).
     pub(super) fn leave_out(&mut self, slot: u32) {
         if slot >= self.slot && slot < self.slot_end {
             self.early_slots.insert(slot);
         }
     }
 
-    /// Before the attempt changes or goes.
+    /// Encodes an attempt before it changes or is freed, unless that is already done.
     pub(super) fn keep_attempt(&mut self, state: &State, token: u64) {
         if token < self.token || token >= self.token_end || self.early_tokens.contains(&token) {
             return;
@@ -171,7 +174,8 @@ impl Walk {
         }
     }
 
-    /// Before the oldest ended id goes. They go in order, so the cursor moves along.
+    /// Encodes the oldest dedup entry before it is evicted. Entries are evicted in order, so the
+    /// cursor follows.
     pub(super) fn keep_oldest_ended(&mut self, state: &State) {
         let (oldest, _) = state.ids.ended_numbers();
         if oldest == self.ended && oldest < self.ended_end {
@@ -213,7 +217,7 @@ impl Walk {
         self.hashed_item(kind::ATTEMPT, |out| codec::put_attempt(out, token, attempt));
     }
 
-    /// The stream's number of a profile; shows the profile first if the stream has not yet.
+    /// The stream's number for a profile. Writes the profile's item on first use.
     fn profile(&mut self, state: &State, number: u32) -> u32 {
         if let Some(&shown) = self.profiles.get(&number) {
             return shown;
@@ -230,14 +234,13 @@ impl Walk {
         shown
     }
 
-    /// Appends an item whose bytes are the row that the digest hashes.
+    /// Appends an item and adds the same bytes to the digest.
     pub(super) fn hashed_item(&mut self, kind: u8, put: impl Fn(&mut Vec<u8>)) {
         let hash = self.digest.row(kind, &put);
         self.digest.add(hash);
         self.item(kind, put);
     }
 
-    /// Appends an item.
     pub(super) fn item(&mut self, kind: u8, put: impl FnOnce(&mut Vec<u8>)) {
         self.out.put_u8(kind);
         let length_at = self.out.len();
@@ -247,8 +250,8 @@ impl Walk {
         self.out[length_at..length_at + 4].copy_from_slice(&len.to_le_bytes());
     }
 
-    /// What is waiting. Room is made for as much again, in one piece; a burst of before-images is no
-    /// measure for it.
+    /// Takes the pending output and preallocates the next buffer. The size is capped, so that a
+    /// burst of before-images does not keep it large.
     pub(super) fn take_output(&mut self) -> Vec<u8> {
         let room = Vec::with_capacity(self.out.capacity().min(ROOM_MAX));
         core::mem::replace(&mut self.out, room)

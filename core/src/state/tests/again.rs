@@ -1,4 +1,4 @@
-//! Tasks that have ended run again (P8.5), and requests that come twice (P8.3).
+//! Tests of reruns of finished tasks (P8.5) and of repeated request ids (P8.3).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -28,7 +28,7 @@ fn fired(answer: Applied) -> (RecordRef, Token) {
     }
 }
 
-/// What the outbox holds of tasks and runs.
+/// The task and run rows in the outbox.
 fn rows(rig: &Rig) -> (Vec<TaskRow>, Vec<RunRow>) {
     match rig.state.history_batch(rig.state.stored(), 1_000) {
         Some(batch) => (batch.tasks, batch.runs),
@@ -36,7 +36,7 @@ fn rows(rig: &Rig) -> (Vec<TaskRow>, Vec<RunRow>) {
     }
 }
 
-/// Submits and ends a task, and stores it: gives its row.
+/// Submits, finishes and archives a task, and returns its history row.
 fn ended(rig: &mut Rig, id: &str, outcome: AttemptOutcome) -> TaskRow {
     let start = Start::At(Timestamp::from_seconds(900));
     let task = created(rig.one(Command::Create(Create { start, ..create(id) })));
@@ -57,7 +57,7 @@ fn again<'a>(rig: &Rig, row: &'a TaskRow, rerun: Rerun<'a>) -> Command<'a> {
 }
 
 #[test]
-fn an_ended_task_in_memory_gets_a_further_run() {
+fn finished_task_in_memory_can_be_rerun() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
@@ -65,7 +65,7 @@ fn an_ended_task_in_memory_gets_a_further_run() {
     let command = Command::Trigger { target: task, rerun: rerun(Wish::RetryLatest, None) };
     let (run, token) = fired(rig.one(command));
     assert_ne!(run, task, "the ended run stays what it is");
-    let view = rig.state.task_view(task).expect("it lives");
+    let view = rig.state.task_view(task).expect("task exists");
     assert_eq!((view.status, view.runs_count), (TaskStatus::Running, 2));
     let latest = view.last_run.expect("it runs");
     assert_eq!((latest.run, latest.cause), (RunNumber(2), RunCause::Retry));
@@ -82,7 +82,7 @@ fn an_ended_task_in_memory_gets_a_further_run() {
 }
 
 #[test]
-fn a_task_that_history_alone_has_gets_a_further_run() {
+fn archived_task_can_be_rerun() {
     let mut rig = Rig::new();
     let row = ended(&mut rig, "a", AttemptOutcome::Cancelled);
     let command = again(&rig, &row, rerun(Wish::Retry(RunNumber(1)), None));
@@ -95,7 +95,7 @@ fn a_task_that_history_alone_has_gets_a_further_run() {
     assert_eq!(runs, [(RunNumber(1), None), (RunNumber(2), Some(RunNumber(1)))]);
     rig.store_all();
     assert_eq!(rig.state.records(), 0);
-    // The id stays reserved, and names the same creation.
+    // The id stays reserved for the same incarnation.
     let start = Start::At(Timestamp::from_seconds(900));
     let repeat = rig.one(Command::Create(Create { start, ..create("a") }));
     assert_eq!(repeat, Applied::Repeated { live: None });
@@ -103,7 +103,7 @@ fn a_task_that_history_alone_has_gets_a_further_run() {
 }
 
 #[test]
-fn deleting_what_history_alone_has_marks_its_row_and_nothing_else() {
+fn deleting_an_archived_task_only_marks_its_row() {
     let mut rig = Rig::new();
     let row = ended(&mut rig, "a", AttemptOutcome::Succeeded);
     let command = Command::DeletePast { past: past(&rig, &row), cancel: false };
@@ -120,7 +120,7 @@ fn deleting_what_history_alone_has_marks_its_row_and_nothing_else() {
 }
 
 #[test]
-fn a_recurring_task_that_was_cancelled_runs_once_more_and_does_not_recur() {
+fn rerun_of_a_cancelled_schedule_does_not_restart_it() {
     let mut rig = Rig::new();
     let start = recurring(Overlap::Skip, Some(Timestamp::from_seconds(1_060)));
     let task = created(rig.one(Command::Create(Create { start, ..create("a") })));
@@ -137,7 +137,7 @@ fn a_recurring_task_that_was_cancelled_runs_once_more_and_does_not_recur() {
 }
 
 #[test]
-fn a_row_that_is_older_than_the_latest_end_brings_nothing_back() {
+fn stale_history_row_is_refused() {
     let mut rig = Rig::new();
     let row = ended(&mut rig, "a", AttemptOutcome::Cancelled);
     let late = again(&rig, &row, rerun(Wish::Trigger, None));
@@ -149,7 +149,7 @@ fn a_row_that_is_older_than_the_latest_end_brings_nothing_back() {
 }
 
 #[test]
-fn what_is_remembered_of_an_end_vouches_for_its_row_alone() {
+fn dedup_entry_confirms_only_the_latest_row() {
     let mut rig = Rig::new();
     let row = ended(&mut rig, "a", AttemptOutcome::Cancelled);
     let end = |row: &TaskRow| row.view.finished_at.expect("it has ended");
@@ -172,7 +172,7 @@ fn what_is_remembered_of_an_end_vouches_for_its_row_alone() {
 }
 
 #[test]
-fn an_id_that_names_another_task_by_now_brings_nothing_back() {
+fn rerun_is_refused_after_the_id_is_reused() {
     let mut rig = Rig::new();
     let row = ended(&mut rig, "a", AttemptOutcome::Cancelled);
     rig.pass(3_601);
@@ -185,11 +185,11 @@ fn an_id_that_names_another_task_by_now_brings_nothing_back() {
     assert_eq!(rig.one(late.clone()), Applied::Refused(Refusal::Stale));
     rig.pass(3_601);
     assert_eq!(rig.state.ended("a"), None);
-    assert_eq!(rig.one(late), Applied::Refused(Refusal::Stale), "S9: nobody can tell any more");
+    assert_eq!(rig.one(late), Applied::Refused(Refusal::Stale), "S9: the dedup entry has expired");
 }
 
 #[test]
-fn only_a_run_that_exists_and_has_ended_is_repeated() {
+fn only_an_existing_finished_run_can_be_retried() {
     let mut rig = Rig::new();
     let target = rig.submit("a");
     let retry = |wish| Command::Trigger { target, rerun: rerun(wish, None) };
@@ -202,14 +202,14 @@ fn only_a_run_that_exists_and_has_ended_is_repeated() {
     assert_eq!(rig.one(retry(Wish::Retry(RunNumber(1)))), Applied::Refused(Refusal::Running));
     assert_eq!(rig.one(trigger(target, None)), Applied::Refused(Refusal::Running));
     rig.end(token, AttemptOutcome::Failed);
-    // It waits for its next attempt: a trigger runs it now, and makes no other.
+    // The run is in backoff, so a trigger starts it now instead of creating another.
     let (run, _) = fired(rig.one(trigger(target, Some(WORKER))));
     assert_eq!(rig.state.task_of(run), Some(target));
     assert_eq!(rig.state.task_view(target).map(|view| view.runs_count), Some(2));
 }
 
 #[test]
-fn a_request_that_comes_twice_makes_one_run() {
+fn repeated_request_creates_one_run() {
     let mut rig = Rig::new();
     let row = ended(&mut rig, "a", AttemptOutcome::Cancelled);
     let ask = |wish, request| rerun(wish, request);
@@ -225,7 +225,7 @@ fn a_request_that_comes_twice_makes_one_run() {
 }
 
 #[test]
-fn a_cancel_that_comes_twice_stops_nothing_that_runs_since() {
+fn repeated_cancel_does_not_stop_a_later_run() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let key = |request, content| Some(RequestId { request, content, retry: false });
@@ -234,7 +234,7 @@ fn a_cancel_that_comes_twice_stops_nothing_that_runs_since() {
     let retry = Command::Trigger { target: task, rerun: rerun(Wish::RetryLatest, None) };
     fired(rig.one(retry));
     assert_eq!(rig.one(cancel), Applied::Repeated { live: None });
-    let view = rig.state.task_view(task).expect("it lives");
+    let view = rig.state.task_view(task).expect("task exists");
     assert_eq!(view.status, TaskStatus::Running);
     let other = rig.submit("b");
     let reused = rig.one(Command::Cancel { target: other, key: key("c1", 2) });
@@ -244,7 +244,7 @@ fn a_cancel_that_comes_twice_stops_nothing_that_runs_since() {
 }
 
 #[test]
-fn a_cancel_that_comes_twice_is_known_when_its_task_is_gone() {
+fn repeated_cancel_is_recognized_after_the_task_is_archived() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let key = |content| Some(RequestId { request: "c1", content, retry: false });
@@ -257,13 +257,13 @@ fn a_cancel_that_comes_twice_is_known_when_its_task_is_gone() {
     assert_eq!(rig.state.records(), 0);
     assert_eq!(rig.state.asked_before(key(1)), Some(Ok(Applied::Repeated { live: None })));
     assert_eq!(rig.state.asked_before(key(2)), Some(Err(Refusal::RequestReused)));
-    // As planned while the task was still there.
+    // These commands were planned while the task was still in memory.
     assert_eq!(rig.one(cancel(1)), Applied::Repeated { live: None });
     assert_eq!(rig.one(cancel(2)), Applied::Refused(Refusal::RequestReused));
 }
 
 #[test]
-fn a_claimed_request_id_stands_for_one_content() {
+fn claimed_request_id_refuses_different_content() {
     let mut rig = Rig::new();
     let claim = |content| Command::Claim { request: "r1", content };
     assert_eq!(rig.one(claim(7)), Applied::Done);
@@ -279,9 +279,9 @@ fn a_claimed_request_id_stands_for_one_content() {
     assert_eq!(rig.one(claim(8)), Applied::Done, "it is forgotten after its hour");
 }
 
-/// While history is away a task may fail ten thousand times, and each attempt leaves a megabyte.
+/// During a history outage a task can fail 10,000 times, with 1 MiB of output per attempt.
 #[test]
-fn a_retry_by_hand_moves_none_but_the_last_of_many_attempts() {
+fn manual_retry_moves_only_the_last_attempt() {
     const ATTEMPTS: u16 = 20;
     const OUTPUT: usize = 64 << 10;
     let mut rig = Rig::new();

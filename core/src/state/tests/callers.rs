@@ -1,4 +1,4 @@
-//! What callers ask for, judged by their passes where it takes effect, and put on record.
+//! Tests of authorization at apply time and of the audit log.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -33,7 +33,7 @@ fn mail() -> Profile {
     Profile { kind: "letter".into(), queue: "mail".into(), ..profile(3) }
 }
 
-/// A schedule of the queue `mail` that nobody in particular made.
+/// Creates a schedule in the queue `mail`, without a principal.
 fn letter(rig: &mut Rig) -> crate::id::RecordRef {
     let start = recurring(Overlap::Skip, Some(Timestamp::from_seconds(5_000)));
     let create = Command::Create(Create { start, ..create("letter") });
@@ -41,27 +41,27 @@ fn letter(rig: &mut Rig) -> crate::id::RecordRef {
 }
 
 #[test]
-fn a_pass_reaches_the_task_as_it_is_and_as_it_becomes() {
+fn grant_must_cover_the_task_before_and_after_an_edit() {
     let mut rig = Rig::new();
     let_in(&mut rig, "mailer", Role::Submit, &["mail"]);
     let task = letter(&mut rig);
     let pause = Command::Pause { target: task, note: "" };
     assert_eq!(rig.run(&[by("mailer"), pause.clone()]), [Applied::Done, Applied::Done]);
-    // To another queue, which is not his.
+    // The token cannot move the task to a queue outside its scope.
     let start = recurring(Overlap::Skip, Some(Timestamp::from_seconds(5_000)));
     let moved = Create { start, ..create("letter") };
     let away = Command::Update(Box::new(edit(&rig, task, moved)));
     let other = Profile { queue: "billing".into(), ..mail() };
     assert_eq!(rig.run_with(&other, &[by("mailer"), away.clone()])[1], FORBIDDEN);
-    // Whoever may moves it there; then it is out of reach.
+    // After an unrestricted client moves it, the task is out of the token's scope.
     assert_eq!(rig.run_with(&other, &[away])[0], Applied::Done);
     assert_eq!(rig.run(&[by("mailer"), pause.clone()])[1], FORBIDDEN);
-    // The leader's own commands behind a caller's are nobody's.
+    // `OnBehalfOf(None)` switches back to the leader, which needs no grant.
     assert_eq!(rig.run(&[by("mailer"), Command::By(None), pause])[2], Applied::Done);
 }
 
 #[test]
-fn a_pass_takes_no_name_outside_its_namespace() {
+fn token_cannot_use_names_outside_its_namespace() {
     let mut rig = Rig::new();
     let_in(&mut rig, "shop", Role::Operate, &["shop/*"]);
     let of = |queue: &str| Profile { queue: queue.into(), ..mail() };
@@ -83,7 +83,7 @@ fn a_pass_takes_no_name_outside_its_namespace() {
 }
 
 #[test]
-fn a_log_from_before_namespaces_is_applied_as_it_was() {
+fn grant_from_before_namespaces_still_allows_any_id() {
     let mut rig = Rig::new();
     let_in(&mut rig, "eu", Role::Submit, &["eu/mail"]);
     let profile = Profile { queue: "eu/mail".into(), ..mail() };
@@ -91,7 +91,7 @@ fn a_log_from_before_namespaces_is_applied_as_it_was() {
 }
 
 #[test]
-fn a_pass_counts_where_its_command_takes_effect() {
+fn grant_is_checked_when_the_command_is_applied() {
     let mut rig = Rig::new();
     let_in(&mut rig, "ci", Role::Submit, &[]);
     let task = letter(&mut rig);
@@ -100,19 +100,19 @@ fn a_pass_counts_where_its_command_takes_effect() {
     let valve = Command::Valve { queue: "mail", pause: Some("") };
     assert_eq!(rig.run(&[by("ci"), valve])[1], FORBIDDEN);
     assert_eq!(rig.run(&[gone, by("ci"), cancel()])[2], FORBIDDEN);
-    // Another token of the same name is another one's.
+    // A different token with the same name is refused.
     let_in(&mut rig, "ci", Role::Submit, &[]);
     let other = Command::By(Some(By { name: "ci", hash: Some([9; 32]) }));
     assert_eq!(rig.run(&[other, cancel()])[1], FORBIDDEN);
     rig.pass(60);
     assert_eq!(rig.run(&[by("ci"), cancel()])[1], FORBIDDEN);
-    // `exec` has to be named.
+    // The type `exec` requires an explicit grant.
     let_in(&mut rig, "shop", Role::Submit, &[]);
     assert_eq!(rig.run(&[by("shop"), Command::Create(create("shell"))])[1], FORBIDDEN);
 }
 
 #[test]
-fn what_callers_did_waits_for_history_and_comes_through_a_snapshot() {
+fn audit_entries_wait_for_history_and_survive_a_snapshot() {
     let mut rig = Rig::new();
     let_in(&mut rig, "mailer", Role::Submit, &["mail"]);
     let task = letter(&mut rig);
@@ -130,17 +130,17 @@ fn what_callers_did_waits_for_history_and_comes_through_a_snapshot() {
     ];
     assert_eq!(told(&rig.state), expected);
     rig.state.begin_snapshot();
-    let step = rig.state.step_snapshot(usize::MAX).expect("the walk is right");
+    let step = rig.state.step_snapshot(usize::MAX).expect("digest matches");
     let mut loader = Loader::new();
-    loader.push(&step.data).expect("it is whole");
-    let loaded = loader.finish().expect("it is whole");
+    loader.push(&step.data).expect("valid snapshot");
+    let loaded = loader.finish().expect("valid snapshot");
     assert_eq!((told(&loaded), loaded.digest()), (expected.into(), rig.state.digest()));
-    // It is let go while another walk has not come to it.
+    // The entries leave memory before a running snapshot reaches them.
     rig.state.begin_snapshot();
     rig.store_all();
     assert_eq!(rig.state.acts_after(0).count(), 0);
-    let step = rig.state.step_snapshot(usize::MAX).expect("the walk is right");
+    let step = rig.state.step_snapshot(usize::MAX).expect("digest matches");
     let mut loader = Loader::new();
-    loader.push(&step.data).expect("it is whole");
-    assert_eq!(loader.finish().expect("it is whole").acts_after(0).count(), 2);
+    loader.push(&step.data).expect("valid snapshot");
+    assert_eq!(loader.finish().expect("valid snapshot").acts_after(0).count(), 2);
 }

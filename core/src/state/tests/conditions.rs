@@ -1,4 +1,4 @@
-//! Timeouts, deadlines, hand-backs, tasks that come after others, notifications.
+//! Tests of queue timeouts, deadlines, requeues, dependencies and notifications.
 
 use alloc::vec::Vec;
 use alloc::{format, vec};
@@ -20,7 +20,7 @@ fn submit(rig: &mut Rig, id: &str, set: impl FnOnce(&mut Conditions)) -> RecordR
 }
 
 #[test]
-fn a_queue_timeout_begins_anew_behind_a_pause() {
+fn queue_timeout_restarts_after_a_pause() {
     let mut rig = Rig::new();
     submit(&mut rig, "a", |it| it.queue_timeout_ms = Some(10_000));
     rig.one(Command::Valve { queue: "default", pause: Some("") });
@@ -35,7 +35,7 @@ fn a_queue_timeout_begins_anew_behind_a_pause() {
 }
 
 #[test]
-fn a_deadline_stops_what_runs_and_spares_a_retry_that_would_come_too_late() {
+fn deadline_stops_a_running_attempt_and_prevents_a_late_retry() {
     let mut rig = Rig::new();
     let [slow, bad] =
         ["slow", "bad"].map(|id| submit(&mut rig, id, |it| it.deadline_ms = Some(5_000)));
@@ -49,7 +49,7 @@ fn a_deadline_stops_what_runs_and_spares_a_retry_that_would_come_too_late() {
 }
 
 #[test]
-fn at_most_once_nothing_follows_an_unknown_end() {
+fn at_most_once_run_is_not_retried_after_an_unknown_outcome() {
     for (outcome, started, again_after_ms, stands) in [
         (Lost, false, None, "failed outcome_unknown"),
         (Interrupted, true, None, "failed outcome_unknown"),
@@ -66,7 +66,7 @@ fn at_most_once_nothing_follows_an_unknown_end() {
 }
 
 #[test]
-fn what_is_handed_back_goes_to_the_front_with_what_it_saved_and_at_last_waits() {
+fn interrupted_run_keeps_its_position_and_checkpoint_then_backs_off() {
     let mut rig = Rig::new();
     let [long, _] = ["long", "other"].map(|id| rig.submit(id));
     for attempt in 1..=4 {
@@ -82,7 +82,7 @@ fn what_is_handed_back_goes_to_the_front_with_what_it_saved_and_at_last_waits() 
 }
 
 #[test]
-fn an_upstream_that_has_left_memory_is_known_by_what_history_tells() {
+fn archived_upstream_is_resolved_from_the_command() {
     let mut rig = Rig::new();
     let after = with(|it| it.after = vec!["old".into()]);
     let unknown = rig.run_with(&after, &[Command::Create(create("a"))]);
@@ -97,7 +97,7 @@ fn an_upstream_that_has_left_memory_is_known_by_what_history_tells() {
 }
 
 #[test]
-fn a_long_chain_is_skipped_over_several_entries() {
+fn long_chain_is_skipped_over_several_entries() {
     let mut rig = Rig::new();
     let first = rig.submit("0");
     for id in 1..=600 {
@@ -111,7 +111,7 @@ fn a_long_chain_is_skipped_over_several_entries() {
 }
 
 #[test]
-fn the_first_failure_is_told_and_the_recovery() {
+fn first_failure_recovery_and_lateness_each_notify_once() {
     let mut rig = Rig::new();
     let events = [Event::Failure, Event::Recovered, Event::Late];
     let task =

@@ -1,4 +1,4 @@
-//! Bursts: tasks that run once, share a key, and take each other's place.
+//! Tests of debounce: one-off tasks with the same concurrency key replace each other.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -17,14 +17,14 @@ const WITHIN_A_MINUTE: Option<Debounce> =
     Some(Debounce::BufferLatest { postpone_max_ms: Some(60_000) });
 
 impl Rig {
-    /// A task of the customer that is due in thirty seconds.
+    /// Submits a task with the key `customer` that is due in 30 s.
     fn event(&mut self, id: &str, debounce: Option<Debounce>) -> RecordRef {
         let start = Start::At(self.at.plus_micros(30_000_000));
         let profile = Profile { key: "customer".into(), debounce, ..profile(3) };
         created(self.run_with(&profile, &[Command::Create(Create { start, ..create(id) })])[0])
     }
 
-    /// How a task stands, why it was skipped, and when it is due, in seconds.
+    /// The status, skip reason and due time in seconds of a task.
     fn stands(&self, task: RecordRef) -> (TaskStatus, String, Option<i64>) {
         let view = self.state.task_view(task).expect("history has none of it");
         let due = view.next_run_at.map(|due| due.as_micros() / 1_000_000);
@@ -39,13 +39,13 @@ impl Rig {
         self.stands(task) == (TaskStatus::Skipped, "replaced".into(), None)
     }
 
-    /// The same state, as a snapshot brings it.
+    /// Replaces the state with a copy loaded from a snapshot.
     fn reload(&mut self) {
         let mut loader = Loader::new();
         self.state.begin_snapshot();
         while self.state.is_walking() {
-            let step = self.state.step_snapshot(1_000).expect("it adds up");
-            loader.push(&step.data).expect("it is whole");
+            let step = self.state.step_snapshot(1_000).expect("digest matches");
+            loader.push(&step.data).expect("valid snapshot");
         }
         self.state = loader.finish().expect("it is the same");
         self.state.audit().expect("it is consistent");
@@ -53,7 +53,7 @@ impl Rig {
 }
 
 #[test]
-fn each_newcomer_takes_the_place_of_the_one_that_waits() {
+fn each_new_task_replaces_the_waiting_one() {
     let mut rig = Rig::new();
     let first = rig.event("a", LATEST);
     rig.pass(20);
@@ -61,11 +61,11 @@ fn each_newcomer_takes_the_place_of_the_one_that_waits() {
     assert!(rig.is_replaced(first));
     assert!(rig.waits_until(second, 1_050), "its own wait begins");
     rig.reload();
-    // Also when its moment has come, and it stands in line.
+    // A task is also replaced after it is due and queued.
     rig.pass(30);
     let third = rig.event("c", LATEST);
     assert!(rig.is_replaced(second) && rig.waits_until(third, 1_080));
-    // What has begun goes on, and the next one waits for it.
+    // A started task continues, and the next one waits for it.
     rig.pass(30);
     let token = rig.start(third, 1);
     let fourth = rig.event("d", LATEST);
@@ -76,7 +76,7 @@ fn each_newcomer_takes_the_place_of_the_one_that_waits() {
 }
 
 #[test]
-fn a_row_is_put_off_for_so_long_at_most() {
+fn burst_is_delayed_at_most_by_postpone_max() {
     let mut rig = Rig::new();
     let first = rig.event("a", WITHIN_A_MINUTE);
     rig.pass(20);
@@ -86,7 +86,7 @@ fn a_row_is_put_off_for_so_long_at_most() {
     let third = rig.event("c", WITHIN_A_MINUTE);
     assert!(rig.is_replaced(first) && rig.is_replaced(second));
     assert!(rig.waits_until(third, 1_060), "a minute after the first");
-    // From then on it stands, however long the line is, and the next one begins anew.
+    // After the maximum delay the task is not replaced, and the next one starts a new burst.
     rig.pass(20);
     let fourth = rig.event("d", WITHIN_A_MINUTE);
     rig.reload();
@@ -96,13 +96,13 @@ fn a_row_is_put_off_for_so_long_at_most() {
 }
 
 #[test]
-fn with_buffer_one_the_first_stays() {
+fn buffer_one_keeps_the_first_task() {
     let mut rig = Rig::new();
     let one = Some(Debounce::BufferOne);
     let (first, second) = (rig.event("a", one), rig.event("b", one));
     assert!(rig.waits_until(first, 1_030));
     assert_eq!(rig.stands(second), (TaskStatus::Skipped, "overlap".into(), None));
-    // Until it has begun.
+    // Once the first task has started, a new one is accepted.
     rig.pass(30);
     rig.start(first, 1);
     let third = rig.event("c", one);
@@ -110,7 +110,7 @@ fn with_buffer_one_the_first_stays() {
 }
 
 #[test]
-fn nobody_loses_a_task_to_another_s_wish() {
+fn tasks_with_another_policy_or_key_are_not_replaced() {
     let mut rig = Rig::new();
     let others = [("a", None), ("b", Some(Debounce::BufferOne))];
     let others = others.map(|(id, debounce)| rig.event(id, debounce));
@@ -124,7 +124,7 @@ fn nobody_loses_a_task_to_another_s_wish() {
 }
 
 #[test]
-fn a_repeat_is_answered_and_replaces_nothing() {
+fn repeated_submit_replaces_nothing() {
     let mut rig = Rig::new();
     let start = Start::At(Timestamp::from_seconds(1_030));
     let profile = Profile { key: "customer".into(), debounce: WITHIN_A_MINUTE, ..profile(3) };
@@ -142,13 +142,13 @@ fn a_repeat_is_answered_and_replaces_nothing() {
 }
 
 #[test]
-fn what_somebody_means_is_left_alone() {
+fn triggered_or_edited_task_is_not_replaced() {
     let mut rig = Rig::new();
     let asked = rig.event("a", LATEST);
     rig.one(trigger(asked, None));
     let next = rig.event("b", LATEST);
     assert_eq!(rig.stands(asked).0, TaskStatus::Ready);
-    // An edit keeps what it does not name: here the policy.
+    // The edit keeps the debounce policy.
     let profile = Profile { key: "customer".into(), debounce: LATEST, ..profile(1) };
     let update = Update {
         target: next,
@@ -169,7 +169,7 @@ fn what_somebody_means_is_left_alone() {
 }
 
 #[test]
-fn a_paused_one_is_replaced_and_a_cancelled_one_is_not_missed() {
+fn paused_task_is_replaced_and_cancelled_task_is_ignored() {
     let mut rig = Rig::new();
     let paused = rig.event("a", LATEST);
     rig.one(Command::Pause { target: paused, note: "" });
@@ -183,14 +183,14 @@ fn a_paused_one_is_replaced_and_a_cancelled_one_is_not_missed() {
 }
 
 #[test]
-fn a_replaced_task_can_run_all_the_same() {
+fn replaced_task_can_be_rerun() {
     let mut rig = Rig::new();
     let first = rig.event("a", LATEST);
     let second = rig.event("b", LATEST);
     let Applied::Fired { run: Some(run), .. } = rig.one(trigger(first, None)) else {
         panic!("it has ended, and gets a further run");
     };
-    // It is no newcomer, and the next newcomer has nothing to do with it.
+    // The rerun does not take part in debounce.
     rig.event("c", LATEST);
     assert!(rig.is_replaced(second));
     let open = Command::Open(Open { target: run, attempt: 1, instance: WORKER });

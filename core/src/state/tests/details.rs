@@ -1,5 +1,5 @@
-//! What few schedules say: a last run, a clock that waits for runs, a pause after failures, runs that do not
-//! start at once, and backfills.
+//! Tests of optional schedule settings (`max_runs`, periods from the end of a run, pausing after
+//! failures, jitter) and of backfills.
 
 use alloc::boxed::Box;
 
@@ -14,7 +14,7 @@ fn seconds(seconds: i64) -> Timestamp {
     Timestamp::from_seconds(seconds)
 }
 
-/// A task that fires each minute from second 1,060 on, when that has come.
+/// Creates a schedule that fires every minute from second 1,060, and advances to that time.
 fn minutely(rig: &mut Rig, details: Details) -> RecordRef {
     let start = start(details);
     let task = created(rig.one(Command::Create(Create { start, ..create("r") })));
@@ -57,7 +57,7 @@ fn ends(rig: &mut Rig, run: RecordRef, outcome: AttemptOutcome) {
 }
 
 #[test]
-fn a_schedule_ends_with_its_last_run_and_skipped_ones_are_none() {
+fn max_runs_ends_the_schedule_and_excludes_skipped_runs() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Details { max_runs: Some(2), ..Details::default() });
     let first = run(&mut rig, fire(task, 1_060, Some(1_120)));
@@ -77,7 +77,7 @@ fn a_schedule_ends_with_its_last_run_and_skipped_ones_are_none() {
 }
 
 #[test]
-fn an_edit_that_lowers_the_number_of_runs_may_end_the_schedule() {
+fn lowering_max_runs_can_end_the_schedule() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Details { max_runs: Some(9), ..Details::default() });
     let first = run(&mut rig, fire(task, 1_060, Some(1_120)));
@@ -92,7 +92,7 @@ fn an_edit_that_lowers_the_number_of_runs_may_end_the_schedule() {
 }
 
 #[test]
-fn a_period_may_count_from_the_end_of_a_run() {
+fn period_can_count_from_the_end_of_a_run() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Details { from_finish: true, ..Details::default() });
     let first = run(&mut rig, fire(task, 1_060, None));
@@ -101,9 +101,9 @@ fn a_period_may_count_from_the_end_of_a_run() {
     rig.pass(100);
     rig.end(token, AttemptOutcome::Succeeded);
     assert_eq!(rig.state.next_fire(), Some(rig.at.plus_micros(60_000_000)));
-    // What is skipped is over as it comes.
+    // A skipped run finishes immediately, so the next period starts at once.
     rig.pass(400);
-    let due = rig.state.next_fire().expect("it goes on");
+    let due = rig.state.next_fire().expect("a next fire time");
     let skip = Some("misfire");
     rig.one(Command::Fire(Fire { fire_time: due, skip, ..fire(task, 0, None) }));
     assert_eq!(rig.state.next_fire(), Some(rig.at.plus_micros(60_000_000)));
@@ -112,7 +112,7 @@ fn a_period_may_count_from_the_end_of_a_run() {
 }
 
 #[test]
-fn a_cancelled_schedule_does_not_wind_its_clock() {
+fn cancelled_schedule_starts_no_new_period() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Details { from_finish: true, ..Details::default() });
     let first = run(&mut rig, fire(task, 1_060, None));
@@ -120,7 +120,7 @@ fn a_cancelled_schedule_does_not_wind_its_clock() {
     rig.one(Command::Cancel { target: task, key: None });
     rig.end(token, AttemptOutcome::Cancelled);
     assert_eq!(rig.state.live_tasks(), 0);
-    // Nor does one that has ended and is run once more.
+    // A manual run of the finished schedule does not restart it either.
     let again = match rig.one(trigger(task, None)) {
         Applied::Fired { run: Some(run), .. } => run,
         other => panic!("it does not run: {other:?}"),
@@ -130,11 +130,11 @@ fn a_cancelled_schedule_does_not_wind_its_clock() {
 }
 
 #[test]
-fn failures_in_a_row_pause_the_task() {
+fn consecutive_failures_pause_the_task() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Details { pause_after_failures: Some(2), ..Details::default() });
     rig.pass(600);
-    let paused = |rig: &Rig| rig.state.task_view(task).expect("it lives").paused;
+    let paused = |rig: &Rig| rig.state.task_view(task).expect("task exists").paused;
     for (number, outcome) in
         [AttemptOutcome::Failed, AttemptOutcome::Succeeded, AttemptOutcome::Failed]
             .into_iter()
@@ -155,7 +155,7 @@ fn failures_in_a_row_pause_the_task() {
 }
 
 #[test]
-fn a_run_waits_for_its_jitter_and_exists_meanwhile() {
+fn jittered_run_exists_while_it_waits() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Details { jitter_ms: 30_000, ..Details::default() });
     let early = run(&mut rig, fire(task, 1_060, Some(1_120)));
@@ -164,7 +164,7 @@ fn a_run_waits_for_its_jitter_and_exists_meanwhile() {
     assert_eq!(wait.code, WaitCode::NotDue);
     let due = rig.state.next_wake().expect("a timer");
     assert!(due > seconds(1_060) && due <= seconds(1_090), "{due}");
-    // An edit reaches it, and loses neither the run nor its moment.
+    // An edit keeps the run and its due time.
     let edit = Update {
         name: "another",
         priority: 7,
@@ -193,7 +193,7 @@ fn backfill(target: RecordRef, hand: Option<(i64, i64, u32)>) -> Command<'static
 }
 
 #[test]
-fn a_backfill_goes_on_when_its_runs_have_ended_and_changes_no_live_one() {
+fn backfill_advances_as_runs_finish_and_leaves_the_schedule_alone() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Details::default());
     assert_eq!(rig.one(backfill(task, Some((400, 1_120, 1)))), Applied::Refused(Refusal::Stale));
@@ -207,32 +207,32 @@ fn a_backfill_goes_on_when_its_runs_have_ended_and_changes_no_live_one() {
     assert_eq!(due(&rig), None, "one at a time");
     let refused = rig.one(Command::Fire(again(460, None)));
     assert_eq!(refused, Applied::Refused(Refusal::Stale));
-    let view = rig.state.task_view(task).expect("it lives");
+    let view = rig.state.task_view(task).expect("task exists");
     assert_eq!(view.last_run.map(|run| run.cause), Some(RunCause::Backfill));
     assert_eq!(view.next_run_at, Some(seconds(1_060)));
     run(&mut rig, fire(task, 1_060, Some(1_120)));
     ends(&mut rig, first, AttemptOutcome::Failed);
-    assert_eq!(rig.state.task_view(task).expect("it lives").consecutive_failures, 0);
+    assert_eq!(rig.state.task_view(task).expect("task exists").consecutive_failures, 0);
     run(&mut rig, again(460, None));
-    assert_eq!(rig.state.task_view(task).expect("it lives").backfill, None);
-    assert_eq!(rig.one(backfill(task, None)), Applied::Done, "to stop none does no harm");
+    assert_eq!(rig.state.task_view(task).expect("task exists").backfill, None);
+    assert_eq!(rig.one(backfill(task, None)), Applied::Done, "stopping is idempotent");
 }
 
 #[test]
-fn a_schedule_that_waits_for_a_backfill_alone_ends_with_it() {
+fn schedule_without_fire_times_ends_with_its_backfill() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Details::default());
     rig.one(backfill(task, Some((400, 460, 1))));
     let last = run(&mut rig, fire(task, 1_060, None));
     ends(&mut rig, last, AttemptOutcome::Succeeded);
-    assert_eq!(rig.state.task_view(task).expect("it lives").status, TaskStatus::Waiting);
+    assert_eq!(rig.state.task_view(task).expect("task exists").status, TaskStatus::Waiting);
     rig.one(backfill(task, None));
     assert_eq!(rig.state.live_tasks(), 0);
 }
 
 #[test]
-fn a_schedule_that_is_granted_more_runs_during_its_last_one_goes_on() {
-    // The second counts its period from the end of that run.
+fn raising_max_runs_during_the_last_run_continues_the_schedule() {
+    // With `from_finish`, the period counts from the end of that run.
     for (from_finish, expected) in [(false, 1_120), (true, 1_130)] {
         let mut rig = Rig::new();
         let runs = |most| Details { max_runs: Some(most), from_finish, ..Details::default() };

@@ -1,4 +1,4 @@
-//! Passes: whom the doors let in.
+//! Tests of creating and revoking access token grants.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -23,11 +23,11 @@ fn pass(name: &str, token: u8) -> Command<'_> {
 }
 
 #[test]
-fn a_name_means_one_token_until_it_is_taken_back() {
+fn name_belongs_to_one_token_until_it_is_revoked() {
     let mut rig = Rig::new();
     assert_eq!(rig.one(pass("ci", 1)), Applied::Done);
     assert!(rig.changes.passes);
-    // Its caller did not hear the answer, and asks again.
+    // The client lost the reply and resends the request.
     assert_eq!(rig.one(pass("ci", 1)), Applied::Done);
     assert!(!rig.changes.passes);
     assert_eq!(rig.one(pass("ci", 2)), Applied::Refused(Refusal::IdConflict));
@@ -39,14 +39,14 @@ fn a_name_means_one_token_until_it_is_taken_back() {
 }
 
 #[test]
-fn passes_come_through_a_snapshot() {
+fn grants_survive_a_snapshot() {
     let mut rig = Rig::new();
     rig.run(&[pass("ci", 1), pass("office", 2)]);
     rig.state.begin_snapshot();
-    let step = rig.state.step_snapshot(usize::MAX).expect("the walk is right");
+    let step = rig.state.step_snapshot(usize::MAX).expect("digest matches");
     let mut loader = Loader::new();
-    loader.push(&step.data).expect("it is whole");
-    let loaded = loader.finish().expect("it is whole");
+    loader.push(&step.data).expect("valid snapshot");
+    let loaded = loader.finish().expect("valid snapshot");
     assert_eq!(loaded.passes(), rig.state.passes());
     assert_eq!(loaded.digest(), rig.state.digest());
 }

@@ -1,4 +1,4 @@
-//! Edits: what has begun keeps the spec that it began with, and no fire time is lost.
+//! Tests of edits: a started run keeps its spec, and no fire time is lost.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -20,7 +20,7 @@ fn update(update: Update<'_>) -> Command<'_> {
     Command::Update(Box::new(update))
 }
 
-/// From second 1,060 on every `period` seconds.
+/// A schedule with a period of `period` seconds and its next fire time at second `next`.
 pub(super) fn every(period: u64, next: i64) -> Start {
     let mut start = recurring(Overlap::Allow, Some(seconds(next)));
     if let Start::Recurring { recurrence, .. } = &mut start {
@@ -33,7 +33,7 @@ pub(super) fn minutely(rig: &mut Rig) -> RecordRef {
     created(rig.one(Command::Create(Create { start: every(60, 1_060), ..create("r") })))
 }
 
-/// A further run by hand, which begins at once.
+/// Triggers a run that starts immediately.
 fn begun(rig: &mut Rig, task: RecordRef) -> (RecordRef, Token) {
     match rig.one(trigger(task, Some(WORKER))) {
         Applied::Fired { run: Some(run), opened: Some(token) } => (run, token),
@@ -50,31 +50,31 @@ fn revision(rig: &Rig, task: RecordRef) -> u32 {
 }
 
 #[test]
-fn an_equal_spec_changes_nothing_whatever_revision_it_names() {
+fn identical_spec_is_a_no_op_at_any_revision() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let changed = Create { payload: b"new", ..create("a") };
     let first = edit(&rig, task, changed);
     assert_eq!(rig.one(update(first.clone())), Applied::Done);
     let changes = rig.state.changes();
-    // The answer was lost, and it comes again.
+    // The reply was lost, so the edit is resent.
     assert_eq!(rig.one(update(first)), Applied::Done);
     assert_eq!((rig.state.changes(), revision(&rig, task)), (changes, 2));
 }
 
 #[test]
-fn of_two_edits_of_one_revision_the_second_is_refused() {
+fn second_edit_of_the_same_revision_is_refused() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let [one, other] = [b"1", b"2"].map(|payload| Create { payload, ..create("a") });
     let (one, other) = (edit(&rig, task, one), edit(&rig, task, other));
     let answers = rig.run(&[update(one), update(other)]);
     assert_eq!(answers, [Applied::Done, Applied::Refused(Refusal::Revision)]);
-    assert_eq!(&rig.state.task_view(task).expect("it lives").payload[..], b"1");
+    assert_eq!(&rig.state.task_view(task).expect("task exists").payload[..], b"1");
 }
 
 #[test]
-fn a_task_that_waits_gets_another_moment_and_one_in_line_waits_again() {
+fn edit_changes_the_start_time_of_a_waiting_or_ready_task() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let at = |due| Create { start: Start::At(seconds(due)), ..create("a") };
@@ -90,7 +90,7 @@ fn a_task_that_waits_gets_another_moment_and_one_in_line_waits_again() {
 }
 
 #[test]
-fn a_task_that_runs_once_keeps_its_spec_once_it_has_begun() {
+fn started_one_off_task_cannot_be_edited() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
@@ -106,7 +106,7 @@ fn a_task_that_runs_once_keeps_its_spec_once_it_has_begun() {
 }
 
 #[test]
-fn a_run_that_has_begun_keeps_payload_and_policies_retries_included() {
+fn started_run_keeps_its_payload_and_retry_policy() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     let held = rig.state.held_bytes();
@@ -126,11 +126,11 @@ fn a_run_that_has_begun_keeps_payload_and_policies_retries_included() {
     let closed = rig.end(other, AttemptOutcome::Lost);
     assert!(matches!(closed, Applied::Closed { retried: false, .. }), "{closed:?}");
     rig.store_all();
-    assert_eq!(rig.state.held_bytes(), held, "the old payload went with its last run");
+    assert_eq!(rig.state.held_bytes(), held, "the old payload was freed");
 }
 
 #[test]
-fn runs_in_line_go_to_the_end_of_their_new_line() {
+fn edited_runs_go_to_the_back_of_their_ready_queue() {
     let mut rig = Rig::new();
     let [a, b, c] = ["a", "b", "c"].map(|id| rig.submit(id));
     let line = |rig: &Rig| -> Vec<RecordRef> {
@@ -145,7 +145,7 @@ fn runs_in_line_go_to_the_end_of_their_new_line() {
     assert_eq!(line(&rig), [c, b, a]);
     let task = minutely(&mut rig);
     let Applied::Fired { run: Some(run), .. } = rig.one(trigger(task, None)) else {
-        panic!("it stands in line");
+        panic!("the run is queued");
     };
     let urgent = edit(&rig, task, Create { priority: 9, start: every(60, 0), ..create("r") });
     rig.one(update(urgent));
@@ -153,7 +153,7 @@ fn runs_in_line_go_to_the_end_of_their_new_line() {
 }
 
 #[test]
-fn a_schedule_keeps_its_clock_when_its_rule_stays() {
+fn edit_with_the_same_rule_keeps_the_next_fire_time() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     rig.pass(61);
@@ -165,7 +165,7 @@ fn a_schedule_keeps_its_clock_when_its_rule_stays() {
 }
 
 #[test]
-fn another_rule_waits_for_what_is_due_or_records_it_as_skipped() {
+fn rule_change_waits_for_a_due_fire_time_or_skips_it() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     rig.pass(125);
@@ -174,15 +174,15 @@ fn another_rule_waits_for_what_is_due_or_records_it_as_skipped() {
     assert_eq!((waits, revision(&rig, task)), (Applied::Refused(Refusal::Stale), 1));
     let passed = Some(Passed { due: seconds(1_060), also_missed: 1 });
     assert_eq!(rig.one(update(Update { passed, ..new })), Applied::Done);
-    let view = rig.state.task_view(task).expect("it lives");
+    let view = rig.state.task_view(task).expect("task exists");
     assert_eq!((view.revision, view.next_run_at), (2, Some(seconds(1_155))));
-    let last = view.last_run.expect("what was due has a run");
+    let last = view.last_run.expect("a skipped run");
     assert_eq!((last.scheduled_for, last.status), (seconds(1_060), TaskStatus::Skipped));
     assert_eq!(&*last.reason, "edited; 1 further fire time was missed");
 }
 
 #[test]
-fn a_fire_that_was_planned_before_an_edit_is_planned_anew() {
+fn fire_planned_before_an_edit_is_refused() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     rig.pass(60);
@@ -200,7 +200,7 @@ fn a_fire_that_was_planned_before_an_edit_is_planned_anew() {
 }
 
 #[test]
-fn a_rule_without_instants_ends_the_schedule() {
+fn rule_without_fire_times_ends_the_schedule() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     let mut start = every(7, 0);
@@ -215,7 +215,7 @@ fn a_rule_without_instants_ends_the_schedule() {
 }
 
 #[test]
-fn a_repeat_of_the_first_spec_is_a_repeat_also_when_history_alone_has_the_task() {
+fn original_submit_is_deduplicated_after_an_edit_and_archiving() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let new = edit(&rig, task, Create { payload: b"new", ..create("a") });
@@ -230,7 +230,7 @@ fn a_repeat_of_the_first_spec_is_a_repeat_also_when_history_alone_has_the_task()
     let row = row.tasks.into_iter().next_back().expect("its row").view;
     rig.store_all();
     assert_eq!(rig.one(first()), Applied::Repeated { live: None });
-    // It runs again, and ends again.
+    // The task is rerun and finishes again.
     let past = Box::new(Past::of(&row, rig.state.ended_end()));
     let rerun = Rerun { open: Some(WORKER), ..Rerun::default() };
     let again = Command::Again { past, rerun };
@@ -243,7 +243,7 @@ fn a_repeat_of_the_first_spec_is_a_repeat_also_when_history_alone_has_the_task()
 }
 
 #[test]
-fn a_changed_task_keeps_its_revision_when_it_runs_again() {
+fn edited_task_keeps_its_revision_on_rerun() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let new = edit(&rig, task, Create { payload: b"new", ..create("a") });
@@ -256,7 +256,7 @@ fn a_changed_task_keeps_its_revision_when_it_runs_again() {
 }
 
 #[test]
-fn an_edit_that_would_keep_too_much_is_refused_and_changes_nothing() {
+fn edit_that_retains_too_many_payloads_is_refused() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     let large = alloc::vec![b'x'; limits::PAYLOAD_BYTES_MAX];
@@ -272,18 +272,18 @@ fn an_edit_that_would_keep_too_much_is_refused_and_changes_nothing() {
     }
     assert_eq!(answers[..5], [Applied::Done; 5], "a small one and four of the largest are kept");
     assert_eq!(answers[5..], [Applied::Refused(Refusal::PayloadsKept); 2]);
-    // All of it fits a snapshot, in one piece.
+    // A snapshot item can hold all retained payloads.
     rig.state.begin_snapshot();
-    let step = rig.state.step_snapshot(usize::MAX).expect("the walk's digest is the state's");
+    let step = rig.state.step_snapshot(usize::MAX).expect("digest matches");
     let mut loader = Loader::new();
-    loader.push(&step.data).expect("it was just walked");
-    let replica = loader.finish().expect("it was just walked");
+    loader.push(&step.data).expect("valid snapshot");
+    let replica = loader.finish().expect("valid snapshot");
     assert_eq!(replica.digest(), rig.state.digest());
     replica.audit().expect("what was loaded is consistent");
 }
 
 #[test]
-fn a_task_does_not_become_one_of_the_other_kind() {
+fn edit_cannot_switch_between_one_off_and_schedule() {
     let mut rig = Rig::new();
     let (once, recurs) = (rig.submit("a"), minutely(&mut rig));
     let malformed = Applied::Refused(Refusal::Malformed);
@@ -294,7 +294,7 @@ fn a_task_does_not_become_one_of_the_other_kind() {
 }
 
 #[test]
-fn a_payload_that_was_given_to_a_run_does_not_run_as_another_type_or_in_another_queue() {
+fn own_payload_blocks_a_change_of_type_or_queue() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     let rerun = Rerun { payload: Some(b"of a stranger"), ..Rerun::default() };
@@ -307,7 +307,7 @@ fn a_payload_that_was_given_to_a_run_does_not_run_as_another_type_or_in_another_
     assert_eq!(rig.run_with(&other, &new), [Applied::Refused(Refusal::OtherKind)]);
     let moved = crate::spec::Profile { queue: "production".into(), ..profile(3) };
     assert_eq!(rig.run_with(&moved, &new), [Applied::Refused(Refusal::OtherKind)]);
-    // Once it has begun it keeps its type.
+    // A started run keeps its type, so the edit is allowed.
     rig.start(run, 1);
     assert_eq!(rig.run_with(&other, &new), [Applied::Done]);
 }

@@ -1,4 +1,4 @@
-//! One-shot tasks and their attempts.
+//! Tests of one-off tasks and their attempts.
 
 use super::{KEY, Rig, WORKER, close, create, created, profile, trigger};
 use crate::id::{InstanceId, RecordRef, Serial, Slot, Token};
@@ -14,7 +14,7 @@ fn status(rig: &Rig, task: RecordRef) -> TaskStatus {
 }
 
 #[test]
-fn a_task_runs_and_leaves_memory_once_stored() {
+fn task_runs_and_leaves_memory_once_stored() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     assert_eq!(status(&rig, task), TaskStatus::Ready);
@@ -47,7 +47,7 @@ fn create_opens_at_once_on_a_known_instance() {
 }
 
 #[test]
-fn a_repeat_is_answered_alike_before_and_after_the_end() {
+fn repeated_submit_is_deduplicated_before_and_after_the_task_finishes() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let repeat = Command::Create(create("a"));
@@ -64,7 +64,7 @@ fn a_repeat_is_answered_alike_before_and_after_the_end() {
 }
 
 #[test]
-fn every_field_of_the_spec_tells_tasks_apart() {
+fn any_spec_difference_is_an_id_conflict() {
     let mut rig = Rig::new();
     rig.submit("a");
     let variants = [
@@ -82,7 +82,7 @@ fn every_field_of_the_spec_tells_tasks_apart() {
 }
 
 #[test]
-fn an_id_is_free_again_after_the_window() {
+fn id_is_free_again_after_the_dedup_window() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     rig.one(Command::Cancel { target: task, key: None });
@@ -93,17 +93,17 @@ fn an_id_is_free_again_after_the_window() {
 }
 
 #[test]
-fn a_marked_re_send_is_not_run_while_ids_are_forgotten_before_their_window_ends() {
+fn resend_is_refused_after_early_dedup_eviction() {
     let mut rig = Rig::on(State::new(KEY).keeping_ended_ids(2));
     let again = |id| Command::Create(Create { retry: true, ..create(id) });
     let forgotten = Applied::Refused(Refusal::Forgotten);
-    // Nothing was forgotten: an unknown id was never accepted.
+    // Nothing was evicted, so an unknown id was never accepted.
     created(rig.one(again("a")));
     for id in ["b", "c"] {
         rig.submit(id);
     }
     for id in ["a", "b", "c"] {
-        let target = rig.state.find(id).expect("it lives");
+        let target = rig.state.find(id).expect("task exists");
         rig.one(Command::Cancel { target, key: None });
         rig.store_all();
         rig.pass(10);
@@ -111,15 +111,15 @@ fn a_marked_re_send_is_not_run_while_ids_are_forgotten_before_their_window_ends(
     assert_eq!(rig.one(again("a")), forgotten);
     assert_eq!(rig.one(again("never")), forgotten, "the table cannot tell");
     assert_eq!(rig.one(again("b")), Applied::Repeated { live: None });
-    // Without the mark it is another task under a name that is free.
+    // A submit that is not marked as a resend is accepted.
     rig.submit("new");
-    // What was forgotten is out of its window like everything before it.
+    // The evicted ids are now outside their window.
     rig.pass(3_600);
     created(rig.one(again("a")));
 }
 
 #[test]
-fn a_failed_attempt_waits_and_retries_until_its_retries_are_spent() {
+fn failed_attempt_backs_off_until_retries_are_exhausted() {
     let mut rig = Rig::new();
     let answers = rig.run_with(&profile(2), &[Command::Create(create("a"))]);
     let task = created(answers[0]);
@@ -127,7 +127,7 @@ fn a_failed_attempt_waits_and_retries_until_its_retries_are_spent() {
         let token = rig.start(task, attempt);
         let answer = rig.end(token, AttemptOutcome::Failed);
         assert!(matches!(answer, Applied::Closed { retried: true, .. }), "{answer:?}");
-        let wait = rig.state.task_view(task).expect("it lives").wait.expect("it waits");
+        let wait = rig.state.task_view(task).expect("task exists").wait.expect("it waits");
         assert_eq!(wait.code, WaitCode::Backoff);
         assert_eq!(wait.until, Some(rig.at.plus_micros(10_000_000)));
         rig.pass(9);
@@ -145,7 +145,7 @@ fn a_failed_attempt_waits_and_retries_until_its_retries_are_spent() {
 }
 
 #[test]
-fn exponential_backoff_doubles_within_its_upper_half_up_to_the_most() {
+fn exponential_backoff_doubles_with_jitter_up_to_the_maximum() {
     let retry = Retry {
         backoff: Backoff::Exponential,
         backoff_base_ms: 1_000,
@@ -166,7 +166,7 @@ fn exponential_backoff_doubles_within_its_upper_half_up_to_the_most() {
 }
 
 #[test]
-fn an_interrupted_attempt_never_counts() {
+fn interrupted_attempt_uses_no_retry() {
     let mut rig = Rig::new();
     let task = created(rig.run_with(&profile(0), &[Command::Create(create("a"))])[0]);
     for attempt in 1..=4 {
@@ -181,7 +181,7 @@ fn an_interrupted_attempt_never_counts() {
 }
 
 #[test]
-fn what_is_not_retryable_fails_for_good() {
+fn non_retryable_failure_is_permanent() {
     let mut rig = Rig::new();
     for (id, exit_code, retryable) in [("a", Some(99), true), ("b", Some(1), false)] {
         let task = rig.submit(id);
@@ -193,7 +193,7 @@ fn what_is_not_retryable_fails_for_good() {
 }
 
 #[test]
-fn a_stale_token_changes_nothing() {
+fn stale_fencing_token_changes_nothing() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let first = rig.start(task, 1);
@@ -210,7 +210,7 @@ fn a_stale_token_changes_nothing() {
 }
 
 #[test]
-fn an_open_is_refused_when_the_state_has_moved_on() {
+fn open_is_refused_after_the_state_has_changed() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let open = |attempt, instance| Command::Open(Open { target: task, attempt, instance });
@@ -225,7 +225,7 @@ fn an_open_is_refused_when_the_state_has_moved_on() {
 }
 
 #[test]
-fn a_waiting_task_is_cancelled_at_once_and_stays_so() {
+fn waiting_task_is_cancelled_immediately() {
     let mut rig = Rig::new();
     let start = Start::At(Timestamp::from_seconds(2_000));
     let task = created(rig.one(Command::Create(Create { start, ..create("a") })));
@@ -240,7 +240,7 @@ fn a_waiting_task_is_cancelled_at_once_and_stays_so() {
 }
 
 #[test]
-fn a_running_task_keeps_its_slot_until_the_worker_has_spoken() {
+fn cancelled_task_runs_until_the_worker_reports() {
     for (outcome, expected) in [
         (AttemptOutcome::Succeeded, TaskStatus::Succeeded),
         (AttemptOutcome::Cancelled, TaskStatus::Cancelled),
@@ -263,7 +263,7 @@ fn a_running_task_keeps_its_slot_until_the_worker_has_spoken() {
 }
 
 #[test]
-fn a_run_timeout_asks_once_and_is_retried() {
+fn run_timeout_requests_one_stop_and_is_retried() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
@@ -278,7 +278,7 @@ fn a_run_timeout_asks_once_and_is_retried() {
 }
 
 #[test]
-fn ready_runs_stand_by_priority_then_age_and_retries_at_the_tail() {
+fn ready_runs_are_ordered_by_priority_then_age() {
     let mut rig = Rig::new();
     let (a, b, c) = (rig.submit("a"), rig.submit("b"), rig.submit("c"));
     let high = created(rig.one(Command::Create(Create { priority: 9, ..create("h") })));
@@ -293,7 +293,7 @@ fn ready_runs_stand_by_priority_then_age_and_retries_at_the_tail() {
 }
 
 #[test]
-fn a_trigger_runs_a_waiting_task_now() {
+fn trigger_starts_a_waiting_task_now() {
     let mut rig = Rig::new();
     let start = Start::At(Timestamp::from_seconds(9_000));
     let task = created(rig.one(Command::Create(Create { start, ..create("a") })));
@@ -307,7 +307,7 @@ fn a_trigger_runs_a_waiting_task_now() {
 }
 
 #[test]
-fn an_oversize_result_fails_for_good_and_keeps_its_tail() {
+fn oversized_result_fails_permanently_and_keeps_the_log_tail() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
@@ -323,7 +323,7 @@ fn an_oversize_result_fails_for_good_and_keeps_its_tail() {
 }
 
 #[test]
-fn replicated_time_never_falls_and_an_empty_entry_wakes_what_is_left() {
+fn replicated_time_never_decreases_and_later_entries_wake_the_rest() {
     let mut rig = Rig::new();
     let due = Timestamp::from_seconds(1_010);
     let ids: alloc::vec::Vec<_> = (0..1_001).map(|n| alloc::format!("t{n}")).collect();
@@ -342,7 +342,7 @@ fn replicated_time_never_falls_and_an_empty_entry_wakes_what_is_left() {
 }
 
 #[test]
-fn an_empty_entry_of_raft_wakes_too() {
+fn empty_raft_entry_wakes_due_runs() {
     let mut rig = Rig::new();
     let due = rig.at.plus_micros(1);
     let ids: alloc::vec::Vec<_> = (0..1_001).map(|n| alloc::format!("t{n}")).collect();
@@ -357,7 +357,7 @@ fn an_empty_entry_of_raft_wakes_too() {
 }
 
 #[test]
-fn an_entry_that_cannot_be_read_is_refused_and_counts_as_applied() {
+fn undecodable_entry_is_refused_and_counts_as_applied() {
     let mut rig = Rig::new();
     rig.apply(&[1, 1, 0, 0, 0, 9, 9]);
     assert_eq!(rig.state.applied_index(), rig.index);
@@ -365,7 +365,7 @@ fn an_entry_that_cannot_be_read_is_refused_and_counts_as_applied() {
 }
 
 #[test]
-fn an_instance_is_forgotten_once_nothing_names_it() {
+fn retired_instance_is_removed_with_its_last_attempt() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
@@ -390,7 +390,7 @@ fn addresses_are_replaced() {
 }
 
 #[test]
-fn commands_on_nothing_are_refused() {
+fn commands_on_missing_targets_are_refused() {
     let mut rig = Rig::new();
     let target = RecordRef { slot: Slot(u32::MAX), serial: Serial(0) };
     for command in [

@@ -1,4 +1,4 @@
-//! The outbox (P9.1) and snapshots (P10.1).
+//! Tests of the history backlog (P9.1) and of snapshots (P10.1).
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ use crate::state::{Applied, Command, Create, Dropped, Refusal, Start, State};
 use crate::time::Timestamp;
 
 #[test]
-fn a_short_task_costs_one_row_of_each_kind() {
+fn short_task_costs_one_task_row_and_one_attempt_row() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
@@ -27,7 +27,7 @@ fn a_short_task_costs_one_row_of_each_kind() {
 }
 
 #[test]
-fn a_later_change_is_not_lost_behind_an_earlier_reference() {
+fn storing_an_earlier_change_does_not_lose_a_later_one() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
@@ -42,7 +42,7 @@ fn a_later_change_is_not_lost_behind_an_earlier_reference() {
 }
 
 #[test]
-fn a_row_that_is_written_again_still_says_why_its_run_failed() {
+fn rewritten_row_keeps_the_failure_reason() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
@@ -58,7 +58,7 @@ fn a_row_that_is_written_again_still_says_why_its_run_failed() {
 }
 
 #[test]
-fn an_attempt_never_comes_before_its_task() {
+fn attempt_row_never_precedes_its_task_row() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
@@ -72,7 +72,7 @@ fn an_attempt_never_comes_before_its_task() {
 }
 
 #[test]
-fn a_number_of_the_same_entry_is_not_stored_yet() {
+fn change_from_the_same_entry_cannot_be_stored() {
     let mut rig = Rig::new();
     let through = rig.state.changes() + 1;
     let stored = Command::HistoryStored { epoch: 5, through };
@@ -81,7 +81,7 @@ fn a_number_of_the_same_entry_is_not_stored_yet() {
 }
 
 #[test]
-fn dropped_changes_take_only_what_has_ended_and_are_counted() {
+fn dropping_changes_frees_and_counts_only_finished_rows() {
     let mut rig = Rig::new();
     let (done, live) = (rig.submit("done"), rig.submit("live"));
     let token = rig.start(done, 1);
@@ -98,13 +98,13 @@ fn dropped_changes_take_only_what_has_ended_and_are_counted() {
     assert_eq!((again.after, again.through, next), (1, through, None));
     assert_eq!(again.gap, Some(HistoryGap { from: 2, to: through, dropped }));
     assert_eq!(again.tasks.len(), 1);
-    // The database knows which of it its gaps have named.
+    // The total is never reset: the database subtracts its earlier gaps.
     rig.one(Command::HistoryStored { epoch: 5, through });
     assert_eq!(rig.state.dropped(), dropped);
 }
 
 #[test]
-fn a_batch_of_large_rows_is_bounded_in_bytes() {
+fn batch_of_large_rows_is_limited_in_bytes() {
     let mut rig = Rig::new();
     let payload = alloc::vec![b'x'; limits::PAYLOAD_BYTES_MAX];
     let count = 2 * limits::HISTORY_BATCH_BYTES_MAX / payload.len() + 1;
@@ -125,7 +125,7 @@ fn a_batch_of_large_rows_is_bounded_in_bytes() {
 }
 
 #[test]
-fn what_has_ended_and_still_waits_is_not_written_again() {
+fn resync_skips_finished_tasks_that_are_still_in_the_outbox() {
     let mut rig = Rig::new();
     rig.submit("live");
     let done = rig.submit("done");
@@ -139,7 +139,7 @@ fn what_has_ended_and_still_waits_is_not_written_again() {
 }
 
 #[test]
-fn tasks_are_written_again_in_bounded_batches_and_the_last_one_passes_the_gap() {
+fn resync_uses_limited_batches_and_the_last_passes_the_gap() {
     let mut rig = Rig::new();
     for n in 0..7 {
         rig.submit(&alloc::format!("t{n}"));
@@ -162,7 +162,7 @@ fn tasks_are_written_again_in_bounded_batches_and_the_last_one_passes_the_gap() 
 }
 
 #[test]
-fn another_database_is_taken_only_while_it_holds_nothing() {
+fn only_an_empty_database_can_replace_the_current_one() {
     let mut rig = Rig::new();
     rig.submit("a");
     rig.one(Command::HistoryStored { epoch: 5, through: 0 });
@@ -190,7 +190,7 @@ fn one_command_stores_a_bounded_number_of_changes() {
 }
 
 #[test]
-fn a_batch_stops_at_its_bound_and_goes_on_there() {
+fn batches_respect_the_row_limit_and_continue() {
     let mut rig = Rig::new();
     for n in 0..10 {
         rig.submit(&alloc::format!("t{n}"));
@@ -204,12 +204,12 @@ fn a_batch_stops_at_its_bound_and_goes_on_there() {
     assert_eq!(rows, 10);
 }
 
-/// Walks the whole state in steps of `bytes`.
+/// Encodes a whole snapshot in steps of `bytes`.
 fn snapshot(state: &mut State, bytes: usize) -> Vec<u8> {
     state.begin_snapshot();
     let mut stream = Vec::new();
     loop {
-        let step = state.step_snapshot(bytes).expect("the walk agrees");
+        let step = state.step_snapshot(bytes).expect("digest matches");
         stream.extend_from_slice(&step.data);
         if step.done {
             return stream;
@@ -225,7 +225,7 @@ fn load(stream: &[u8], piece: usize) -> Result<State, SnapshotError> {
     loader.finish()
 }
 
-/// A state with something of everything.
+/// A state with tasks in each phase, attempts, a dedup entry, workers and a node.
 fn varied() -> Rig {
     let mut rig = Rig::new();
     for n in 0..20 {
@@ -238,13 +238,13 @@ fn varied() -> Rig {
     let answer = rig.one(Command::Create(Create { start, ..create("again") }));
     let recurring = super::created(answer);
     rig.one(trigger(recurring, Some(super::WORKER)));
-    let ended = rig.state.find("t3").expect("it lives");
+    let ended = rig.state.find("t3").expect("task exists");
     rig.one(Command::Cancel { target: ended, key: None });
     rig.store_all();
-    let task = rig.state.find("t5").expect("it lives");
+    let task = rig.state.find("t5").expect("task exists");
     let token = rig.start(task, 1);
     rig.end(token, AttemptOutcome::Failed);
-    let task = rig.state.find("t6").expect("it lives");
+    let task = rig.state.find("t6").expect("task exists");
     rig.start(task, 1);
     rig.one(Command::RegisterInstance { instance: InstanceId(4), name: "idle", lease_ms: 0 });
     let (node, levels) = (crate::id::NodeId(2), crate::member::Levels::OWN);
@@ -253,23 +253,23 @@ fn varied() -> Rig {
 }
 
 #[test]
-fn a_snapshot_says_how_many_ids_are_kept_and_which_were_forgotten() {
+fn snapshot_keeps_the_dedup_capacity_and_evictions() {
     let mut rig = Rig::on(State::new(super::KEY).keeping_ended_ids(0));
     let target = rig.submit("a");
     rig.one(Command::Cancel { target, key: None });
     rig.store_all();
     let stream = snapshot(&mut rig.state, 64);
-    rig.state = load(&stream, 7).expect("it is whole");
+    rig.state = load(&stream, 7).expect("valid snapshot");
     let again = Command::Create(Create { retry: true, ..create("a") });
     assert_eq!(rig.one(again), Applied::Refused(crate::state::Refusal::Forgotten));
 }
 
 #[test]
-fn a_snapshot_comes_back_as_it_was() {
+fn snapshot_round_trips() {
     let mut rig = varied();
     let stream = snapshot(&mut rig.state, 64);
     for piece in [1, 7, 1 << 20] {
-        let loaded = load(&stream, piece).expect("it is whole");
+        let loaded = load(&stream, piece).expect("valid snapshot");
         loaded.audit().expect("it is consistent");
         assert_eq!(loaded.digest(), rig.state.digest());
         assert_eq!(loaded.find("later"), rig.state.find("later"));
@@ -281,7 +281,7 @@ fn a_snapshot_comes_back_as_it_was() {
 }
 
 #[test]
-fn a_walk_stays_at_its_index_while_everything_changes() {
+fn snapshot_stays_at_its_index_while_the_state_changes() {
     for steps_before in [0, 3, 12, 22, 24, 25] {
         let mut rig = varied();
         rig.store_all();
@@ -289,9 +289,10 @@ fn a_walk_stays_at_its_index_while_everything_changes() {
         rig.state.begin_snapshot();
         let mut stream = Vec::new();
         for _ in 0..steps_before {
-            stream.extend_from_slice(&rig.state.step_snapshot(1).expect("it walks").data);
+            stream
+                .extend_from_slice(&rig.state.step_snapshot(1).expect("snapshot in progress").data);
         }
-        // The ended id expires, finished tasks go, slots and profiles are used again.
+        // The dedup entry expires, finished tasks are freed, and slots and profiles are reused.
         rig.pass(3_600);
         for n in 0..20 {
             if let Some(task) = rig.state.find(&alloc::format!("t{n}")) {
@@ -304,20 +305,20 @@ fn a_walk_stays_at_its_index_while_everything_changes() {
             rig.run_with(&super::profile(n), &[Command::Create(create(&id))]);
         }
         loop {
-            let step = rig.state.step_snapshot(1_000).expect("the walk agrees");
+            let step = rig.state.step_snapshot(1_000).expect("digest matches");
             stream.extend_from_slice(&step.data);
             if step.done {
                 break;
             }
         }
-        let loaded = load(&stream, 512).expect("it is whole");
+        let loaded = load(&stream, 512).expect("valid snapshot");
         loaded.audit().expect("it is consistent");
         assert_eq!(loaded.digest(), digest, "after {steps_before} steps");
     }
 }
 
 #[test]
-fn a_cut_or_damaged_snapshot_is_an_error() {
+fn truncated_or_corrupt_snapshot_is_an_error() {
     let mut rig = varied();
     let stream = snapshot(&mut rig.state, 1 << 20);
     for len in 0..stream.len() {
@@ -331,7 +332,7 @@ fn a_cut_or_damaged_snapshot_is_an_error() {
 }
 
 #[test]
-fn a_walk_that_was_dropped_gives_no_more() {
+fn aborted_snapshot_cannot_continue() {
     let mut rig = varied();
     rig.state.begin_snapshot();
     assert!(rig.state.is_walking());

@@ -1,4 +1,4 @@
-//! What a deleted id is free for, and what a re-send is told (P8.2).
+//! Tests of reusing a deleted task's id, and of resent submits for it (P8.2).
 
 use alloc::vec::Vec;
 
@@ -23,7 +23,7 @@ fn other(id: &str) -> Command<'_> {
 }
 
 #[test]
-fn a_deleted_id_names_a_new_task_whatever_is_still_known_of_the_old_one() {
+fn deleted_id_is_reusable_before_and_after_archiving() {
     for stored in [false, true] {
         let mut rig = Rig::new();
         let first = rig.submit("a");
@@ -44,7 +44,7 @@ fn a_deleted_id_names_a_new_task_whatever_is_still_known_of_the_old_one() {
 }
 
 #[test]
-fn a_marked_re_send_of_a_deleted_task_is_told_so_and_makes_nothing() {
+fn resent_submit_of_a_deleted_task_is_refused() {
     for stored in [false, true] {
         let mut rig = Rig::new();
         rig.submit("a");
@@ -54,7 +54,7 @@ fn a_marked_re_send_of_a_deleted_task_is_told_so_and_makes_nothing() {
         }
         assert_eq!(rig.one(marked("a")), Applied::Refused(Refusal::Deleted));
         assert_eq!(rig.state.find("a"), None);
-        // Whoever has the id by now.
+        // The same holds after another task has taken the id.
         let second = created(rig.one(other("a")));
         assert_eq!(rig.one(marked("a")), Applied::Refused(Refusal::Deleted));
         assert_eq!(rig.one(Command::Create(create("a"))), Applied::Refused(Refusal::IdConflict));
@@ -63,7 +63,7 @@ fn a_marked_re_send_of_a_deleted_task_is_told_so_and_makes_nothing() {
 }
 
 #[test]
-fn a_deleted_task_is_hidden_once_it_has_stopped() {
+fn deleted_task_is_hidden_once_it_has_stopped() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
@@ -81,7 +81,7 @@ fn a_deleted_task_is_hidden_once_it_has_stopped() {
 }
 
 #[test]
-fn a_task_that_is_stopping_gives_its_id_away_and_ends_by_itself() {
+fn deleted_task_releases_its_id_while_it_is_stopping() {
     let mut rig = Rig::new();
     let first = rig.submit("a");
     let token = rig.start(first, 1);
@@ -96,7 +96,7 @@ fn a_task_that_is_stopping_gives_its_id_away_and_ends_by_itself() {
         });
         tasks
     };
-    assert_eq!(listed(&rig.state), [second], "one task has one line");
+    assert_eq!(listed(&rig.state), [second], "an id is listed once");
     rig.end(token, AttemptOutcome::Cancelled);
     let status = |task| rig.state.task_view(task).map(|view| view.status);
     assert_eq!(status(first), Some(TaskStatus::Cancelled));
@@ -107,7 +107,7 @@ fn a_task_that_is_stopping_gives_its_id_away_and_ends_by_itself() {
 }
 
 #[test]
-fn a_snapshot_knows_which_of_two_tasks_has_the_id() {
+fn snapshot_keeps_the_owner_of_a_reused_id() {
     let mut rig = Rig::new();
     rig.submit("a");
     delete(&mut rig, "a");
@@ -115,13 +115,13 @@ fn a_snapshot_knows_which_of_two_tasks_has_the_id() {
     rig.state.begin_snapshot();
     let mut loader = Loader::new();
     loop {
-        let step = rig.state.step_snapshot(1_000).expect("it is sound");
+        let step = rig.state.step_snapshot(1_000).expect("valid state");
         loader.push(&step.data).expect("it can be read");
         if step.done {
             break;
         }
     }
-    let copy = loader.finish().expect("it is whole");
+    let copy = loader.finish().expect("valid snapshot");
     copy.audit().expect("the state is consistent");
     assert_eq!((copy.find("a"), copy.digest()), (Some(second), rig.state.digest()));
 }

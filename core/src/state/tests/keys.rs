@@ -1,4 +1,4 @@
-//! Runs that share a key.
+//! Tests of concurrency keys.
 
 use alloc::vec::Vec;
 
@@ -26,24 +26,24 @@ fn per_key(per_key: Becomes<u32>) -> Command<'static> {
 }
 
 #[test]
-fn whoever_has_many_tasks_stands_in_line_once_as_everybody_does() {
+fn key_with_many_tasks_takes_one_queue_position() {
     let mut rig = Rig::new();
     let many: Vec<_> = ["a", "b", "c"].map(|id| rig.submit_keyed(("big", "exec"), id, 5)).into();
     let small = rig.submit_keyed(("small", "exec"), "d", 5);
     assert_eq!(rig.line(), [many[0], small]);
-    // While one runs none of them is in anybody's way.
+    // While one run of the key is running, the others are not queued.
     let token = rig.start(many[0], 1);
     assert_eq!(rig.line(), [small]);
     let wait = rig.state.task_view(many[1]).and_then(|view| view.wait).expect("it waits");
     assert_eq!(wait.code, WaitCode::KeyLimit);
     assert!(wait.message.contains("key big") && wait.message.contains(" a is"), "{wait:?}");
-    // The next one comes behind everybody else, whatever became of the first.
+    // The next run goes to the back of the queue, whatever the outcome of the first.
     rig.end(token, AttemptOutcome::Failed);
     assert_eq!(rig.line(), [small, many[1]]);
 }
 
 #[test]
-fn a_type_that_nobody_runs_keeps_no_other_of_its_key_from_running() {
+fn unserved_type_does_not_block_its_key() {
     let mut rig = Rig::new();
     let odd = rig.submit_keyed(("k", "odd"), "a", 5);
     let next = rig.submit_keyed(("k", "exec"), "b", 5);
@@ -59,7 +59,7 @@ fn a_type_that_nobody_runs_keeps_no_other_of_its_key_from_running() {
 }
 
 #[test]
-fn whoever_stands_in_line_keeps_his_place_while_another_one_of_his_key_runs() {
+fn queued_run_keeps_its_position_while_its_key_is_busy() {
     let mut rig = Rig::new();
     let old = rig.submit_keyed(("k", "other"), "a", 5);
     let late = rig.submit_keyed(("", "other"), "b", 5);
@@ -72,7 +72,7 @@ fn whoever_stands_in_line_keeps_his_place_while_another_one_of_his_key_runs() {
 }
 
 #[test]
-fn a_new_task_that_was_promised_a_worker_passes_nobody_of_its_key() {
+fn preassigned_task_does_not_overtake_its_key() {
     let mut rig = Rig::new();
     let first = rig.submit_keyed(("k", "exec"), "a", 1);
     let profile = Profile { key: "k".into(), ..profile(3) };
@@ -82,7 +82,7 @@ fn a_new_task_that_was_promised_a_worker_passes_nobody_of_its_key() {
 }
 
 #[test]
-fn more_of_a_key_may_run_and_one_entry_opens_several() {
+fn higher_key_limit_starts_several_runs_in_one_entry() {
     let mut rig = Rig::new();
     rig.one(per_key(Becomes::Is(2)));
     let [a, b, c] = ["a", "b", "c"].map(|id| rig.submit_keyed(("k", "exec"), id, 5));
@@ -90,17 +90,17 @@ fn more_of_a_key_may_run_and_one_entry_opens_several() {
     let answers = rig.run(&[open(a), open(b), open(c)]);
     assert!(matches!(answers[1], Applied::Opened { .. }), "{answers:?}");
     assert_eq!(answers[2], Applied::Refused(Refusal::Stale));
-    // Without a bound they only take turns.
+    // Without a limit, keys only start round-robin.
     rig.one(per_key(Becomes::Lifted));
     assert_eq!(rig.line(), [c]);
-    // With another one nobody is stopped, and nobody starts.
+    // Lowering the limit stops no attempt, and no new one starts.
     rig.one(per_key(Becomes::Is(1)));
     assert_eq!((rig.line(), rig.state.attempts_running()), ([c].into(), 2));
     assert_eq!(rig.one(open(c)), Applied::Refused(Refusal::Paused));
 }
 
 #[test]
-fn a_higher_limit_asks_those_keys_alone_that_may_have_been_full() {
+fn raising_the_limit_touches_only_keys_with_open_attempts() {
     let mut rig = Rig::new();
     let [a, ..] = ["a", "b", "c"].map(|key| rig.submit_keyed((key, "exec"), key, 5));
     rig.start(a, 1);
@@ -110,7 +110,7 @@ fn a_higher_limit_asks_those_keys_alone_that_may_have_been_full() {
 }
 
 #[test]
-fn a_cancel_and_a_pause_let_the_next_one_come() {
+fn cancel_and_pause_promote_the_next_run() {
     let mut rig = Rig::new();
     let [a, b, c] = ["a", "b", "c"].map(|id| rig.submit_keyed(("k", "exec"), id, 5));
     rig.one(Command::Cancel { target: a, key: None });
@@ -118,12 +118,12 @@ fn a_cancel_and_a_pause_let_the_next_one_come() {
     rig.one(Command::Pause { target: b, note: "" });
     assert_eq!(rig.line(), [c]);
     rig.one(Command::Resume { target: b, onward: None });
-    assert_eq!(rig.line(), [c], "it waits for its turn");
-    assert_eq!(rig.state.task_view(b).expect("it lives").status, TaskStatus::Waiting);
+    assert_eq!(rig.line(), [c], "the run waits for its key");
+    assert_eq!(rig.state.task_view(b).expect("task exists").status, TaskStatus::Waiting);
 }
 
 #[test]
-fn the_urgent_go_first_within_a_key_and_nobody_loses_his_place_to_them() {
+fn higher_priority_goes_first_within_a_key_without_displacing_others() {
     let mut rig = Rig::new();
     let import = rig.submit_keyed(("k", "exec"), "a", 1);
     let other = rig.submit_keyed(("", "exec"), "b", 1);

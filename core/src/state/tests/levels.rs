@@ -1,4 +1,4 @@
-//! Programs that know other feature levels than the cluster is at (P15.1).
+//! Tests of feature levels, with binaries that support other levels than the cluster's (P15.1).
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -31,23 +31,23 @@ fn entry(level: u32, commands: &[Command<'_>]) -> bytes::Bytes {
     builder.finish()
 }
 
-/// Applies an entry that must stop the node, and change nothing.
+/// Applies an entry that must halt the node without changing the state.
 #[track_caller]
 fn halts(state: &mut State, entry: &[u8]) -> ApplyError {
     let before = (state.digest(), state.applied_index());
     let index = state.applied_index() + 1;
     let halted = state.apply(index, entry, &mut Changes::default());
     assert_eq!((state.digest(), state.applied_index()), before);
-    halted.expect_err("it is not known here")
+    halted.expect_err("unsupported entry")
 }
 
 #[test]
-fn an_entry_of_another_frame_version_or_level_halts_and_is_never_skipped() {
+fn unsupported_frame_version_or_level_halts_the_node() {
     let mut state = State::new(KEY);
     let mut frame = entry(FIRST, &[]).to_vec();
     frame[0] = 9;
     assert_eq!(halts(&mut state, &frame), ApplyError::Frame { index: 1, version: 9 });
-    // Whatever comes behind the first five bytes.
+    // Only the first 5 bytes matter.
     frame.truncate(5);
     assert_eq!(halts(&mut state, &frame), ApplyError::Frame { index: 1, version: 9 });
     let above = halts(&mut state, &entry(REHEARSAL, &[])[..7]);
@@ -55,14 +55,14 @@ fn an_entry_of_another_frame_version_or_level_halts_and_is_never_skipped() {
 }
 
 #[test]
-fn the_level_rises_when_every_member_has_announced_it_and_not_before() {
+fn level_rises_only_after_every_member_announces_it() {
     let mut rig = Rig::on(State::new(KEY).knowing(NEW));
     let refused = Applied::Refused(Refusal::Stale);
     rig.one(announce(1, NEW));
     assert_eq!(rig.one(raise(&[])), refused, "a cluster has members");
-    assert_eq!(rig.one(raise(&[1, 2])), refused, "node 2 has said nothing");
+    assert_eq!(rig.one(raise(&[1, 2])), refused, "node 2 has announced nothing");
     rig.one(announce(2, OLD));
-    assert_eq!(rig.one(raise(&[1, 2])), refused, "node 2 has an old program");
+    assert_eq!(rig.one(raise(&[1, 2])), refused, "node 2 has an old binary");
     rig.one(announce(2, NEW));
     let late = rig.run(&[Command::Create(create("a")), raise(&[1, 2])]);
     assert_eq!(late[1], Applied::Refused(Refusal::Malformed), "it comes first in its entry");
@@ -70,22 +70,22 @@ fn the_level_rises_when_every_member_has_announced_it_and_not_before() {
     assert_eq!((rig.state.level(), rig.one(raise(&[1, 2]))), (SECOND, refused));
 }
 
-/// A node goes back to the old program while the raise is on its way (P15.3).
+/// A node is downgraded while the raise is in flight (P15.3).
 #[test]
-fn a_member_that_went_back_refuses_the_raise_or_halts_at_it() {
+fn downgraded_member_refuses_the_raise_or_halts() {
     let begun = |second: &[Command<'_>]| {
         let mut state = State::new(KEY).knowing(OLD);
         let announced = [announce(1, NEW), announce(2, NEW)];
         let commands: Vec<_> = announced.iter().chain(second).cloned().collect();
         let mut changes = Changes::default();
-        state.apply(1, &entry(FIRST, &commands), &mut changes).expect("the level is ours");
+        state.apply(1, &entry(FIRST, &commands), &mut changes).expect("supported level");
         state
     };
-    // The raise came first.
+    // The raise is committed first.
     let mut state = begun(&[]);
     let halted = halts(&mut state, &entry(FIRST, &[raise(&[1, 2])]));
     assert!(alloc::format!("{halted}").contains("start DTask 9.9.9 or newer"), "{halted}");
-    // Its announcement came first.
+    // The downgraded node's announcement is committed first.
     let mut state = begun(&[announce(2, OLD)]);
     let mut changes = Changes::default();
     state.apply(2, &entry(FIRST, &[raise(&[1, 2])]), &mut changes).expect("it is refused");
@@ -93,7 +93,7 @@ fn a_member_that_went_back_refuses_the_raise_or_halts_at_it() {
 }
 
 #[test]
-fn a_snapshot_of_another_level_is_refused_with_the_program_to_use() {
+fn snapshot_of_an_unsupported_level_names_the_release_to_use() {
     let mut rig = Rig::on(State::new(KEY).knowing(NEW));
     rig.one(announce(1, NEW));
     rig.one(raise(&[1]));
@@ -107,5 +107,5 @@ fn a_snapshot_of_another_level_is_refused_with_the_program_to_use() {
     }
     let mut loader = Loader::knowing(NEW);
     loader.push(&data).expect("its level is known");
-    assert_eq!(loader.finish().expect("it is whole").digest(), rig.state.digest());
+    assert_eq!(loader.finish().expect("valid snapshot").digest(), rig.state.digest());
 }

@@ -1,4 +1,5 @@
-//! Tests of the state: facts one by one, and a naive model under random commands.
+//! Tests of the state machine, and their shared fixture. Most modules test one feature, while
+//! `property` compares random command sequences with the reference model in `model`.
 
 mod again;
 mod callers;
@@ -41,7 +42,7 @@ use crate::time::Timestamp;
 const KEY: IndexKey = IndexKey([7; 16]);
 const WORKER: InstanceId = InstanceId(91);
 
-/// A state and the entries that are applied to it.
+/// A state with a log index and a clock, which checks its consistency after each entry.
 struct Rig {
     state: State,
     index: u64,
@@ -62,12 +63,12 @@ impl Rig {
         rig
     }
 
-    /// Applies one entry of these commands and audits; gives the answers.
+    /// Applies these commands as one entry and returns their results.
     fn run(&mut self, commands: &[Command<'_>]) -> Vec<Applied> {
         self.run_with(&profile(3), commands)
     }
 
-    /// The same, with profile 0 of the entry chosen.
+    /// Like [`Self::run`], with `profile` as the entry's profile 0.
     fn run_with(&mut self, profile: &Profile, commands: &[Command<'_>]) -> Vec<Applied> {
         let mut builder = EntryBuilder::new(1, self.at);
         builder.intern(profile);
@@ -78,21 +79,21 @@ impl Rig {
         core::mem::take(&mut self.changes.answers)
     }
 
-    /// One command, where an audit behind each would take minutes.
+    /// Applies one command without the consistency check, for loops where it would take minutes.
     fn unaudited(&mut self, profile: &Profile, command: Command<'_>) -> Applied {
         let mut builder = EntryBuilder::new(1, self.at);
         builder.intern(profile);
         builder.push(&command);
         self.index += 1;
         self.changes.clear();
-        self.state.apply(self.index, &builder.finish(), &mut self.changes).expect("it is ours");
+        self.state.apply(self.index, &builder.finish(), &mut self.changes).expect("valid input");
         self.changes.answers[0]
     }
 
     fn apply(&mut self, entry: &[u8]) {
         self.index += 1;
         self.changes.clear();
-        self.state.apply(self.index, entry, &mut self.changes).expect("the level is ours");
+        self.state.apply(self.index, entry, &mut self.changes).expect("supported level");
         self.state.audit().expect("the state is consistent");
     }
 
@@ -100,13 +101,13 @@ impl Rig {
         self.run(&[command])[0]
     }
 
-    /// Lets replicated time pass, in an entry without commands.
+    /// Advances replicated time with an empty entry.
     fn pass(&mut self, seconds: i64) {
         self.at = self.at.plus_micros(seconds * 1_000_000);
         self.run(&[]);
     }
 
-    /// Runs in line.
+    /// The number of ready runs that may start.
     fn in_line(&self) -> usize {
         self.state.ready_classes().map(|class| class.len).sum()
     }
@@ -126,21 +127,21 @@ impl Rig {
         self.one(Command::Close(close(token, outcome)))
     }
 
-    /// How the latest run of a task stands, and why.
+    /// The status and reason of a task's latest run, as text.
     fn status(&self, id: &str) -> alloc::string::String {
         let run = self.state.find(id).and_then(|task| self.state.task_brief(task)?.last_run);
         run.map(|run| alloc::format!("{} {}", run.status.name(), run.reason).trim().into())
             .unwrap_or_default()
     }
 
-    /// Goes on with what a snapshot gives.
+    /// Replaces the state with a copy loaded from a snapshot.
     fn restart(&mut self) {
         let mut loader = super::snapshot::Loader::new();
         self.state.begin_snapshot();
         loader
-            .push(&self.state.step_snapshot(usize::MAX).expect("it agrees").data)
-            .expect("it is ours");
-        self.state = loader.finish().expect("it is whole");
+            .push(&self.state.step_snapshot(usize::MAX).expect("digest matches").data)
+            .expect("valid input");
+        self.state = loader.finish().expect("valid snapshot");
     }
 
     fn store_all(&mut self) {
@@ -177,7 +178,7 @@ fn trigger(target: RecordRef, open: Option<InstanceId>) -> Command<'static> {
     Command::Trigger { target, rerun: Rerun { open, ..Rerun::default() } }
 }
 
-/// The edit that gives a task the spec of `new`, written on the revision that it has.
+/// An edit that gives a task the spec of `new`, based on its current revision.
 fn edit<'a>(rig: &Rig, target: RecordRef, new: Create<'a>) -> Update<'a> {
     Update {
         target,
@@ -207,7 +208,7 @@ fn close(token: Token, outcome: AttemptOutcome) -> Close<'static> {
     }
 }
 
-/// Ten seconds of fixed backoff.
+/// A profile with a fixed backoff of 10 s.
 fn profile(max_retries: u16) -> Profile {
     Profile {
         kind: "exec".into(),

@@ -1,5 +1,5 @@
-//! The same rules as `apply`, written naively: maps by serial, linear searches, no numbers of
-//! changes, no digest. It says what every command must answer and where every record must stand.
+//! A naive reference model of `apply`, with maps by serial and linear searches, and without change
+//! numbers or a digest. It predicts the result of each command and the phase of each record.
 
 mod backfill;
 pub(super) mod debounce;
@@ -22,16 +22,17 @@ use crate::state::view::{BackfillView, TaskStatus};
 use crate::state::{Applied, Command, Create, Refusal, RequestId, Start};
 use crate::time::Timestamp;
 
-/// Ten seconds: the fixed backoff of every profile in these tests.
+/// The fixed backoff of every profile in these tests, in microseconds.
 const BACKOFF: i64 = 10_000_000;
 /// The queues of the entry's profiles.
 pub(super) const QUEUES: [&str; 4] = ["default", "mail", "default", "default"];
 
+/// The model's equivalent of a record's phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stand {
     Waiting(Timestamp),
     Held,
-    /// Others of its key are before it.
+    /// Waits for other runs with its concurrency key.
     Behind,
     Ready(u64),
     Running(Token),
@@ -39,23 +40,23 @@ pub(super) enum Stand {
     Done(TaskStatus),
 }
 
+/// The model's equivalent of a record: a task or a child run.
 #[derive(Clone, Debug)]
 pub(super) struct Entity {
     pub(super) slot: u32,
     pub(super) id: String,
-    /// Everything the owner wrote, as text, and what he wrote at first.
+    /// The current spec as text. `first_spec` is the original one.
     spec: String,
     first_spec: String,
-    /// A task's own; of a run that has begun, what it began with.
+    /// The task's payload or, for a started run, the payload that it started with.
     pub(super) payload: Vec<u8>,
     pub(super) revision: u32,
     pub(super) paused: bool,
     by_hand: bool,
-    /// It neither waits for other runs nor keeps them waiting.
+    /// The run is exempt from the overlap policy.
     beside: bool,
     backfilled: bool,
     own_payload: bool,
-    /// Others that it may meet.
     row: debounce::Row,
     profile: u16,
     pub(super) parent: Option<u64>,
@@ -66,7 +67,7 @@ pub(super) struct Entity {
     pub(super) priority: u8,
     cancel: bool,
     pub(super) deleted: bool,
-    /// Another task has its id.
+    /// Another task has taken its id.
     pub(super) nameless: bool,
     pub(super) next: Option<Timestamp>,
     pub(super) hand: Option<BackfillView>,
@@ -74,7 +75,7 @@ pub(super) struct Entity {
     rule: Option<Rule>,
     pub(super) runs: u32,
     number: u32,
-    /// The newest run that has ended: its number, how, and its attempts.
+    /// The number, status and attempts of the newest finished run.
     last: Option<(u32, TaskStatus, u16)>,
 }
 
@@ -90,21 +91,21 @@ pub(super) struct Model {
     pub(super) at: Timestamp,
     pub(super) entities: BTreeMap<u64, Entity>,
     pub(super) open: BTreeMap<Token, Try>,
-    /// Instances: retired or not.
+    /// Whether each worker instance is retired.
     instances: BTreeMap<InstanceId, bool>,
-    /// Tasks that have left memory, by id, with the entry in which they did.
+    /// The tasks that have left memory, by id, with the entry in which they left.
     ended: BTreeMap<String, (u64, Entity, u64)>,
-    /// Ids and specs of deleted tasks.
+    /// The ids and specs of deleted tasks.
     deleted: BTreeSet<(String, String)>,
-    /// Requests that were answered, with what they asked for.
+    /// The content hash of each accepted request id.
     requests: BTreeMap<String, u64>,
-    /// Queues that start nothing; the empty name is the cluster.
+    /// Paused queues. The empty name is the cluster.
     pub(super) pauses: BTreeSet<String>,
-    /// How many attempts of a queue may be open.
+    /// The concurrency limit of each queue.
     limits: BTreeMap<String, u32>,
-    /// Microseconds between two starts of a queue, and when the next one is due.
+    /// For each queue, the microseconds between starts and the time of the next one.
     rates: BTreeMap<String, (i64, Timestamp)>,
-    /// How many attempts of the key may be open.
+    /// The limit on open attempts with the concurrency key.
     per_key: Option<u32>,
     entries: u64,
     serials: u64,
@@ -113,7 +114,7 @@ pub(super) struct Model {
 }
 
 impl Model {
-    /// Starts an entry.
+    /// Starts an entry: advances the time and wakes due runs.
     pub(super) fn entry(&mut self, at: Timestamp) {
         self.at = self.at.max(at);
         self.entries += 1;
@@ -177,12 +178,11 @@ impl Model {
             Command::Reschedule(_) | Command::Settings(_) | Command::Fault { .. } => {
                 unreachable!("the property test does not generate it")
             }
-            // Doors are no concern of tasks.
             Command::Begin { .. } | Command::Save { .. } | Command::SkipAhead => {
-                unreachable!("the World has the model of these")
+                unreachable!("the simulator models these commands")
             }
             Command::Pass { .. } | Command::By(_) => Ok(Applied::Done),
-            // What history has taken is checked from outside.
+            // The property test checks history separately.
             Command::HistoryStored { .. }
             | Command::HistoryDropped { .. }
             | Command::SetAddresses { .. } => Ok(Applied::Done),
@@ -190,10 +190,10 @@ impl Model {
         answer.unwrap_or_else(Applied::Refused)
     }
 
-    /// The state let go of this record.
+    /// Removes a record that the real state has freed.
     pub(super) fn forget(&mut self, serial: u64) {
         let Some(gone) = self.entities.remove(&serial) else { return };
-        assert!(matches!(gone.stand, Stand::Done(_)), "an unfinished record was let go: {gone:?}");
+        assert!(matches!(gone.stand, Stand::Done(_)), "an unfinished record was freed: {gone:?}");
         if gone.parent.is_none() && !gone.nameless {
             self.ended.insert(gone.id.clone(), (serial, gone, self.entries));
         }
@@ -241,7 +241,7 @@ impl Model {
             None => (self.ended.get(create.id).map(|(_, ended, _)| ended), None),
         };
         let deleted = known.is_none_or(|known| known.deleted);
-        // Of a task that has left memory the first spec is known.
+        // Only the first spec of an archived task is known.
         let same = known
             .is_some_and(|known| known.first_spec == spec || live.is_some() && known.spec == spec);
         if same && !deleted {

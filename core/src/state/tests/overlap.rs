@@ -1,4 +1,4 @@
-//! Overlap: which runs of a task wait, make way, or run beside each other.
+//! Tests of the overlap policies.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ fn seconds(seconds: i64) -> Timestamp {
     Timestamp::from_seconds(seconds)
 }
 
-/// A task that fires each minute from second 1,060 on.
+/// A fixture with a schedule that fires every minute from second 1,060.
 struct Minutely {
     rig: Rig,
     task: RecordRef,
@@ -29,7 +29,7 @@ impl Minutely {
         Self { rig, task, next: 1_060 }
     }
 
-    /// Takes the next fire time; its run, unless it is skipped.
+    /// Fires the next fire time, and returns its run unless it was skipped.
     fn fire(&mut self) -> Option<RecordRef> {
         let fire = Fire {
             target: self.task,
@@ -77,7 +77,7 @@ impl Minutely {
 }
 
 #[test]
-fn runs_wait_for_each_other_in_their_order() {
+fn buffer_all_runs_in_order() {
     let mut it = Minutely::new(Overlap::BufferAll);
     let runs: Vec<_> = (0..3).map(|_| it.run()).collect();
     assert_eq!(it.in_line(), [runs[0].serial.0]);
@@ -85,7 +85,7 @@ fn runs_wait_for_each_other_in_their_order() {
     let wait = it.rig.state.task_view(it.task).and_then(|view| view.wait).expect("two wait");
     assert_eq!(wait.code, WaitCode::PreviousRun);
     assert_eq!(wait.message, "run 3 is waiting for run 1 to finish");
-    // What waits for its retry has not ended.
+    // A run that waits for its retry still blocks the others.
     it.rig.end(token, AttemptOutcome::Failed);
     assert_eq!(it.in_line(), [0; 0]);
     it.rig.pass(10);
@@ -98,7 +98,7 @@ fn runs_wait_for_each_other_in_their_order() {
 }
 
 #[test]
-fn one_that_waits_is_enough_for_buffer_one() {
+fn buffer_one_keeps_one_waiting_run() {
     let mut it = Minutely::new(Overlap::BufferOne);
     let first = it.run();
     assert_eq!(it.fire(), None, "the first has not begun");
@@ -109,7 +109,7 @@ fn one_that_waits_is_enough_for_buffer_one() {
 }
 
 #[test]
-fn the_latest_takes_the_place_of_those_that_have_not_begun() {
+fn buffer_latest_replaces_unstarted_runs() {
     let mut it = Minutely::new(Overlap::BufferLatest);
     let first = it.run();
     let token = it.rig.start(first, 1);
@@ -118,13 +118,13 @@ fn the_latest_takes_the_place_of_those_that_have_not_begun() {
     let third = it.run();
     assert!(!it.rig.state.is_ready(second) && !it.rig.state.is_ready(third));
     assert_eq!(it.reason(2), (TaskStatus::Skipped, "replaced".into()));
-    // The first waits for its retry, and stays.
+    // The first run waits for its retry and is not replaced.
     it.rig.pass(10);
     assert_eq!(it.in_line(), [first.serial.0]);
 }
 
 #[test]
-fn a_run_starts_when_the_one_that_it_stops_has_ended() {
+fn new_run_starts_after_the_stopped_one_finishes() {
     for (overlap, why) in [
         (Overlap::CancelRunning, StopWhy::Cancelled),
         (Overlap::TerminateRunning, StopWhy::Terminated),
@@ -134,14 +134,14 @@ fn a_run_starts_when_the_one_that_it_stops_has_ended() {
         let token = it.rig.start(first, 1);
         let second = it.run();
         assert_eq!(it.rig.changes.stops, [(token, super::WORKER, why)]);
-        assert_eq!(it.in_line(), [0; 0], "a stop is a wish");
+        assert_eq!(it.in_line(), [0; 0], "the stopped attempt is still open");
         it.rig.end(token, AttemptOutcome::Cancelled);
         assert_eq!(it.in_line(), [second.serial.0]);
     }
 }
 
 #[test]
-fn the_last_fire_time_may_replace_a_run_that_waits_for_its_retry() {
+fn last_fire_time_can_replace_a_run_in_backoff() {
     let mut it = Minutely::new(Overlap::CancelRunning);
     let first = it.run();
     let token = it.rig.start(first, 1);
@@ -163,7 +163,7 @@ fn the_last_fire_time_may_replace_a_run_that_waits_for_its_retry() {
 }
 
 #[test]
-fn what_a_person_asks_for_waits_and_is_never_replaced() {
+fn manual_run_waits_and_is_never_replaced() {
     for overlap in [Overlap::Skip, Overlap::BufferLatest, Overlap::BufferOne] {
         let mut it = Minutely::new(overlap);
         let first = it.run();
@@ -177,7 +177,7 @@ fn what_a_person_asks_for_waits_and_is_never_replaced() {
 }
 
 #[test]
-fn who_wants_a_run_beside_the_others_gets_it() {
+fn concurrent_run_bypasses_the_policy() {
     let mut it = Minutely::new(Overlap::Skip);
     let first = it.run();
     it.rig.start(first, 1);
@@ -188,7 +188,7 @@ fn who_wants_a_run_beside_the_others_gets_it() {
 }
 
 #[test]
-fn a_pause_holds_the_first_and_lets_what_somebody_asked_for_pass() {
+fn pause_holds_the_scheduled_run_and_admits_the_manual_one() {
     let mut it = Minutely::new(Overlap::BufferAll);
     let first = it.run();
     let asked = it.trigger(Rerun::default());
@@ -202,7 +202,7 @@ fn a_pause_holds_the_first_and_lets_what_somebody_asked_for_pass() {
 }
 
 #[test]
-fn a_run_by_hand_may_have_a_payload_of_its_own() {
+fn manual_run_can_have_its_own_payload() {
     let mut it = Minutely::new(Overlap::Allow);
     let own = it.trigger(Rerun { payload: Some(b"only this once"), ..Rerun::default() });
     let other = it.trigger(Rerun::default());
@@ -211,7 +211,7 @@ fn a_run_by_hand_may_have_a_payload_of_its_own() {
         it.rig.state.assignment(run, token).expect("it runs").payload
     };
     assert_eq!((&given(own)[..], &given(other)[..]), (&b"only this once"[..], &b"payload"[..]));
-    // One that has not ended has the task's, which an edit changes.
+    // An unfinished one-off task uses the task's payload, which only an edit changes.
     let once = it.rig.submit("once");
     let rerun = Rerun { payload: Some(b"another"), ..Rerun::default() };
     let refused = it.rig.one(Command::Trigger { target: once, rerun });

@@ -1,5 +1,4 @@
-//! Pauses: of a task, which holds its runs and stops its clock; of a queue or the cluster, which lets
-//! nothing start.
+//! Tests of pausing and resuming a task, a queue or the cluster.
 
 use alloc::boxed::Box;
 
@@ -45,11 +44,11 @@ fn fire(target: RecordRef, revision: u32) -> Command<'static> {
 }
 
 fn wait(rig: &Rig, task: RecordRef) -> Option<WaitCode> {
-    rig.state.task_view(task).expect("it lives").wait.map(|wait| wait.code)
+    rig.state.task_view(task).expect("task exists").wait.map(|wait| wait.code)
 }
 
 #[test]
-fn a_pause_takes_a_run_out_of_its_line_until_it_ends() {
+fn pause_removes_a_run_from_the_ready_queue() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     assert_eq!(rig.one(pause(task)), Applied::Done);
@@ -63,17 +62,17 @@ fn a_pause_takes_a_run_out_of_its_line_until_it_ends() {
     assert_eq!((Some(view.since), &*view.note), (since, "still"));
     assert_eq!(rig.one(resume(task)), Applied::Done);
     assert_eq!((rig.in_line(), wait(&rig, task)), (1, None));
-    assert_eq!(rig.one(resume(task)), Applied::Done, "again does no harm");
+    assert_eq!(rig.one(resume(task)), Applied::Done, "resume is idempotent");
     assert_eq!(rig.in_line(), 1);
 }
 
 #[test]
-fn a_backoff_runs_on_and_then_the_pause_holds_the_retry() {
+fn backoff_continues_during_a_pause_and_the_retry_is_held() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);
     rig.one(pause(task));
-    assert_eq!(rig.state.attempts_running(), 1, "what runs goes on");
+    assert_eq!(rig.state.attempts_running(), 1, "the attempt continues");
     rig.end(token, AttemptOutcome::Failed);
     assert_eq!(wait(&rig, task), Some(WaitCode::Backoff));
     rig.pass(10);
@@ -83,7 +82,7 @@ fn a_backoff_runs_on_and_then_the_pause_holds_the_retry() {
 }
 
 #[test]
-fn a_moment_that_comes_under_a_pause_is_kept() {
+fn task_due_during_a_pause_is_ready_on_resume() {
     let mut rig = Rig::new();
     let start = Start::At(seconds(1_030));
     let task = created(rig.one(Command::Create(Create { start, ..create("a") })));
@@ -96,7 +95,7 @@ fn a_moment_that_comes_under_a_pause_is_kept() {
 }
 
 #[test]
-fn a_paused_schedule_fires_nothing_and_resume_passes_over_what_it_missed() {
+fn paused_schedule_does_not_fire_and_resume_skips_missed_times() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     rig.one(pause(task));
@@ -106,27 +105,27 @@ fn a_paused_schedule_fires_nothing_and_resume_passes_over_what_it_missed() {
         (None, 0)
     );
     assert_eq!(rig.one(fire(task, 1)), Applied::Refused(Refusal::Paused));
-    assert_eq!(rig.state.task_view(task).expect("it lives").next_run_at, None);
+    assert_eq!(rig.state.task_view(task).expect("task exists").next_run_at, None);
     let onward = |due| Onward {
         revision: 1,
         next: Some(seconds(1_240)),
         passed: Passed { due: seconds(due), also_missed: 2 },
     };
-    // Counted from another fire time, the number of those that have passed would be wrong.
+    // A count that starts from another fire time would be wrong.
     let command = Command::Resume { target: task, onward: Some(onward(1_000)) };
     assert_eq!(rig.one(command), Applied::Refused(Refusal::Stale));
     let command = Command::Resume { target: task, onward: Some(onward(1_060)) };
     assert_eq!(rig.one(command), Applied::Done);
-    let view = rig.state.task_view(task).expect("it lives");
+    let view = rig.state.task_view(task).expect("task exists");
     assert_eq!((view.next_run_at, view.runs_count), (Some(seconds(1_240)), 1));
-    let last = view.last_run.expect("what passed has a run");
+    let last = view.last_run.expect("a skipped run");
     assert_eq!((last.scheduled_for, last.status), (seconds(1_060), TaskStatus::Skipped));
     assert_eq!(&*last.reason, "paused; 2 further fire times were missed");
     assert_eq!(rig.state.next_fire(), Some(seconds(1_240)));
 }
 
 #[test]
-fn resume_may_leave_what_it_missed_to_the_misfire_policy() {
+fn resume_can_leave_missed_times_to_the_misfire_policy() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     rig.one(pause(task));
@@ -138,7 +137,7 @@ fn resume_may_leave_what_it_missed_to_the_misfire_policy() {
 }
 
 #[test]
-fn resume_never_sets_a_clock_by_a_rule_that_was_changed_meanwhile() {
+fn resume_planned_on_an_old_rule_is_refused() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     rig.one(pause(task));
@@ -151,33 +150,33 @@ fn resume_never_sets_a_clock_by_a_rule_that_was_changed_meanwhile() {
     }
     let edit = Update { passed: Some(passed), ..edit(&rig, task, Create { start, ..create("r") }) };
     assert_eq!(rig.one(Command::Update(Box::new(edit))), Applied::Done);
-    // The entry of the edit was long on its way, and the new rule's first moment has come.
+    // The edit took long to commit, and the new rule's first fire time is already due.
     rig.pass(2);
     let late = Command::Resume { target: task, onward: Some(onward) };
     assert_eq!(rig.one(late), Applied::Refused(Refusal::Stale));
-    assert!(rig.state.task_view(task).expect("it lives").paused.is_some());
+    assert!(rig.state.task_view(task).expect("task exists").paused.is_some());
 }
 
 #[test]
-fn what_people_ask_for_by_hand_is_not_held() {
+fn pause_does_not_hold_manual_runs() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     rig.one(pause(task));
     assert!(matches!(rig.one(trigger(task, None)), Applied::Fired { run: Some(_), .. }));
     assert_eq!(rig.in_line(), 1);
     rig.one(pause(task));
-    assert_eq!(rig.in_line(), 1, "nor by a further pause");
-    assert!(rig.state.task_view(task).expect("it lives").paused.is_some());
-    // Of a task that runs once it is the run itself.
+    assert_eq!(rig.in_line(), 1, "another pause does not hold it");
+    assert!(rig.state.task_view(task).expect("task exists").paused.is_some());
+    // Triggering a one-off task starts its only run and ends the pause.
     let once = rig.submit("a");
     rig.one(pause(once));
     let fired = rig.one(trigger(once, Some(WORKER)));
     assert!(matches!(fired, Applied::Fired { opened: Some(_), .. }), "{fired:?}");
-    assert!(rig.state.task_view(once).expect("it lives").paused.is_none());
+    assert!(rig.state.task_view(once).expect("task exists").paused.is_none());
 }
 
 #[test]
-fn a_run_in_line_is_held_while_its_schedule_is_paused() {
+fn queued_run_is_held_while_its_schedule_is_paused() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     rig.pass(60);
@@ -190,7 +189,7 @@ fn a_run_in_line_is_held_while_its_schedule_is_paused() {
 }
 
 #[test]
-fn what_has_ended_is_neither_paused_nor_resumed() {
+fn finished_task_cannot_be_paused_or_resumed() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     rig.one(pause(task));
@@ -198,7 +197,7 @@ fn what_has_ended_is_neither_paused_nor_resumed() {
     let terminal = Applied::Refused(Refusal::Terminal);
     assert_eq!(rig.run(&[pause(task), resume(task)]), [terminal; 2]);
     assert!(rig.state.task_view(task).expect("it waits for history").paused.is_none());
-    // One that is stopping is as good as ended.
+    // A task that is stopping is treated as finished.
     let task = rig.submit("b");
     rig.start(task, 1);
     rig.one(pause(task));
@@ -207,7 +206,7 @@ fn what_has_ended_is_neither_paused_nor_resumed() {
 }
 
 #[test]
-fn a_queue_s_pause_touches_no_task_and_lets_nothing_start() {
+fn queue_pause_touches_no_task_and_starts_nothing() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let changes = rig.state.changes();
@@ -224,7 +223,7 @@ fn a_queue_s_pause_touches_no_task_and_lets_nothing_start() {
 }
 
 #[test]
-fn a_paused_cluster_starts_and_fires_nothing_while_timers_go_on() {
+fn cluster_pause_stops_starts_and_fires_but_not_timers() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     let start = Start::At(seconds(1_030));
@@ -239,8 +238,8 @@ fn a_paused_cluster_starts_and_fires_nothing_while_timers_go_on() {
 }
 
 #[test]
-fn what_people_ask_for_does_not_wait_for_a_retry_that_a_pause_holds() {
-    // It is asked for after the run has failed, or before.
+fn manual_run_does_not_wait_for_a_paused_retry() {
+    // The trigger comes either after or before the scheduled run fails.
     for fails_first in [true, false] {
         let mut rig = Rig::new();
         let start = recurring(Overlap::Skip, Some(seconds(1_060)));
@@ -264,7 +263,7 @@ fn what_people_ask_for_does_not_wait_for_a_retry_that_a_pause_holds() {
         assert!(rig.state.is_ready(asked));
         rig.one(trigger(task, None));
         assert_eq!(rig.in_line(), 1, "one at a time");
-        // Behind the pause all is as it was.
+        // After the resume, the retry is queued again.
         rig.pass(10);
         rig.one(resume(task));
         assert_eq!((rig.state.is_ready(first), rig.in_line()), (true, 1));
@@ -272,7 +271,7 @@ fn what_people_ask_for_does_not_wait_for_a_retry_that_a_pause_holds() {
 }
 
 #[test]
-fn a_retry_stands_in_the_queue_in_which_its_run_began() {
+fn retry_stays_in_the_queue_where_its_run_started() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     let Applied::Fired { opened: Some(token), .. } = rig.one(trigger(task, Some(WORKER))) else {
@@ -291,7 +290,7 @@ fn a_retry_stands_in_the_queue_in_which_its_run_began() {
 }
 
 #[test]
-fn what_a_cluster_has_missed_is_skipped_once_and_by_every_leader() {
+fn skip_ahead_is_idempotent_and_survives_a_restart() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig);
     let through = |rig: &Rig| rig.state.due_schedules(rig.at, 1, |_| true)[0].skips_through;
@@ -302,7 +301,7 @@ fn what_a_cluster_has_missed_is_skipped_once_and_by_every_leader() {
     rig.pass(60);
     assert_eq!(rig.one(Command::SkipAhead), Applied::Done, "its answer was lost");
     assert_eq!(through(&rig), Some(seconds(1_090)));
-    // It was planned before the pause.
+    // This command was planned before the pause.
     assert_eq!(rig.one(fire(task, 1)), Applied::Refused(Refusal::Stale));
     let Command::Fire(fire) = fire(task, 1) else { panic!("it fires") };
     rig.one(Command::Fire(Fire { skip: Some("paused"), ..fire }));
@@ -310,7 +309,7 @@ fn what_a_cluster_has_missed_is_skipped_once_and_by_every_leader() {
 }
 
 #[test]
-fn no_namespace_takes_all_settings_of_queues() {
+fn one_namespace_cannot_use_all_queue_pauses() {
     let mut rig = Rig::new();
     let most = crate::limits::QUEUES_OF_NAMESPACE_MAX;
     let names: alloc::vec::Vec<_> = (0..most).map(|n| alloc::format!("shop/{n}")).collect();

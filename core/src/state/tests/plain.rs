@@ -1,5 +1,5 @@
-//! What a plain task costs: it pays nothing for what others may ask for. These numbers change with
-//! a feature level, never by the way.
+//! Pins the size of a plain task in memory, in the log and in snapshots, so that optional features
+//! cost it nothing. These numbers may change only with a feature level.
 
 use alloc::vec::Vec;
 
@@ -10,26 +10,27 @@ use crate::state::rows::codec::put_record;
 use crate::state::rows::record::Record;
 
 #[test]
-fn a_record_takes_104_bytes_of_memory() {
+fn record_takes_104_bytes_of_memory() {
     assert_eq!(size_of::<Record>(), 104);
     assert_eq!(size_of::<Option<Record>>(), 104);
 }
 
 #[test]
-fn a_plain_task_s_submit_has_these_bytes() {
+fn plain_submit_has_a_fixed_encoding() {
     let mut out = Vec::new();
     put_command(&mut out, &Command::Create(create("a")));
     assert_eq!(out, b"\x01\x01\0a\0\0\x07\0\0\0payload\0\0\x05\0\x01");
 }
 
 #[test]
-fn a_plain_task_s_row_has_no_tail() {
+fn plain_task_row_has_no_optional_fields() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
-    let record = rig.state.slab.at(task.slot.0).expect("it lives");
+    let record = rig.state.slab.at(task.slot.0).expect("task exists");
     let mut out = Vec::new();
     put_record(&mut out, task.slot.0, record, (None, None));
-    // Slot, serial, change, three times, token, counts, priority and flags; its place in line.
+    // Slot, serial, change, 3 times, token, 2 counts, priority, flags, and the phase with its
+    // sequence.
     assert_eq!(out.len(), 4 + 8 + 8 + 3 * 8 + 8 + 2 + 2 + 1 + 1 + (1 + 8));
     assert!(rig.state.extras.is_empty() && rig.state.schedules.at(task.slot.0).is_none());
 }

@@ -1,4 +1,5 @@
-//! Random entries against the model, with replicas, and a snapshot taken while entries are applied.
+//! A property test that applies random entries to the state and to the reference model. It also
+//! checks a replica loaded from a concurrent snapshot, the history rows and a restore.
 
 mod recall;
 mod wishes;
@@ -25,14 +26,14 @@ use crate::state::{Applied, Changes, Command, ReadyClass, State};
 use crate::time::Timestamp;
 use wishes::{Wish, command, wishes};
 
-/// The entry's profiles, by their retries.
+/// The `max_retries` of each of the entry's profiles.
 const RETRIES: [u16; 4] = [0, 1, 3, 2];
 
 fn stands(model: &Model, wanted: impl Fn(Stand) -> bool) -> Vec<u64> {
     model.entities.iter().filter(|(_, e)| wanted(e.stand)).map(|(&serial, _)| serial).collect()
 }
 
-/// Everything that readers of the state see, beside the model's.
+/// Compares everything that queries return with the model.
 fn compare(state: &State, model: &Model) -> Result<(), TestCaseError> {
     for (&serial, entity) in &model.entities {
         let named = model.reference(serial);
@@ -50,7 +51,7 @@ fn compare(state: &State, model: &Model) -> Result<(), TestCaseError> {
             prop_assert_eq!(run.attempts, entity.attempts);
             prop_assert_eq!(run.run, model.run_number(serial));
         } else {
-            let view = state.task_view(named).expect("it is held");
+            let view = state.task_view(named).expect("task exists");
             prop_assert_eq!(
                 view.next_run_at,
                 entity.next.filter(|_| !entity.paused && !model.pauses.contains(""))
@@ -59,7 +60,7 @@ fn compare(state: &State, model: &Model) -> Result<(), TestCaseError> {
             prop_assert_eq!(view.finished_at.is_some(), matches!(entity.stand, Stand::Done(_)));
         }
         if entity.parent.is_none() {
-            let view = state.task_view(named).expect("it is held");
+            let view = state.task_view(named).expect("task exists");
             prop_assert_eq!(view.revision, entity.revision, "{:?}", entity);
             prop_assert_eq!(view.paused.is_some(), entity.paused);
             prop_assert_eq!(&view.payload[..], &entity.payload);
@@ -89,7 +90,7 @@ fn compare(state: &State, model: &Model) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// Each queue's line by priority, then age; those of paused queues are not offered.
+/// Compares the order of each ready queue, and whether dispatch is offered it.
 fn compare_lines(state: &State, model: &Model) -> Result<(), TestCaseError> {
     let mut expected: BTreeMap<(&str, &str), Vec<_>> = BTreeMap::new();
     for (&serial, entity) in &model.entities {
@@ -115,7 +116,7 @@ fn compare_lines(state: &State, model: &Model) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// A database that is fed with batches, and must in the end show what the state showed.
+/// A fake history database that stores batches.
 #[derive(Default)]
 struct Database {
     tasks: BTreeMap<u64, TaskView>,
@@ -132,7 +133,7 @@ impl Database {
     }
 }
 
-/// A walk that goes on between entries, and the replica that it gives.
+/// A snapshot that advances between entries, and the replica that is loaded from it.
 struct Copying {
     begin_at: usize,
     stream: Vec<u8>,
@@ -163,10 +164,10 @@ impl Copying {
                 let loaded = loader.finish();
                 let mut replica = loaded.map_err(|e| TestCaseError::fail(format!("{e}")))?;
                 replica.audit().map_err(TestCaseError::fail)?;
-                // The tail that was applied while the walk went on.
+                // Catch up with the entries that were applied during the snapshot.
                 for (index, entry) in self.entries.drain(..) {
                     let mut changes = Changes::default();
-                    replica.apply(index, &entry, &mut changes).expect("the level is ours");
+                    replica.apply(index, &entry, &mut changes).expect("supported level");
                 }
                 self.replica = Some(replica);
             }
@@ -200,7 +201,7 @@ fn check(
         let rows: Vec<TaskView> = database.tasks.values().cloned().collect();
         let mut commands: Vec<_> =
             wishes.iter().map(|w| command(w, &model, &state, &rows, &ids)).collect();
-        // One at most: of two, the model could not tell which let a record go.
+        // Keep at most one: with two, the model could not tell which one freed a record.
         let mut stored = false;
         commands.retain(|command| {
             !matches!(command, Command::HistoryStored { .. })
@@ -221,11 +222,11 @@ fn check(
         log.push(entry.clone());
         changes.clear();
         let index = number as u64 + 1;
-        state.apply(index, &entry, &mut changes).expect("the level is ours");
+        state.apply(index, &entry, &mut changes).expect("supported level");
         copying.entries.push((index, entry.clone()));
         if let Some(replica) = &mut copying.replica {
             let mut others = Changes::default();
-            replica.apply(index, &entry, &mut others).expect("the level is ours");
+            replica.apply(index, &entry, &mut others).expect("supported level");
             prop_assert_eq!(&others.answers, &changes.answers);
             prop_assert_eq!(replica.digest(), state.digest(), "S6 at {}", index);
             copying.entries.clear();
@@ -233,7 +234,7 @@ fn check(
         model.entry(at);
         for (command, answer) in commands.iter().zip(&changes.answers) {
             if matches!(command, Command::HistoryStored { .. }) {
-                // The model cannot number changes; it learns which finished records left.
+                // The model has no change numbers, so it copies which finished records were freed.
                 let gone: Vec<u64> = stands(&model, |stand| matches!(stand, Stand::Done(_)));
                 for serial in gone {
                     if !state.holds(model.reference(serial)) {
@@ -255,14 +256,14 @@ fn check(
         }
     }
     drain(&mut state, &mut database, entries.len() as u64)?;
-    // Upholds S18 at lag zero: the database shows each row as it last stood.
+    // S18 without lag: the database has the last version of each row.
     prop_assert_eq!(&database.tasks, &seen.tasks);
     prop_assert_eq!(&database.runs, &seen.runs);
     prop_assert_eq!(&database.attempts, &seen.attempts);
     recall::check(&log, begin_at)
 }
 
-/// Stores everything; only what is unfinished stays.
+/// Stores all remaining changes, so that only unfinished records stay in memory.
 fn drain(state: &mut State, database: &mut Database, index: u64) -> Result<(), TestCaseError> {
     let mut index = index;
     while let Some(batch) = state.history_batch(state.stored(), 7) {
@@ -271,7 +272,7 @@ fn drain(state: &mut State, database: &mut Database, index: u64) -> Result<(), T
         database.store(batch);
         index += 1;
         let mut changes = Changes::default();
-        state.apply(index, &builder.finish(), &mut changes).expect("the level is ours");
+        state.apply(index, &builder.finish(), &mut changes).expect("supported level");
         prop_assert_eq!(&changes.answers[..], [Applied::Done]);
     }
     state.audit().map_err(TestCaseError::fail)
@@ -281,7 +282,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..Default::default() })]
 
     #[test]
-    fn state_and_replicas_do_what_the_model_does(
+    fn state_and_replicas_match_the_model(
         entries in list((0..15_u8, list(wishes(), 0..6)), 1..60),
         begin_at in 0..40_usize,
         step_bytes in prop_oneof![Just(1_usize), 50..2_000_usize],

@@ -1,4 +1,4 @@
-//! Limits of queues.
+//! Tests of a queue's concurrency and rate limits.
 
 use super::{Rig, WORKER, close, create, created};
 use crate::spec::{AttemptOutcome, Rate};
@@ -18,7 +18,7 @@ fn rate(rate: Becomes<Rate>) -> Command<'static> {
 }
 
 #[test]
-fn a_full_queue_opens_nothing_until_an_attempt_has_ended() {
+fn full_queue_starts_nothing_until_an_attempt_closes() {
     let mut rig = Rig::new();
     rig.one(limit(Some(1)));
     let (first, second) = (rig.submit("first"), rig.submit("second"));
@@ -26,10 +26,10 @@ fn a_full_queue_opens_nothing_until_an_attempt_has_ended() {
     let open = || Command::Open(Open { target: second, attempt: 1, instance: WORKER });
     assert_eq!(rig.one(open()), FULL);
     assert_eq!(rig.state.ready_classes().count(), 0, "a leader need not look");
-    let view = rig.state.task_view(second).expect("it is there");
+    let view = rig.state.task_view(second).expect("task exists");
     assert_eq!(view.wait.expect("it waits").code, WaitCode::QueueLimit);
     assert_eq!(rig.state.queue("default").held, Some(WaitCode::QueueLimit));
-    // A stop frees nothing; the end of the attempt does.
+    // A stop request frees no capacity until the attempt closes.
     rig.one(Command::Cancel { target: first, key: None });
     assert_eq!(rig.one(open()), FULL);
     rig.end(token, AttemptOutcome::Cancelled);
@@ -37,19 +37,19 @@ fn a_full_queue_opens_nothing_until_an_attempt_has_ended() {
 }
 
 #[test]
-fn a_task_that_was_promised_a_worker_stands_in_line_when_its_queue_is_full() {
+fn preassigned_task_is_queued_if_its_queue_is_full() {
     let mut rig = Rig::new();
     rig.one(limit(Some(1)));
     let promised = |id| Command::Create(Create { open: Some(WORKER), ..create(id) });
     let answers = rig.run(&[promised("first"), promised("second")]);
     let opened = |answer| matches!(answer, Applied::Created { opened: Some(_), .. });
     assert_eq!([opened(answers[0]), opened(answers[1])], [true, false]);
-    let second = rig.state.task_view(created(answers[1])).expect("it is there");
+    let second = rig.state.task_view(created(answers[1])).expect("task exists");
     assert_eq!(second.status, TaskStatus::Ready);
 }
 
 #[test]
-fn a_limit_that_falls_stops_nobody_and_one_that_is_lifted_lets_all_go() {
+fn lowering_a_limit_stops_nothing_and_clearing_it_releases_all() {
     let mut rig = Rig::new();
     let tasks = ["a", "b", "c"].map(|id| rig.submit(id));
     let tokens = [rig.start(tasks[0], 1), rig.start(tasks[1], 1)];
@@ -63,7 +63,7 @@ fn a_limit_that_falls_stops_nobody_and_one_that_is_lifted_lets_all_go() {
 }
 
 #[test]
-fn a_limit_of_nothing_is_a_pause_and_refused() {
+fn zero_limit_is_refused() {
     let mut rig = Rig::new();
     assert_eq!(rig.one(limit(Some(0))), Applied::Refused(Refusal::Malformed));
 }
@@ -72,7 +72,7 @@ fn a_limit_of_nothing_is_a_pause_and_refused() {
 const SLOW: Becomes<Rate> = Becomes::Is(Rate { starts: 6, period_ms: 60_000 });
 
 #[test]
-fn a_rate_spreads_starts_and_retries_alike() {
+fn rate_limit_covers_first_attempts_and_retries() {
     let mut rig = Rig::new();
     rig.one(rate(SLOW));
     let (first, second) = (rig.submit("first"), rig.submit("second"));
@@ -83,7 +83,7 @@ fn a_rate_spreads_starts_and_retries_alike() {
     assert_eq!(rig.state.next_start(rig.state.at()), Some(next));
     let wait = rig.state.task_view(second).and_then(|view| view.wait).expect("it waits");
     assert_eq!((wait.code, wait.until), (WaitCode::RateLimit, Some(next)));
-    // Its backoff has passed when its turn by the rate has come.
+    // The backoff ends when the rate allows the next start.
     rig.end(token, AttemptOutcome::Failed);
     rig.pass(10);
     rig.start(first, 2);
@@ -93,18 +93,18 @@ fn a_rate_spreads_starts_and_retries_alike() {
 }
 
 #[test]
-fn a_rate_that_was_not_used_gives_no_burst() {
+fn idle_rate_limit_allows_no_burst() {
     let mut rig = Rig::new();
     rig.one(rate(SLOW));
     rig.pass(3_600);
     assert_eq!(rig.state.room_in("default"), 1);
-    // A fast one may be a tenth of a second ahead, so that nobody wakes for each start.
+    // A fast rate may run 100 ms ahead, so that the leader need not wake for each start.
     rig.one(rate(Becomes::Is(Rate { starts: 100, period_ms: 1_000 })));
     assert_eq!(rig.state.room_in("default"), 11);
 }
 
 #[test]
-fn another_rate_lets_nobody_wait_for_what_the_last_one_said() {
+fn new_rate_replaces_the_wait_of_the_old_one() {
     let mut rig = Rig::new();
     rig.one(rate(Becomes::Is(Rate { starts: 1, period_ms: 86_400_000 })));
     let tasks = ["a", "b", "c"].map(|id| rig.submit(id));
@@ -117,7 +117,7 @@ fn another_rate_lets_nobody_wait_for_what_the_last_one_said() {
 }
 
 #[test]
-fn limits_that_are_not_named_stay_and_a_replica_has_them_all() {
+fn omitted_limits_are_kept_and_survive_a_snapshot() {
     let mut rig = Rig::new();
     rig.one(limit(Some(2)));
     rig.one(rate(SLOW));
@@ -126,12 +126,12 @@ fn limits_that_are_not_named_stay_and_a_replica_has_them_all() {
     let view = rig.state.queue("default");
     assert_eq!((view.concurrency, view.rate.map(|rate| rate.starts)), (Some(2), Some(6)));
     rig.state.begin_snapshot();
-    let step = rig.state.step_snapshot(usize::MAX).expect("the walk agrees");
+    let step = rig.state.step_snapshot(usize::MAX).expect("digest matches");
     let mut loader = Loader::new();
-    loader.push(&step.data).expect("it is whole");
-    let mut replica = loader.finish().expect("it is whole");
+    loader.push(&step.data).expect("valid snapshot");
+    let mut replica = loader.finish().expect("valid snapshot");
     replica.audit().expect("it is consistent");
-    // A new leader goes on where the old one stopped: it has no full bucket.
+    // A new leader continues the rate limit, without a fresh allowance.
     assert_eq!((replica.room_in("default"), replica.queue("default").running), (0, 1));
     core::mem::swap(&mut rig.state, &mut replica);
     let open = Command::Open(Open { target: b, attempt: 1, instance: WORKER });

@@ -1,4 +1,5 @@
-//! What a restore cannot learn from newer rows alone.
+//! Tests of reconciliation after a restore, for cases that the newer history rows alone do not
+//! settle.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -19,24 +20,24 @@ fn with(conditions: Conditions) -> Profile {
 }
 
 fn rows(rig: &Rig) -> Vec<TaskRow> {
-    rig.state.history_batch(0, 100).expect("something has happened").tasks
+    rig.state.history_batch(0, 100).expect("there are changes").tasks
 }
 
-/// A day later.
+/// Restores a backup one day later, and reconciles it with these rows.
 fn restored(backup: Rig, rows: &[TaskRow]) -> Rig {
     let found = Survivor { epoch: 5, through: 50, token: 9 };
-    let mut recall = Recall::begin(backup.state, found, backup.at + DAY).expect("it fits");
+    let mut recall = Recall::begin(backup.state, found, backup.at + DAY).expect("valid position");
     for row in rows {
-        recall.task(row.clone(), &[], &[]).expect("a node wrote it");
+        recall.task(row.clone(), &[], &[]).expect("valid row");
     }
     for id in recall.wanted() {
         recall.look(&id, rows.iter().map(|row| &row.view).find(|view| view.id == id));
     }
-    Rig { state: recall.finish("").expect("it is sound").0, ..backup }
+    Rig { state: recall.finish("").expect("valid state").0, ..backup }
 }
 
 #[test]
-fn a_task_whose_row_was_forgotten_does_not_run_again() {
+fn task_whose_row_expired_is_paused() {
     let mut backup = Rig::new();
     let brief = with(Conditions { retain_ms: Some(3_600_000), ..Conditions::default() });
     backup.run_with(&brief, &["waits", "swept"].map(|id| Command::Create(create(id))));
@@ -47,7 +48,7 @@ fn a_task_whose_row_was_forgotten_does_not_run_again() {
 }
 
 #[test]
-fn a_task_comes_after_one_that_ended_long_before_the_backup() {
+fn upstream_that_finished_before_the_backup_is_resolved() {
     let [mut backup, mut lost] = [(); 2].map(|()| {
         let mut rig = Rig::new();
         let first = created(rig.one(Command::Create(create("first"))));
@@ -65,7 +66,7 @@ fn a_task_comes_after_one_that_ended_long_before_the_backup() {
 }
 
 #[test]
-fn nor_does_it_come_after_one_that_has_taken_that_id_since() {
+fn task_that_reuses_an_upstream_id_is_not_awaited() {
     let (backup, mut lost) = (Rig::new(), Rig::new());
     let [first, _] = ["first", "gate"].map(|id| lost.submit(id));
     let after =
@@ -79,31 +80,31 @@ fn nor_does_it_come_after_one_that_has_taken_that_id_since() {
 }
 
 #[test]
-fn a_run_that_history_saw_end_does_not_go_on_whatever_number_its_row_has() {
+fn run_finished_in_history_stays_finished_at_any_change_number() {
     let [mut deposed, mut successor] = [(); 2].map(|()| {
         let mut rig = Rig::new();
         let task = minutely(&mut rig);
         rig.one(trigger(task, Some(WORKER)));
         rig
     });
-    let task = successor.state.find("r").expect("it was made");
+    let task = successor.state.find("r").expect("task exists");
     successor.end(Token(1), Succeeded);
     deposed.run(&["a", "b", "c", "d"].map(|id| Command::Create(create(id))));
     for _ in 0..4 {
         successor.one(trigger(task, None));
     }
-    let mut batch = successor.state.history_batch(0, 100).expect("something has happened");
+    let mut batch = successor.state.history_batch(0, 100).expect("there are changes");
     let found = Survivor { epoch: 5, through: 50, token: 9 };
-    let mut recall = Recall::begin(deposed.state, found, deposed.at + DAY).expect("it fits");
+    let mut recall = Recall::begin(deposed.state, found, deposed.at + DAY).expect("valid position");
     assert!(batch.runs[0].number <= recall.after() && batch.tasks[0].number > recall.after());
-    recall.task(batch.tasks.remove(0), &batch.runs, &batch.attempts).expect("a node wrote it");
-    let state = recall.finish("").expect("it is sound").0;
-    let task = state.find("r").expect("it is back");
+    recall.task(batch.tasks.remove(0), &batch.runs, &batch.attempts).expect("valid row");
+    let state = recall.finish("").expect("valid state").0;
+    let task = state.find("r").expect("task restored");
     assert_eq!(state.live_run(task, RunNumber(1)), None);
 }
 
 #[test]
-fn a_run_does_not_carry_its_old_payload_into_the_new_type_of_its_task() {
+fn old_payload_does_not_run_under_a_new_type() {
     let [backup, mut lost] = [(); 2].map(|()| {
         let mut rig = Rig::new();
         let task = minutely(&mut rig);
@@ -111,19 +112,19 @@ fn a_run_does_not_carry_its_old_payload_into_the_new_type_of_its_task() {
         rig.one(Command::Trigger { target: task, rerun });
         rig
     });
-    let task = lost.state.find("r").expect("it was made");
+    let task = lost.state.find("r").expect("task exists");
     let new = edit(&lost, task, Create { start: every(60, 1_060), ..create("r") });
     let command = Profile { kind: "shell".into(), ..profile(3) };
     assert_eq!(lost.run_with(&command, &[Command::Update(new.into())]), [Applied::Done]);
     let rig = restored(backup, &rows(&lost));
-    let task = rig.state.find("r").expect("it is back");
+    let task = rig.state.find("r").expect("task restored");
     assert_eq!(rig.state.profile_of(task).map(|it| &*it.kind), Some("shell"));
     let run = rig.state.live_run(task, RunNumber(1)).expect("its attempt is open");
     assert_ne!(rig.state.payload_of(run.slot.0), b"rm -r /");
 }
 
 #[test]
-fn history_belies_what_a_deposed_leader_kept_to_itself() {
+fn history_contradicts_a_deposed_leaders_tail() {
     let (mut deposed, mut successor) = (Rig::new(), Rig::new());
     let mut tail = Tail::behind(&deposed.state);
     deposed.one(Command::Create(create("never-accepted")));
@@ -137,7 +138,7 @@ fn history_belies_what_a_deposed_leader_kept_to_itself() {
 }
 
 #[test]
-fn so_it_does_when_the_successor_has_the_stamp_of_an_agreed_entry_in_that_tail() {
+fn tail_is_contradicted_when_the_successor_reuses_a_timestamp() {
     let (mut deposed, mut successor) = (Rig::new(), Rig::new());
     let mut tail = Tail::behind(&deposed.state);
     deposed.run(&[]);
@@ -150,7 +151,7 @@ fn so_it_does_when_the_successor_has_the_stamp_of_an_agreed_entry_in_that_tail()
 }
 
 #[test]
-fn so_does_a_task_that_the_successor_deleted_and_an_act_that_changed_none() {
+fn tail_is_contradicted_by_a_delete_or_an_audit_entry() {
     let (mut deposed, mut successor) = (Rig::new(), Rig::new());
     let [target, _] = [&mut deposed, &mut successor].map(|rig| rig.submit("purge"));
     let mut tail = Tail::behind(&deposed.state);
@@ -166,7 +167,7 @@ fn so_does_a_task_that_the_successor_deleted_and_an_act_that_changed_none() {
 }
 
 #[test]
-fn a_task_that_the_tail_deletes_while_it_runs_belies_nothing() {
+fn deleting_a_running_task_in_the_tail_is_no_contradiction() {
     let mut rig = Rig::new();
     let target = rig.submit("long");
     rig.start(target, 1);

@@ -1,4 +1,4 @@
-//! Recurring tasks: fire times, overlap, triggers and their end.
+//! Tests of schedules: fire times, overlap, triggers and the end of a schedule.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ fn seconds(seconds: i64) -> Timestamp {
     Timestamp::from_seconds(seconds)
 }
 
-/// A task that fires at second 1,060, and then every minute.
+/// Creates a schedule that fires every minute from second 1,060.
 fn minutely(rig: &mut Rig, overlap: Overlap) -> RecordRef {
     let start = recurring(overlap, Some(seconds(1_060)));
     created(rig.one(Command::Create(Create { start, ..create("r") })))
@@ -40,7 +40,7 @@ fn fired(answer: Applied) -> RecordRef {
 }
 
 #[test]
-fn a_fire_time_is_taken_once() {
+fn fire_time_fires_once() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Overlap::Allow);
     let stale = Applied::Refused(Refusal::Stale);
@@ -58,7 +58,7 @@ fn a_fire_time_is_taken_once() {
     }
     let run = fired(rig.one(Command::Fire(fire(task, 1_060, Some(1_120)))));
     assert_eq!(rig.one(Command::Fire(fire(task, 1_060, Some(1_120)))), stale);
-    let view = rig.state.task_view(task).expect("it lives");
+    let view = rig.state.task_view(task).expect("task exists");
     assert_eq!((view.status, view.runs_count), (TaskStatus::Ready, 1));
     assert_eq!(view.next_run_at, Some(seconds(1_120)));
     let last = view.last_run.expect("it fired");
@@ -69,27 +69,27 @@ fn a_fire_time_is_taken_once() {
 }
 
 #[test]
-fn a_run_enters_the_books_of_its_task() {
+fn finished_run_updates_its_task() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Overlap::Allow);
     rig.pass(60);
     let run = fired(rig.one(Command::Fire(fire(task, 1_060, Some(1_120)))));
     let token = rig.start(run, 1);
-    assert_eq!(rig.state.task_view(task).expect("lives").status, TaskStatus::Running);
+    assert_eq!(rig.state.task_view(task).expect("task exists").status, TaskStatus::Running);
     let assignment = rig.state.assignment(run, token).expect("it runs");
     assert_eq!((&*assignment.task_id, assignment.run), ("r", RunNumber(1)));
     rig.end(token, AttemptOutcome::Succeeded);
     assert_eq!(rig.changes.finished[0].task, task);
     rig.store_all();
     assert!(!rig.state.holds(run) && rig.state.holds(task));
-    let view = rig.state.task_view(task).expect("it lives");
+    let view = rig.state.task_view(task).expect("task exists");
     assert_eq!(view.status, TaskStatus::Waiting);
     assert_eq!(view.last_success_at, Some(rig.at));
     assert_eq!(view.last_run.expect("it ran").status, TaskStatus::Succeeded);
 }
 
 #[test]
-fn an_overlapping_fire_time_is_recorded_as_skipped() {
+fn overlapping_fire_time_is_recorded_as_skipped() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Overlap::Skip);
     rig.pass(120);
@@ -99,23 +99,23 @@ fn an_overlapping_fire_time_is_recorded_as_skipped() {
     let batch = rig.state.history_batch(rig.state.stored(), 100).expect("there are changes");
     let skipped = batch.runs.iter().find(|row| row.view.status == TaskStatus::Skipped);
     assert_eq!(&*skipped.expect("it is recorded").view.reason, "overlap");
-    assert_eq!(rig.state.task_view(task).expect("lives").status, TaskStatus::Ready);
+    assert_eq!(rig.state.task_view(task).expect("task exists").status, TaskStatus::Ready);
 }
 
 #[test]
-fn a_misfire_says_how_many_were_missed() {
+fn misfire_reports_the_number_of_missed_times() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Overlap::Allow);
     rig.pass(600);
     let skip = Some("misfire");
     let missed = Fire { skip, also_missed: 8, ..fire(task, 1_060, Some(1_600)) };
     assert_eq!(rig.one(Command::Fire(missed)), Applied::Fired { run: None, opened: None });
-    let last = rig.state.task_view(task).expect("lives").last_run.expect("recorded");
+    let last = rig.state.task_view(task).expect("task exists").last_run.expect("recorded");
     assert_eq!(&*last.reason, "misfire; 8 further fire times were missed");
 }
 
 #[test]
-fn a_schedule_ends_with_its_last_run() {
+fn schedule_ends_with_its_last_run() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Overlap::Allow);
     rig.pass(60);
@@ -146,7 +146,7 @@ fn cancelling_a_recurring_task_ends_its_runs() {
     assert_eq!(rig.state.next_due(), None);
     let trigger = rig.one(trigger(task, None));
     assert_eq!(trigger, Applied::Refused(Refusal::Terminal));
-    assert_eq!(rig.state.task_view(task).expect("lives").status, TaskStatus::Running);
+    assert_eq!(rig.state.task_view(task).expect("task exists").status, TaskStatus::Running);
     rig.end(token, AttemptOutcome::Cancelled);
     assert_eq!(rig.state.task_view(task).expect("ended").status, TaskStatus::Cancelled);
     rig.store_all();
@@ -154,14 +154,14 @@ fn cancelling_a_recurring_task_ends_its_runs() {
 }
 
 #[test]
-fn one_run_is_cancelled_alone() {
+fn cancelling_one_run_keeps_the_schedule() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Overlap::Allow);
     let run = fired(rig.one(trigger(task, None)));
     assert_eq!(rig.one(Command::Cancel { target: run, key: None }), Applied::Done);
-    let view = rig.state.task_view(task).expect("it lives");
+    let view = rig.state.task_view(task).expect("task exists");
     assert_eq!((view.status, view.next_run_at), (TaskStatus::Waiting, Some(seconds(1_060))));
-    assert_eq!(view.last_run.expect("it was").status, TaskStatus::Cancelled);
+    assert_eq!(view.last_run.expect("a run").status, TaskStatus::Cancelled);
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn unfinished_runs_are_bounded() {
 }
 
 #[test]
-fn a_rule_without_instants_ends_at_once() {
+fn rule_without_fire_times_finishes_immediately() {
     let mut rig = Rig::new();
     let start = recurring(Overlap::Allow, None);
     let task = created(rig.one(Command::Create(Create { start, ..create("r") })));
@@ -186,13 +186,13 @@ fn a_rule_without_instants_ends_at_once() {
 }
 
 #[test]
-fn a_schedule_s_last_run_tells_its_attempt_and_its_times() {
+fn last_run_shows_its_attempt_and_times() {
     let mut rig = Rig::new();
     let task = minutely(&mut rig, Overlap::Skip);
     let run = fired(rig.one(trigger(task, None)));
     rig.pass(5);
     let token = rig.start(run, 1);
-    let last = |rig: &Rig| rig.state.task_view(task).expect("it lives").last_run.expect("a run");
+    let last = |rig: &Rig| rig.state.task_view(task).expect("task exists").last_run.expect("a run");
     let began = rig.at;
     let running = last(&rig);
     assert_eq!((running.started_at, running.finished_at), (Some(began), None));
@@ -206,7 +206,7 @@ fn a_schedule_s_last_run_tells_its_attempt_and_its_times() {
 }
 
 #[test]
-fn attempts_are_listed_without_what_they_gave_but_for_the_one_that_is_named() {
+fn attempt_list_includes_output_only_where_requested() {
     let mut rig = Rig::new();
     let task = rig.submit("a");
     let token = rig.start(task, 1);

@@ -1,4 +1,4 @@
-//! What a namespace may weigh, and that the others feel nothing of it.
+//! Tests of namespace quotas, and of their isolation from other namespaces.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -15,7 +15,7 @@ fn of(queue: &str) -> Profile {
     Profile { queue: queue.into(), ..profile(0) }
 }
 
-/// Submits tasks in a queue each, which weighs most for its bytes, until one is refused.
+/// Submits tasks until one is refused. Each has its own queue, which costs the most per byte.
 fn fill(rig: &mut Rig) -> Vec<RecordRef> {
     let mut tasks = Vec::new();
     loop {
@@ -28,7 +28,7 @@ fn fill(rig: &mut Rig) -> Vec<RecordRef> {
 }
 
 #[test]
-fn a_full_namespace_takes_nothing_new_until_something_has_left_and_others_do() {
+fn full_namespace_refuses_new_tasks_and_others_are_unaffected() {
     let mut rig = Rig::new();
     let tasks = fill(&mut rig);
     assert!((5_000..5_250).contains(&tasks.len()), "{} fit", tasks.len());
@@ -44,7 +44,7 @@ fn a_full_namespace_takes_nothing_new_until_something_has_left_and_others_do() {
 }
 
 #[test]
-fn a_schedule_weighs_by_how_often_it_may_fire() {
+fn frequent_schedule_costs_more() {
     let weight = |rule: Rule| {
         let (mut rig, mut start) = (Rig::new(), recurring(Overlap::Skip, None));
         if let Start::Recurring { recurrence, .. } = &mut start {
@@ -65,7 +65,7 @@ fn a_schedule_weighs_by_how_often_it_may_fire() {
 }
 
 #[test]
-fn what_grows_by_itself_stops_at_twice_the_bound_and_says_why() {
+fn accepted_work_stops_growing_at_twice_the_quota() {
     let mut rig = Rig::new();
     let start = recurring(Overlap::Allow, Some(rig.at));
     let schedule = Command::Create(Create { start, ..create("shop/report") });

@@ -1,4 +1,4 @@
-//! Runs with steps.
+//! Tests of workflows: the order of steps, their results, cancels and restores.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -33,12 +33,12 @@ fn begun(steps: &[Step]) -> (Rig, RecordRef) {
 }
 
 fn start(rig: &mut Rig, name: &str) -> (RecordRef, Token) {
-    let step = rig.state.find(&format!("t~1~{name}")).expect("it has begun");
+    let step = rig.state.find(&format!("t~1~{name}")).expect("step exists");
     (step, rig.start(step, 1))
 }
 
 #[test]
-fn a_step_behind_two_begins_once_with_results_that_history_has_long_had() {
+fn step_with_two_predecessors_starts_once_with_archived_results() {
     let (mut rig, _) = begun(&[step("sum", &["a", "b"]), step("a", &[]), step("b", &[])]);
     let [a, b] = ["a", "b"].map(|name| start(&mut rig, name).1);
     let end = |token, output| Command::Close(Close { output, ..close(token, Succeeded) });
@@ -60,7 +60,7 @@ fn a_step_behind_two_begins_once_with_results_that_history_has_long_had() {
 }
 
 #[test]
-fn a_cancel_waits_for_what_runs_and_begins_no_clean_up() {
+fn cancel_waits_for_running_steps_and_skips_cleanup() {
     let clean = Step { on_failure: OnFailure::Only, ..step("clean", &["0"]) };
     let steps: Vec<Step> =
         (0..STEPS_MAX - 1).map(|it| step(&format!("{it}"), &[])).chain([clean]).collect();
@@ -73,7 +73,7 @@ fn a_cancel_waits_for_what_runs_and_begins_no_clean_up() {
 }
 
 #[test]
-fn a_pass_must_reach_every_step() {
+fn grant_must_cover_every_step() {
     let mut rig = Rig::new();
     let (kinds, queues) = Default::default();
     let pass = Pass {
@@ -93,7 +93,7 @@ fn a_pass_must_reach_every_step() {
 }
 
 #[test]
-fn a_cycle_is_named() {
+fn cycle_error_names_its_steps() {
     let wrong = steps::table(&[step("a", &["b"]), step("b", &["c"]), step("c", &["b"])]);
     assert_eq!(
         wrong.map_err(|it| it.detail),
@@ -102,30 +102,30 @@ fn a_cycle_is_named() {
 }
 
 #[test]
-fn a_retry_takes_over_nothing_behind_what_runs_again() {
+fn retry_reuses_no_step_after_one_that_runs_again() {
     let steps = [step("a", &[]), step("failed", &["a"]), step("clean", &["failed"])];
     assert_eq!(steps::to_take_over(&steps, |name| name != "failed"), ["a".into()].into());
 }
 
 #[test]
-fn a_restored_run_goes_on_behind_the_steps_that_history_knows() {
+fn restored_workflow_continues_after_the_steps_in_history() {
     let chain = [step("a", &[]), step("b", &["a"]), step("c", &["b"])];
-    // The backup is older than the task, or has its first step in line.
+    // The backup either predates the task or has its first step queued.
     for backup in [Rig::new(), begun(&chain).0] {
         let (mut lost, _) = begun(&chain);
         let conditions = Conditions { after: vec!["t".into()], ..Conditions::default() }.boxed();
         lost.run_with(&Profile { conditions, ..profile(0) }, &[Command::Create(create("later"))]);
         let (_, token) = start(&mut lost, "a");
         lost.end(token, Succeeded);
-        let rows = lost.state.history_batch(0, 100).expect("something has happened");
+        let rows = lost.state.history_batch(0, 100).expect("there are changes");
         let found = Survivor { epoch: 5, through: rows.through, token: token.0 };
-        let mut recall = Recall::begin(backup.state, found, lost.at).expect("it fits");
+        let mut recall = Recall::begin(backup.state, found, lost.at).expect("valid position");
         for task in rows.tasks {
             let own: Vec<_> =
                 rows.attempts.iter().filter(|it| it.task_id == task.view.id).cloned().collect();
-            recall.task(task, &[], &own).expect("a node wrote it");
+            recall.task(task, &[], &own).expect("valid row");
         }
-        let state = recall.finish("").expect("it is sound").0;
+        let state = recall.finish("").expect("valid state").0;
         let mut rig = Rig { index: state.applied_index(), state, ..lost };
         rig.restart();
         rig.one(Command::Valve { queue: "", pause: None });

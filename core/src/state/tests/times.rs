@@ -1,4 +1,4 @@
-//! When a task's failures began, when its spec changed, and what the audit log says about the change.
+//! Tests of the level 2 timestamps for failure streaks and edits, and of the audit log's details.
 
 use alloc::string::String;
 use alloc::vec::Vec;

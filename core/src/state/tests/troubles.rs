@@ -1,4 +1,4 @@
-//! Schedules that fail, or do not keep up with their fire times, are known without a search.
+//! Tests of the indexes of failing and overrunning schedules.
 
 use alloc::vec::Vec;
 
@@ -14,7 +14,7 @@ fn schedule(rig: &mut Rig, id: &str, overlap: Overlap) -> RecordRef {
     created(rig.one(Command::Create(Create { start, ..create(id) })))
 }
 
-/// Takes the fire time `minute` of a minutely schedule.
+/// Advances one minute and fires the schedule's fire time number `minute`.
 fn fire(rig: &mut Rig, target: RecordRef, minute: i64) -> Applied {
     rig.pass(60);
     let at = |minute| Timestamp::from_seconds(1_000 + minute * 60);
@@ -39,7 +39,7 @@ fn run_once(rig: &mut Rig, task: RecordRef, outcome: AttemptOutcome) {
 }
 
 #[test]
-fn a_schedule_fails_until_it_succeeds() {
+fn schedule_is_failing_until_it_succeeds() {
     let mut rig = Rig::new();
     let task = schedule(&mut rig, "r", Overlap::Skip);
     let failing = |rig: &Rig| -> Vec<u32> { rig.state.failing().map(|it| it.failures).collect() };
@@ -50,7 +50,7 @@ fn a_schedule_fails_until_it_succeeds() {
     assert_eq!((first.id, &*first.last_run.expect("it ran").reason), ("r", "disk full"));
     run_once(&mut rig, task, AttemptOutcome::Succeeded);
     assert!(failing(&rig).is_empty());
-    // A task that ran once is no schedule, also when it runs again.
+    // A one-off task is not a schedule, even after a rerun.
     let once = rig.submit("once");
     let token = rig.start(once, 1);
     rig.one(Command::Close(Close { retryable: false, ..close(token, AttemptOutcome::Failed) }));
@@ -59,7 +59,7 @@ fn a_schedule_fails_until_it_succeeds() {
 }
 
 #[test]
-fn a_schedule_is_busy_while_fire_times_pass_an_unfinished_run() {
+fn schedule_is_busy_while_a_run_outlasts_fire_times() {
     let mut rig = Rig::new();
     let task = schedule(&mut rig, "r", Overlap::Skip);
     let Applied::Fired { run: Some(run), .. } = fire(&mut rig, task, 1) else { panic!("it runs") };
@@ -76,7 +76,7 @@ fn a_schedule_is_busy_while_fire_times_pass_an_unfinished_run() {
 }
 
 #[test]
-fn a_backfill_makes_no_schedule_busy() {
+fn backfill_does_not_make_a_schedule_busy() {
     let mut rig = Rig::new();
     let target = schedule(&mut rig, "r", Overlap::Skip);
     let second = Timestamp::from_seconds;

@@ -1,4 +1,4 @@
-//! What comes next: schedules and waiting tasks, each kind in the order of its moments.
+//! Tests of the lists of upcoming schedules and delayed tasks.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,12 +9,12 @@ use crate::spec::Overlap;
 use crate::state::{Command, Create, Moment, Start, State};
 use crate::time::Timestamp;
 
-/// Ids of tasks that wait for a moment, behind a place, and whether more were not looked at.
+/// The ids of the delayed tasks after a position, and whether the scan stopped early.
 fn waiting(state: &State, after: Option<Moment>, most: usize) -> (Vec<String>, bool) {
     let (mut ids, mut capped) = (Vec::new(), false);
     for found in state.next_waiting(after, most) {
         match found {
-            Some((_, task)) => ids.push(state.task_view(task).expect("it lives").id.into()),
+            Some((_, task)) => ids.push(state.task_view(task).expect("task exists").id.into()),
             None => capped = true,
         }
     }
@@ -22,9 +22,9 @@ fn waiting(state: &State, after: Option<Moment>, most: usize) -> (Vec<String>, b
 }
 
 #[test]
-fn tasks_that_wait_come_by_their_moments_from_any_place_on() {
+fn delayed_tasks_are_listed_by_due_time_from_any_position() {
     let mut rig = Rig::new();
-    // Each fifth has the moment of another one: age decides then.
+    // Every 5 tasks share a due time, so the serial breaks ties.
     let due = |number: i64| Timestamp::from_seconds(2_000 + number * 7 % 100 / 5);
     let ids: Vec<String> = (0..100).map(|number| format!("t{number}")).collect();
     for (number, id) in (0..).zip(&ids) {
@@ -45,14 +45,14 @@ fn tasks_that_wait_come_by_their_moments_from_any_place_on() {
 }
 
 #[test]
-fn schedules_come_by_their_next_fire_time() {
+fn schedules_are_listed_by_next_fire_time() {
     let mut rig = Rig::new();
     for (id, at) in [("late", 3_000), ("soon", 1_500), ("never", 0), ("next", 2_000)] {
         let next = (at > 0).then(|| Timestamp::from_seconds(at));
         let start = recurring(Overlap::Skip, next);
         rig.one(Command::Create(Create { start, ..create(id) }));
     }
-    let view = |task| String::from(rig.state.task_view(task).expect("it lives").id);
+    let view = |task| String::from(rig.state.task_view(task).expect("task exists").id);
     let ids = |after| -> Vec<String> {
         rig.state.next_schedules(after).map(|(_, task)| view(task)).collect()
     };

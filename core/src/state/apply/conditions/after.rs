@@ -1,5 +1,5 @@
-//! Waiting for the end of other tasks: those that a run comes after (P18.6), and its own steps, which are
-//! told of in the same way.
+//! Dependencies: a run waits for its upstream tasks (P18.6), and a workflow waits for its steps.
+//! When a task finishes, its outcome is copied to each run that waits for it.
 
 use alloc::vec::Vec;
 
@@ -14,12 +14,12 @@ use crate::state::rows::record::{Phase, flag};
 use crate::state::view::TaskStatus;
 use crate::state::{Refusal, State};
 
-/// How much of a step's error its run keeps.
+/// The longest excerpt of a step's error that its workflow run keeps.
 const REASON_BYTES_MAX: usize = 100;
 
 impl State {
-    /// How the tasks stand that a new one comes after. One that has left memory is known by history alone,
-    /// which has its result: whoever submits asks there, and comes again.
+    /// Resolves the upstream tasks of a new task. Only history has the result of an archived task,
+    /// so the submit is refused until the command carries that result in `archived`.
     pub(in crate::state::apply) fn upstreams(
         &self,
         profile: u32,
@@ -28,7 +28,7 @@ impl State {
         self.ids_before(profile).map(|id| self.upstream(id, recalled)).collect()
     }
 
-    /// The same for a further run, which is refused for none of them.
+    /// Resolves the upstream tasks of a rerun, omitting those that cannot be resolved.
     pub(in crate::state::apply) fn upstreams_again(
         &self,
         profile: u32,
@@ -60,7 +60,7 @@ impl State {
         Ok(Part { task: Some(task), end, ..Part::named(id) })
     }
 
-    /// Holds a new run until these have ended.
+    /// Holds a new run until these upstream tasks have finished.
     pub(in crate::state::apply) fn come_after(&mut self, slot: u32, upstreams: Vec<Part>) {
         if upstreams.is_empty() {
             return;
@@ -73,7 +73,8 @@ impl State {
         self.stir(slot);
     }
 
-    /// Once all have ended that a run comes after, it goes on or ends. What somebody asked for goes on.
+    /// Once all upstream tasks have finished, releases the run or finishes it according to its
+    /// failure policy. A manual run is always released.
     pub(super) fn judge_upstreams(&mut self, slot: u32, changes: &mut Changes) {
         let Some(course) = self.courses.at(slot).filter(|course| course.head.waits) else { return };
         let Some(fates) = course.upstreams().iter().map(Part::fate).collect::<Option<Vec<_>>>()
@@ -95,7 +96,8 @@ impl State {
         }
     }
 
-    /// A touched run or task has just ended: whoever waits for it is told, and its own course is over.
+    /// Passes the outcome of a touched run or task that has just finished to its dependents, and
+    /// drops its own run conditions.
     pub(in crate::state::apply) fn hand_on(
         &mut self,
         slot: u32,
@@ -104,7 +106,7 @@ impl State {
     ) {
         let parent = self.parent_of(slot);
         let task = parent.unwrap_or_else(|| self.reference(slot));
-        // A fire time that was skipped is not the run that somebody waits for.
+        // A skipped fire time does not resolve a dependency on the schedule.
         let counts = parent.is_none() || status != TaskStatus::Skipped;
         if let Some(runs) = self.courses.awaiting(task.serial).filter(|_| counts).cloned()
             && let Some(end) = self.handed(slot)
@@ -125,20 +127,22 @@ impl State {
         }
     }
 
-    /// Upholds S38: the result lies with whoever waits for it, whatever becomes of the one that gave it.
+    /// Resolves one dependency. Upholds S38: the dependent keeps a copy of the result, so the
+    /// upstream task may leave memory.
     pub(super) fn end_part(&mut self, (slot, place): (u32, usize), end: &Handed, reason: &str) {
         let Some(part) = self.courses.at(slot).and_then(|it| it.parts().get(place)) else { return };
         let end = Some(end.within(&mut self.room_for_results(slot)));
         self.set_part(slot, place, Part { end, reason: reason.into(), ..part.clone() });
     }
 
-    /// How many bytes of results a run may still be handed: one namespace does not take all.
+    /// How many more bytes of upstream results a run may hold. Each namespace has its own limit, so
+    /// that it cannot use up the cluster's.
     fn room_for_results(&self, slot: u32) -> usize {
         let handed = self.share_of(slot).handed as usize;
         self.courses.room(slot).min(limits::HANDED_OF_NAMESPACE_BYTES_MAX.saturating_sub(handed))
     }
 
-    /// What a run or a task hands on, if it has ended.
+    /// The outcome that a finished run or task passes to its dependents.
     fn handed(&self, slot: u32) -> Option<Handed> {
         let record = self.slab.at(slot)?;
         let Phase::Done(status) = record.phase else { return None };

@@ -1,6 +1,8 @@
-//! Alarms: a run whose conditions name a moment, or that waits for something which has just ended, is
-//! looked at when an entry ends (P17.1). A look judges agreed rows as they are then, so one too many does
-//! no harm, and an entry looks at a bounded number: the rest stay due.
+//! Alarms: at the end of each entry, runs are checked whose deadline, queue timeout or lateness is
+//! due, or whose dependency has just finished (P17.1).
+//!
+//! A check reads only the current replicated rows, so a spurious alarm is harmless. An entry checks
+//! a limited number of runs, and the rest stay due.
 
 use core::time::Duration;
 
@@ -14,9 +16,9 @@ use crate::state::rows::record::{Hold, Phase, Record, flag};
 use crate::state::view::{RunCause, TaskStatus};
 use crate::time::Timestamp;
 
-/// What a run's conditions name, as far as it still matters.
+/// The times at which a run's conditions still need a check.
 struct Moments {
-    /// Since when its `queue_timeout` counts.
+    /// The start of the period that `queue_timeout` measures.
     since: Option<Timestamp>,
     queue_timeout: Option<Timestamp>,
     deadline: Option<Timestamp>,
@@ -24,7 +26,7 @@ struct Moments {
 }
 
 impl State {
-    /// Sets the alarms of the runs that the entry has touched, and looks at those that are due.
+    /// Sets the alarms of the runs that the entry touched, and checks the runs whose alarm is due.
     pub(in crate::state::apply) fn ring(&mut self, changes: &mut Changes) {
         if self.profiles.are_plain() && self.courses.is_empty() && !self.has_default_late() {
             return;
@@ -39,7 +41,7 @@ impl State {
             let Some((_, slot)) = due.filter(|_| work < limits::ROWS_PER_COMMAND_MAX) else {
                 return;
             };
-            // Sixteen parts are walked in the time in which a record is touched.
+            // Visiting 16 dependencies costs about as much as touching one record.
             work += 1 + self.courses.at(slot).map_or(0, |course| course.parts().len() / 16);
             let told = changes.told;
             self.amend(slot, |head| head.alarm = None);
@@ -50,13 +52,13 @@ impl State {
         }
     }
 
-    /// Something has happened that a run may have waited for.
+    /// Makes a run's alarm due now, because something that it may wait for has happened.
     pub(in crate::state::apply) fn stir(&mut self, slot: u32) {
         let at = self.meta.at;
         self.amend(slot, |head| head.alarm = Some(head.alarm.map_or(at, |set| set.min(at))));
     }
 
-    /// Sees to it that a run is looked at no later than its conditions ask.
+    /// Advances a run's alarm to the earliest time that its conditions need.
     pub(in crate::state::apply) fn watch(&mut self, slot: u32) {
         let Some(Moments { since, queue_timeout, deadline, late }) = self.moments(slot) else {
             return;
@@ -68,7 +70,7 @@ impl State {
         }
     }
 
-    /// Upholds S41.
+    /// Enforces a run's conditions at the current time. Upholds S41.
     fn look(&mut self, slot: u32, changes: &mut Changes) {
         let Some(moments) = self.moments(slot) else { return };
         let at = self.meta.at;
@@ -97,7 +99,7 @@ impl State {
         }
     }
 
-    /// Ends a run that has no open attempt.
+    /// Finishes a run that has no open attempt, and records the reason.
     pub(in crate::state::apply) fn give_up(
         &mut self,
         slot: u32,
@@ -111,13 +113,13 @@ impl State {
         self.finish(slot, status, changes);
     }
 
-    /// `None` for what is no unfinished run.
+    /// Returns `None` unless `slot` holds an unfinished run.
     fn moments(&self, slot: u32) -> Option<Moments> {
         let run = self.slab.at(slot).filter(|run| !run.is_done() && !run.has(flag::RECURRING))?;
         let profile = &self.profiles.at(run.profile)?.profile;
         let conditions = profile.conditions();
         let head = self.courses.at(slot).map(|course| &course.head);
-        // Amid a resume nothing holds it yet: the run before it is about to go on.
+        // During a resume the run can be `Held` without a cause, until its predecessor is admitted.
         let queues = || {
             run.is_up()
                 || run.phase == Phase::Held
@@ -144,8 +146,8 @@ impl State {
         })
     }
 
-    /// When a wait is too long that began `since`, or behind the latest pause (P17.2). A resume touches no
-    /// run, so these look by themselves whether the pause is over: all at the same full minutes.
+    /// When a queue timeout expires, counted from `since` or from the latest resume (P17.2). A
+    /// resume touches no run, so paused runs poll for it, all on the same whole minutes.
     fn queue_timeout(&self, queue: &str, since: Timestamp, timeout: Duration) -> Timestamp {
         const MINUTE: i64 = 60_000_000;
         let queue = if Bug::QueueTimeoutCountsPause.is_on() { "" } else { queue };
@@ -157,7 +159,8 @@ impl State {
         resumed.fold(since, Timestamp::max) + timeout
     }
 
-    /// A queue, or the cluster, goes on. Of more than can be paused at once, the earliest is forgotten.
+    /// Records when a queue or the cluster resumed. Beyond `QUEUES_PAUSED_MAX` entries, the oldest
+    /// is dropped.
     pub(in crate::state::apply) fn note_resumed(&mut self, queue: &str) {
         if self.courses.is_empty() {
             return;
@@ -171,7 +174,8 @@ impl State {
     }
 }
 
-/// By when a run must have ended. The fire time of one that is made up for has long passed.
+/// The time by which a run must finish. For a backfill run it counts from the run's creation,
+/// because its fire time is long past.
 pub(in crate::state::apply) fn deadline(run: &Record, profile: &Profile) -> Option<Timestamp> {
     let span = Duration::from_millis(profile.conditions().deadline_ms?);
     let made_up = run.has(flag::RUN) && run.body.run_head().cause == RunCause::Backfill;

@@ -14,11 +14,10 @@ use crate::state::rows::settings::Fault;
 use crate::state::view::RunView;
 use crate::time::Timestamp;
 
-/// One event to post.
+/// An event about a run, and the URL to post it to.
 pub(super) struct Notice {
     pub(super) event: Event,
     pub(super) url: Box<str>,
-    /// The run that the event is about.
     pub(super) run: RunView,
     /// Makes the id of the notification task unique.
     pub(super) serial: Serial,

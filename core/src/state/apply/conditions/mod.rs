@@ -1,4 +1,4 @@
-//! What few tasks ask for: steps, other tasks' ends, deadlines, notifications (P17, P18).
+//! Optional task features: workflow steps, dependencies, deadlines and notifications (P17, P18).
 
 mod after;
 pub(super) mod alarms;

@@ -1,5 +1,5 @@
-//! Notifications are tasks, made by the entry in which their event happens: so there is exactly one,
-//! whoever leads, and it is retried and kept as any other (P17.7). Upholds S40.
+//! Creates notification tasks (P17.7). The entry that causes an event also creates its task, so
+//! there is exactly one across leader changes, and it is retried like any task. Upholds S40.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -19,7 +19,7 @@ use crate::state::State;
 use crate::state::apply::Changes;
 use crate::state::view::{RunCause, TaskStatus};
 
-/// A receiver that is away for half an hour still hears of it.
+/// These retries outlast a receiver that is unavailable for 30 minutes.
 const RETRY: Retry = Retry {
     max_retries: 10,
     backoff: Backoff::Exponential,
@@ -30,7 +30,8 @@ const RETRY: Retry = Retry {
 const RUN_TIMEOUT_MS: u64 = 30_000;
 
 impl State {
-    /// A run has just ended, and is not yet in its task's books.
+    /// Sends `failure` or `recovered` for a run that has just finished. Call it before the run is
+    /// counted in its task's failure streak.
     pub(in crate::state::apply) fn notify_of_end(
         &mut self,
         slot: u32,
@@ -81,7 +82,7 @@ impl State {
         if is_default && !self.admit_default(source, notice.event) {
             return true;
         }
-        // P12.10: it may weigh a hundred times what its task does.
+        // P12.10: a notification can cost 100 times as much as its task.
         if !is_default && self.overflows(source.slot.0) {
             return false;
         }
@@ -102,12 +103,12 @@ impl State {
         };
         let about = if is_default { About::default() } else { own.about.clone() };
         let work = work(home, about, own.conditions().retain_ms, payload);
-        // Refused only with twenty million records in memory.
+        // This is refused only with 20 million records in memory.
         self.make_task((&id, &name), &work, changes).is_ok()
     }
 }
 
-/// A notification task in the namespace `home`.
+/// A notification task in the given namespace.
 pub(super) fn work(home: &str, about: About, retain_ms: Option<u64>, payload: String) -> Work {
     let profile = Profile {
         kind: NOTIFY_KIND.into(),

@@ -1,6 +1,9 @@
-//! A run with steps is an attempt that no worker has: `apply` carries it out, by making a task of each
-//! step whose turn has come, and closes it when all have ended (P18.2). So pauses, overlap, edits and stops
-//! treat it as any attempt, and queues, retries and history treat a step as any task.
+//! Runs workflows and broadcasts (P18.2). Such a run has an attempt that no worker executes:
+//! `apply` creates a task for each step that is ready, and closes the attempt when all steps have
+//! finished.
+//!
+//! Pauses, overlap, edits and stops therefore treat the run like any attempt, while queues, retries
+//! and history treat a step like any task.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -22,7 +25,7 @@ use crate::state::rows::course::{Course, Part, Why};
 use crate::state::{Applied, Close, Refusal, State};
 use crate::stored_text;
 
-/// What becomes of a step whose turn has come.
+/// What happens to a step once the steps before it have finished.
 enum Turn {
     Begins(Box<Work>),
     Ends(Handed, &'static str),
@@ -43,7 +46,7 @@ impl State {
         let spread: Vec<Profile> =
             workers.iter().map(|worker| on_worker(profile, worker)).collect();
         let payload = Bytes::copy_from_slice(self.payload_of(slot));
-        // What no edge lets through has no steps, and fails.
+        // Input that the API would have refused gives no steps, so the run fails.
         let parts = match workers {
             [] => steps::rows(&payload)
                 .unwrap_or_default()
@@ -69,7 +72,8 @@ impl State {
         Ok(Applied::Opened { token, target })
     }
 
-    /// Lets the steps of a run go on, if its open attempt is made of any. Upholds S36.
+    /// Starts, skips or stops the steps of a run if its open attempt is a workflow, and closes the
+    /// attempt after the last step. Upholds S36.
     pub(super) fn conduct(&mut self, slot: u32, token: u64, changes: &mut Changes) {
         let own = self.attempts.open(token).filter(|open| open.instance == InstanceId::SCHEDULER);
         let (Some(stop), Some(course)) = (own.map(|open| open.stop), self.courses.at(slot)) else {
@@ -92,7 +96,7 @@ impl State {
         }
     }
 
-    /// Whether any worker has had a part in this run.
+    /// Whether a worker has started any step of this run.
     pub(super) fn has_a_step_started(&self, slot: u32) -> bool {
         self.steps_of(slot).iter().any(|step| match (step.task, &step.end) {
             (None, _) => false,
@@ -116,7 +120,7 @@ impl State {
             return;
         };
         let task = self.id_of(self.reference(slot)).unwrap_or_default();
-        // The name is the same in each run.
+        // Unlike the id, the name is the same in every run.
         let (id, name) = (steps::id_of(task, token, &part.name), format!("{task}~{}", part.name));
         let made = match self.overflows(slot) {
             true => Err(stored_text::NAMESPACE_FULL),
@@ -144,13 +148,14 @@ impl State {
         }
     }
 
-    /// Closes the attempt. Its result says how each step ended, for as long as history keeps it.
+    /// Closes a workflow's attempt. Its result lists the outcome of each step, so history keeps
+    /// them.
     fn conclude(&mut self, slot: u32, token: Token, stop: Option<StopWhy>, changes: &mut Changes) {
         let steps = self.steps_of(slot);
         let bad = steps.iter().find(|step| !step.fate().is_some_and(Fate::is_good));
         let (outcome, error) = match (bad, stop) {
             (None, _) if steps.is_empty() => (AttemptOutcome::Failed, stored_text::NO_STEPS.into()),
-            // As of any attempt, the real outcome counts if it came before the stop.
+            // As with any attempt, the real outcome counts if it came before the stop.
             (None, _) => (AttemptOutcome::Succeeded, String::new()),
             (Some(_), Some(StopWhy::TimedOut)) => (AttemptOutcome::TimedOut, String::new()),
             (Some(_), Some(StopWhy::Cancelled | StopWhy::Terminated)) => {
@@ -175,13 +180,13 @@ impl State {
             tail: tail.as_bytes(),
             again_after_ms: None,
         };
-        // It is open, so that nothing refuses this.
+        // The attempt is open, so this cannot be refused.
         let _ = self.close_open(slot, &close, changes);
     }
 }
 
-/// One pass over the table: a step that has not begun, and before which all have ended, begins or ends as
-/// its rule says. Nothing is counted down, so nothing can be counted twice (P18.3).
+/// Decides in one pass which pending steps start or are skipped, because all their predecessors
+/// have finished. There is no countdown, so no predecessor can be counted twice (P18.3).
 fn turns(rows: &[Row<'_>], steps: &[Part], stopped: bool) -> Vec<(usize, Turn)> {
     let mut fates: Vec<Option<Fate>> = steps.iter().map(Part::fate).collect();
     let mut turns = Vec::new();
@@ -193,7 +198,7 @@ fn turns(rows: &[Row<'_>], steps: &[Part], stopped: bool) -> Vec<(usize, Turn)> 
             continue;
         }
         let turn = match row.on_failure.judge(before.flatten()) {
-            // Upholds S17: no clean-up either.
+            // Upholds S17: after a stop, not even a cleanup step starts.
             _ if stopped => Turn::Ends(Handed::bare(Fate::Cancelled), ""),
             Some(fate) => Turn::Ends(Handed::bare(fate), Why::of(fate).word()),
             None => match row.work() {
@@ -210,7 +215,7 @@ fn turns(rows: &[Row<'_>], steps: &[Part], stopped: bool) -> Vec<(usize, Turn)> 
     turns
 }
 
-/// The profile of a broadcast's step (P18.7).
+/// The profile of a broadcast's step, which only this worker can run (P18.7).
 fn on_worker(task: &Profile, worker: &str) -> Profile {
     let own = task.conditions();
     let mut needs = Needs { broadcast: false, ..own.needs.clone() };
@@ -226,7 +231,8 @@ fn on_worker(task: &Profile, worker: &str) -> Profile {
     Profile { key: Box::default(), debounce: None, conditions: conditions.boxed(), ..task.clone() }
 }
 
-/// Steps by the names of workers, as far as these fit into an id; two that then read the same are numbered.
+/// One step per worker, named after it with the characters that an id allows. Duplicate names get a
+/// number.
 fn parts_of(workers: &[&str]) -> Vec<Part> {
     let mut taken = BTreeSet::new();
     let part = |(place, worker): (usize, &&str)| {

@@ -1,9 +1,9 @@
-//! Debounce: of a burst of tasks that share a key one runs.
+//! Debounce: of a burst of one-off tasks with the same concurrency key, only one runs.
 //!
-//! Only tasks that run once meet, and only where both want the same: nobody loses a task to another's
-//! wish. Of a key and a policy at most one can be met, so that one command touches one task more. What has
-//! begun, was changed or asked for by somebody, or was put off for long enough can never be met again: the
-//! next one that comes begins a row of its own.
+//! Tasks are debounced only against tasks with the same policy, so one client's policy cannot drop
+//! another's task. Each key and policy has at most one candidate, so a command touches at most one
+//! other task. A task stops being a candidate once it has started, was edited or triggered, or has
+//! reached its maximum delay. The next task then starts a new burst.
 
 use core::time::Duration;
 
@@ -17,8 +17,8 @@ use crate::state::view::TaskStatus;
 use crate::time::Timestamp;
 
 impl State {
-    /// Lets a new task, which is in no structure yet, meet the one of its key that waits. Gives the moment
-    /// at which it is due at the latest; `None` when it is the one to be skipped.
+    /// Debounces a new, unlinked task against the waiting task with the same key. Returns the
+    /// latest time at which the new task is due, or `None` if it must be skipped.
     pub(in crate::state::apply) fn meet(
         &mut self,
         slot: u32,
@@ -41,7 +41,7 @@ impl State {
         Some(self.put_off_until(slot, debounce))
     }
 
-    /// What a task wants when it meets another one of its key; `None` for nearly all.
+    /// The concurrency key and debounce policy of a one-off task, if it has both.
     pub(in crate::state) fn debounce_of(&self, slot: u32) -> Option<(KeyId, Debounce)> {
         let record = self.slab.at(slot)?;
         let held = self.profiles.at(record.profile)?;
@@ -49,20 +49,20 @@ impl State {
         (!record.has(flag::RUN | flag::RECURRING)).then_some((key, debounce))
     }
 
-    /// Whether a new task would meet this one.
+    /// Whether a new task would be debounced against this one.
     fn can_be_met(&self, task: RecordRef) -> bool {
         let slot = task.slot.0;
         let (Some(record), Some((_, debounce))) = (self.record(task), self.debounce_of(slot))
         else {
             return false;
         };
-        // Whoever changes a task, or triggers it, means this one.
+        // A client that edits or triggers a task wants that specific task to run.
         let meant = self.extras.get(&slot).is_some_and(|own| own.asked || own.changes > 0);
         let waits = record.attempts == 0 && !record.is_done();
         waits && !meant && self.put_off_until(slot, debounce) > self.meta.at
     }
 
-    /// When a task is due, however many come after it (P6.5).
+    /// The latest time at which a task is due, however many tasks follow it (P6.5).
     fn put_off_until(&self, slot: u32, debounce: Debounce) -> Timestamp {
         match debounce.postpone_max_ms() {
             Some(most) => self.row_since(slot) + Duration::from_millis(most),
@@ -70,13 +70,13 @@ impl State {
         }
     }
 
-    /// When the first task of a row came, whose latest this one is.
+    /// When the first task of this task's burst was submitted.
     fn row_since(&self, slot: u32) -> Timestamp {
         let since = self.extras.get(&slot).and_then(|own| own.row_since);
         since.or_else(|| Some(self.slab.at(slot)?.created_at)).unwrap_or_default()
     }
 
-    /// Somebody triggers a task that waits: no other takes its place any more.
+    /// Exempts a triggered task from being replaced by a later one.
     pub(in crate::state::apply) fn ask_for(&mut self, slot: u32) {
         if self.debounce_of(slot).is_some() {
             self.touch(slot);
@@ -84,7 +84,7 @@ impl State {
         }
     }
 
-    /// Tells the key of a task, which has come with a snapshot, that the next one meets it.
+    /// Registers a task from a snapshot as the debounce candidate of its key.
     pub(in crate::state) fn recall_newest(&mut self, slot: u32) {
         let task = self.reference(slot);
         if let Some((key, debounce)) = self.debounce_of(slot)
@@ -94,7 +94,8 @@ impl State {
         }
     }
 
-    /// Whether a task's key knows it, if the next one is to meet it: for the audit.
+    /// Whether the key index lists this task if it is a debounce candidate. For the consistency
+    /// check.
     pub(in crate::state) fn is_known_to_key(&self, slot: u32) -> bool {
         let task = self.reference(slot);
         self.debounce_of(slot).is_none_or(|(key, debounce)| {

@@ -1,6 +1,8 @@
-//! Runs that share a key: who of them stands in line, and who follows. Nothing is handed from one to
-//! the next: a key that a command has touched is asked again at its end, and whoever may stand by then
-//! does. Nobody who stands steps back: his place is the time that he has waited.
+//! Promotes runs that wait behind others with the same concurrency key.
+//!
+//! Runs do not hand over to each other. Instead, each key that a command touched is re-evaluated
+//! after the command. A queued run is never demoted, so it keeps the position that it has waited
+//! for.
 
 use alloc::vec::Vec;
 
@@ -10,7 +12,7 @@ use crate::state::index::queues::QueueId;
 use crate::state::rows::record::{NONE, Phase};
 
 impl State {
-    /// A run among those that share its key; `None` for one without.
+    /// The run's entry in the key index, or `None` if it has no concurrency key.
     pub(in crate::state) fn keyed(&self, slot: u32) -> Option<Member> {
         let record = self.slab.at(slot)?;
         let held = self.profiles.at(record.profile)?;
@@ -18,12 +20,12 @@ impl State {
         Some(Member { key, class, priority, serial: record.serial, slot })
     }
 
-    /// Whether a run that comes must wait for others of its key.
+    /// Whether a run that is being admitted must wait for others with its concurrency key.
     pub(in crate::state::apply) fn is_behind(&self, run: &Member) -> bool {
         !self.classes.keys.is_clear(run) || self.room_of_key(run.key) == 0
     }
 
-    /// Asks again for each key that something has changed for. Upholds S32.
+    /// Promotes waiting runs of every touched key that has capacity. Upholds S32.
     pub(in crate::state::apply) fn settle_keys(&mut self) {
         if self.classes.keys.is_settled() {
             return;
@@ -35,8 +37,8 @@ impl State {
         }
     }
 
-    /// One of each class and priority comes to the end of its line, if none stands there. They go in the
-    /// order in which they were made: the numbers of classes differ from node to node.
+    /// Queues the first waiting run of each class and priority that has none queued. Runs are
+    /// queued in order of creation, because class ids differ between nodes.
     fn call_up(&mut self, key: KeyId) {
         let firsts = self.classes.keys.firsts(key).filter_map(|slot| self.keyed(slot));
         let mut next: Vec<Member> = firsts.collect();
@@ -52,9 +54,9 @@ impl State {
         }
     }
 
-    /// More of each key of a queue may run: those are asked again that may have been full. It is the one
-    /// command that may look at more than a thousand rows, one for each open attempt, at an operator's
-    /// word.
+    /// Touches the keys of a queue that may have been full, after its per-key limit was raised.
+    /// This operator command is the only one that can visit more than 1,000 rows: one per open
+    /// attempt.
     pub(in crate::state) fn touch_keys(&mut self, queue: QueueId) {
         for key in self.classes.keys.running_in(queue) {
             self.classes.keys.touch(key);

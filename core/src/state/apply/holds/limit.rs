@@ -1,5 +1,5 @@
-//! How many attempts of a queue may be open at once, and how many may open in a while. Nothing is
-//! reserved and nothing given back: a limit looks at how many there are.
+//! Sets the concurrency, rate and per-key limits of a queue. Limits are compared with current
+//! counts, so there are no permits to reserve or return.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -13,7 +13,7 @@ use crate::state::{Applied, Refusal, State};
 use crate::{limits, namespace};
 
 impl State {
-    /// Limits a queue, or lifts its limits. What is open goes on; nothing opens until there is room.
+    /// Sets or clears a queue's limits. Open attempts continue even if they exceed a new limit.
     pub(in crate::state::apply) fn set_limits(
         &mut self,
         queue: &str,
@@ -50,7 +50,7 @@ impl State {
         Ok(Applied::Done)
     }
 
-    /// A start counts against the rate of its queue, whatever it is the start of.
+    /// Counts an attempt against its queue's rate limit. Retries count like first attempts.
     pub(in crate::state::apply) fn count_start(&mut self, class: ClassId) {
         if self.limits.is_empty() {
             return;
@@ -76,7 +76,8 @@ impl State {
     }
 }
 
-/// Whether a further queue fits among `most` that have a setting. No namespace takes them all (P12.10).
+/// Whether another queue fits in `set`, which holds at most `max`. Each namespace also has its own
+/// limit, so that it cannot use all entries (P12.10).
 pub(super) fn has_room<T>(set: &BTreeMap<Box<str>, T>, queue: &str, most: usize) -> bool {
     let stem = namespace::whole(namespace::of(queue), "");
     let from = set.range::<str, _>((Bound::Included(&*stem), Bound::Unbounded));

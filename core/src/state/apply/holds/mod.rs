@@ -1,4 +1,4 @@
-//! What keeps a due run from starting: pauses, limits, and others of its key.
+//! Flow control for due runs: pauses, queue limits, concurrency keys and debounce.
 
 mod debounce;
 mod follow;

@@ -1,5 +1,7 @@
-//! Pauses. A task's pause holds its runs and stops its clock; a queue's, or the cluster's, lets
-//! nothing start and touches no task, so that it costs one row however many wait.
+//! Pauses and resumes tasks, queues and the cluster.
+//!
+//! A paused task holds its runs and does not fire. A paused queue or cluster starts no attempts and
+//! touches no task, so the pause costs one row however many runs wait.
 
 use alloc::vec::Vec;
 
@@ -40,12 +42,12 @@ impl State {
         for run in self.waiting_runs(slot) {
             self.hold(run);
         }
-        // What somebody asked for may have waited behind one that is held now.
+        // A manual run may have been waiting for a run that is now held.
         self.step_up(slot, changes);
         Ok(Applied::Done)
     }
 
-    /// Takes a run out of its line when something holds it now.
+    /// Takes a run out of its ready queue if something now holds it.
     pub(in crate::state::apply) fn hold(&mut self, slot: u32) {
         let Some(record) = self.slab.at(slot) else { return };
         if record.is_up() && self.hold_of(slot, record).is_some() {
@@ -55,12 +57,12 @@ impl State {
                 record.phase = Phase::Held;
             }
         }
-        // One that was held already is not touched, and its `queue_timeout` stands or goes on.
+        // A run that was already held is not touched, but its `queue_timeout` may stop or restart.
         self.watch(slot);
     }
 
-    /// `onward` passes over the fire times that have come meanwhile: they become one skipped run.
-    /// Without it the schedule's own policy judges them.
+    /// Resumes a task. With `resume_point`, the fire times missed during the pause become one
+    /// skipped run. Without it, the schedule's misfire policy handles them.
     pub(in crate::state::apply) fn resume(
         &mut self,
         target: RecordRef,
@@ -79,7 +81,7 @@ impl State {
         }
         let onward = onward.filter(|_| self.due_at(slot).is_some());
         if let Some(Onward { revision, next, passed }) = onward {
-            // P2.2: its own rule says where the clock goes on.
+            // P2.2: the next fire time must come from the current rule.
             if revision != self.revision(slot) {
                 return Err(Refusal::Stale);
             }
@@ -92,7 +94,7 @@ impl State {
             self.pass_over(target, onward.passed, onward.next, SKIPPED_PAUSED, changes)?;
         }
         let runs = self.waiting_runs(slot);
-        // What has begun goes on, and keeps the others waiting again.
+        // A started run continues, so the other runs must wait for it again.
         for &run in &runs {
             self.hold(run);
         }
@@ -108,7 +110,7 @@ impl State {
         Ok(Applied::Done)
     }
 
-    /// Ends the pause of a touched task, whose runs are still to be asked for.
+    /// Clears the pause of a touched task. The caller must admit its runs.
     pub(in crate::state::apply) fn unpause(&mut self, slot: u32) {
         let Some(serial) = self.slab.at(slot).map(|record| record.serial) else { return };
         self.extras_mut(slot).paused = None;
@@ -116,12 +118,12 @@ impl State {
         self.schedules.stand(slot, serial, false);
     }
 
-    /// The fire time of a schedule that has come and was not taken.
+    /// The schedule's next fire time, if it is due.
     pub(in crate::state::apply) fn due_at(&self, slot: u32) -> Option<Timestamp> {
         self.schedules.at(slot)?.next_run_at.filter(|next| *next <= self.meta.at)
     }
 
-    /// P2.2: a clock goes on from the future, and never from before what it has taken.
+    /// P2.2: a new next fire time must be in the future and after the last one that fired.
     pub(in crate::state::apply) fn check_clock(
         &self,
         slot: u32,
@@ -132,8 +134,8 @@ impl State {
         if next.is_none_or(later) { Ok(()) } else { Err(Refusal::Stale) }
     }
 
-    /// P2.2: what has passed was counted from the fire time that is due. A `Fire` on its way may have
-    /// taken that one, and the number would be wrong.
+    /// P2.2: the skipped fire times must be counted from the one that is due now. If a concurrent
+    /// `Fire` has consumed it, the count is wrong.
     pub(in crate::state::apply) fn check_passed(
         &self,
         slot: u32,
@@ -142,8 +144,8 @@ impl State {
         if self.due_at(slot) == Some(passed.due) { self.check_room() } else { Err(Refusal::Stale) }
     }
 
-    /// Records what was due as one skipped run of a touched task, and sets its clock. Upholds S15: no
-    /// fire time goes without a word.
+    /// Records the due fire times of a touched schedule as one skipped run, and sets the next fire
+    /// time. Upholds S15: no fire time is dropped without a record.
     pub(in crate::state::apply) fn pass_over(
         &mut self,
         task: RecordRef,
@@ -162,7 +164,7 @@ impl State {
         self.new_run(task, &new, None, changes).map(|_| ())
     }
 
-    /// The unfinished runs of a task: a one-shot is its own.
+    /// The slots of a task's unfinished runs. A one-off task is its own run.
     pub(in crate::state::apply) fn waiting_runs(&self, slot: u32) -> Vec<u32> {
         match self.schedules.at(slot) {
             Some(schedule) => schedule.live.values().copied().collect(),
@@ -170,8 +172,8 @@ impl State {
         }
     }
 
-    /// Lets the cluster go on from this moment: it touches no task, the leader skips schedule by schedule.
-    /// Sent again after a lost answer it finds no pause, and skips nothing more.
+    /// Resumes the cluster and marks all fire times up to now as skipped. The leader records the
+    /// skips later, one schedule at a time. A resend finds no pause, so it skips nothing more.
     pub(in crate::state::apply) fn skip_ahead(&mut self) -> Result<Applied, Refusal> {
         if self.pause_of("").is_some() {
             self.set_skips(self.meta.at);
@@ -179,7 +181,8 @@ impl State {
         self.set_valve("", None)
     }
 
-    /// Pauses a queue, or the whole cluster, whose name is empty; or lets it go on.
+    /// Pauses a queue with a note, or resumes it if `pause` is `None`. The empty name is the
+    /// cluster.
     pub(in crate::state::apply) fn set_valve(
         &mut self,
         queue: &str,

@@ -1,5 +1,5 @@
-//! Commands that somebody asked for, where passes are asked for: judged once more where they take effect,
-//! and put on record (P12.4, P12.8).
+//! Authorizes a client's command when it is applied, and writes its audit entry (P12.4, P12.8).
+//! This applies only to secured clusters.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -18,21 +18,22 @@ use crate::state::rows::tags::kind;
 use crate::state::{Applied, Backfill, By, Command, Refusal, Rerun, Start, State, Wish};
 use crate::stored_text;
 
-/// What a command reaches.
+/// The resources that an access token's scope must cover for a command.
 enum Reach<'a> {
-    /// A task that it only stops.
+    /// A task that the command only stops.
     Task(RecordRef),
-    /// Tasks that may start by it: one as it is, and profile and payload of what it becomes.
+    /// Work that the command can start: the current task, and the profile and payload that it gets.
     Starts(Option<RecordRef>, Option<(u32, &'a [u8])>),
-    /// All tasks of a queue; of the cluster when it has no name.
+    /// All tasks of a queue. The empty name is the whole cluster.
     Queue(&'a str),
-    /// Nothing that a pass could be confined to.
+    /// The command affects nothing that a scope can restrict.
     Nothing,
 }
 
 impl State {
-    /// Upholds S22: a node that is behind lets in whom the others have turned away, and a task may have
-    /// moved to another queue since the door looked. What counts is the pass and the task as they are here.
+    /// Authorizes, applies and audits a client's command. Upholds S22: a lagging node may accept a
+    /// revoked token, and the task may have moved to another queue since that node checked. Only
+    /// the grant and the task at this log position count.
     pub(in crate::state::apply) fn apply_for(
         &mut self,
         by: &By<'_>,
@@ -71,7 +72,7 @@ impl State {
         let (least, reach) = self.reach(command, table)?;
         let pass = self.passes.get(by.name).filter(|pass| pass.hash == hash);
         let pass = pass.filter(|pass| pass.is_valid(self.meta.at)).ok_or(Refusal::Forbidden)?;
-        // Upholds P12.10: an id that somebody else has taken is one that its own team cannot have.
+        // Upholds P12.10: a client must not occupy an id in another team's namespace.
         if !ids_of(command).into_iter().flatten().all(|id| pass.covers_id(id)) {
             return Err(Refusal::Forbidden);
         }
@@ -96,11 +97,13 @@ impl State {
             .is_none_or(|own| steps::each_class(own, self.payload_of(task.slot.0), sees))
     }
 
-    /// A pass must reach all that a task starts, and all whose results it is given (P18.8).
+    /// The grant must cover everything that the task starts, and every task whose result it
+    /// receives (P18.8).
     fn starts(&self, pass: &Pass, (profile, payload): (u32, &[u8])) -> bool {
         let Some(held) = self.profiles.at(profile) else { return true };
         let reaches = |it: &Profile| {
-            // Tasks of a key that take each other's place share it whatever their types.
+            // Debounce replaces tasks of any type with the same key, so it needs access to all
+            // types.
             let alone = it.debounce.is_none() || pass.only_kinds().is_empty();
             let tells = it.conditions().notify.is_empty()
                 || pass.starts(NOTIFY_KIND)
@@ -116,13 +119,13 @@ impl State {
             && before.all(|task| self.sees(pass, task))
     }
 
-    /// The least role that a command takes, and what it touches.
+    /// The minimum role and the scope that a command requires.
     fn reach<'a>(
         &mut self,
         command: &Command<'a>,
         table: &mut EntryProfiles<'_>,
     ) -> Result<(Role, Reach<'a>), Refusal> {
-        // Of a run its task counts: a run that has begun keeps what it began with.
+        // For a run, use its task's profile: a started run may still have an older one.
         let of = |target: &RecordRef| {
             self.task_of(*target).and_then(|task| self.record(task)).map(|task| task.profile)
         };
@@ -138,7 +141,7 @@ impl State {
             Command::Again { past, .. }
             | Command::DeletePast { past, .. }
             | Command::Revive { past, .. } => {
-                // It may be back since history told of it, and have moved.
+                // The task may have returned to memory and changed queues since its row was read.
                 let back = self.find(past.id);
                 let profile = table.resolve(self, past.profile)?;
                 let payload = match command {
@@ -161,7 +164,7 @@ impl State {
                 (Role::Operate, Reach::Queue(queue))
             }
             Command::SkipAhead => (Role::Operate, Reach::Queue("")),
-            // What nobody asks for takes the highest.
+            // Clients never send most of these, so they require the highest role.
             Command::Pass { .. }
             | Command::Settings(_)
             | Command::Fault { .. }
@@ -182,8 +185,8 @@ impl State {
         })
     }
 
-    /// What is put on record. Of submits only those of schedules: a cluster takes a hundred thousand of the
-    /// others a second, and each has an owner and tags.
+    /// The audit entry for a command, if it gets one. Submits of one-off tasks get none: there can
+    /// be 100,000 per second, and each task has an owner and tags.
     fn act_of(&self, by: &By<'_>, command: &Command<'_>) -> Option<Act> {
         let nothing = String::new;
         let (verb, target, detail): (_, Box<str>, String) = match command {
@@ -272,7 +275,7 @@ impl State {
     }
 }
 
-/// The ids that a command takes for itself: a task's, and a request's.
+/// The task id and the request id that a command reserves.
 fn ids_of<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
     let (task, key) = match command {
         Command::Claim { request, .. } => return [None, Some(request)],
@@ -315,7 +318,8 @@ fn wish(rerun: &Rerun<'_>) -> (Verb, String) {
         Wish::RetryLatest => (Verb::Retry, None),
         Wish::Retry(run) => (Verb::Retry, Some(format!("run {run}"))),
     };
-    // Else any command would pass for a run of a task that somebody has reviewed. A table is a node's work.
+    // Record a run's own payload, or any command could pose as a run of a reviewed task. A table of
+    // steps is excluded because the node generates it.
     let own = rerun.own_payload().filter(|own| !steps::is_table(own));
     let own = own.map(|own| stored_text::own_payload_detail(own.len()));
     (verb, run.into_iter().chain(own).collect::<alloc::vec::Vec<_>>().join(", "))

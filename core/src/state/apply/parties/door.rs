@@ -1,4 +1,4 @@
-//! Passes: whom the doors of all nodes let in.
+//! Creates and revokes access token grants (P12.1).
 
 use crate::limits;
 use crate::pass::Pass;
@@ -8,8 +8,8 @@ use crate::state::rows::tags::kind;
 use crate::state::{Applied, Refusal, State};
 
 impl State {
-    /// Lets the holder of a pass in, or nobody any more by that name. Repeats are harmless, and a name
-    /// never comes to mean another token while the first one opens doors.
+    /// Stores a grant under `name`, or revokes it if `grant` is `None`. The command is idempotent,
+    /// and a name cannot be reused for another token until the first is revoked.
     pub(in crate::state::apply) fn set_pass(
         &mut self,
         name: &str,

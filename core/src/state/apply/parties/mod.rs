@@ -1,4 +1,5 @@
-//! Who takes part: callers with their passes, workers, nodes.
+//! Commands about the cluster's participants: client authorization and audit, access tokens, and
+//! the registries of workers and nodes.
 
 mod caller;
 mod difference;

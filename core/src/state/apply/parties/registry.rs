@@ -1,4 +1,4 @@
-//! Worker instances (P7.2) and what nodes say of themselves (P3.6, P15.2).
+//! Registers worker instances (P7.2), and each node's addresses and feature levels (P3.6, P15.2).
 
 use core::time::Duration;
 
@@ -47,7 +47,7 @@ impl State {
         Ok(Applied::Done)
     }
 
-    /// Forgets a retired instance that no attempt in memory names.
+    /// Removes a retired instance once no attempt in memory refers to it.
     pub(in crate::state::apply) fn drop_instance_if_unused(&mut self, id: InstanceId) {
         if self.instances.at(id).is_some_and(|known| known.retired && known.held == 0) {
             self.leave_instance(id);
@@ -78,7 +78,7 @@ impl State {
         self.digest.row(kind::INSTANCE, |out| codec::put_instance(out, id, known))
     }
 
-    /// An address that is empty is nobody's: the node has been removed (P13.4).
+    /// Stores a node's addresses. An empty gRPC address removes the node (P13.4).
     pub(in crate::state::apply) fn set_addresses(
         &mut self,
         node: NodeId,

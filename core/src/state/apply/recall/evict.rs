@@ -1,5 +1,5 @@
-//! A task of the backup leaves without a word: history knows better what became of it. It does not
-//! `finish`, since nothing may follow from an end that never was.
+//! Removes a task of the backup that has a newer row in history. Eviction bypasses `finish`, so it
+//! triggers no notification and resolves no dependency.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -14,7 +14,8 @@ use crate::state::rows::record::{Phase, flag};
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Start, State};
 
-/// What hangs on records and is not found from them, by slot. No slot is given anew while it is used.
+/// The child runs and attempts of each record, by slot, since a record does not list them all. No
+/// slot is reused while this map is in use.
 #[derive(Debug, Default)]
 pub(super) struct Remains {
     runs: BTreeMap<u32, Vec<u32>>,
@@ -39,10 +40,10 @@ impl Remains {
 }
 
 impl State {
-    /// Lets a task go with its runs and attempts.
+    /// Removes a task with its runs and attempts.
     pub(super) fn evict(&mut self, task: Option<u32>, remains: &mut Remains) {
         let Some(task) = task else { return };
-        // The task first: it leaves memory with the last of its runs.
+        // Handle the task first, because it is freed together with its last run.
         for slot in [task].into_iter().chain(remains.runs.remove(&task).unwrap_or_default()) {
             self.touch(slot);
             self.unlink(slot);
@@ -81,7 +82,7 @@ impl State {
         }
     }
 
-    /// Upholds S9: a submit that comes again is answered, and not run.
+    /// Adds a finished task to the dedup table. Upholds S9: a resent submit does not run it again.
     pub(super) fn note_end(&mut self, row: &TaskRow) -> Result<(), &'static str> {
         let view = &row.view;
         let id = id_hash(self.key, view.id.as_bytes());
@@ -114,7 +115,7 @@ impl State {
         self.digest.add(row);
     }
 
-    /// The number of a task's profile, which is to be released.
+    /// Interns a task's profile. The caller must release it.
     pub(super) fn retain_profile_of(&mut self, view: &TaskView) -> Result<u32, &'static str> {
         let mut bytes = Vec::new();
         put_profile(&mut bytes, &view.profile);

@@ -1,9 +1,9 @@
-//! What history knows and a backup does not (P14.4): the state of a backup is brought up to the rows of
-//! the database that has outlived its cluster, before any node begins with it.
+//! Reconciles a restored backup with a history database that outlived its cluster (P14.4). This
+//! runs offline, before any node starts.
 //!
-//! One rule: a task whose row is newer than the backup leaves the state (`evict`), and unless the row says
-//! that it has ended it is made again as the row has it (`remake`). Nothing is replayed, and nothing that
-//! has ended is written a second time.
+//! A task whose row is newer than the backup is removed (`evict`) and, unless the row shows it as
+//! finished, rebuilt from the row (`recreate`). Nothing is replayed, and no finished task is
+//! written to history again.
 
 mod evict;
 mod plan;
@@ -31,50 +31,51 @@ use crate::state::{Changes, RebornError, State, Verb};
 use crate::stored_text;
 use crate::time::Timestamp;
 
-/// No number that users see comes this far, and as many again fit into JSON. An epoch is any of both.
+/// An upper limit for numbers that users see. Twice this value still fits in a JSON number, and an
+/// epoch may use that whole range.
 const NUMBER_MAX: u64 = 1 << 52;
-/// How far a row may be ahead of the cursor: further than any outbox is long.
+/// How far a row's change number may be ahead of the cursor. No history backlog is this long.
 const AHEAD_MAX: u64 = 1 << 26;
 
-/// Where a history database stands.
+/// The position of the history database that a restore reconciles with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Survivor {
-    /// Which database.
+    /// The number that identifies this database (P9.2).
     pub epoch: u64,
-    /// The last change that it holds.
+    /// The last change number that the database holds.
     pub through: u64,
-    /// The highest fencing token in it.
+    /// The highest fencing token in the database.
     pub token: u64,
 }
 
-/// What history has added to a backup.
+/// What reconciliation added to a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recalled {
-    /// Tasks that have ended since.
+    /// Tasks that finished after the backup.
     pub ended: u64,
-    /// Unfinished tasks that were accepted since.
+    /// Unfinished tasks that were accepted after the backup.
     pub accepted: u64,
-    /// Unfinished tasks of the backup that have moved on.
+    /// Unfinished tasks of the backup that changed after it.
     pub changed: u64,
-    /// What rows cannot tell, and somebody should look at: a line each.
+    /// Cases that the rows cannot settle and that an operator should check, one line each.
     pub doubts: Vec<String>,
 }
 
-/// A state that is told the rows of history, one after the other.
+/// Updates the state of a backup with history rows, one row at a time.
 #[derive(Debug)]
 pub struct Recall {
     state: State,
-    /// The backup's time.
+    /// When the backup was taken.
     taken: Timestamp,
-    /// The backup's newest change.
+    /// The newest change number in the backup.
     after: u64,
-    /// The newest change that the backup or the database's cursor has.
+    /// The newer of the backup's change number and the database's cursor.
     level: u64,
-    /// The newest change of any row.
+    /// The newest change number of any row.
     newest: u64,
     remains: Remains,
     ties: Ties,
-    /// By serial, so that tasks stand in line as they came.
+    /// Keyed by serial, so that tasks are queued in their original order.
     plans: BTreeMap<u64, Plan>,
     /// The settings changed after the backup, so its default retention must delete nothing.
     drops_retention: bool,
@@ -82,10 +83,11 @@ pub struct Recall {
 }
 
 impl Recall {
-    /// Begins at `now` with the state of a backup.
+    /// Starts from the state of a backup at time `now`.
     ///
     /// # Errors
-    /// The clock is wrong, or the database's numbers are.
+    ///
+    /// The clock is earlier than the backup, or the database's numbers are out of range.
     pub fn begin(mut state: State, found: Survivor, now: Timestamp) -> Result<Self, RebornError> {
         if (found.epoch / 2).max(found.through).max(found.token) >= NUMBER_MAX {
             return Err(RebornError::Row("dtask_cursor".into(), "a number is too large".into()));
@@ -102,7 +104,7 @@ impl Recall {
             state.outbox = HistoryOutbox::after(found.through);
         }
         let level = state.changes();
-        // The cursor passes a change that a later one has overtaken, and that one may be lost.
+        // The cursor skips a change that a later one superseded, and the later one may be lost.
         let passed = stored + 1..=found.through;
         for slot in 0..state.slab.end() {
             if state.slab.at(slot).is_some_and(|it| !it.is_done() && passed.contains(&it.change)) {
@@ -124,12 +126,13 @@ impl Recall {
         })
     }
 
-    /// Rows with a higher change number are news.
+    /// Rows with a higher change number are newer than the backup.
     pub const fn after(&self) -> u64 {
         self.after
     }
 
-    /// From which run on [`Self::task`] needs the runs and attempts of a task; `None`: it needs none.
+    /// The first run whose run and attempt rows [`Self::add_task`] needs, or `None` if it needs
+    /// none.
     pub fn first_run(&self, view: &TaskView) -> Option<RunNumber> {
         let begun = view.last_run.as_ref().is_some_and(|run| run.attempts > 0);
         if view.status.is_terminal() || !(begun || plan::has_runs(view)) {
@@ -140,10 +143,11 @@ impl Recall {
         Some(RunNumber(first.unwrap_or(1)))
     }
 
-    /// Takes a row of `tasks` in, each id once, with those of its runs and attempts.
+    /// Adds a row of `tasks` with its runs and attempts. Call it once for each id.
     ///
     /// # Errors
-    /// No node has written this row.
+    ///
+    /// The row has values that no node writes.
     pub fn task(
         &mut self,
         row: TaskRow,
@@ -154,7 +158,8 @@ impl Recall {
         let held = self.state.slot_of(id.as_bytes());
         let record = held.and_then(|slot| self.state.slab.at(slot));
         let known = record.map(|it| it.serial).or(self.state.ended(&id).map(|it| it.serial));
-        // A deleted task that is still stopping may have a newer row than the one that has its id.
+        // A deleted task that is still stopping may have a newer row than the task that reuses its
+        // id.
         if row.number <= self.after || known.is_some_and(|known| known > serial) {
             return Ok(());
         }
@@ -186,8 +191,8 @@ impl Recall {
         Ok(())
     }
 
-    /// Once all newer rows are in: the tasks that [`Self::look`] must be told of, however old their rows are.
-    /// Unfinished runs wait for them, or `retain` may have taken their rows away.
+    /// After all newer rows are added, returns the ids to pass to [`Self::add_lookup`], however old
+    /// their rows are. Unfinished runs depend on them, or retention may have deleted their rows.
     pub fn wanted(&self) -> BTreeSet<Box<str>> {
         let state = &self.state;
         let held = (0..state.slab.end()).filter_map(|slot| {
@@ -203,11 +208,13 @@ impl Recall {
         wanted
     }
 
-    /// Takes in the row of such a task with its latest execution's id, or that it has none.
+    /// Adds the row of a wanted task, including its latest execution id, or `None` if it has no
+    /// row.
     pub fn look(&mut self, id: &str, row: Option<&TaskView>) {
         match (row, self.state.find(id)) {
             (Some(row), None) => self.ties.note(row),
-            // Its row was deleted, or never written: to run it and to drop it may both be wrong.
+            // The row was deleted or never written, so both running and dropping the task could be
+            // wrong.
             (None, Some(task)) => {
                 let view = self.state.task_brief(task);
                 let note = stored_text::RESTORED_WITHOUT_ROW;
@@ -222,10 +229,10 @@ impl Recall {
         }
     }
 
-    /// Takes in what a caller did after the backup, oldest first.
+    /// Replays an audit entry from after the backup. Call it in order, oldest first.
     pub fn act(&mut self, verb: Verb, target: &str, detail: &str) {
         let done = match verb {
-            // Upholds S22: a restore lets nobody in again.
+            // Upholds S22: a restore does not revive a revoked token.
             Verb::RevokeToken => self.state.set_pass(target, None, &mut Changes::default()).is_ok(),
             Verb::PauseQueue => self.state.set_valve(target, Some(detail)).is_ok(),
             Verb::ResumeQueue => self.state.set_valve(target, None).is_ok(),
@@ -233,7 +240,7 @@ impl Recall {
                 self.drops_retention = true;
                 false
             }
-            // Neither a token's hash nor a queue's limits are on record.
+            // The audit log has neither the token's hash nor the queue's limits.
             Verb::CreateToken | Verb::LimitQueue => false,
             Verb::Submit
             | Verb::Update
@@ -245,7 +252,7 @@ impl Recall {
             | Verb::Backfill
             | Verb::Delete
             | Verb::PauseCluster => true,
-            // Whoever resumes this one has to say again that nothing is made up for.
+            // The operator must repeat the choice to skip missed fire times.
             Verb::ResumeCluster => {
                 if !detail.is_empty() {
                     let doubt = "the cluster was resumed with --missed skip after the backup; pass \
@@ -265,18 +272,19 @@ impl Recall {
         }
     }
 
-    /// Notes something that somebody should look at.
+    /// Adds a warning for the operator to the report.
     pub fn doubt(&mut self, line: String) {
         self.told.doubts.push(line);
     }
 
-    /// The state as [`State::begin_again`] leaves it, with all that it was told.
+    /// Returns the reconciled state, paused as by [`State::restore`], and the report.
     ///
     /// # Errors
-    /// The rows make no sound state.
+    ///
+    /// The rows do not form a consistent state.
     pub fn finish(mut self, note: &str) -> Result<(State, Recalled), RebornError> {
         let mut state = self.state;
-        // A row may be ahead of the cursor (S18), and gives way to a higher number alone.
+        // A row may be ahead of the cursor (S18), and only a higher change number overwrites it.
         while state.changes() < self.newest {
             state.outbox.push(Change::Passed);
         }
@@ -297,7 +305,7 @@ impl Recall {
         Ok((state, self.told))
     }
 
-    /// Whoever can write to the database has had his say: a row is held to the bounds of a submit.
+    /// Checks a row against the limits of a submit, since other programs can write to the database.
     fn check(&self, TaskRow { number, view, .. }: &TaskRow) -> Result<(), &'static str> {
         State::check_names(&view.id, &view.name).map_err(|_| "the id or name is too long")?;
         if view.priority > 9 || !view.is_bounded() {
@@ -311,7 +319,7 @@ impl Recall {
 }
 
 impl State {
-    /// The slot of this very creation.
+    /// The slot of the task with the same id and incarnation.
     fn same_task(&self, view: &TaskView) -> Option<u32> {
         let slot = self.slot_of(view.id.as_bytes())?;
         (self.slab.at(slot)?.serial == view.serial).then_some(slot)

@@ -1,4 +1,5 @@
-//! What an unfinished task is by its rows, and by the backup where they are silent. Touches nothing.
+//! Derives an unfinished task from its history rows, and from the backup where the rows have no
+//! data. This module does not change the state.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -15,40 +16,41 @@ use crate::state::view::{AttemptView, PauseView, RunCause, RunView, TaskStatus, 
 use crate::stored_text;
 use crate::time::Timestamp;
 
-/// A task that is to be made again.
+/// The description of an unfinished task to recreate.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) row: TaskRow,
-    /// `None`: it is its own and only run.
+    /// `None` for a one-off task whose record is its only run.
     pub(super) schedule: Option<Box<Series>>,
-    /// The unfinished ones, in the order in which they come first.
+    /// The unfinished runs, in the order in which they must be admitted.
     pub(super) runs: Vec<Run>,
 }
 
-/// An unfinished run.
+/// The description of an unfinished run to recreate.
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) view: RunView,
     pub(super) failures: u16,
-    /// The moment that it waits for.
+    /// The time until which the run waits.
     pub(super) until: Option<Timestamp>,
-    /// The row of the attempt that runs.
+    /// The row of the running attempt.
     pub(super) open: Option<Box<AttemptView>>,
     pub(super) beside: bool,
-    /// What it carries instead of the task's payload.
+    /// The payload that replaces the task's.
     pub(super) payload: Option<Box<[u8]>>,
-    /// Nobody knows what it was to carry, or that was meant for another type or queue: it starts no attempt.
+    /// The run must not start an attempt: its payload is unknown, or was authorized for another
+    /// type or queue.
     pub(super) void: bool,
     /// The payload that a manual run has on record for a later retry.
     pub(super) recorded: Option<Box<[u8]>>,
 }
 
-/// Whether its runs are records of their own.
+/// Whether the task's runs are child records.
 pub(super) const fn has_runs(view: &TaskView) -> bool {
     view.recurrence.is_some() || view.runs_count > 1
 }
 
-/// Whether history may by now have forgotten what a task did at this moment.
+/// Whether retention may have deleted the task's history from time `then`.
 pub(super) fn outlives(state: &State, task: &TaskView, then: Timestamp) -> bool {
     let age = state.at().since(then).as_millis();
     state.retain_ms_of(task.profile.conditions()).is_some_and(|retain| u128::from(retain) <= age)
@@ -65,7 +67,8 @@ impl Plan {
         let view = &row.view;
         let task = state.same_task(view);
         let before = task.and_then(|slot| state.schedules.at(slot));
-        // The later word counts, and a task's row is never older than those of its runs.
+        // Later sources override earlier ones. A task's row is never older than the rows of its
+        // runs.
         let held = before.iter().flat_map(|it| it.live.values());
         let is_swept = |run: &RunView| {
             run.run.0 < view.runs_count
@@ -74,8 +77,9 @@ impl Plan {
         };
         let (swept, held): (Vec<_>, Vec<_>) =
             held.filter_map(|&slot| state.run_view(slot)).partition(is_swept);
-        // Upholds S45: a deposed leader's tail may have given its number to something else, but no run that has
-        // ended begins again, and one that the backup never heard of is news.
+        // Upholds S45: a deposed leader's uncommitted entries may have reused a change number. So
+        // regardless of its number, a row counts if its run has finished or is unknown to the
+        // backup.
         let is_news = |run: &&RunRow| {
             run.number > after
                 || run.view.status.is_terminal()
@@ -118,7 +122,8 @@ impl Plan {
             doubt("a backfill was in progress; start it again for the fire times that have no run");
         }
         let schedule = schedule(view, before, &all)?;
-        // Its row is the same whether the schedule was cancelled, or its runs while its clock stood.
+        // The row looks the same whether the schedule was cancelled, or only its runs were
+        // cancelled while it had no next fire time.
         let stops = |run: &Run| run.open.as_ref().is_some_and(|open| open.stop_requested);
         let wound =
             view.next_run_at.is_none() && (schedule.next_run_at.is_some() || schedule.rests);
@@ -144,16 +149,16 @@ impl Run {
         let held = slot.and_then(|slot| state.schedules.at(slot)?.live.get(&view.run.0));
         let held = held.and_then(|&run| state.slab.at(run));
         let kept = slot.and_then(|slot| state.extras.get(&slot)?.kept_for(view.run.0));
-        // Upholds S33: what has begun keeps its payload.
+        // Upholds S33: a started run keeps its payload.
         let begun = slot.filter(|_| held.is_some_and(|run| run.attempts > 0));
         let begun = begun.and_then(|slot| state.slab.at(slot)).map(|it| it.body.payload());
         let payload = kept.or(begun.filter(|it| *it != &*task.payload));
-        // Upholds S22: a run comes back with its task's type and queue, for which nobody has allowed
-        // what it carries.
+        // Upholds S22: a recreated run gets its task's current type and queue, for which its
+        // payload was never authorized.
         let was = held.and_then(|run| state.profiles.at(run.profile)).map(|it| &it.profile);
         let moved =
             was.is_some_and(|it| it.kind != task.profile.kind || it.queue != task.profile.queue);
-        // Whoever asks for a run may bring a payload, which history does not hold.
+        // A manual run may have had its own payload, which these rows do not contain.
         let unknown = held.is_none() && matches!(view.cause, RunCause::Trigger | RunCause::Retry);
         Self {
             view: view.clone(),
@@ -170,7 +175,7 @@ impl Run {
         }
     }
 
-    /// What its rows leave open.
+    /// A warning about this run, if its rows are ambiguous.
     fn doubt(&self, state: &State, task: &TaskView) -> Option<String> {
         let overdue = |open: &AttemptView| {
             task.updated_at.since(open.opened_at).as_millis() >= task.profile.run_timeout_ms.into()
@@ -191,7 +196,7 @@ impl Run {
     }
 }
 
-/// The books of a task with runs, and its clock.
+/// Rebuilds the run counters and the next fire time of a task with child runs.
 fn schedule(
     view: &TaskView,
     before: Option<&Series>,
@@ -215,7 +220,8 @@ fn schedule(
     if let Some(most) = recurrence.details.max_runs {
         let (known, counted) = before.map_or((0, 0), |it| (it.runs, it.counted));
         let since = fired().filter(|it| it.run.0 > known && it.status != TaskStatus::Skipped);
-        // With a next fire time, or idle and not ended, it has a run left, whenever the counting began.
+        // A schedule that has a next fire time, or is idle and unfinished, has at least one run
+        // left.
         let left = view.next_run_at.is_some() || runs.values().all(|it| it.status.is_terminal());
         let bound = most.saturating_sub(left.into());
         schedule.counted = counted.saturating_add(since.count() as u32).min(bound);
@@ -232,8 +238,8 @@ fn schedule(
     Ok(schedule)
 }
 
-/// A row shows no fire time while the task is paused: the rule tells the first one since.
-/// Upholds S15: it lies behind the last that was taken.
+/// Computes the next fire time of a paused task from its rule, because its row shows none. Upholds
+/// S15: the result is after the last fire time that fired.
 fn hidden_fire(
     view: &TaskView,
     recurrence: &Recurrence,

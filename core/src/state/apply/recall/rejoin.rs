@@ -1,5 +1,6 @@
-//! Runs find their steps and their upstreams again, by ids: each of these may have ended since the backup,
-//! or have been made again in another slot. A result that came after the backup goes by its execution's id.
+//! Rebuilds the links from runs to their steps and upstream tasks after reconciliation. Links are
+//! resolved by id, because the target may have finished or been recreated in another slot. A result
+//! from after the backup is referenced by its execution id.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -15,14 +16,14 @@ use crate::state::rows::record::NONE;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::stored_text;
 
-/// What is kept while tasks leave and are made again.
+/// The data needed to rebuild dependencies, collected while tasks are evicted and recreated.
 #[derive(Debug, Default)]
 pub(super) struct Ties {
-    /// Those of the backup, by task and run.
+    /// The run conditions in the backup, by task and run.
     courses: BTreeMap<(Serial, RunNumber), Course>,
-    /// Tasks with newer rows: the serial of each, and its end.
+    /// The serial and outcome of each task with a newer row, by id.
     news: BTreeMap<Box<str>, (Serial, Option<Handed>)>,
-    /// Those of them that are past what they come after.
+    /// The tasks with a newer row that no longer wait for their upstream tasks.
     past: BTreeSet<Serial>,
 }
 
@@ -45,7 +46,7 @@ impl Ties {
         self.news.insert(task.id.clone(), (serial, end));
     }
 
-    /// Those that a task comes after, and its steps that have newer rows.
+    /// The ids of a task's upstream tasks, and of its steps that have newer rows.
     pub(super) fn awaited_by(&self, task: &TaskView) -> Vec<Box<str>> {
         let mut ids = task.profile.conditions().after.clone();
         if task.profile.has_steps() && task.status == TaskStatus::Running {
@@ -56,7 +57,7 @@ impl Ties {
         ids
     }
 
-    /// How the task `id` stands, as the part `name` of a run that had these parts in the backup.
+    /// Resolves the dependency `name` on task `id`. `before` is the run's list in the backup.
     fn part(&self, state: &State, before: &[Part], (name, id): (&str, &str)) -> Option<Part> {
         let known = before.iter().find(|part| *part.name == *name && part.end.is_some()).cloned();
         let part = known.or_else(|| state.upstream(id, &Vec::new()).ok()).or_else(|| {
@@ -78,17 +79,18 @@ impl Ties {
         part.map(|part| Part { name: name.into(), ..part })
     }
 
-    /// The steps of a run that has begun.
+    /// The steps of a workflow run that has started.
     fn steps(&self, state: &State, slot: u32, before: &[Part]) -> Option<Vec<Part>> {
         let token = state.slab.at(slot)?.last_token;
         state.attempts.open(token).filter(|open| open.instance == InstanceId::SCHEDULER)?;
         let prefix = steps::id_of(state.id_of(state.reference(slot))?, Token(token), "");
         let mut names: Vec<&str> = state.rows_of(slot).iter().map(|row| row.name).collect();
-        // The steps of a broadcast begin with it or never: one that is not found would be awaited for ever.
+        // A broadcast creates all its steps at the start, so a missing one would be awaited
+        // forever.
         let end = names.is_empty().then(|| Handed::bare(Fate::Cancelled));
         let unknown = |name| Part { end: end.clone(), ..Part::named(name) };
         if names.is_empty() {
-            // Of a broadcast.
+            // A broadcast has no table of steps, so collect the names from the step ids.
             let made =
                 self.news.range(prefix.clone()..).map_while(|(id, _)| id.strip_prefix(&*prefix));
             names
@@ -101,7 +103,7 @@ impl Ties {
 }
 
 impl State {
-    /// Gives each unfinished run that needs one its course anew.
+    /// Rebuilds the run conditions of every unfinished run that needs them.
     pub(super) fn rejoin(&mut self, ties: &Ties, doubts: &mut Vec<String>) {
         let none = Course::default();
         for slot in 0..self.slab.end() {
@@ -120,7 +122,7 @@ impl State {
             self.drop_course(slot);
             let mut parts = Vec::new();
             for id in &after {
-                // P18.6: what was made after a task has only taken the id of one that it came after.
+                // P18.6: a task created after this one only reuses the id of its upstream task.
                 let came_before = |part: &Part| {
                     run.1 > RunNumber(1) || part.task.is_none_or(|task| task.serial < run.0)
                 };
@@ -153,14 +155,15 @@ impl State {
         }
     }
 
-    /// Whether a run awaits a schedule of which a run has ended since it was made.
+    /// Whether a run waits for a schedule that has already finished a run since this run was
+    /// created.
     fn has_missed(&self, slot: u32, part: &Part) -> bool {
         let schedule = part.awaits().and_then(|task| self.schedules.at(task.slot.0));
         let ended = schedule.and_then(|it| it.last_success_at.max(it.last_failure_at));
         ended > self.slab.at(slot).map(|run| run.created_at)
     }
 
-    /// Task and number of an unfinished run.
+    /// The task serial and run number of an unfinished run.
     fn which_run(&self, slot: u32) -> Option<(Serial, RunNumber)> {
         let run = self.run_view(slot).filter(|run| !run.status.is_terminal())?;
         Some((self.task_of(self.reference(slot))?.serial, run.run))

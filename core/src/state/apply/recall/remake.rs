@@ -1,4 +1,4 @@
-//! An unfinished task is made again by its plan, under the serial that history knows it by.
+//! Recreates an unfinished task from its plan, under the serial that history has for it.
 
 use alloc::vec::Vec;
 use core::mem::replace;
@@ -26,7 +26,7 @@ impl State {
             self.go_on(slot, run, changes)?;
             slots.push(slot);
         }
-        // Once all are there: a schedule without unfinished runs might end.
+        // Stop runs only after all exist, or the schedule could finish for lack of unfinished runs.
         for (run, slot) in plan.runs.iter().zip(slots) {
             if run.void && run.view.status != TaskStatus::Running {
                 self.finish(slot, TaskStatus::Skipped, changes);
@@ -82,7 +82,7 @@ impl State {
             }
             None => self.extras_mut(slot).changes = view.revision.saturating_sub(1),
         }
-        // Upholds S9: the id is this creation's, and the submit that made it may come again.
+        // Upholds S9: the id belongs to this incarnation, and its submit may still be resent.
         match self.ids.ended(hash) {
             Some(other) if other.serial != view.serial => {
                 self.push_ended(Ended { deleted: true, ..other });
@@ -93,7 +93,7 @@ impl State {
         self.extras_mut(slot).edited_at = view.edited_at.filter(|_| is_second);
         self.extras_mut(slot).paused.clone_from(&view.paused);
         self.schedules.stand(slot, view.serial, view.paused.is_some());
-        // It has met the others of its key, and is left.
+        // The task has already been debounced, and must not be replaced now.
         self.ask_for(slot);
         self.shed_extras(slot);
         Ok(slot)
@@ -129,7 +129,7 @@ impl State {
         Ok(slot)
     }
 
-    /// Puts a run where it stood.
+    /// Returns a run to the phase that its row shows.
     fn go_on(&mut self, slot: u32, run: &Run, changes: &mut Changes) -> Result<(), &'static str> {
         let running = run.view.status == TaskStatus::Running;
         if let Some(record) = self.slab.at_mut(slot) {
@@ -145,12 +145,12 @@ impl State {
         Ok(())
     }
 
-    /// The attempt is open again, on a worker that never comes: its lease ends, and the task's policy says
-    /// what follows. Upholds S14: what may run once does not run again.
+    /// Reopens an attempt on a worker instance that never connects. Its lease expires, and the
+    /// retry policy decides what follows. Upholds S14: an at-most-once task does not run again.
     fn reopen(&mut self, slot: u32, run: &Run, changes: &mut Changes) -> Result<(), &'static str> {
         let worker = run.open.as_ref().map_or("", |open| &open.worker);
         let mut instance = InstanceId::SCHEDULER;
-        // A run with steps goes on with those that have not ended.
+        // A workflow has no worker. It continues with its unfinished steps.
         if !self.profile_of(self.reference(slot)).is_some_and(Profile::has_steps) {
             instance = InstanceId(id_hash(self.key, worker.as_bytes()).max(1));
             self.register(instance, worker, 0)

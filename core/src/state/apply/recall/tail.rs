@@ -1,5 +1,7 @@
-//! The end of a log that its node did not know to be agreed (P14.6). Mostly it was. But a deposed leader's
-//! never was, and its successor has given the same numbers to other changes.
+//! Checks the entries at the end of a log that its node did not know to be committed (P14.6).
+//!
+//! Usually they were committed. A deposed leader's were not, and its successor assigned the same
+//! change numbers and serials to other changes, which the history rows reveal.
 
 use alloc::vec::Vec;
 
@@ -8,7 +10,7 @@ use crate::state::outbox::TaskRow;
 use crate::state::rows::record::flag;
 use crate::time::Timestamp;
 
-/// How far a state has come.
+/// The newest change number, serial and time of a state.
 #[derive(Clone, Copy, Debug)]
 struct Reached {
     change: u64,
@@ -26,34 +28,36 @@ impl Reached {
     }
 }
 
-/// The numbers that such entries have given, and when: what is agreed, and then each of them.
+/// The watermark of the committed state, followed by the watermark after each uncommitted entry.
 #[derive(Debug)]
 pub struct Tail(Vec<Reached>);
 
 impl Tail {
-    /// Behind what is agreed.
+    /// Starts an empty tail after the committed state.
     pub fn behind(agreed: &State) -> Self {
         Self(alloc::vec![Reached::by(agreed)])
     }
 
-    /// One more entry is applied.
+    /// Records the state after one more entry was applied.
     pub fn grow(&mut self, state: &State) {
         self.0.push(Reached::by(state));
     }
 
-    /// The last change before it, if it has any.
+    /// The last committed change number, or `None` if the tail has no changes.
     pub fn after(&self) -> Option<u64> {
         let (agreed, last) = self.0.first().zip(self.0.last())?;
         (last.change > agreed.change).then_some(agreed.change)
     }
 
-    /// Whether a row has one of its numbers from another entry. It is the stamp of the very entry that counts:
-    /// a successor whose clock is behind begins with the stamp of the last one that it has, which may be here too.
-    /// `state` has all of them applied.
+    /// Whether a row got one of the tail's numbers from a different entry. `state` has the whole
+    /// tail applied.
+    ///
+    /// The timestamp must match that exact entry: a successor with a slow clock reuses the
+    /// timestamp of its last entry, which may also be in the tail.
     pub fn is_belied_by(&self, TaskRow { number, view, deleted }: &TaskRow, state: &State) -> bool {
         let changed = self.stamp(|reached| reached.change < *number);
         let created = self.stamp(|reached| reached.serial < view.serial);
-        // A task that had ended keeps its time when it is deleted.
+        // Deleting a finished task does not change its `updated_at`.
         let lives = || {
             let task = state.find(&view.id).filter(|task| task.serial.0 == view.serial);
             task.and_then(|task| state.record(task)).is_some_and(|task| !task.has(flag::DELETED))
@@ -62,12 +66,12 @@ impl Tail {
             || created.is_some_and(|at| at != view.created_at)
     }
 
-    /// The same of what a caller did, which may have changed no task. Upholds S22.
+    /// The same check for an audit entry, which may have changed no task. Upholds S22.
     pub fn is_belied_by_act(&self, number: u64, at: Timestamp) -> bool {
         self.stamp(|reached| reached.change < number).is_some_and(|own| own != at)
     }
 
-    /// Of the entry that has given a number, if it is one of these.
+    /// The timestamp of the entry that assigned a number, if that entry is in the tail.
     fn stamp(&self, is_before: impl FnMut(&Reached) -> bool) -> Option<Timestamp> {
         let place = Some(self.0.partition_point(is_before)).filter(|place| *place > 0)?;
         self.0.get(place).map(|reached| reached.at)

@@ -1,5 +1,5 @@
-//! Backfill: a second hand on a schedule's clock, which goes over fire times of the past. Its runs neither
-//! wait for those of the first hand nor keep them waiting, and are not counted among them.
+//! Backfills. A backfill cursor advances over a schedule's past fire times, independently of its
+//! next fire time. Backfill runs are exempt from the overlap policy and from `max_runs`.
 
 use crate::id::RecordRef;
 use crate::limits;
@@ -13,7 +13,7 @@ use crate::state::{Applied, Backfill, Fire, Refusal, State};
 use super::recurring::NewRun;
 
 impl State {
-    /// Begins a backfill, or ends the one that is under way: its runs go on.
+    /// Starts a backfill, or stops the current one. Existing runs continue.
     pub(in crate::state::apply) fn backfill(
         &mut self,
         backfill: &Backfill<'_>,
@@ -34,7 +34,7 @@ impl State {
             if schedule.hand.is_some() {
                 return Err(Refusal::Backfilling);
             }
-            // Upholds S39: no fire time belongs to both hands, and none lies ahead.
+            // Upholds S39: the range is in the past and ends before the schedule's next fire time.
             let own = schedule.next_run_at.is_none_or(|next| hand.end <= next)
                 && hand.end <= self.meta.at.plus_micros(1)
                 && hand.next < hand.end;
@@ -53,7 +53,7 @@ impl State {
         Ok(Applied::Done)
     }
 
-    /// The second hand takes a fire time, and goes on to the next one.
+    /// Creates the run for the backfill cursor's fire time, and advances the cursor.
     pub(in crate::state::apply) fn fire_again(
         &mut self,
         fire: &Fire<'_>,
@@ -87,7 +87,7 @@ impl State {
         self.new_run(fire.target, &new, fire.open, changes)
     }
 
-    /// Ends the second hand of a touched schedule.
+    /// Removes the backfill cursor of a touched schedule.
     pub(in crate::state::apply) fn drop_hand(&mut self, task: RecordRef) {
         self.schedules.set_hand(task.slot.0, None);
     }

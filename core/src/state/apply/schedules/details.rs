@@ -1,6 +1,5 @@
-//! What a schedule's details ask of `apply`: a last run, a clock that waits for the end of a run, a pause
-//! after failures, and runs that do not all start at once. All follow from agreed rows and the entry's
-//! time.
+//! Applies a schedule's optional settings: `max_runs`, periods that count from the end of a run,
+//! pausing after failures, and jitter.
 
 use crate::id::RecordRef;
 use crate::rng::mix;
@@ -17,15 +16,15 @@ impl Series {
         self.recurrence.as_ref().map(|recurrence| &recurrence.details)
     }
 
-    /// Whether another spec sets the clock: it names other fire times, or grants further runs to a
-    /// schedule that has had all of its own.
+    /// Whether an edit to `new` resets the next fire time: it changes the fire times, or allows
+    /// more runs after `max_runs` was reached.
     pub(in crate::state) fn is_set_by(&self, new: &Recurrence) -> bool {
         let more = new.details.max_runs.is_none_or(|most| self.counted < most);
         let same = self.recurrence.as_ref().is_some_and(|held| held.same_clock(new));
         !same || more && self.is_used_up()
     }
 
-    /// It has had all the runs that it was to have.
+    /// Whether the schedule has reached `max_runs`.
     fn is_used_up(&self) -> bool {
         let most = self.details().and_then(|details| details.max_runs);
         most.is_some_and(|most| self.counted >= most)
@@ -33,8 +32,8 @@ impl Series {
 }
 
 impl State {
-    /// Where a touched schedule's clock stands once a fire time was taken, which `next` follows by the
-    /// rule. `runs` says that it got a run.
+    /// Counts a fire time of a touched schedule, and returns the next fire time to store. `next` is
+    /// the rule's next occurrence, and `runs` is false if the fire time was skipped.
     pub(super) fn follow_up(
         &mut self,
         slot: u32,
@@ -50,7 +49,8 @@ impl State {
         next.filter(|_| goes_on && !from_finish)
     }
 
-    /// A run of a touched schedule has ended: a period that counts from there begins.
+    /// Sets the next fire time of a touched schedule whose period counts from the end of a run,
+    /// once no such run is unfinished.
     pub(in crate::state::apply) fn wind(&mut self, slot: u32) {
         let stops = self.slab.at(slot).is_none_or(|task| task.has(flag::CANCEL));
         let (at, serial) = (self.meta.at, self.slab.at(slot).map_or(0, |task| task.serial));
@@ -67,8 +67,8 @@ impl State {
         self.schedules.set_next(slot, serial, (!over).then_some(next));
     }
 
-    /// Sets the clock of a touched schedule by another spec. A period that counts from the end of the run
-    /// that is under way begins there.
+    /// Sets the next fire time of a touched schedule after an edit or revival. If the period counts
+    /// from the end of a run that is in progress, it is set only when that run finishes.
     pub(in crate::state::apply) fn set_clock(&mut self, slot: u32, next: Option<Timestamp>) {
         let serial = self.slab.at(slot).map_or(0, |task| task.serial);
         let Some(schedule) = self.schedules.at(slot) else { return };
@@ -80,8 +80,8 @@ impl State {
         self.schedules.set_next(slot, serial, next.filter(|_| !rests));
     }
 
-    /// A touched schedule has other details: what it has counted by the old ones may be void, or
-    /// enough.
+    /// Updates a touched schedule after an edit of its details, which may reset its run count or
+    /// lower `max_runs` to it.
     pub(in crate::state::apply) fn take_details(&mut self, slot: u32) {
         let serial = self.slab.at(slot).map_or(0, |task| task.serial);
         let Some(schedule) = self.schedules.at_mut(slot) else { return };
@@ -97,7 +97,7 @@ impl State {
         }
     }
 
-    /// A run of a touched schedule has failed: too many in a row pause it.
+    /// Pauses a touched schedule that has reached `pause_after_failures`.
     pub(in crate::state::apply) fn pause_if_failing(
         &mut self,
         task: RecordRef,
@@ -107,13 +107,13 @@ impl State {
         let most = schedule.details().and_then(|details| details.pause_after_failures);
         if !schedule.stands && most.is_some_and(|most| schedule.failures >= most) {
             let note = stored_text::failures_note(schedule.failures);
-            // One that has ended, or is stopping, is refused.
+            // The pause is refused if the schedule has finished or is stopping.
             let _ = self.pause(task, &note, changes);
         }
     }
 
-    /// When the run of a fire time may start: the same for every node, spread over the task's jitter by
-    /// a keyed hash.
+    /// The time at which the run for a fire time is due. The jitter comes from a keyed hash, so
+    /// every node computes the same time.
     pub(in crate::state::apply) fn spread(
         &self,
         task: RecordRef,

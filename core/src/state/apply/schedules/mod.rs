@@ -1,4 +1,4 @@
-//! Tasks that have many runs: fire times, and runs that meet.
+//! Tasks with many runs: fire times, triggers, the overlap policy and backfills.
 
 mod backfill;
 mod details;

@@ -1,6 +1,5 @@
-//! Overlap: what becomes of a new run, and of those before it, while others of its task are unfinished.
-//!
-//! A run that a person asks for is never skipped, nor replaced: where the policy says so, it waits.
+//! The overlap policy: whether a new run is skipped, or replaces or stops the task's unfinished
+//! runs. A manual run is never skipped or replaced, but may have to wait.
 
 use alloc::vec::Vec;
 
@@ -14,7 +13,7 @@ use crate::state::rows::schedules::Series;
 use crate::state::view::TaskStatus;
 
 impl State {
-    /// Whether a schedule's policy lets a fire time go without its run.
+    /// Whether the overlap policy skips a fire time that is due now.
     pub(super) fn overlaps(&self, schedule: &Series, overlap: Overlap) -> bool {
         let mut others = self.group(schedule);
         match overlap {
@@ -41,15 +40,16 @@ impl State {
                 && self.group(schedule).any(|(_, run)| is_replaced(run))
     }
 
-    /// Makes way for the run in slot `new` of a touched task: by the policy, those before it that have
-    /// not begun are skipped, and the one that has is stopped. What waits for a retry has begun.
+    /// Applies a replacing overlap policy for the run in slot `new` of a touched task. Earlier runs
+    /// are skipped if they have not started, and may be stopped if they have. A run that waits for
+    /// a retry counts as started.
     pub(super) fn make_way(&mut self, task: u32, new: u32, changes: &mut Changes) {
         let Some(schedule) = self.schedules.at(task) else { return };
         let Some(overlap) = schedule.recurrence.as_ref().map(|it| it.overlap) else { return };
         if !overlap.replaces() {
             return;
         }
-        // The newest first: none of them steps up on the way.
+        // Go from newest to oldest, so that no run is admitted just before it is replaced.
         let others = self.group(schedule).rev().filter(|(slot, _)| *slot != new);
         let others: Vec<_> = others.map(|(slot, run)| (slot, run.attempts > 0)).collect();
         for (run, begun) in others {

@@ -1,4 +1,4 @@
-//! Runs of recurring tasks: fire times (P6.3), overlap, and triggers by hand (P8.5).
+//! Creates child runs, for fire times (P6.3) and for manual triggers and retries (P8.5).
 
 use crate::id::{InstanceId, RecordRef, RunNumber};
 use crate::limits;
@@ -12,22 +12,22 @@ use crate::state::{Applied, Fire, Refusal, Rerun, Reschedule, State, Wish};
 use crate::stored_text;
 use crate::time::Timestamp;
 
-/// A child run about to be made.
+/// The parameters of a new child run.
 pub(in crate::state::apply) struct NewRun<'a> {
     pub(in crate::state::apply) cause: RunCause,
     pub(in crate::state::apply) retry_of: Option<RunNumber>,
     pub(in crate::state::apply) scheduled_for: Timestamp,
     pub(super) skip: Option<&'a str>,
-    /// It neither waits for the task's other runs nor keeps them waiting.
+    /// The run is exempt from the overlap policy: it neither waits for other runs nor blocks them.
     pub(in crate::state::apply) beside: bool,
-    /// Instead of the task's.
+    /// The payload that replaces the task's.
     pub(in crate::state::apply) payload: Option<&'a [u8]>,
-    /// What history tells of those that it comes after.
+    /// The encoded outcomes of archived upstream tasks.
     pub(in crate::state::apply) recalled: &'a [u8],
 }
 
 impl<'a> NewRun<'a> {
-    /// One that somebody asked for.
+    /// A run for a trigger or a manual retry.
     pub(in crate::state::apply) fn by_hand(
         rerun: &Rerun<'a>,
         retry_of: Option<RunNumber>,
@@ -43,7 +43,7 @@ impl<'a> NewRun<'a> {
         Self { cause, retry_of, scheduled_for, skip: None, beside, payload, recalled }
     }
 
-    /// One of a fire time; `skip` says why it does not run.
+    /// A run for a fire time. With a reason in `skip`, it is recorded as skipped.
     pub(in crate::state::apply) const fn scheduled(
         scheduled_for: Timestamp,
         skip: Option<&'a str>,
@@ -73,11 +73,11 @@ impl State {
         if matches!(phase, Phase::Done(_)) {
             return Err(Refusal::Terminal);
         }
-        // Upholds S44: a pause came between.
+        // Upholds S44: a pause may have been applied after this command was planned.
         if schedule.stands || self.pause_of("").is_some() {
             return Err(Refusal::Paused);
         }
-        // Upholds S15: a fire time is taken once, by whoever planned on it being the next (P6.3).
+        // Upholds S15: a fire time fires once, and only while it is the schedule's next one (P6.3).
         if schedule.revision != fire.revision
             || schedule.next_run_at != Some(fire.fire_time)
             || fire.fire_time > self.meta.at
@@ -137,7 +137,7 @@ impl State {
         Ok(Applied::Done)
     }
 
-    /// Runs a task now, whether it waits, recurs or has ended (P8.5).
+    /// Runs a task now, whether it is waiting, recurring or finished (P8.5).
     pub(in crate::state::apply) fn trigger(
         &mut self,
         target: RecordRef,
@@ -147,13 +147,13 @@ impl State {
         let (slot, phase, flags) = self.named(target)?;
         let Rerun { wish, open, payload, .. } = *rerun;
         match phase {
-            // The only run has not ended: there is nothing to repeat.
+            // The only run is unfinished, so there is nothing to retry.
             Phase::Waiting { .. } | Phase::Held | Phase::Behind | Phase::Ready { .. }
                 if wish != Wish::Trigger =>
             {
                 Err(Refusal::Running)
             }
-            // It has a payload, which an edit changes.
+            // The existing run uses the task's payload, which only an edit changes.
             Phase::Waiting { .. } | Phase::Held | Phase::Behind | Phase::Ready { .. }
                 if payload.is_some() =>
             {
@@ -161,7 +161,7 @@ impl State {
             }
             Phase::Waiting { .. } | Phase::Held => {
                 self.touch_run(slot);
-                // Whoever wants it now does not want it held.
+                // Triggering a one-off task also resumes it.
                 if flags & flag::EXTRAS != 0 {
                     self.unpause(slot);
                 }
@@ -180,7 +180,7 @@ impl State {
             Phase::Done(_) => self.run_again(slot, rerun, changes),
             Phase::Scheduled if flags & flag::CANCEL != 0 => Err(Refusal::Terminal),
             Phase::Scheduled => {
-                // A one-shot that runs again has one unfinished run, as it had at first.
+                // A one-off task has at most one unfinished run, also when it is rerun.
                 if let Some(only) = self.only_run(slot) {
                     return self.trigger(only, rerun, changes);
                 }
@@ -198,17 +198,19 @@ impl State {
         }
     }
 
+    /// The unfinished run of a one-off task that was rerun.
     pub(in crate::state::apply) fn only_run(&self, slot: u32) -> Option<RecordRef> {
         let schedule = self.schedules.at(slot).filter(|it| it.recurrence.is_none())?;
         schedule.live.values().next().map(|&run| self.reference(run))
     }
 
+    /// Checks the limit on records in memory.
     pub(in crate::state::apply) fn check_room(&self) -> Result<(), Refusal> {
         let full = self.slab.len() as u64 >= 2 * limits::LIVE_TASKS_MAX;
         if full { Err(Refusal::Full) } else { Ok(()) }
     }
 
-    /// Makes a child run of a touched recurring task.
+    /// Creates a child run of a touched task.
     pub(in crate::state::apply) fn new_run(
         &mut self,
         task: RecordRef,
@@ -273,7 +275,7 @@ impl State {
             self.admit(slot, open, changes)
         };
         if !new.beside {
-            // Once it is there: a schedule without unfinished runs might end.
+            // Do this only after the new run exists, or the schedule could finish for lack of runs.
             self.make_way(parent, slot, changes);
         }
         Ok(Applied::Fired { run: Some(self.reference(slot)), opened })

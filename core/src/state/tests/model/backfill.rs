@@ -1,4 +1,4 @@
-//! Backfills, as naively.
+//! Backfills in the reference model.
 
 use super::{Model, Stand};
 use crate::state::view::BackfillView;

@@ -1,4 +1,4 @@
-//! Bursts of tasks that share a key, as naively.
+//! Debounce in the reference model.
 
 use alloc::vec::Vec;
 
@@ -9,23 +9,23 @@ use crate::state::view::TaskStatus;
 use crate::state::{Create, Start};
 use crate::time::Timestamp;
 
-/// The longest that a row is put off, in milliseconds.
+/// The maximum delay of a burst, in milliseconds.
 const POSTPONE_MAX: u64 = 40_000;
-/// What the entry's profiles want of others of their key.
+/// The debounce policy of each of the entry's profiles.
 pub(in crate::state::tests) const DEBOUNCES: [Option<Debounce>; 4] =
     [None, None, None, Some(Debounce::BufferLatest { postpone_max_ms: Some(POSTPONE_MAX) })];
 
-/// What a task has to do with others of its key.
+/// The debounce state of a task.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::state::tests) struct Row {
-    /// When the first came of those that took each other's place, whose latest it is.
+    /// When the first task of the burst was submitted.
     pub(super) since: Timestamp,
-    /// Somebody triggered it while it waited.
+    /// The task was triggered while it waited.
     pub(super) asked: bool,
 }
 
 impl Model {
-    /// A task that runs once begins to wait, or goes on.
+    /// Debounces a new one-off task, and then admits it or makes it wait.
     pub(super) fn start_once(&mut self, serial: u64, create: &Create<'_>) -> Option<Token> {
         let latest = self.meet(serial);
         match create.start {
@@ -37,7 +37,7 @@ impl Model {
         }
     }
 
-    /// A new task takes the place of the one that waits. Gives its last moment.
+    /// Replaces the waiting task with a new one, and returns the new task's latest due time.
     fn meet(&mut self, serial: u64) -> Timestamp {
         if !self.is_debounced(serial) {
             return Timestamp::MAX;

@@ -1,4 +1,4 @@
-//! Edits and pauses, as naively.
+//! Edits, pauses and queue limits in the reference model.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,7 +19,7 @@ impl Model {
         QUEUES[usize::from(self.entities[&serial].profile)]
     }
 
-    /// Of a record that is no task's, as good as any.
+    /// A task's revision, or 1 if the target does not exist.
     pub(in crate::state::tests) fn revision(&self, target: RecordRef) -> u32 {
         self.entities.get(&target.serial.0).map_or(1, |task| task.revision)
     }
@@ -68,7 +68,7 @@ impl Model {
         }
     }
 
-    /// The task, which must not have ended.
+    /// The serial of the target, which must be an unfinished task.
     fn unfinished(&self, target: RecordRef) -> Result<u64, Refusal> {
         let serial = self.find(target)?;
         let task = &self.entities[&serial];
@@ -80,7 +80,7 @@ impl Model {
         }
     }
 
-    /// A one-shot is its own run until it runs again.
+    /// A one-off task is its own run until it is rerun.
     fn unfinished_runs(&self, serial: u64) -> Vec<u64> {
         let task = &self.entities[&serial];
         let own = task.runs == 0 && task.overlap.is_none();
@@ -212,7 +212,7 @@ impl Model {
         Ok(Applied::Done)
     }
 
-    /// Another rule begins anew, once what was due is recorded.
+    /// Applies a new rule, after recording a due fire time as skipped.
     fn change_clock(
         &mut self,
         serial: u64,
@@ -237,7 +237,7 @@ impl Model {
     }
 }
 
-/// Everything that a task's owner writes, as text.
+/// The fields of a spec as text, for comparison.
 pub(super) fn spec_of(said: (&str, &[u8], u16, u8), start: &Start) -> String {
     match start {
         Start::Recurring { recurrence, .. } => alloc::format!("{said:?} {recurrence:?}"),

@@ -28,7 +28,7 @@ impl Model {
         Ok(self.run(serial, None, skip, fire.open))
     }
 
-    /// A further run; `rerun` is the wish of whoever asked for it.
+    /// Creates a child run. `rerun` is set for a manual one.
     pub(super) fn run(
         &mut self,
         parent: u64,

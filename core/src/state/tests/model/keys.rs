@@ -1,4 +1,4 @@
-//! Keys, as naively: all profiles with one share it.
+//! Concurrency keys in the reference model. All profiles that have a key share the same one.
 
 use alloc::vec::Vec;
 
@@ -6,7 +6,7 @@ use super::{Model, Stand};
 
 /// The types of the entry's profiles.
 pub(in crate::state::tests) const KINDS: [&str; 4] = ["exec", "exec", "exec", "other"];
-/// Which of them have the key.
+/// Which of the profiles have the key.
 pub(in crate::state::tests) const KEYED: [bool; 4] = [false, false, true, true];
 
 impl Model {
@@ -18,13 +18,13 @@ impl Model {
         KEYED[usize::from(self.entities[&serial].profile)]
     }
 
-    /// Whether as many attempts of the key are open as may be.
+    /// Whether the key is at its limit.
     pub(super) fn is_key_full(&self) -> bool {
         let open = self.open.values().filter(|held| self.is_keyed(held.serial)).count();
         open >= self.per_key.unwrap_or(1) as usize
     }
 
-    /// Whoever shares the key and is in line, or waits behind who is.
+    /// The runs with the key that are queued or wait for it.
     fn sharing(&self) -> Vec<u64> {
         let all = self.entities.iter().filter(|(serial, run)| match run.stand {
             Stand::Ready(_) => self.is_keyed(**serial),
@@ -34,12 +34,12 @@ impl Model {
         all.map(|(serial, _)| *serial).collect()
     }
 
-    /// Of the runs of the key one stands in line for each type and priority.
+    /// A run's type and priority. At most one run with the key is queued for each pair.
     fn rank(&self, serial: u64) -> (&'static str, u8) {
         (self.kind(serial), self.entities[&serial].priority)
     }
 
-    /// Whether a run that comes finds others of its rank.
+    /// Whether a run that is being admitted must wait for the key.
     pub(super) fn is_behind(&self, serial: u64) -> bool {
         let rank = self.rank(serial);
         self.is_keyed(serial)
@@ -47,7 +47,7 @@ impl Model {
                 || self.sharing().iter().any(|&it| it != serial && self.rank(it) == rank))
     }
 
-    /// Whether another run of the key stands in line, which a new one does not pass.
+    /// Whether another run with the key is queued, which a new run must not overtake.
     pub(super) fn is_passed(&self, serial: u64) -> bool {
         let other = |&it: &u64| it != serial && self.stands(it);
         self.is_keyed(serial) && self.sharing().iter().any(other)
@@ -57,7 +57,8 @@ impl Model {
         matches!(self.entities[&serial].stand, Stand::Ready(_))
     }
 
-    /// Who comes into line when a command is done: the oldest of each rank of which nobody stands there.
+    /// After a command, queues the oldest waiting run of each type and priority that has none
+    /// queued.
     pub(super) fn settle_key(&mut self) {
         if self.is_key_full() {
             return;

@@ -1,4 +1,4 @@
-//! Runs of a task that wait for each other, or make way, as naively.
+//! The overlap policy in the reference model.
 
 use alloc::vec::Vec;
 
@@ -11,13 +11,13 @@ impl Model {
         self.entities[&task].overlap.unwrap_or(Overlap::Allow)
     }
 
-    /// Unfinished runs of a task, but for those that run beside the others.
+    /// The unfinished runs of a task that are subject to its overlap policy.
     fn group(&self, task: u64) -> Vec<u64> {
         let runs = self.live_runs(task).into_iter();
         runs.filter(|run| !self.entities[run].beside).collect()
     }
 
-    /// It stands in line, waits for its key, or has begun and does not wait for the end of a pause.
+    /// Whether a run is queued, waits for its key, or has started and is not paused.
     fn is_up(&self, serial: u64) -> bool {
         let run = &self.entities[&serial];
         let rests = self.is_held(serial) && !matches!(run.stand, Stand::Running(_));
@@ -34,7 +34,7 @@ impl Model {
         self.policy(task) != Overlap::Allow && self.group(task).iter().any(other)
     }
 
-    /// Whether a fire time goes without its run.
+    /// Whether the policy skips a fire time that is due now.
     pub(super) fn overlaps(&self, task: u64) -> bool {
         let others = self.group(task);
         match self.policy(task) {
@@ -44,7 +44,7 @@ impl Model {
         }
     }
 
-    /// The oldest run that waited goes on, when none is before it.
+    /// Admits the oldest held run if no other run is active.
     pub(super) fn step_up(&mut self, task: u64) {
         let runs = self.group(task);
         let free = self.policy(task) == Overlap::Allow || self.entities[&task].cancel;
@@ -57,7 +57,7 @@ impl Model {
         }
     }
 
-    /// A new run takes the place of those before it.
+    /// Skips or stops earlier runs for a new one, as the policy requires.
     pub(super) fn make_way(&mut self, task: u64, new: u64) {
         let stop = match self.policy(task) {
             Overlap::BufferLatest => None,

@@ -1,11 +1,11 @@
-//! Triggers, retries, and tasks that come back from history, as naively.
+//! Triggers, retries and archived tasks in the reference model.
 
 use super::{Entity, Model, Stand};
 use crate::id::{RecordRef, RunNumber};
 use crate::state::{Applied, Past, Refusal, RequestId, Rerun, Wish};
 
 impl Entity {
-    /// A one-shot that has ended stands for itself and its one run; from here on for runs.
+    /// Converts a finished one-off task into a task with child runs.
     fn become_task_of_runs(&mut self) {
         let Stand::Done(status) = self.stand else { panic!("it has not ended: {self:?}") };
         self.runs = 1;
@@ -28,7 +28,7 @@ impl Model {
         self.once(rerun.key, |model| model.trigger(target, rerun))
     }
 
-    /// Acts, unless the request came before.
+    /// Runs `act` unless the request id was seen before.
     pub(super) fn once(
         &mut self,
         key: Option<RequestId<'_>>,
@@ -69,7 +69,7 @@ impl Model {
                 let Some((known, gone, entry)) = self.ended.get(past.id) else {
                     return Err(Refusal::Stale);
                 };
-                // What left memory within this entry left after history was read.
+                // A task that left memory in this entry did so after its row was read.
                 if *known != serial || *entry == self.entries {
                     return Err(Refusal::Stale);
                 }
@@ -147,7 +147,7 @@ impl Model {
         }
     }
 
-    /// A run that is to be repeated exists, and has ended.
+    /// Checks that the run to retry exists and has finished.
     fn check_wish(&self, wish: Wish, serial: u64, runs: u32) -> Result<(), Refusal> {
         let run = match wish {
             Wish::Trigger => return Ok(()),
@@ -164,7 +164,7 @@ impl Model {
         Ok(())
     }
 
-    /// A one-shot's only run so far becomes a record of its own.
+    /// Moves the first run of a one-off task to a child record.
     fn split_first_run(&mut self, serial: u64) {
         let task = &self.entities[&serial];
         let (true, 1, Some((1, status, attempts))) = (task.overlap.is_none(), task.runs, task.last)

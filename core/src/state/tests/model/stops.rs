@@ -1,4 +1,4 @@
-//! Closes, cancels, run timeouts, deletes, and workers that are gone, as naively.
+//! Closes, cancels, run timeouts, deletes and worker retirement in the reference model.
 
 use alloc::vec::Vec;
 
@@ -124,7 +124,7 @@ impl Model {
         if self.open.values().any(|held| held.instance == instance) {
             return Err(Refusal::Running);
         }
-        // A retired one may be forgotten or not: the test never retires one twice.
+        // The real state may or may not keep a retired instance. The test never retires one twice.
         self.instances.insert(instance, true);
         Ok(Applied::Done)
     }

@@ -1,5 +1,5 @@
-//! P14.4 under random entries: a backup of any moment and a database that ends anywhere make a sound state,
-//! and with a database that has everything it is the state that was lost.
+//! Checks P14.4 on a random log: any backup and any prefix of history reconcile to a consistent
+//! state, and the complete history reproduces the lost state.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -15,7 +15,7 @@ use crate::state::snapshot::Loader;
 use crate::state::view::{RunCause, TaskStatus};
 use crate::state::{Changes, Recall, Recalled, State, Survivor};
 
-/// Rows give way as they do in SQL.
+/// History tables with the same upsert rules as the SQL ones.
 #[derive(Clone, Default)]
 struct Tables {
     through: u64,
@@ -25,7 +25,7 @@ struct Tables {
 }
 
 impl Tables {
-    /// One small batch; false when there is none.
+    /// Stores one small batch. Returns false if there is none.
     fn store(&mut self, state: &State) -> bool {
         let Some(batch) = state.history_batch(self.through, 2) else { return false };
         self.through = batch.through;
@@ -54,7 +54,7 @@ impl Tables {
             recall.task(row.clone(), &runs, &attempts)?;
         }
         let (mut state, told) = recall.finish("restored")?;
-        // As a node gets it.
+        // Pass the state through a snapshot, which is how a node receives it.
         let mut loader = Loader::new();
         state.begin_snapshot();
         while state.is_walking() {
@@ -66,11 +66,11 @@ impl Tables {
     }
 }
 
-/// The backup is taken after `taken` entries of the log.
+/// Runs the check with a backup taken after `taken` entries of the log.
 pub(super) fn check(log: &[Bytes], taken: usize) -> Result<(), TestCaseError> {
     let apply = |state: &mut State, entry: &Bytes| {
         let index = state.applied_index() + 1;
-        state.apply(index, entry, &mut Changes::default()).expect("the level is ours");
+        state.apply(index, entry, &mut Changes::default()).expect("supported level");
     };
     let backup = || {
         let mut state = State::new(KEY);

@@ -1,4 +1,5 @@
-//! What is done to the state: wishes by chance, which become commands when their entry is planned.
+//! Random actions for the property test. An action becomes a command when its entry is planned, so
+//! that it can pick a target that exists.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -94,7 +95,7 @@ pub(super) fn wishes() -> impl Strategy<Value = Wish> {
     ]
 }
 
-/// Plans a command on the model as it stands before the entry.
+/// Turns an action into a command, based on the model before the entry.
 pub(super) fn command<'a>(
     wish: &Wish,
     model: &Model,
@@ -111,12 +112,12 @@ pub(super) fn command<'a>(
     let open = |n: u8| (n < 3).then_some(instance(n));
     match wish {
         Wish::Create { id, spec, retry, open: n } => {
-            // Half of them repeat what came under the id before.
+            // Half of the submits use the id's usual spec, so that some are repeats.
             let spec = if spec % 2 == 0 { *id } else { *spec };
             Command::Create(Create { retry: *retry, ..create(*id, spec, open(*n), ids) })
         }
         Wish::Open { pick, wrong, instance: n } => {
-            // Others of a key may follow when one has begun.
+            // Include held runs: one may be promoted by an earlier command of the entry.
             let ready = stands(model, |stand| {
                 matches!(stand, Stand::Ready(_) | Stand::Held | Stand::Behind)
             });
@@ -298,7 +299,7 @@ pub(super) fn command<'a>(
     }
 }
 
-/// Tasks that have not ended.
+/// The unfinished tasks that `wanted` accepts.
 fn tasks(model: &Model, wanted: impl Fn(&Entity) -> bool) -> Vec<RecordRef> {
     let unfinished = |e: &Entity| e.parent.is_none() && !matches!(e.stand, Stand::Done(_));
     let tasks = model.entities.iter().filter(|(_, e)| unfinished(e) && wanted(e));
@@ -309,7 +310,7 @@ fn one_of(tasks: &[RecordRef], pick: &Index) -> Option<RecordRef> {
     (!tasks.is_empty()).then(|| tasks[pick.index(tasks.len())])
 }
 
-/// Mostly a start of the task's kind; `None` for that of the new spec.
+/// A new start for an edit, usually of the task's own kind. `None` keeps that of the new spec.
 fn other_start(start: u8, recurs: bool, at: Timestamp) -> Option<Start> {
     let soon = |seconds: i64| at.plus_micros(seconds * 1_000_000);
     let every = |period_ms, overlap, next| {
@@ -395,7 +396,7 @@ fn told(number: u8) -> AttemptOutcome {
     }
 }
 
-/// One fire time beside the one that is due.
+/// Skips the due fire time and one more.
 fn passed_over(state: &State, task: RecordRef) -> Passed {
     Passed { due: state.due_time(task, Timestamp::MAX).unwrap_or_default(), also_missed: 1 }
 }
