@@ -77,8 +77,7 @@ pub struct State {
     courses: rows::course::Courses,
     /// When each queue or the cluster last resumed, which restarts `queue_timeout`.
     resumed: BTreeMap<Box<str>, Timestamp>,
-    /// Fire times up to this time are skipped. It is set when the cluster resumes without catching
-    /// up.
+    /// Fire times up to this time are skipped, after the cluster resumed without catching up.
     skips_through: Option<Timestamp>,
     /// The limits of each queue that has any.
     limits: BTreeMap<Box<str>, rows::limits::Limits>,

@@ -49,8 +49,7 @@ impl State {
         self.stand_still(note)
     }
 
-    /// Advances the time to `now`, and the counters past all numbers that may have been issued by
-    /// then.
+    /// Advances the time to `now`, and the counters past any number issued by then.
     pub(super) fn leap(&mut self, now: Timestamp) -> Result<(), RebornError> {
         let then = self.at();
         if now < then {

@@ -53,8 +53,7 @@ impl TaskStatus {
         }
     }
 
-    /// The outcome that dependents see for a run with this status and reason, or `None` if it is
-    /// unfinished.
+    /// The outcome that dependents see for a finished run with this status and reason.
     pub fn fate(self, reason: &str) -> Option<Fate> {
         match self {
             Self::Waiting | Self::Ready | Self::Running => None,

@@ -145,8 +145,7 @@ impl State {
     }
 
     fn book(&mut self, slot: u32, entry: impl FnOnce(&mut Shares, &str, Weight)) {
-        // A profile is charged before its records, so empty usage means that no record has a
-        // namespace.
+        // Profiles are charged first, so with empty usage no record has a namespace.
         if !self.classes.shares.is_empty()
             && let Some((profile, weight)) = self.weight_of(slot)
             && let Some(held) = self.profiles.at(profile)

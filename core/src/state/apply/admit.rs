@@ -129,8 +129,7 @@ impl State {
         }
     }
 
-    /// Admits the oldest held run of a touched task, after another of its runs has finished or left
-    /// the ready queue.
+    /// Admits the oldest held run of a touched task, once no other run blocks it.
     pub(super) fn step_up(&mut self, task: u32, changes: &mut Changes) {
         let Some(schedule) = self.schedules.at(task) else { return };
         let stops = self.slab.at(task).is_none_or(|task| task.has(flag::CANCEL));

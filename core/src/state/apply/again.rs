@@ -126,8 +126,7 @@ impl State {
         if self.live_tasks < limits::LIVE_TASKS_MAX { Ok(()) } else { Err(Refusal::Full) }
     }
 
-    /// Recreates the record of an archived task. This counts as a change, so its history row is
-    /// written again.
+    /// Recreates the record of an archived task, which makes history write its row again.
     fn bring_back(
         &mut self,
         past: &Past<'_>,

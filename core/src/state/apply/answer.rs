@@ -75,8 +75,7 @@ pub enum Refusal {
     Paused,
     /// The task already has a backfill in progress.
     Backfilling,
-    /// A trigger has a payload, but the task's only run is unfinished. An edit changes that
-    /// payload.
+    /// A trigger has a payload, but the task's only run is unfinished. Use an edit instead.
     OwnPayload,
     /// An edit changes the type or queue while a run with its own payload has not started.
     OtherKind,

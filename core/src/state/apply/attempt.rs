@@ -88,8 +88,7 @@ impl State {
         if deadline.is_some_and(|at| at <= self.meta.at) { Err(Refusal::Stale) } else { Ok(slot) }
     }
 
-    /// Stores a handler's checkpoint. Upholds S38: the checkpoint belongs to the run, not the
-    /// attempt.
+    /// Stores a checkpoint. Upholds S38: it belongs to the run, not to the attempt.
     pub(super) fn save(&mut self, token: Token, data: &[u8]) -> Result<Applied, Refusal> {
         let slot = self.attempts.open(token.0).ok_or(Refusal::StaleToken)?.slot;
         if data.len() > limits::SAVED_BYTES_MAX {
@@ -110,8 +109,7 @@ impl State {
         close: &Close<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        // Upholds S12: only the fencing token identifies the attempt, and a stale one changes
-        // nothing.
+        // Upholds S12: a fencing token that is not an open attempt's changes nothing.
         let open =
             self.attempts.open(close.token.0).filter(|it| it.instance != InstanceId::SCHEDULER);
         self.close_open(open.ok_or(Refusal::StaleToken)?.slot, close, changes)

@@ -134,8 +134,7 @@ impl State {
         });
         let known = match held.and_then(|slot| Some((slot, self.slab.at(slot)?))) {
             Some((slot, record)) => {
-                // Compare lengths first, or each of 10,000 small submits could hash a 1 MiB
-                // payload.
+                // Compare lengths first, so that a small submit cannot make us hash 1 MiB.
                 let alike = record.body.payload().len() == create.payload.len();
                 let spec = alike.then(|| self.spec_hash(slot, record));
                 let first = self.extras.get(&slot).and_then(|extras| extras.first_spec);

@@ -66,8 +66,7 @@ impl State {
         }
     }
 
-    /// Edits a one-off task. Its record is also its run, so it cannot be edited once it has
-    /// started.
+    /// Edits a one-off task that has not started. Its record is also its run.
     fn update_once(
         &mut self,
         update: &Update<'_>,
@@ -155,14 +154,12 @@ impl State {
         Ok(Applied::Done)
     }
 
-    /// Applies an edit to the runs that have not started. They go to the back of their new ready
-    /// queue.
+    /// Applies an edit to the unstarted runs, which go to the back of their new ready queue.
     fn update_runs(&mut self, task: u32, priority: u8, profile: u32, changes: &mut Changes) {
         let begun = |run: u32| self.slab.at(run).is_none_or(|record| record.attempts > 0);
         let mut runs = self.waiting_runs(task);
         runs.retain(|run| !begun(*run));
-        // Unlink all runs first, so that a new overlap policy admits the oldest and holds the
-        // others.
+        // Unlink all runs first, so that a new overlap policy admits only the oldest.
         for &run in &runs {
             self.touch_run(run);
             // A run that is not due yet keeps its timer.

@@ -73,8 +73,7 @@ impl State {
         let target = self.reference(slot);
         let change = self.outbox.push(Change::Attempt { token });
         let (mut number, mut previous) = (0, 0);
-        // A workflow does not count against queue limits, or it would take capacity from its own
-        // steps.
+        // A workflow is exempt from queue limits, or it would take capacity from its steps.
         if let Some(class) = self.class_at(slot)
             && instance != InstanceId::SCHEDULER
         {
@@ -146,8 +145,7 @@ impl State {
         self.note_run(task.slot.0, view, changes);
     }
 
-    /// Updates the counters of a touched task for a finished run, and finishes the task if this was
-    /// its last run.
+    /// Counts a finished run in its touched task, and finishes the task after its last run.
     fn note_run(&mut self, parent: u32, run: RunView, changes: &mut Changes) {
         let at = self.meta.at;
         let Some(schedule) = self.schedules.at_mut(parent) else { return };

@@ -30,8 +30,7 @@ impl State {
         Some(if same { Ok(Applied::Repeated { live: None }) } else { Err(Refusal::RequestReused) })
     }
 
-    /// Cancels a task or run. A repeated request id changes nothing, because the task may be
-    /// running again by now.
+    /// Cancels a task or run. A repeated request id changes nothing, since it may be rerunning.
     pub(super) fn cancel_once(
         &mut self,
         target: RecordRef,

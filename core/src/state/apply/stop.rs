@@ -117,8 +117,7 @@ impl State {
         }
     }
 
-    /// Stops a schedule. It has at most `UNFINISHED_RUNS_MAX` runs, which keeps the work within
-    /// P1.5.
+    /// Stops a schedule. `UNFINISHED_RUNS_MAX` keeps the work within the limit of P1.5.
     fn stop_recurring(&mut self, slot: u32, target: RecordRef, changes: &mut Changes) -> Applied {
         self.schedules.set_next(slot, target.serial.0, None);
         self.drop_hand(target);

@@ -62,8 +62,7 @@ pub enum Command<'a> {
         request: &'a str,
         content: u64,
     },
-    /// Asks an attempt to stop because its run timeout has passed. This backs up the worker's
-    /// timer.
+    /// Asks an attempt to stop after its run timeout, in case the worker's own timer fails.
     TimeOut {
         token: Token,
         target: RecordRef,
@@ -171,8 +170,7 @@ pub enum Command<'a> {
         /// The text of the notification.
         text: &'a str,
     },
-    /// Sets the principal for the following commands of the entry. `None`, the initial value, is
-    /// the leader itself.
+    /// Sets the principal for the entry's following commands. `None`, the default, is the leader.
     By(Option<By<'a>>),
     /// Raises the feature level (P15.3). It is refused unless it is the first command of its entry.
     RaiseLevel(RaiseLevel<'a>),
@@ -246,8 +244,7 @@ pub struct Update<'a> {
     pub profile: u16,
     /// From 0 to 9, where 9 runs first.
     pub priority: u8,
-    /// An edit cannot turn a one-off task into a schedule, or the reverse. `next` is used only if
-    /// the rule changes.
+    /// A one-off task stays one, and so does a schedule. `next` applies only to a new rule.
     pub start: Start,
     /// The due fire times to skip. With `None`, a change of the rule is refused while one is due.
     pub passed: Option<Passed>,

@@ -153,8 +153,7 @@ impl Ids {
         found.is_some()
     }
 
-    /// Whether the oldest dedup entry must be evicted: there are more than `max`, or it has
-    /// expired.
+    /// Whether the oldest dedup entry has expired, or there are more than `max` entries.
     pub(crate) fn is_over(&self, most: u64, at: Timestamp) -> bool {
         self.ended.len() as u64 > most
             || self.ended.at(self.ended.first()).is_some_and(|ended| ended.is_out_of_window(at))

@@ -53,14 +53,12 @@ pub(crate) struct Keys {
     standing: BTreeMap<Rank, u32>,
     /// The slots of the waiting runs of each group, ordered by serial.
     behind: BTreeMap<(Rank, u64), u32>,
-    /// Groups with waiting runs but no queued run. This avoids a scan: a key can have thousands of
-    /// groups.
+    /// Groups with waiting runs but no queued run. A key can have too many groups to scan.
     vacant: BTreeSet<Rank>,
     /// The number of waiting runs in each queue.
     waiting: BTreeMap<QueueId, u64>,
     running: BTreeSet<(KeyId, u32)>,
-    /// The latest debounced task of each key and policy. It may be stale, so callers check the
-    /// task.
+    /// The latest debounced task of each key and policy. Callers must check if it is stale.
     newest: BTreeMap<(KeyId, Overlap), RecordRef>,
     /// Keys to re-evaluate, in the order in which they were touched.
     touched: Vec<KeyId>,

@@ -39,8 +39,7 @@ impl Default for Index {
 }
 
 impl Index {
-    /// The first number with this hash that `same` accepts. Hashes can collide, so `same` must
-    /// check.
+    /// The first number with this hash that `same` accepts. `same` resolves hash collisions.
     pub(crate) fn find(&self, hash: u64, same: impl FnMut(u32) -> bool) -> Option<u32> {
         let shard = &self.shards[shard(hash)];
         shard.place(hash as u32, same).map(|(line, place)| shard.lines[line].numbers[place])
@@ -83,8 +82,7 @@ const fn shard(hash: u64) -> usize {
     (hash >> 40) as usize % SHARDS
 }
 
-/// An open-addressing table. An entry is in its home line, or in the first later line that had
-/// room.
+/// An open-addressing table. An entry is in the first line, from its home on, that had room.
 #[derive(Default)]
 struct Shard {
     lines: Vec<Line>,
@@ -103,8 +101,7 @@ struct Line {
 }
 
 impl Shard {
-    /// The line where a search for this half hash starts. The mapping works for any number of
-    /// lines.
+    /// The line where a search for this half hash starts, for any number of lines.
     const fn home(&self, half: u32) -> usize {
         ((half as u64 * self.lines.len() as u64) >> 32) as usize
     }

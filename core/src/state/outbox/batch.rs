@@ -80,8 +80,7 @@ impl State {
         batch
     }
 
-    /// The changes that a database with its cursor at `after` lacks and that have left memory
-    /// (P9.3).
+    /// The changes after a database's cursor `after` that have already left memory (P9.3).
     pub fn gap_after(&self, after: u64) -> HistoryGap {
         HistoryGap { from: after + 1, to: self.stored(), dropped: self.dropped() }
     }

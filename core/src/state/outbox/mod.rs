@@ -65,8 +65,7 @@ impl HistoryOutbox {
         self.changes.pop().map(|change| (number, change))
     }
 
-    /// Sets the reference for a number while a snapshot is loaded. Returns false if the number is
-    /// not in the outbox.
+    /// Sets a reference while a snapshot is loaded. Returns false if `number` is out of range.
     pub(super) fn restore(&mut self, number: u64, change: Change) -> bool {
         self.changes.set(number, change)
     }

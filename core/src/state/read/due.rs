@@ -1,5 +1,4 @@
-//! Queries for what is due: timers, fire times and backfills. The leader plans its commands and
-//! wake-ups from them.
+//! Queries for what is due, from which the leader plans: timers, fire times and backfills.
 
 use alloc::vec::Vec;
 
@@ -29,8 +28,7 @@ impl State {
         runs.map(|(due, _)| due).chain(self.settings().and_then(|row| row.summary_due())).min()
     }
 
-    /// One item for each waiting run that is due by `at`, unordered: its queue and type if it could
-    /// start then.
+    /// For each waiting run that is due by `at`, its queue and type if it could start then.
     pub fn waking(&self, at: Timestamp) -> impl Iterator<Item = Option<(&str, &str)>> {
         self.timers.due(at).map(move |slot| {
             let record = self.slab.at(slot)?;
@@ -86,8 +84,7 @@ impl State {
             .collect()
     }
 
-    /// The backfills that have fewer unfinished runs than their limit. Empty while the cluster is
-    /// paused.
+    /// The backfills that may create another run. Empty while the cluster is paused.
     pub fn due_hands(&self) -> impl Iterator<Item = DueHand<'_>> {
         let paused = self.pause_of("").is_some();
         let free = self.schedules.hands().take_while(move |_| !paused);
@@ -148,8 +145,7 @@ pub struct DueSchedule {
     pub recurrence: Recurrence,
     /// Whether the run could start immediately: it has no jitter, and the overlap policy allows it.
     pub starts: bool,
-    /// Set if the fire time fell into a cluster pause that ended at this time and must be skipped
-    /// (P16.1).
+    /// The end of the cluster pause because of which this fire time is skipped, if any (P16.1).
     pub skips_through: Option<Timestamp>,
 }
 

@@ -70,8 +70,7 @@ impl State {
         self.ids.ended(id_hash(self.key, id.as_bytes())).map(|ended| ended.view())
     }
 
-    /// Whether the id's newest dedup entry says that incarnation `serial` finished at `at` and was
-    /// not deleted.
+    /// Whether the id's newest dedup entry is incarnation `serial`, finished at `at`, undeleted.
     pub fn remembers_end(&self, id: &str, serial: u64, at: Timestamp) -> bool {
         self.ids.newest(id_hash(self.key, id.as_bytes())).is_some_and(|(_, ended)| {
             ended.serial == serial && ended.ended_at == at && !ended.deleted

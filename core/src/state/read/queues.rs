@@ -1,5 +1,4 @@
-//! Queries on queues: their contents, their capacity under pauses and limits, and why a run in one
-//! cannot start.
+//! Queries on queues: their contents, their remaining capacity, and why a run cannot start.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -76,8 +75,7 @@ impl State {
         !(self.pauses.is_empty() && self.limits.is_empty())
     }
 
-    /// How many runs of this queue may start now. It is 0 if more attempts are open than a limit
-    /// allows.
+    /// How many runs of this queue may start now, given its pause and limits.
     pub fn room_in(&self, queue: &str) -> u32 {
         self.room_in_at(queue, self.meta.at)
     }
@@ -124,8 +122,7 @@ impl State {
         key.is_some_and(|key| self.room_of_key(key) == 0)
     }
 
-    /// The number of queued runs in each class whose key is at its limit. More workers would not
-    /// start them.
+    /// The number of queued runs in each class that a full key, not a lack of workers, blocks.
     pub fn passed(&self) -> BTreeMap<ClassId, usize> {
         let keys = &self.classes.keys;
         let full = keys.running().filter(|key| self.is_key_full(Some(*key)));

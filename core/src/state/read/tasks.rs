@@ -33,8 +33,7 @@ impl State {
         Some(TaskView { payload: Bytes::copy_from_slice(body.payload()), ..brief })
     }
 
-    /// Like [`Self::task_view`] without the payload, so the cost of a list does not depend on
-    /// payload sizes.
+    /// Like [`Self::task_view`] without the payload, which keeps lists cheap.
     pub fn task_brief(&self, record: RecordRef) -> Option<TaskView> {
         let task = self.task_of(record)?;
         let slot = task.slot.0;
@@ -51,8 +50,7 @@ impl State {
         self.attempts.at(token.0).and_then(|it| it.ending.as_deref()).map_or(&[], Ending::tail)
     }
 
-    /// Whether debounce or conditions can give a new task another status than its start time
-    /// implies.
+    /// Whether debounce or conditions, besides its start time, can affect a new task's status.
     pub fn is_conditional(&self, task: RecordRef) -> bool {
         self.profile_of(task).is_some_and(|it| it.debounce.is_some() || it.conditions.is_some())
     }
@@ -331,8 +329,7 @@ impl State {
         self.attempt_briefs(record, |_| true)
     }
 
-    /// Like [`Self::attempt_views`], but only attempts that `with_output` accepts include their
-    /// result and log.
+    /// Like [`Self::attempt_views`], with results and logs only where `with_output` is true.
     pub fn attempt_briefs(
         &self,
         record: RecordRef,

@@ -133,8 +133,7 @@ impl State {
         })
     }
 
-    /// The paused tasks among the first `max` tasks that have extras, and whether there are more
-    /// such tasks.
+    /// The paused tasks among the first `max` with extras, and whether more have extras.
     pub fn paused_tasks(&self, most: usize) -> (Vec<(&str, &PauseView)>, bool) {
         let paused = self.extras.iter().take(most).filter_map(|(&slot, extras)| {
             Some((self.slab.at(slot)?.body.id(), extras.paused.as_ref()?))

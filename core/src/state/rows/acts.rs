@@ -1,5 +1,4 @@
-//! Audit log entries and their encoding. They stay in the state until history has stored them
-//! (P12.8).
+//! Audit log entries, which stay in the state until history has stored them (P12.8).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -6,8 +6,7 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
-/// The tokens per chunk. More would shrink the tree, but an attempt that runs for months pins a
-/// whole chunk.
+/// The tokens per chunk. It is small because a long-running attempt pins its whole chunk.
 const CHUNK: u64 = 8;
 
 type Chunk<T> = Box<[Option<T>; CHUNK as usize]>;

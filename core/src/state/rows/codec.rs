@@ -232,8 +232,7 @@ pub(crate) fn read_hand(from: &mut Cursor<'_>) -> Result<BackfillView, DecodeErr
     Ok(BackfillView { next: from.time()?, end: from.time()?, parallel: from.u32()? })
 }
 
-/// Whether the schedule has optional details. Only then does its row have the fields that track
-/// them.
+/// Whether the schedule has optional details, and so its row has the fields that track them.
 fn is_detailed(schedule: &Series) -> bool {
     schedule.recurrence.as_ref().is_some_and(|it| it.details != Details::default())
 }

@@ -16,8 +16,7 @@ pub(crate) type AllExtras = BTreeMap<u32, Box<Extras>>;
 pub(crate) struct Extras {
     /// While this is set, the task's runs are held and it does not fire.
     pub(crate) paused: Option<PauseView>,
-    /// How many times a one-off task was edited. A task with child runs has a revision in its
-    /// series.
+    /// How many times a one-off task was edited. A series has its own revision instead.
     pub(crate) changes: u32,
     /// When the spec was last edited. Never set at level 1.
     pub(crate) edited_at: Option<Timestamp>,

@@ -55,8 +55,7 @@ impl Limits {
         }
     }
 
-    /// Changes the rate at `at`. The next start waits at most one new interval, however slow the
-    /// old rate was.
+    /// Changes the rate at `at`. The next start waits at most one interval of the new rate.
     pub(crate) fn set_rate(&mut self, rate: Option<Rate>, at: Timestamp) {
         self.rate = rate;
         self.next_start = match rate {

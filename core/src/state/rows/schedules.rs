@@ -10,8 +10,7 @@ use crate::spec::schedule::is_misfire;
 use crate::state::view::{BackfillView, RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;
 
-/// The recurrence, next fire time and run counters of a task with child runs. It is stored as part
-/// of the record's row.
+/// The recurrence, next fire time and run counters of a task with child runs, stored in its row.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Series {
     /// `None` for a one-off task that was rerun (P8.5).
@@ -129,8 +128,7 @@ pub(crate) struct Schedules {
     by_slot: BTreeMap<u32, Box<Series>>,
     /// The next fire time, serial and slot of each unpaused schedule. Derived.
     due: BTreeSet<(Timestamp, u64, u32)>,
-    /// The slots of the backfills that may create a run, so that the leader never visits the
-    /// others. Derived.
+    /// The slots of the backfills that may create a run. The leader visits no others. Derived.
     hands: BTreeSet<u32>,
     /// The slots of the failing schedules. Derived.
     failing: BTreeSet<u32>,

@@ -157,8 +157,7 @@ impl State {
         }
     }
 
-    /// Excludes a record that was loaded from history, under its old serial, after the snapshot
-    /// began.
+    /// Excludes a record with an old serial that was loaded after the snapshot began.
     pub(super) fn leave_out_of_walk(&mut self, slot: u32) {
         if let Some(walk) = &mut self.walk {
             walk.leave_out(slot);

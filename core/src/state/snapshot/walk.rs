@@ -133,8 +133,7 @@ impl Walk {
         }
     }
 
-    /// Encodes an audit entry before it is removed. Entries are removed in order, so the cursor
-    /// follows.
+    /// Encodes an audit entry before its removal. Removal is in order, so the cursor follows.
     pub(super) fn keep_act(&mut self, state: &State, number: u64) {
         if let Some(act) = state.acts.get(&number)
             && (self.act..self.act_end).contains(&number)
@@ -155,8 +154,7 @@ impl Walk {
         }
     }
 
-    /// Skips a record with an old serial that was loaded into `slot` after the snapshot began
-    /// (P8.5).
+    /// Skips a record with an old serial that was loaded after the snapshot began (P8.5).
     pub(super) fn leave_out(&mut self, slot: u32) {
         if slot >= self.slot && slot < self.slot_end {
             self.early_slots.insert(slot);
@@ -174,8 +172,7 @@ impl Walk {
         }
     }
 
-    /// Encodes the oldest dedup entry before it is evicted. Entries are evicted in order, so the
-    /// cursor follows.
+    /// Encodes the oldest dedup entry before its eviction, and advances the cursor past it.
     pub(super) fn keep_oldest_ended(&mut self, state: &State) {
         let (oldest, _) = state.ids.ended_numbers();
         if oldest == self.ended && oldest < self.ended_end {

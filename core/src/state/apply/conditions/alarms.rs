@@ -159,8 +159,7 @@ impl State {
         resumed.fold(since, Timestamp::max) + timeout
     }
 
-    /// Records when a queue or the cluster resumed. Beyond `QUEUES_PAUSED_MAX` entries, the oldest
-    /// is dropped.
+    /// Records when a queue or the cluster resumed. Keeps the newest `QUEUES_PAUSED_MAX` times.
     pub(in crate::state::apply) fn note_resumed(&mut self, queue: &str) {
         if self.courses.is_empty() {
             return;

@@ -148,8 +148,7 @@ impl State {
         }
     }
 
-    /// Closes a workflow's attempt. Its result lists the outcome of each step, so history keeps
-    /// them.
+    /// Closes a workflow's attempt, with the outcome of each step as its result.
     fn conclude(&mut self, slot: u32, token: Token, stop: Option<StopWhy>, changes: &mut Changes) {
         let steps = self.steps_of(slot);
         let bad = steps.iter().find(|step| !step.fate().is_some_and(Fate::is_good));
@@ -231,8 +230,7 @@ fn on_worker(task: &Profile, worker: &str) -> Profile {
     Profile { key: Box::default(), debounce: None, conditions: conditions.boxed(), ..task.clone() }
 }
 
-/// One step per worker, named after it with the characters that an id allows. Duplicate names get a
-/// number.
+/// One step per worker, named after it with id-safe characters. Duplicate names get a number.
 fn parts_of(workers: &[&str]) -> Vec<Part> {
     let mut taken = BTreeSet::new();
     let part = |(place, worker): (usize, &&str)| {

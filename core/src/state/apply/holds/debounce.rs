@@ -94,8 +94,7 @@ impl State {
         }
     }
 
-    /// Whether the key index lists this task if it is a debounce candidate. For the consistency
-    /// check.
+    /// For the consistency check: whether a debounce candidate is in the key index.
     pub(in crate::state) fn is_known_to_key(&self, slot: u32) -> bool {
         let task = self.reference(slot);
         self.debounce_of(slot).is_none_or(|(key, debounce)| {

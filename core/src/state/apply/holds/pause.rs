@@ -181,8 +181,7 @@ impl State {
         self.set_valve("", None)
     }
 
-    /// Pauses a queue with a note, or resumes it if `pause` is `None`. The empty name is the
-    /// cluster.
+    /// Pauses a queue with a note, or resumes it with `None`. The empty name is the cluster.
     pub(in crate::state::apply) fn set_valve(
         &mut self,
         queue: &str,

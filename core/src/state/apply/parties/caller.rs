@@ -97,13 +97,11 @@ impl State {
             .is_none_or(|own| steps::each_class(own, self.payload_of(task.slot.0), sees))
     }
 
-    /// The grant must cover everything that the task starts, and every task whose result it
-    /// receives (P18.8).
+    /// The grant must cover all that the task starts, and all its upstream tasks (P18.8).
     fn starts(&self, pass: &Pass, (profile, payload): (u32, &[u8])) -> bool {
         let Some(held) = self.profiles.at(profile) else { return true };
         let reaches = |it: &Profile| {
-            // Debounce replaces tasks of any type with the same key, so it needs access to all
-            // types.
+            // Debounce replaces tasks of any type, so it needs access to all types.
             let alone = it.debounce.is_none() || pass.only_kinds().is_empty();
             let tells = it.conditions().notify.is_empty()
                 || pass.starts(NOTIFY_KIND)
@@ -164,7 +162,7 @@ impl State {
                 (Role::Operate, Reach::Queue(queue))
             }
             Command::SkipAhead => (Role::Operate, Reach::Queue("")),
-            // Clients never send most of these, so they require the highest role.
+            // Administrative and internal commands require the highest role.
             Command::Pass { .. }
             | Command::Settings(_)
             | Command::Fault { .. }

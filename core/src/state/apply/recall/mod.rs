@@ -131,8 +131,7 @@ impl Recall {
         self.after
     }
 
-    /// The first run whose run and attempt rows [`Self::add_task`] needs, or `None` if it needs
-    /// none.
+    /// The first run whose run and attempt rows [`Self::add_task`] needs, if any.
     pub fn first_run(&self, view: &TaskView) -> Option<RunNumber> {
         let begun = view.last_run.as_ref().is_some_and(|run| run.attempts > 0);
         if view.status.is_terminal() || !(begun || plan::has_runs(view)) {
@@ -158,8 +157,7 @@ impl Recall {
         let held = self.state.slot_of(id.as_bytes());
         let record = held.and_then(|slot| self.state.slab.at(slot));
         let known = record.map(|it| it.serial).or(self.state.ended(&id).map(|it| it.serial));
-        // A deleted task that is still stopping may have a newer row than the task that reuses its
-        // id.
+        // A deleted task that is still stopping may have a newer row than its id's new owner.
         if row.number <= self.after || known.is_some_and(|known| known > serial) {
             return Ok(());
         }
@@ -208,13 +206,11 @@ impl Recall {
         wanted
     }
 
-    /// Adds the row of a wanted task, including its latest execution id, or `None` if it has no
-    /// row.
+    /// Adds the row of a wanted task with its latest execution id, or `None` if it has no row.
     pub fn look(&mut self, id: &str, row: Option<&TaskView>) {
         match (row, self.state.find(id)) {
             (Some(row), None) => self.ties.note(row),
-            // The row was deleted or never written, so both running and dropping the task could be
-            // wrong.
+            // The row was deleted or never written, so it is unknown whether to run the task.
             (None, Some(task)) => {
                 let view = self.state.task_brief(task);
                 let note = stored_text::RESTORED_WITHOUT_ROW;

@@ -38,8 +38,7 @@ pub(super) struct Run {
     pub(super) beside: bool,
     /// The payload that replaces the task's.
     pub(super) payload: Option<Box<[u8]>>,
-    /// The run must not start an attempt: its payload is unknown, or was authorized for another
-    /// type or queue.
+    /// The run must not start: its payload is unknown, or was meant for another type or queue.
     pub(super) void: bool,
     /// The payload that a manual run has on record for a later retry.
     pub(super) recorded: Option<Box<[u8]>>,
@@ -67,8 +66,7 @@ impl Plan {
         let view = &row.view;
         let task = state.same_task(view);
         let before = task.and_then(|slot| state.schedules.at(slot));
-        // Later sources override earlier ones. A task's row is never older than the rows of its
-        // runs.
+        // Later sources override earlier ones. A task's row is never older than its runs' rows.
         let held = before.iter().flat_map(|it| it.live.values());
         let is_swept = |run: &RunView| {
             run.run.0 < view.runs_count
@@ -220,8 +218,7 @@ fn schedule(
     if let Some(most) = recurrence.details.max_runs {
         let (known, counted) = before.map_or((0, 0), |it| (it.runs, it.counted));
         let since = fired().filter(|it| it.run.0 > known && it.status != TaskStatus::Skipped);
-        // A schedule that has a next fire time, or is idle and unfinished, has at least one run
-        // left.
+        // A schedule with a next fire time, or an idle unfinished one, has a run left.
         let left = view.next_run_at.is_some() || runs.values().all(|it| it.status.is_terminal());
         let bound = most.saturating_sub(left.into());
         schedule.counted = counted.saturating_add(since.count() as u32).min(bound);

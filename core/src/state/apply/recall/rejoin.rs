@@ -85,8 +85,7 @@ impl Ties {
         state.attempts.open(token).filter(|open| open.instance == InstanceId::SCHEDULER)?;
         let prefix = steps::id_of(state.id_of(state.reference(slot))?, Token(token), "");
         let mut names: Vec<&str> = state.rows_of(slot).iter().map(|row| row.name).collect();
-        // A broadcast creates all its steps at the start, so a missing one would be awaited
-        // forever.
+        // A broadcast creates all steps at once, so a missing one would be awaited forever.
         let end = names.is_empty().then(|| Handed::bare(Fate::Cancelled));
         let unknown = |name| Part { end: end.clone(), ..Part::named(name) };
         if names.is_empty() {
@@ -155,8 +154,7 @@ impl State {
         }
     }
 
-    /// Whether a run waits for a schedule that has already finished a run since this run was
-    /// created.
+    /// Whether a run waits for a schedule that has finished a run since this one was created.
     fn has_missed(&self, slot: u32, part: &Part) -> bool {
         let schedule = part.awaits().and_then(|task| self.schedules.at(task.slot.0));
         let ended = schedule.and_then(|it| it.last_success_at.max(it.last_failure_at));
