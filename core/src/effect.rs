@@ -1,4 +1,4 @@
-//! What a scheduler node asks of its host, and what it tells an operator.
+//! The effects that a scheduler node emits for its host to perform, including log events.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -16,190 +16,130 @@ use crate::pass::Passes;
 use crate::state::AttemptSample;
 use crate::state::outbox::HistoryBatch;
 
-/// What a node asks of its host. Effects of a kind are performed in the order of emission.
-/// `Persist` and `SnapshotWrite` are answered, or the process dies; everything else may be lost,
-/// delayed or duplicated.
+/// An action that the host performs for a node. Effects of the same kind are performed in order.
+/// The host must acknowledge each `Persist` and `SnapshotWrite`, or exit. Any other effect may be
+/// lost, delayed or duplicated.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Make these durable, in order, then answer `Persisted` (P3.1). A failure is a crash.
+    /// Write these log records durably and in order, then send `Persisted` (P3.1). A failure must
+    /// crash the process.
     Persist(Persist),
-    /// Say this to a peer.
+    /// Send a message to a peer.
     Send(Box<Envelope>),
-    /// Send the local snapshot file (index) to a peer in pieces; answer `SnapshotSent`.
-    SendSnapshot {
-        /// To whom.
-        to: NodeId,
-        /// Which file.
-        index: u64,
-        /// Its term.
-        term: u64,
-    },
-    /// Give a caller the local snapshot file (index), by pieces of `Reply::Copy`, the first of which is
-    /// `head`.
-    Copy {
-        /// Whose question.
-        ticket: Ticket,
-        /// Which file.
-        index: u64,
-        /// What stands in front of it.
-        head: Bytes,
-    },
-    /// Append to the temporary snapshot file `index`, then answer `SnapshotWritten`.
-    SnapshotWrite {
-        /// Which.
-        index: u64,
-        /// What follows.
-        data: Bytes,
-    },
-    /// fsync the temporary file, rename it into place, fsync the directory, then answer
-    /// `SnapshotSaved` (P4.3). Older snapshot files may go once the log says so.
-    SnapshotFinish {
-        /// Which.
-        index: u64,
-    },
-    /// Throw the temporary file away.
-    SnapshotAbort {
-        /// Which.
-        index: u64,
-    },
-    /// Answer a caller. `Reply::Output` without `end` is followed by more.
-    Answer {
-        /// Whose question.
-        ticket: Ticket,
-        /// The answer.
-        reply: Reply,
-    },
-    /// Say this to a worker.
-    ToWorker {
-        /// Which connection.
-        session: SessionId,
-        /// What to say.
-        frame: LeaderFrame,
-    },
-    /// End a worker's connection once what was said has been sent.
-    CloseSession {
-        /// Which.
-        session: SessionId,
-    },
-    /// This node leads: open the history database (migrate, claim the cursor row), answer
-    /// `HistoryReady` or, after each failed try, `HistoryFailed`.
+    /// Send the local snapshot file `index` to a peer in chunks, then send `SnapshotSent`.
+    SendSnapshot { to: NodeId, index: u64, term: u64 },
+    /// Stream a backup to a client as `Reply::BackupChunk`: first `head`, then the local snapshot
+    /// file `index`.
+    Copy { ticket: Ticket, index: u64, head: Bytes },
+    /// Append to the temporary snapshot file `index`, then send `SnapshotWritten`.
+    SnapshotWrite { index: u64, data: Bytes },
+    /// Sync the temporary file, rename it into place, sync the directory, then send `SnapshotSaved`
+    /// (P4.3). Older snapshot files may be deleted once the log no longer names them.
+    SnapshotFinish { index: u64 },
+    /// Delete the temporary snapshot file.
+    SnapshotAbort { index: u64 },
+    /// Reply to a client. More replies follow a `Reply::Output` without `end`.
+    Answer { ticket: Ticket, reply: Reply },
+    /// Send a frame to a worker.
+    ToWorker { session: SessionId, frame: LeaderFrame },
+    /// Close a worker's connection after the earlier frames have been sent.
+    CloseSession { session: SessionId },
+    /// Open the history database, migrate it and claim its cursor row. Then send `HistoryReady`, or
+    /// `HistoryFailed` after each failed try. Only a leader emits this.
     OpenHistory {
-        /// Whose database it must be.
+        /// The cluster that must own the database.
         cluster: ClusterId,
     },
-    /// Store these rows and move the cursor in one transaction; answer `HistoryStored` or
-    /// `HistoryFailed` (P9.2). Without a database (epoch zero): they have ended, and no answer is waited
-    /// for.
+    /// Store the rows and advance the cursor in one transaction, then send `HistoryStored` or
+    /// `HistoryFailed` (P9.2). Without a database (epoch zero), the rows are only counted and the
+    /// node expects no response.
     StoreHistory(Box<HistoryBatch>),
-    /// This node no longer leads: let go of the history database.
+    /// Close the history database, because this node no longer leads.
     CloseHistory,
-    /// Keep links to these nodes and to nobody else; a link tries their addresses in this order (P13.6).
+    /// Keep connections to exactly these peers. Try each peer's addresses in order (P13.6).
     Links(Links),
-    /// From now on this node's door lets in the holders of these passes, and nobody else (P12.1).
+    /// From now on, accept exactly these access tokens (P12.1).
     Passes(Box<Passes>),
-    /// Something an operator cares about.
+    /// Log an event and count it in the metrics.
     Note(Note),
-    /// Stop the process: the node cannot go on, and says what to do.
-    Halt {
-        /// One line with the remedy.
-        reason: String,
-    },
+    /// Exit the process because the node cannot continue. `reason` is one line that includes the
+    /// remedy.
+    Halt { reason: String },
 }
 
-/// Other nodes, and where each may be reached by gRPC.
+/// The candidate gRPC addresses of each peer.
 pub type Links = BTreeMap<NodeId, Vec<Box<str>>>;
 
-/// What an operator cares about, as plain data; the host logs and counts it.
+/// An event that operators care about. The host logs it or counts it in the metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// This node began to lead this term and has woken (P2.4).
+    /// This node leads `term` and has applied the term's first entry (P2.4).
     Leading {
-        /// The term.
         term: u64,
     },
-    /// This node stopped leading.
+    /// This node stopped leading, or learned of a new term or leader.
     Following {
-        /// The term.
         term: u64,
-        /// Who leads, if known.
         leader: Option<NodeId>,
     },
-    /// The cluster is formed.
     Formed {
-        /// Its id.
         cluster: ClusterId,
     },
-    /// Entries were applied (for metrics; at most one a turn).
+    /// Entries were applied up to `index`. For metrics, at most once per turn.
     Applied {
-        /// The newest applied index.
         index: u64,
     },
-    /// Attempts started or finished (for metrics; at most one a turn).
+    /// Attempts started or finished. For metrics, at most once per turn.
     Attempts(Vec<AttemptSample>),
-    /// A lease ended without a word from its worker.
+    /// An attempt's lease expired without a report from its worker.
     LeaseExpired {
-        /// The attempt.
         token: crate::id::Token,
-        /// The id of its task.
         task: Box<str>,
-        /// The worker's name.
         worker: Box<str>,
     },
-    /// A run failed and gets no further attempt. Some a second are told.
+    /// A run failed permanently. These events are rate-limited.
     Failed {
-        /// The id of its task.
         task: Box<str>,
-        /// The run.
         run: crate::id::RunNumber,
-        /// How many attempts it had.
         attempts: u16,
-        /// What the last one said.
+        /// The error of the last attempt.
         why: Box<str>,
-        /// How many others have failed since the last one that was told.
+        /// The number of failures that the rate limit suppressed since the previous event.
         untold: u64,
     },
-    /// A stale report was refused (S12).
+    /// A report with a stale fencing token was refused (S12).
     Fenced {
-        /// The attempt.
         token: crate::id::Token,
     },
-    /// A snapshot was taken.
     SnapshotTaken {
-        /// Its index.
         index: u64,
     },
-    /// A snapshot was installed.
     SnapshotInstalled {
-        /// Its index.
         index: u64,
     },
-    /// This node is not fit to lead, and hands leadership on.
+    /// This node is unfit to lead and is transferring leadership.
     HandsOn {
-        /// To whom.
         to: NodeId,
-        /// For what reason.
         why: Unfit,
     },
-    /// This node's state is not what a majority of the voters has (P5.3): it serves nothing and
-    /// never leads until it is restarted. [`DIVERGED`] names the remedy.
+    /// This node's state differs from that of a majority of the voters (P5.3). Until it restarts,
+    /// it serves no requests and never leads. [`DIVERGED`] has the remedy.
     Diverged {
-        /// Where that was seen: a marked index, or that of a snapshot.
+        /// The log index of the digest checkpoint or snapshot that showed the difference.
         index: u64,
     },
-    /// The history database is not this log's: nothing is stored until an operator has given
-    /// another one (P9.2, P9.3).
+    /// The history database does not belong to this log, so nothing is stored until an operator
+    /// configures another one (P9.2, P9.3). `text` includes the remedy.
     HistoryRefused {
-        /// One line with the remedy.
         text: String,
     },
-    /// Odd, but we go on.
+    /// A problem that does not stop the node, described in one line.
     Warning {
-        /// One line.
         text: String,
     },
 }
 
-/// What an operator does about [`Note::Diverged`].
+/// The message and remedy for [`LogEvent::Diverged`].
 pub const DIVERGED: &str = "this node's state has diverged from the majority, so it serves no requests and cannot become \
      leader. Keep a copy of its data directory and restart it. If it diverges again, remove it \
      with `dtask cluster remove` and start it with an empty data directory to rejoin";
@@ -207,18 +147,17 @@ pub const DIVERGED: &str = "this node's state has diverged from the majority, so
 /// Why a node should not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unfit {
-    /// Its wall clock is more than a second from the voters' median (P6.2).
+    /// The node's wall clock is more than 1 second from the voters' median (P6.2).
     Clock,
-    /// Its state is not what a majority of the voters has (P5.3).
+    /// The node's state differs from that of a majority of the voters (P5.3).
     State,
-    /// Its disk takes longer than half an election timeout to sync (P3.9).
+    /// An fsync takes longer than half the election timeout (P3.9).
     Disk,
-    /// It is to be removed from the cluster (P13.2).
+    /// The node is being removed from the cluster (P13.2).
     Leaves,
 }
 
 impl Unfit {
-    /// For people.
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Clock => "its clock differs from the voters' median by more than 1 second",

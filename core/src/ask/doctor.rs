@@ -1,5 +1,5 @@
-//! What is wrong with a cluster: a function of what its nodes show. The words for it, and the remedies, are
-//! the command line's.
+//! Diagnoses a cluster from what its nodes report, for `dtask cluster doctor`. The command line
+//! supplies the wording and the remedies.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,74 +9,67 @@ use super::ClusterView;
 use crate::consensus::quorum;
 use crate::id::NodeId;
 
-/// A clock that is further off does not lead.
+/// A node whose clock is further off than this does not lead.
 const CLOCK_OFF_MS: u64 = 1_000;
-/// A change that has waited for longer is worth a word: a burst and a restart of the database are over by
-/// then.
+/// A history backlog older than this is reported. A burst or a database restart is over by then.
 const LATE_MS: u64 = 10_000;
 
-/// As much of a [`ClusterView`] as is judged: the leader's, if there is one.
+/// The input of a diagnosis, taken from the leader's [`ClusterView`] if there is a leader.
 #[derive(Clone, Debug)]
 pub struct Signs {
-    /// Somebody leads.
     pub led: bool,
-    /// One row a member.
     pub nodes: Vec<NodeSigns>,
-    /// Schedules that wait for a program that knows their time zones.
+    /// The number of due schedules whose time zone the leader does not know.
     pub unknown_calendars: u64,
-    /// See [`is_history_late`].
+    /// The history backlog is too old or too large. See [`is_history_late`].
     pub history_late: bool,
-    /// Nothing starts.
+    /// The whole cluster is paused.
     pub paused: bool,
-    /// What single nodes say of themselves.
+    /// Problems that individual nodes report about themselves.
     pub troubles: Vec<String>,
-    /// See [`ClusterView::spare`].
+    /// How many more voters can fail without losing the quorum, if a leader is known.
     pub spare: Option<u32>,
 }
 
-/// As much of a [`super::NodeView`].
+/// The part of a [`super::NodeView`] that a diagnosis uses.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeSigns {
-    /// Who.
     pub id: NodeId,
-    /// It is heard of.
     pub alive: Option<bool>,
-    /// Its state is another.
+    /// The node's state differs from the majority's.
     pub diverged: bool,
-    /// How far its clock is ahead.
+    /// How far the node's clock is ahead of the voters' median.
     pub clock_offset_ms: Option<i64>,
 }
 
-/// Something that is wrong.
+/// A problem that a diagnosis has found in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ailment<'a> {
-    /// Nobody leads.
     NoLeader,
-    /// A member is not heard of.
+    /// A member is unreachable.
     Silent(NodeId),
-    /// A member has another state than the majority.
+    /// A member's state differs from the majority's.
     Diverged(NodeId),
-    /// A member's clock is so many milliseconds ahead.
+    /// A member's clock is ahead by this many milliseconds, or behind if negative.
     Clock(NodeId, i64),
-    /// So many schedules are due, and the leader does not know their time zones.
+    /// This many schedules are due, but the leader does not know their time zones.
     UnknownCalendars(u64),
-    /// Changes wait for the database.
+    /// The history database is falling behind.
     HistoryLate,
-    /// Nothing starts.
     Paused,
-    /// A node says so.
+    /// A problem that a node reports about itself.
     Told(&'a str),
-    /// No voter may fail.
+    /// The failure of one more voter would lose the quorum.
     NoSpare,
 }
 
-/// Whether history is worth a word: by the age of what waits for it, and whether new work is refused.
+/// Whether the history backlog is old enough to report, or so `full` that new work is refused.
 pub const fn is_history_late(age_ms: u64, full: bool) -> bool {
     age_ms >= LATE_MS || full
 }
 
 impl Signs {
-    /// All that is wrong. Upholds L11.
+    /// Lists every problem. Upholds L11.
     pub fn ailments(&self) -> Vec<Ailment<'_>> {
         let mut found = Vec::new();
         found.extend((!self.led).then_some(Ailment::NoLeader));
@@ -91,14 +84,14 @@ impl Signs {
         found.extend(self.history_late.then_some(Ailment::HistoryLate));
         found.extend(self.paused.then_some(Ailment::Paused));
         found.extend(self.troubles.iter().map(|trouble| Ailment::Told(trouble)));
-        // A single node was meant to be one.
+        // A single-node cluster has no fault tolerance by choice.
         found.extend((self.spare == Some(0) && self.nodes.len() > 1).then_some(Ailment::NoSpare));
         found
     }
 }
 
 impl ClusterView {
-    /// How many voters may fail, as the leader knows.
+    /// How many more voters can fail without losing the quorum. Only the leader's view has this.
     pub fn spare(&self) -> Option<u32> {
         let votes = |id| self.members.place(id).is_some_and(|place| place.votes);
         let voters = || self.nodes.iter().filter(|node| votes(node.id));
@@ -107,7 +100,7 @@ impl ClusterView {
         leads.then(|| living.saturating_sub(quorum(voters().count())) as u32)
     }
 
-    /// What the node asked says of itself; its host knows more.
+    /// A problem that the responding node has found in itself. Its host may know of others.
     pub fn trouble(&self) -> Option<String> {
         let remedy = "check what else is using the disk, or move the node to a faster one";
         self.slow_sync_ms.map(|ms| format!("the node's disk takes {ms} ms per fsync; {remedy}"))

@@ -50,7 +50,6 @@ pub struct RecentFailures {
 pub struct FailingType<'a> {
     /// The queue, with its namespace.
     pub queue: &'a str,
-    /// The type.
     pub kind: &'a str,
     /// Runs that failed permanently.
     pub failed: u64,

@@ -1,4 +1,4 @@
-//! What callers ask a node, and what they are answered.
+//! The client API of a node: requests, replies, rejections and the views that replies carry.
 
 mod alike;
 mod doctor;

@@ -50,7 +50,7 @@ pub enum Mutation {
     /// Deletes a task, and replies with the task as it was. A running task needs `cancel`.
     Delete { id: Box<str>, cancel: bool, past: Option<Box<StoredTask>> },
     /// Replaces the spec of the task `task.id`. An identical spec changes nothing, and runs that have
-    /// started keep the old one. A mismatch with `seen` replies `Rejection::Revision`.
+    /// started keep the old one. A mismatch with `expected` replies `Rejection::Revision`.
     Update { task: Box<NewTask>, seen: Seen },
     /// Stops a task from firing and holds its queued runs. Running attempts continue.
     Pause { id: Box<str>, note: Box<str> },
@@ -111,36 +111,34 @@ impl Mutation {
     }
 }
 
-/// Which fire times a backfill makes up for.
+/// The fire times that a backfill runs, and how it runs them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stretch {
-    /// From this moment on.
+    /// The start of the range, inclusive.
     pub from: Timestamp,
-    /// Before this one; what lies ahead is left to the schedule.
+    /// The end of the range, exclusive. Future fire times are left to the schedule.
     pub to: Timestamp,
-    /// How many of its runs may be unfinished at once.
+    /// How many of the backfill's runs may be unfinished at once.
     pub parallel: u32,
-    /// Begin nothing: the answer is the task as it would be.
+    /// Replies with the task as it would be, without starting the backfill.
     pub dry_run: bool,
 }
 
-/// Which task an edit was written on.
+/// The version of a task on which an update is based. A `None` field matches any value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// The creation: an id may name another one by now. `None` takes whichever it names.
+    /// Distinguishes the task from a later one with the same id.
     pub serial: Option<Serial>,
-    /// The revision; `None` takes whichever it has.
     pub revision: Option<u32>,
 }
 
-/// An ended task as history tells it, for a question about one that is not in memory (P8.5).
+/// A finished task that has left memory, as read from the history database (P8.5).
 #[derive(Clone, Debug, PartialEq)]
 pub struct StoredTask {
-    /// Its row.
     pub view: TaskView,
-    /// `Reply::NotLive`'s `ended`: what came between that answer and the command is told by it.
+    /// The `ended` value of the `Reply::NotLive` that prompted the read. It lets `apply` detect
+    /// changes between that reply and the command.
     pub as_of: u64,
-    /// History names a gap behind the row (P9.5): what happened to the task in it, the row does not
-    /// tell.
+    /// The database has a gap after this row (P9.5), so the row may be out of date.
     pub before_gap: bool,
 }

@@ -1,4 +1,4 @@
-//! The one answer that each question gets.
+//! The replies to client requests.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,112 +12,103 @@ use crate::state::view::{AttemptView, RunView, TaskStatus, TaskView};
 use crate::state::{Moment, SettingsRow, State};
 use crate::time::Timestamp;
 
-/// The answer to a `Request`.
+/// The reply to a `Request`. Each request gets exactly one, except for `Output` and `BackupChunk`,
+/// which are streamed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
-    /// Each task of the submit, in order.
+    /// The result for each task of a submit, in order.
     Submitted(Vec<Result<Accepted, Rejection>>),
-    /// One task.
     Task(Box<TaskView>),
-    /// Many tasks, and where the walk stopped (`None`: at the end).
+    /// One page of a task list.
     Tasks {
-        /// In slot order, or in the order of the ids asked for (missing ones left out).
+        /// In slot order, or in the order of the requested ids. Missing tasks are left out.
         tasks: Vec<TaskView>,
-        /// The ids asked for whose newest creation was deleted: history may learn of it later.
+        /// The requested ids whose latest task was deleted. The history database may not show that
+        /// yet.
         deleted: Vec<Box<str>>,
-        /// Where to go on.
+        /// The cursor of the next page, or `None` at the end.
         next: Option<u64>,
     },
-    /// Tasks by what comes next.
+    /// One page of tasks, ordered by their next due time.
     Upcoming {
-        /// In this order.
         tasks: Vec<TaskView>,
-        /// Where to go on; `None` at the end.
+        /// The cursor of the next page, or `None` at the end.
         next: Option<Moment>,
-        /// So many wait that those which lie further back were not looked at.
+        /// The scan limit was reached, so later waiting tasks are missing.
         capped: bool,
     },
-    /// Runs and attempts in memory, oldest first.
+    /// A task's runs and attempts that are in memory, oldest first.
     Attempts {
         /// The task, without its payload.
         task: Box<TaskView>,
-        /// Its runs in memory (for a one-shot, the one).
         runs: Vec<RunView>,
-        /// Their attempts in memory.
         attempts: Vec<AttemptView>,
-        /// How far the open ones have come; only the leader knows.
+        /// The progress of the open attempts. Only the leader has it.
         progress: Vec<ProgressView>,
     },
-    /// The id is not in memory; history may know it.
+    /// The task is not in memory, but the history database may have it.
     NotLive {
-        /// The last change number that has left memory: a database that covers it has the row of
-        /// whatever is not in memory (P8.7).
+        /// The last change that has left memory. A database that has reached it has the row of
+        /// every task that is not in memory (P8.7).
         stored: u64,
-        /// The number that the next id gets which leaves memory.
+        /// The sequence number of the next task id that leaves memory.
         ended: u64,
     },
-    /// The request came before and was answered then; its task is not in memory by now: the shell
-    /// answers with what history has (P8.3).
+    /// The request is a repeat, and its task has left memory. The host replies with the task from
+    /// the history database (P8.3).
     Repeated {
-        /// As of [`Reply::NotLive`].
+        /// The last change that has left memory, as in [`Reply::NotLive`].
         stored: u64,
     },
-    /// A piece of live output; more follow until `end`.
+    /// A chunk of an attempt's live output. More chunks follow until `end`.
     Output {
-        /// Which attempt.
         token: Token,
-        /// Where this piece begins.
+        /// The position of `data` in the whole output.
         offset: u64,
-        /// What was written.
         data: Bytes,
-        /// The attempt has ended and everything kept was sent; the final outcome follows from
-        /// the task.
+        /// The attempt has finished and all retained output was sent. Read the task for the
+        /// outcome.
         end: bool,
-        /// Written to stderr; told to an attached reader alone.
+        /// The chunk comes from stderr. Only attached readers get this distinction.
         stderr: bool,
     },
-    /// The request id stands for this request.
+    /// The idempotency key is recorded for this request.
     Claimed {
-        /// It came before: whatever is submitted in its name is a re-send (P8.2).
+        /// The key was already recorded, so each submit under it is a resend (P8.2).
         before: bool,
     },
-    /// Queues by name.
+    /// Queues, sorted by name.
     Queues(Vec<QueueView>),
-    /// Workers by name.
+    /// Workers, sorted by name.
     Workers(Vec<WorkerView>),
-    /// What is wrong with tasks.
+    /// Problems with tasks that need an operator's attention.
     Troubles {
-        /// The worst kinds first.
+        /// The most severe kinds come first.
         troubles: Vec<Trouble>,
-        /// There are so many that some were not looked at.
+        /// A scan limit was reached, so some troubles may be missing.
         capped: bool,
     },
-    /// The cluster.
     Cluster(Box<ClusterView>),
-    /// The cluster's settings.
     Settings(Box<SettingsRow>),
-    /// A piece of a backup; more follow until `end`.
+    /// A chunk of a backup file. More chunks follow until `end`.
     Copy {
-        /// What follows in the file.
         data: Bytes,
-        /// It is whole.
         end: bool,
     },
-    /// A node belongs to the cluster.
+    /// The joining node is now a member.
     Joined(Box<Joined>),
-    /// Applied.
+    /// The request has taken effect on this node.
     Applied {
-        /// This node's applied index.
         index: u64,
-        /// The last change number that exists.
+        /// The newest change number.
         changes: u64,
     },
-    /// The answer is no.
     Rejected(Rejection),
 }
 
 impl Reply {
-    /// The answer about an id that is not in memory: history may know it, unless it was deleted.
+    /// The reply for an id that is not in memory: `NotFound` if the task was deleted, and otherwise
+    /// `NotLive`.
     pub fn missing(id: &str, state: &State) -> Self {
         if state.is_deleted(id) {
             return Self::Rejected(Rejection::NotFound { id: id.into() });
@@ -130,49 +121,45 @@ impl Reply {
         Self::Settings(Box::new(state.settings().cloned().unwrap_or_default()))
     }
 
-    /// The answer about what is not in memory.
+    /// The reply that refers the host to the history database.
     pub fn not_live(state: &State) -> Self {
         Self::NotLive { stored: state.stored(), ended: state.ended_end() }
     }
 }
 
-/// How far a handler has come, by its own word.
+/// The progress that an attempt's handler has reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProgressView {
-    /// Which attempt.
     pub token: Token,
-    /// 0 to 100.
+    /// From 0 to 100.
     pub percent: u8,
-    /// For people.
     pub note: Box<str>,
-    /// When the leader heard it.
+    /// When the leader received the report.
     pub at: Timestamp,
 }
 
-/// What a node must know that has joined.
+/// What a node needs to start as a new member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// The id that it was given.
+    /// The id assigned to the new member.
     pub id: NodeId,
-    /// The cluster.
     pub cluster: ClusterId,
-    /// Who formed it: the first state follows from them.
+    /// The founding members, from which the initial state is derived.
     pub founders: Vec<(NodeId, Incarnation)>,
-    /// The others, and where they are reached.
+    /// The other members and their gRPC addresses.
     pub nodes: Vec<(NodeId, Box<str>)>,
 }
 
-/// An accepted task.
+/// The result of submitting one task successfully.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// False when the same id and spec was accepted before.
+    /// `false` if a task with the same id and spec was accepted earlier.
     pub new: bool,
-    /// The task's serial.
     pub serial: u64,
-    /// Its status just after acceptance.
+    /// The task's status just after it was accepted.
     pub status: TaskStatus,
-    /// When it was accepted (of the first acceptance when it is still known).
+    /// When the task was accepted. For a repeat this is the original time, if it is still known.
     pub created_at: Timestamp,
-    /// Its next fire time or due time.
+    /// The task's next fire time or due time.
     pub next_run_at: Option<Timestamp>,
 }

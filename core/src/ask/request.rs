@@ -1,4 +1,4 @@
-//! What callers ask a node.
+//! The requests that clients send to a node.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,117 +12,89 @@ use crate::state::Moment;
 use crate::state::view::{TaskGlance, TaskStatus};
 use crate::time::Timestamp;
 
-/// A caller's question.
+/// A client's request to a node.
+///
+/// Any node serves reads of the replicated state. They are linearizable unless `stale` is set,
+/// which skips the ReadIndex round. Lists leave out payloads.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
-    /// Accept tasks; answered `Reply::Submitted` in order once a majority's disks have them.
+    /// Submits tasks. Replies `Reply::Submitted` once a quorum has written them to disk.
     Submit(Vec<NewTask>),
-    /// The same tasks once more, by a caller who does not know what became of an earlier `Submit`:
-    /// one that would be new, but whose id may have been forgotten, is answered
-    /// `Rejection::Forgotten` and not accepted; one that was accepted and deleted since is answered
+    /// Submits tasks again after an unknown outcome. A task that looks new, but whose id may have
+    /// been forgotten, gets `Rejection::Forgotten`. A task that was accepted and then deleted gets
     /// `Rejection::Deleted` (P8.2).
     Resubmit(Vec<NewTask>),
     /// Changes a task, a queue, an access token or the cluster's settings.
     Mutate(Mutation),
-    /// One task: answered `Reply::Task`, or `Reply::NotLive` when it is not in memory (the
-    /// shell then asks history).
-    Task {
-        /// Its id.
-        id: Box<str>,
-        /// Answer from this node without a ReadIndex round.
-        stale: bool,
-    },
-    /// The live tasks that match, by a bounded walk: answered `Reply::Tasks`, without payloads.
+    /// Reads one task. Replies `Reply::Task`, or `Reply::NotLive`, after which the host reads the
+    /// history database.
+    Task { id: Box<str>, stale: bool },
+    /// Lists the matching tasks in memory with a bounded scan. Replies `Reply::Tasks`.
     Tasks {
-        /// Ids given by a history page, in order (its overlay): only these. `None` walks.
+        /// Returns exactly these tasks instead of scanning, to bring a page of history up to date.
         ids: Option<Vec<Box<str>>>,
-        /// For a walk.
         filter: Box<TaskFilter>,
-        /// Where an earlier walk stopped.
+        /// Where the previous page ended.
         cursor: u64,
-        /// At most this many.
         limit: u32,
-        /// Answer from this node without a ReadIndex round.
         stale: bool,
     },
-    /// Live tasks by what comes next: schedules by their next fire time, others by the moment that
-    /// they wait for; answered `Reply::Upcoming`, without payloads. Tasks without such a moment are
-    /// not among them.
+    /// Lists the tasks in memory that have a next fire time or due time, ordered by that time.
+    /// Replies `Reply::Upcoming`.
     Upcoming {
-        /// Which of them.
         filter: Box<TaskFilter>,
-        /// Behind this place.
+        /// Where the previous page ended.
         after: Option<Moment>,
-        /// At most this many.
         limit: u32,
-        /// Answer from this node without a ReadIndex round.
         stale: bool,
     },
-    /// Runs and attempts of one task that are in memory: answered `Reply::Attempts`.
+    /// Reads a task's runs and attempts that are in memory. Replies `Reply::Attempts`.
     Attempts {
-        /// The task's id.
         id: Box<str>,
-        /// The one attempt that comes with what it gave and printed: all of them together may weigh
-        /// gigabytes.
+        /// The one attempt to return with its result and output. All of them could total gigabytes.
         whole: Option<Token>,
-        /// Answer from this node without a ReadIndex round.
         stale: bool,
     },
-    /// Answered `Reply::Task` when the task's latest run (or run `run`) is terminal, or
-    /// `Reply::NotLive`. The host ends a wait with `Input::Abandon`.
-    Wait {
-        /// The task's id.
-        id: Box<str>,
-        /// A certain run.
-        run: Option<RunNumber>,
-    },
-    /// Reads the cluster's settings. Any node answers with `Reply::Settings`.
-    Settings {
-        /// Answer from this node without a ReadIndex round.
-        stale: bool,
-    },
-    /// A backup: everything that was agreed before now, answered by any node in pieces of `Reply::Copy`.
+    /// Waits until `run`, or else the task's latest run, has finished. Replies `Reply::Task` or
+    /// `Reply::NotLive`. The host cancels a wait with `Input::Abandon`.
+    Wait { id: Box<str>, run: Option<RunNumber> },
+    /// Reads the cluster's settings. Replies `Reply::Settings`.
+    Settings { stale: bool },
+    /// Streams a backup of everything committed so far, as `Reply::BackupChunk`.
     Backup,
-    /// Change who belongs to the cluster.
+    /// Changes the cluster's membership.
     Members(MemberWish),
-    /// Let another node lead: answered `Reply::Applied` when one does.
+    /// Transfers leadership. Replies `Reply::Applied` once another node leads.
     Transfer {
-        /// Which; `None` leaves the choice to the leader.
+        /// The new leader. With `None`, the current leader chooses it.
         to: Option<NodeId>,
     },
-    /// Queues that are paused or limited, or have ready or running runs: answered `Reply::Queues` by any node.
-    Queues {
-        /// Answer from this node without a ReadIndex round.
-        stale: bool,
-    },
-    /// Live output of an attempt: answered by `Reply::Output` pieces until `end`; the host ends
-    /// it early with `Input::Abandon`.
+    /// Lists the queues that are paused or limited, or have ready or running runs. Replies
+    /// `Reply::Queues`.
+    Queues { stale: bool },
+    /// Streams an attempt's live output from `offset`, as `Reply::Output`. The host cancels the
+    /// stream with `Input::Abandon`.
     Follow {
-        /// The task's id.
         id: Box<str>,
-        /// A certain attempt; else the latest of the latest run.
+        /// The attempt to follow. Defaults to the latest attempt of the latest run.
         token: Option<Token>,
-        /// Where to begin.
         offset: u64,
-        /// The output waits for this reader, which tells by `Input::Taken` how far it has come
-        /// (P7.9).
+        /// The output waits for this reader, which reports its progress with
+        /// `Input::OutputConsumed` (P7.9).
         attached: bool,
     },
-    /// Let the workers of a name finish what they run and end: answered `Reply::Workers` with those
-    /// that are connected, as they say themselves whether they drain. A new leader does not know of it
-    /// unless they do: ask again until then.
-    Dismiss {
-        /// The name.
-        worker: Box<str>,
-    },
-    /// Workers that are connected or have attempts: answered `Reply::Workers` by the leader.
+    /// Tells the workers with this name to finish their attempts and exit. Replies `Reply::Workers`
+    /// with those that are connected. The request is not replicated, so repeat it until each worker
+    /// reports that it is draining.
+    Dismiss { worker: Box<str> },
+    /// Lists the workers that are connected or have attempts. The leader replies `Reply::Workers`.
     Workers,
-    /// What is wrong with tasks: answered `Reply::Troubles` by the leader.
+    /// Lists problems with tasks. The leader replies `Reply::Troubles`.
     Troubles,
-    /// The cluster: answered `Reply::Cluster` by any node, at once.
+    /// Reads this node's view of the cluster. Any node replies `Reply::Cluster` immediately.
     Cluster,
-    /// Wait until this node has applied everything committed before now: answered
-    /// `Reply::Applied` (reads of history use it, P8.7).
+    /// Replies `Reply::Applied` once this node has applied everything committed so far. Reads of
+    /// the history database begin with it (P8.7).
     Barrier,
 }
 
@@ -139,62 +111,51 @@ impl Request {
     }
 }
 
-/// What somebody wants of the membership (P13). A wish that is fulfilled already is answered as if it had
-/// been fulfilled now.
+/// A requested membership change (P13). If the membership already satisfies it, the reply is the
+/// same as if the change had just been made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberWish {
-    /// Let the node with this disk in, as a learner: answered `Reply::Joined`.
+    /// Adds a node as a learner. Replies `Reply::Joined`.
     Join {
-        /// Which life of its disk, synced.
+        /// Identifies the node's data directory, in which it is already synced.
         incarnation: Incarnation,
-        /// Which node it takes itself for, or zero: refused while another disk has that place.
+        /// The id that the node believes it has, or zero. The join is refused while a member with
+        /// another incarnation has that id.
         was: NodeId,
-        /// What it says of itself.
+        /// The node's addresses and feature levels.
         member: Box<Member>,
     },
-    /// Let a node belong to it no more: answered `Reply::Applied` when it may be switched off.
-    Remove {
-        /// Which.
-        node: NodeId,
-    },
-    /// Let so many nodes vote, if there are as many: answered `Reply::Applied`.
-    Seats {
-        /// How many.
-        count: u32,
-    },
+    /// Removes a node. Replies `Reply::Applied` when the node can be switched off.
+    Remove { node: NodeId },
+    /// Sets the target number of voters. Replies `Reply::Applied`.
+    Seats { count: u32 },
 }
 
-/// Which live tasks a walk returns.
+/// The conditions that a listed task must all meet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskFilter {
-    /// Any of these; empty means all.
+    /// Matches any of these statuses. An empty list matches all.
     pub statuses: Vec<TaskStatus>,
-    /// The task's type.
     pub kind: Option<Box<str>>,
-    /// The task's queue, or `shop/*` for all of a namespace.
+    /// A queue name, or a pattern such as `shop/*` for a whole namespace.
     pub queue: Option<Box<str>>,
-    /// The task's display name.
     pub name: Option<Box<str>>,
-    /// Whose it is.
     pub owner: Option<Box<str>>,
-    /// It has all of these, each with this value.
+    /// The task must have all of these tags, each with this value.
     pub tags: Vec<(Box<str>, Box<str>)>,
-    /// Not before.
     pub created_after: Option<Timestamp>,
-    /// Before.
     pub created_before: Option<Timestamp>,
-    /// Only with a schedule that has not ended.
+    /// Only tasks with a schedule that has not finished.
     pub recurring: bool,
-    /// Only recurring ones that failed since they last succeeded.
+    /// Only recurring tasks that have failed since their last success.
     pub failing: bool,
-    /// Only those that stand in no order of what comes next: paused schedules, for one.
+    /// Only tasks that `Request::Upcoming` does not list, such as paused schedules.
     pub unplanned: bool,
-    /// What the id or the name begins with.
+    /// A prefix of the id or of the display name.
     pub prefix: Option<Box<str>>,
 }
 
 impl TaskFilter {
-    /// Whether a task is meant.
     pub fn matches(&self, task: &TaskGlance<'_>) -> bool {
         let same = |wanted: &Option<Box<str>>, is: &str| wanted.as_deref().is_none_or(|w| w == is);
         (self.statuses.is_empty() || self.statuses.contains(&task.status))
@@ -214,7 +175,7 @@ impl TaskFilter {
                 .is_none_or(|prefix| task.id.starts_with(prefix) || task.name.starts_with(prefix))
     }
 
-    /// Memory holds all that can match.
+    /// Whether only schedules can match. All of them are in memory.
     pub const fn is_of_schedules(&self) -> bool {
         self.recurring || self.failing
     }

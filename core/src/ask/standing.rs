@@ -1,4 +1,4 @@
-//! How workers, nodes and the cluster stand, as callers see them.
+//! The status of workers, nodes and the cluster, as returned to clients.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -9,118 +9,103 @@ use crate::member::Levels;
 use crate::state::view::PauseView;
 use crate::time::Timestamp;
 
-/// A worker.
+/// The status of one worker process, as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerView {
-    /// Its name.
     pub name: Box<str>,
-    /// This life of its process.
+    /// Identifies this lifetime of the worker's process.
     pub instance: u64,
-    /// How many attempts it runs at once.
+    /// The worker's total number of slots.
     pub slots: u32,
-    /// How many it runs.
     pub running: u32,
-    /// The slots that those attempts occupy.
+    /// The slots that the running attempts occupy.
     pub used_slots: u32,
-    /// Its types.
+    /// The task types that the worker handles.
     pub kinds: Vec<Box<str>>,
-    /// Its queues; empty means all.
+    /// The queues that the worker serves. An empty list means all.
     pub queues: Vec<Box<str>>,
-    /// Its labels.
     pub labels: Vec<Box<str>>,
-    /// It takes no new attempts.
+    /// The worker takes no new attempts.
     pub draining: bool,
-    /// It has a session; one without keeps its attempts until their leases end.
+    /// The worker has a session. Without one, it keeps its attempts until their leases expire.
     pub connected: bool,
-    /// It has a session, but gets no new attempts because its heartbeats have stopped.
+    /// The worker has a session, but gets no new attempts because its heartbeats have stopped.
     pub unresponsive: bool,
-    /// Milliseconds since its last heartbeat.
+    /// Milliseconds since the worker's last message.
     pub silent_ms: u64,
 }
 
-/// The cluster as one node sees it.
+/// The status of the cluster, as one node sees it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterView {
-    /// `None` until formed.
+    /// `None` until the cluster is formed.
     pub cluster: Option<ClusterId>,
-    /// The node asked.
+    /// The node that produced this view.
     pub node: NodeId,
-    /// Who leads.
     pub leader: Option<NodeId>,
-    /// Raft's term.
     pub term: u64,
-    /// Raft's commit index.
     pub commit_index: u64,
-    /// The index that this node's state stands at.
     pub applied_index: u64,
-    /// The digest of that state.
+    /// The digest of the state at `applied_index`.
     pub digest: u128,
-    /// The epoch of the history database that the log names; zero until it names one (P9.2).
+    /// The epoch of the history database that the log names, or zero if it names none yet (P9.2).
     pub history_epoch: u64,
-    /// Changes that history does not have yet.
+    /// The number of changes that the history database does not have yet.
     pub history_lag: u64,
-    /// For how long one of them has waited, at least, as far as this node has seen.
+    /// A lower bound on the age of the history backlog, as this node has observed it.
     pub history_age_ms: u64,
-    /// Why they wait and what to do, where somebody said so: on the leader.
+    /// Why history is not being written, and the remedy. Only the leader sets it.
     pub history_trouble: Box<str>,
-    /// So much waits for history that new work is refused (P9.5).
+    /// The history backlog is so large that new work is refused (P9.5).
     pub history_full: bool,
-    /// What may wait for history before new work is refused and old changes leave unstored (P9.5),
-    /// in bytes, while this node leads.
+    /// The limit of the history backlog while this node leads (P9.5).
     pub outbox_bytes_max: u64,
     /// The newest change number.
     pub changes: u64,
-    /// Live tasks in memory.
     pub live_tasks: u64,
-    /// How many of them are schedules with a next fire time.
+    /// The number of live tasks that are schedules with a next fire time.
     pub active_schedules: u64,
-    /// Namespaces that take nothing new.
+    /// Namespaces that have used their memory quota and accept no new work.
     pub full_namespaces: Vec<Box<str>>,
-    /// Attempts that were ever opened (the newest token's number, less what a restore raised).
+    /// The number of attempts ever started: the newest fencing token, minus the increases made by
+    /// restores.
     pub attempts_opened: u64,
-    /// Attempts that have not ended.
     pub attempts_running: u64,
-    /// Schedules that are due and wait for a leader whose program knows their time zone, while this
-    /// node leads.
+    /// The number of due schedules whose time zone this node does not know. Zero unless it leads.
     pub unknown_calendars: u64,
-    /// What this node's syncs take, when that is too long for a leader again and again (P3.9).
+    /// This node's fsync duration, if it is repeatedly too slow for a leader (P3.9).
     pub slow_sync_ms: Option<u64>,
-    /// Who belongs to it.
     pub members: Membership,
-    /// One row a member.
     pub nodes: Vec<NodeView>,
-    /// Replicated time.
+    /// The replicated time: the timestamp of the latest applied entry.
     pub at: Timestamp,
-    /// The feature level that the cluster is at (P15.1).
+    /// The cluster's feature level (P15.1).
     pub level: u32,
-    /// Nothing starts and nothing fires.
+    /// Set while the whole cluster is paused, so that nothing starts or fires.
     pub paused: Option<PauseView>,
 }
 
-/// A member as the node asked sees it.
+/// The status of one member, as the responding node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
-    /// Its id.
     pub id: NodeId,
-    /// gRPC `host:port`, empty until announced.
+    /// The gRPC `host:port`, or empty until it is known.
     pub grpc: Box<str>,
-    /// HTTP `host:port`, empty until announced.
+    /// The HTTP `host:port`, or empty until it is announced.
     pub http: Box<str>,
-    /// Its role, as far as the node asked knows.
     pub role: Role,
-    /// Where its log matches (the leader knows).
+    /// The last log index known to be replicated to the member. Only the leader has it.
     pub match_index: Option<u64>,
-    /// It lacks what was agreed five to ten seconds ago (the leader knows).
+    /// The member lacks entries that were committed 5 to 10 seconds ago. Only the leader sets it.
     pub behind: bool,
-    /// It was heard of within an election timeout (the leader knows).
+    /// Whether the member has responded recently. Only the leader knows this of other nodes.
     pub alive: Option<bool>,
     /// Milliseconds since the responding node last heard from it, if it ever has.
     pub silent_ms: Option<u64>,
-    /// How far its wall clock is ahead of the voters' median, in milliseconds, as far as the node
-    /// asked has heard (P6.2).
+    /// How far the member's wall clock is ahead of the voters' median, if that is known (P6.2).
     pub clock_offset_ms: Option<i64>,
-    /// The feature levels that its program knows, once it has announced them.
+    /// The feature levels that the member's binary supports, once it has announced them.
     pub levels: Option<Levels>,
-    /// Its state differs from the majority's, or from that of the node asked (P5.3).
+    /// The member's state differs from the majority's, or from the responding node's (P5.3).
     pub diverged: bool,
 }

@@ -1,4 +1,4 @@
-//! What is wrong with tasks, as the leader sees it.
+//! Troubles: problems with tasks that the leader reports to operators.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -7,52 +7,45 @@ use alloc::vec::Vec;
 use crate::state::State;
 use crate::time::Timestamp;
 
-/// What kind of trouble it is.
+/// The category of a [`Trouble`], ordered from most to least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TroubleKind {
     /// Schedules whose latest runs failed, or one-off tasks of one queue and type that fail.
     Failing,
-    /// Runs that wait for a worker although some could run them.
+    /// Runs that have waited too long although a suitable worker exists.
     Late,
-    /// Runs that nobody can run.
+    /// Runs that no connected worker can run.
     NoWorker,
-    /// Schedules whose next fire time came while they ran.
+    /// Schedules that were still running at their next fire time.
     Overrunning,
-    /// Schedules that skip one fire time after the other, or that missed their latest one.
+    /// Schedules that skip several fire times in a row, or that missed their latest one.
     Skipping,
-    /// What somebody has paused and perhaps forgotten.
+    /// Tasks, queues or a cluster that have been paused for so long that they may be forgotten.
     Paused,
 }
 
-/// Something that a person should look at.
+/// A problem that affects one or more tasks and needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
-    /// What kind.
     pub kind: TroubleKind,
-    /// Since when.
     pub since: Timestamp,
-    /// How many tasks, or waiting runs, it concerns.
+    /// The number of affected tasks or waiting runs.
     pub count: u64,
-    /// What is wrong.
     pub summary: String,
-    /// What to do about it.
     pub advice: String,
     /// The first line of the latest error, for [`TroubleKind::Failing`].
     pub error: String,
-    /// Some of the tasks.
+    /// A sample of the affected tasks.
     pub tasks: Vec<AffectedTask>,
 }
 
 /// One of the tasks that a trouble affects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AffectedTask {
-    /// The task's id.
     pub id: Box<str>,
     /// The display name, which defaults to the id.
     pub name: Box<str>,
-    /// The type.
     pub kind: Box<str>,
-    /// The queue.
     pub queue: Box<str>,
     /// When the trouble began for this task.
     pub since: Timestamp,

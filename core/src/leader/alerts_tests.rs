@@ -1,4 +1,4 @@
-//! Failures and skipped fire times reach people: as troubles, and as notifications.
+//! Tests that failures and skipped fire times are reported as troubles and as notifications.
 
 mod settings;
 
@@ -59,7 +59,7 @@ impl Rig {
         (0..count).map(one).collect()
     }
 
-    /// Asks a leader that was elected just now.
+    /// The troubles of this kind that a newly elected leader reports.
     fn troubles(&self, kind: TroubleKind) -> Vec<Trouble> {
         match leading(&self.state).troubles(self.now, &self.state, &self.failures) {
             Reply::Troubles { troubles, capped: false } => {

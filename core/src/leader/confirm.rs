@@ -5,20 +5,14 @@ use alloc::vec::Vec;
 use super::history::fit::HistoryCursor;
 use crate::id::{SessionId, Token};
 
-/// What only a confirmed leader may answer a worker (P7.3), or judge about history (P9.3).
+/// A message that the leader handles only after a ReadIndex round that began after it arrived
+/// (P7.3, P9.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Confirm {
-    /// A new session.
+    /// The `Hello` of a new worker session.
     Hello(SessionId),
-    /// A renewal.
-    Heartbeat {
-        /// Whose.
-        session: SessionId,
-        /// Its number.
-        seq: u64,
-        /// What the worker holds.
-        tokens: Vec<Token>,
-    },
-    /// History's cursor stands above the node's changes.
+    /// A worker's request to renew the leases of `tokens`.
+    Heartbeat { session: SessionId, seq: u64, tokens: Vec<Token> },
+    /// A history cursor that does not match this node's state.
     Cursor(HistoryCursor),
 }

@@ -1,5 +1,5 @@
-//! Entries being written: commands gather here until an entry is full or the turn ends (P1.3),
-//! each with its origin, so that the answer of `apply` finds whoever waits for it.
+//! Packs a turn's commands into log entries of limited size (P1.3), and keeps each command's
+//! origin.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -17,35 +17,33 @@ use crate::time::Timestamp;
 
 pub use super::origin::Origin;
 
-/// An entry that is complete: ready to be proposed.
+/// A complete log entry that is ready to be proposed.
 #[derive(Debug)]
 pub struct Draft {
-    /// Its bytes.
     pub data: Bytes,
-    /// One origin a command, in order.
+    /// The origin of each command, in order.
     pub origins: Vec<Origin>,
-    /// Its stamp.
     pub at: Timestamp,
 }
 
-/// The entries of one turn.
+/// Builds the log entries of one turn.
 #[derive(Debug)]
 pub struct Drafts {
     level: u32,
     open: Option<(EntryBuilder, Vec<Origin>, Timestamp)>,
-    /// Records that the commands of the open entry may touch, beside the one that each names.
+    /// How many records the open entry's commands may touch, besides the one that each names.
     reach: usize,
     closed: Vec<Draft>,
-    /// For whom the next commands are written; `None`: the leader acts by itself.
+    /// The principal of the next commands. `None` if the leader acts on its own.
     by: Option<Arc<Asker>>,
-    /// For whom the open entry's last one was.
+    /// The principal of the open entry's last command.
     said: Option<Arc<Asker>>,
-    /// Whether a command of this turn is [unreserved](Origin::is_loose).
+    /// Whether a command of this turn is [unreserved](Origin::is_unreserved).
     unreserved: bool,
 }
 
 impl Drafts {
-    /// No entries yet; they will need `level` to be applied (P5.1).
+    /// Creates a builder whose entries need feature level `level` to be applied (P5.1).
     pub const fn new(level: u32) -> Self {
         Self {
             level,
@@ -58,24 +56,23 @@ impl Drafts {
         }
     }
 
-    /// The entries of a turn are written at the state's level, whatever the program knows.
-    /// Upholds S24.
+    /// Sets the feature level of the next entries. It must be the cluster's level, even if this
+    /// binary supports a higher one. Upholds S24.
     pub const fn at_level(&mut self, level: u32) {
         self.level = level;
     }
 
-    /// The next commands are written for this caller, or for nobody (P12.4).
+    /// Sets the principal of the next commands (P12.4).
     pub fn speak_for(&mut self, by: Option<Arc<Asker>>) {
         self.by = by;
     }
 
-    /// For whom commands are written.
     pub const fn speaks_for(&self) -> Option<&Arc<Asker>> {
         self.by.as_ref()
     }
 
-    /// The next command may touch so many records: an entry that holds up all nodes for long costs the
-    /// leader its place (P1.5).
+    /// Announces that the next command may touch `records` records, and starts a new entry if this
+    /// one would touch too many. A slow apply could cost the leader its leadership (P1.5).
     pub fn reaches(&mut self, records: usize) {
         if self.reach + records > limits::ENTRY_RECORDS_MAX {
             self.close();
@@ -83,7 +80,7 @@ impl Drafts {
         self.reach += records;
     }
 
-    /// Adds a command that names no profile.
+    /// Adds a command that has no profile.
     pub fn push(&mut self, at: Timestamp, command: &Command<'_>, origin: Origin) {
         self.unreserved |= origin.is_loose();
         let (builder, origins) = self.room(at, weight(command));
@@ -91,8 +88,7 @@ impl Drafts {
         origins.push(origin);
     }
 
-    /// Adds the creation of a task; `create.profile` is set here, to the entry's own number of
-    /// `profile` (P5.2).
+    /// Adds a `Create` command, and sets its profile to the entry's number for `profile` (P5.2).
     pub fn create(
         &mut self,
         at: Timestamp,
@@ -107,7 +103,7 @@ impl Drafts {
         origins.push(origin);
     }
 
-    /// Adds a command about a task that history told of; `past.profile` is set here (P5.2).
+    /// Adds a command about an archived task, and sets its profile likewise (P5.2).
     pub fn past(
         &mut self,
         at: Timestamp,
@@ -127,7 +123,7 @@ impl Drafts {
         origins.push(origin);
     }
 
-    /// Adds an edit; `update.profile` is set here (P5.2).
+    /// Adds an `Update` command, and sets its profile likewise (P5.2).
     pub fn update(
         &mut self,
         at: Timestamp,
@@ -143,7 +139,7 @@ impl Drafts {
         origins.push(origin);
     }
 
-    /// Gives the newest origin, a submit's, its task's id: it was borrowed by the command.
+    /// Moves the task id into the origin of the latest `Create`, which had to borrow the id first.
     pub fn name_last(&mut self, name: Box<str>) {
         let newest = self.open.as_mut().and_then(|(_, origins, _)| origins.last_mut());
         if let Some(Origin::Submit { id, .. }) = newest {
@@ -151,21 +147,21 @@ impl Drafts {
         }
     }
 
-    /// Makes sure that an entry with a stamp of at least `at` goes out, if only an empty one, so
-    /// that `apply` wakes what is due (P2.1).
+    /// Ensures that an entry with a timestamp of at least `at` is proposed, even an empty one, so
+    /// that `apply` wakes the due timers (P2.1).
     pub fn touch(&mut self, at: Timestamp) {
         self.cut_before(at);
         self.room(at, 0);
     }
 
-    /// Closes the entry that was begun with an older stamp than `at`.
+    /// Closes the open entry if its timestamp is before `at`.
     pub fn cut_before(&mut self, at: Timestamp) {
         if self.open.as_ref().is_some_and(|(_, _, begun)| *begun < at) {
             self.close();
         }
     }
 
-    /// Takes the entries of the turn, in order.
+    /// Returns the turn's entries in order, and resets the builder.
     pub fn finish(&mut self) -> Vec<Draft> {
         self.close();
         self.unreserved = false;
@@ -176,6 +172,8 @@ impl Drafts {
         self.unreserved
     }
 
+    /// Returns the entry for a command of `size` bytes, after opening a new one or naming a new
+    /// principal if necessary.
     fn room(&mut self, at: Timestamp, weight: usize) -> (&mut EntryBuilder, &mut Vec<Origin>) {
         let names = usize::from(self.by != self.said);
         let full = self.open.as_ref().is_some_and(|(builder, _, _)| {
@@ -205,8 +203,8 @@ impl Drafts {
     }
 }
 
-/// What a command weighs in its entry, from above and near enough: the bytes it carries, and room
-/// for its numbers.
+/// A close upper bound on a command's encoded size: its variable-length data, plus an allowance for
+/// its numeric fields.
 fn weight(command: &Command<'_>) -> usize {
     const NUMBERS: usize = 64;
     match command {
@@ -263,7 +261,7 @@ fn past_weight(past: &Past<'_>) -> usize {
     REST + past.id.len() + past.name.len() + past.payload.len() + past.trace.len() + reason
 }
 
-/// A profile of its own and a recurrence, when they are there.
+/// The allowance for a task's profile and recurrence.
 const REST: usize = 512;
 
 fn create_weight(create: &Create<'_>) -> usize {
@@ -279,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_closes_before_it_reaches_too_far() {
+    fn entry_closes_before_it_touches_too_many_records() {
         let at = Timestamp::from_seconds(1);
         let mut drafts = Drafts::new(1);
         for _ in 0..101 {

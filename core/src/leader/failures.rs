@@ -1,5 +1,5 @@
-//! Runs that failed for good, as operators are told of them: some a second, the rest as a number, so
-//! that thousands cost neither the node's time nor a disk full of lines.
+//! Logs permanently failed runs at a limited rate, so that a burst of failures cannot slow the node
+//! or fill its disk. The rest are only counted.
 
 use core::time::Duration;
 
@@ -9,22 +9,21 @@ use crate::machine::Outbox;
 use crate::state::State;
 use crate::time::Instant;
 
-/// Told within [`SPAN`]: what somebody who watches can read.
+/// The most failures logged per [`WINDOW`]: about as many as a person can read.
 const TOLD_MAX: u32 = 10;
 const SPAN: Duration = Duration::from_secs(1);
 
-/// What was told lately.
+/// The rate limiter for log events about failed runs.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
-    /// When the present span began.
     since: Instant,
     told: u32,
-    /// Failed since the last one that was told.
+    /// Failures since the last one that was logged.
     untold: u64,
 }
 
 impl Failures {
-    /// A run has failed for good.
+    /// Logs that `run` has failed permanently, unless the rate limit is reached.
     pub(super) fn tell(
         &mut self,
         now: Instant,
@@ -32,7 +31,7 @@ impl Failures {
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        // A recurring task that ends is not a run: its last one was told.
+        // A recurring task that finishes is not a run. Its last run was already logged.
         let Some((task, view)) = state.run_of(run) else { return };
         if self.since + SPAN <= now {
             (self.since, self.told) = (now, 0);

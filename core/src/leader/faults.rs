@@ -25,7 +25,7 @@ const ERROR_BYTES_MAX: usize = 500;
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 const HISTORY: Fault = Fault { kind: FaultKind::History, node: NodeId(0) };
 
-/// The observations of one leadership.
+/// Times how long each observed fault or recovery has lasted under this leader.
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
     /// Since when each observation has differed from the replicated state without interruption.

@@ -1,12 +1,11 @@
-//! Fire times: what becomes of a schedule that is due, with parsed calendars kept at hand.
+//! Turns due schedules into `Fire` commands, and caches their parsed cron expressions.
 //!
-//! The judgement is `spec::schedule`'s; here it becomes a command that carries the answers (P2.1).
+//! `spec::schedule` makes the decisions, and the command records them (P2.1).
 //!
-//! A calendar may name a time zone that a newer leader accepted and that this program's tables do
-//! not have. A fire time is neither invented nor passed over then: the schedule is left as it is,
-//! says why it waits, and fires late, by its misfire policy, once a node leads that knows the zone.
-//! To end the run or to guess the next moment would be to decide without knowing the calendar; to
-//! refuse to lead would stop every other task.
+//! A schedule may use a time zone that a newer leader accepted but this binary does not know. The
+//! leader then leaves the schedule unchanged and reports why it waits. It fires late, by its
+//! misfire policy, once a node that knows the zone leads. Guessing a fire time could be wrong, and
+//! refusing to lead would stop all other tasks.
 //!
 //! A stored fire time may also come from other time zone tables. A leader verifies every schedule
 //! once per term, and each fire time again when it is due (P6.3).
@@ -30,22 +29,22 @@ use crate::state::{
 };
 use crate::time::Timestamp;
 
-/// Parsed calendars at hand: about 1 KiB each; when there are more distinct ones, parsing again
-/// is the price.
+/// The cache size, at about 1 KiB per rule. A full cache is cleared.
 const CALENDARS_MAX: usize = 10_000;
 
 /// Schedules whose stored fire time one turn verifies: up to 4 searches each, 3 ms in all.
 const VERIFIED_MAX: usize = 256;
 
+/// The cache key of a cron rule: its expression, time zone and daylight saving policies.
 type Wording = (Box<str>, Box<str>, DstGap, DstFold);
 
-/// The parsed rules of one leadership.
+/// Computes fire times for the leader, within a parsing budget for each turn.
 #[derive(Debug, Default)]
 pub struct Firing {
     calendars: BTreeMap<Wording, Clockwork>,
-    /// Schedules that were due and whose calendars this program does not know.
+    /// Due schedules whose time zone this binary does not know.
     unknown: BTreeSet<Serial>,
-    /// Expressions that were read since the last [`Firing::rest`].
+    /// The number of cron expressions parsed since [`ScheduleEvaluator::reset_budget`].
     fresh: u32,
     verification: Verification,
 }
@@ -61,12 +60,11 @@ enum Verification {
 }
 
 impl Firing {
-    /// Begins a stretch of a plan.
     pub const fn rest(&mut self) {
         self.fresh = 0;
     }
 
-    /// Whether calendars have taken as long as a turn can spare: what is left is for the next one.
+    /// Whether the parsing budget is used up. The remaining schedules wait for the next turn.
     pub const fn is_spent(&self) -> bool {
         self.fresh >= limits::EXPRESSIONS_OF_TURN_MAX
     }
@@ -77,12 +75,11 @@ impl Firing {
         self.with(&recurrence.rule, first).flatten()
     }
 
-    /// Whether a schedule is left alone, since its calendar is not known here.
+    /// Whether a schedule cannot fire because its time zone is unknown.
     pub fn leaves(&self, task: Serial) -> bool {
         self.unknown.contains(&task)
     }
 
-    /// How many schedules are left alone.
     pub fn left(&self) -> usize {
         self.unknown.len()
     }
@@ -105,9 +102,9 @@ impl Firing {
         moves
     }
 
-    /// The command to propose instead of [`Firing::fire`] when a due fire time is wrong by this
-    /// node's tables. At level 1 a fire time can only move later, by a skipped run; one that should
-    /// have been earlier runs at its stored time.
+    /// The command to propose instead of [`ScheduleEvaluator::fire`] when a due fire time is wrong
+    /// by this node's tables. At level 1 a fire time can only move later, by a skipped run; one
+    /// that should have been earlier runs at its stored time.
     pub fn correct(
         &mut self,
         task: RecordRef,
@@ -144,8 +141,8 @@ impl Firing {
         self.with(rule, |work| tzdata::corrected(work, stored, at)).flatten()
     }
 
-    /// What to propose for a schedule that is due by `at`; nothing, from then on, when its calendar
-    /// is not known here.
+    /// The command for a schedule that is due by `at`. If its time zone is unknown, returns `None`
+    /// and marks the schedule as blocked.
     pub fn fire(&mut self, due: &DueSchedule, at: Timestamp) -> Option<Fire<'static>> {
         let DueSchedule { recurrence, fire_time, skips_through, .. } = due;
         let decision = self.with(&recurrence.rule, |work| match *skips_through {
@@ -171,8 +168,7 @@ impl Firing {
         })
     }
 
-    /// What to propose for a second hand that may go on; nothing, from then on, when its calendar is not
-    /// known here.
+    /// The command for a backfill's next fire time. An unknown time zone is handled as in `fire`.
     pub fn fire_again(&mut self, due: &DueHand<'_>) -> Option<Fire<'static>> {
         let DueHand { task, revision, recurrence, hand } = *due;
         // If other tables computed this time, the run stands for the corrected occurrence.
@@ -196,8 +192,8 @@ impl Firing {
         })
     }
 
-    /// The first fire time of a schedule from `from` on, `known` being one of them. What its owner says
-    /// of its beginning holds.
+    /// The schedule's first fire time at or after `from`, but not before its configured start.
+    /// `known` is any of its fire times, and gives the phase of an interval.
     pub fn from(
         &mut self,
         recurrence: &Recurrence,
@@ -205,7 +201,7 @@ impl Firing {
         from: Timestamp,
     ) -> Option<Timestamp> {
         let (start, known) = match recurrence.rule {
-            // Its owner says from where it counts, whatever fired by an earlier rule.
+            // An explicit start sets the phase, even if an earlier rule fired at other times.
             Rule::Every { start: Some(start), .. } => (Some(start), start),
             Rule::Every { start: None, .. } => (None, known),
             Rule::Cron { .. } => (recurrence.details.starts_at, known),
@@ -216,8 +212,8 @@ impl Firing {
         self.with(&recurrence.rule, next).flatten()
     }
 
-    /// Where a clock goes on that stood since `due`, by the rule of this revision; nothing when its
-    /// calendar is not known here.
+    /// Skips the fire times from `due` up to `at`, and returns where the schedule continues. `None`
+    /// if its time zone is unknown.
     pub fn onward(
         &mut self,
         (revision, recurrence): (u32, &Recurrence),
@@ -229,12 +225,12 @@ impl Firing {
         Some(Onward { revision, next, passed: Passed { due, also_missed } })
     }
 
-    /// Whether this program can tell the fire times of a rule.
+    /// Whether this binary can compute the fire times of `rule`.
     pub fn knows(&mut self, rule: &Rule) -> bool {
         self.with(rule, |_| ()).is_some()
     }
 
-    /// A schedule may have another calendar by now: it is looked at again.
+    /// Unblocks a schedule, because its rule may have changed.
     pub fn look_again(&mut self, task: Serial) {
         self.unknown.remove(&task);
     }
@@ -256,7 +252,7 @@ impl Firing {
     }
 }
 
-/// Why a schedule is left alone, and what to do about it.
+/// Explains why a schedule with an unknown time zone does not fire, and the remedy.
 pub fn unknown(rule: &Rule) -> String {
     let zone = match rule {
         Rule::Cron { zone, .. } => &**zone,
@@ -274,7 +270,7 @@ mod tests {
     use crate::leader::tests::by;
 
     #[test]
-    fn a_period_counts_from_where_its_owner_says_whatever_fired_before() {
+    fn explicit_start_sets_the_phase_of_an_interval() {
         let second = Timestamp::from_seconds;
         let from = |start| {
             let recurrence = by(Rule::Every { period_ms: 20_000, start });

@@ -1,8 +1,9 @@
-//! What only the leader does: admission, firing, dispatch, leases, sessions, history.
+//! The work that only the Raft leader does: admitting requests, firing schedules, dispatching runs,
+//! tracking workers and their leases, and writing history.
 //!
-//! All of it is volatile. It exists while its node leads, wakes when the first entry of its own
-//! term is applied (P2.4), and is dropped whole at step-down; losing it costs time, never truth.
-//! It proposes and never changes agreed state: that happens in `State::apply` alone.
+//! Its state is volatile and is dropped at step-down, which can cost time but never correctness. At
+//! the end of each turn (event-loop iteration) it proposes commands. Only `State::apply` changes
+//! the replicated state.
 
 #[cfg(test)]
 mod alerts_tests;
@@ -53,24 +54,22 @@ use crate::time::{Instant, Now, Timestamp};
 pub use confirm::Confirm;
 pub use history::fit::HistoryCursor;
 
-/// What a leader is told about its node.
+/// The part of a node's configuration that its leader needs.
 #[derive(Clone, Debug)]
 pub struct Terms {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// This node.
     pub node: NodeId,
-    /// What it says of itself.
+    /// This node's addresses and feature levels.
     pub member: Member,
-    /// How often workers renew.
+    /// The interval at which workers renew their leases.
     pub heartbeat: Duration,
-    /// Proposed and not yet applied bytes (P8.4).
+    /// The most bytes that may be proposed but not applied (P8.4).
     pub inflight_bytes_max: usize,
-    /// What the attempts may weigh that one turn puts together.
+    /// The byte budget for the attempts that are sent to workers in one turn.
     pub handout_bytes_max: usize,
-    /// How much may wait for history (P9.5).
+    /// The limit of the history backlog (P9.5).
     pub outbox_bytes_max: u64,
-    /// Ended tasks and runs that stay in memory when there is no history (P9.5).
+    /// How many finished tasks and runs stay in memory when there is no history database (P9.5).
     pub ended_kept: u64,
 }
 
@@ -143,26 +142,25 @@ impl Leader {
         }
     }
 
-    /// The term that it leads.
     pub const fn term(&self) -> u64 {
         self.term
     }
 
-    /// Whether the first entry of its own term is applied.
+    /// Whether the first entry of the leader's term is applied.
     pub const fn is_awake(&self) -> bool {
         self.awake
     }
 
-    /// While voters differ and nobody knows who is right, this leader decides nothing of its own
-    /// (P5.3): it starts and fires nothing, and ends no lease and no run by its timeout, since whom
-    /// it would end them for is what is in doubt. Workers go on by what they were told and the
-    /// clock of their own; what they and callers say is taken. What was left is due at once when a
-    /// majority agrees.
+    /// Suspends or resumes planning while the voters' states differ without a majority (P5.3).
+    ///
+    /// A suspended leader starts no runs, fires no schedules, and expires no leases or run
+    /// timeouts, because its state may be the wrong one. It still accepts requests and reports, and
+    /// workers keep their own timers. Overdue work is planned as soon as a majority agrees.
     pub const fn stand_still(&mut self, still: bool) {
         self.pipeline.set_suspended(still);
     }
 
-    /// Ends a turn: says to workers what there is to say.
+    /// Ends a turn by emitting the next history batch and the queued frames for workers.
     pub fn end_turn(&mut self, now: Now, state: &State, out: &mut Outbox<Effect>) {
         self.history.end_turn(now.mono, state, out);
         self.workers.end_turn(now.mono, state, out);
@@ -171,17 +169,17 @@ impl Leader {
         }
     }
 
-    /// The bytes that are to be proposed next, if any.
+    /// The next entry to propose. It stays queued until [`Leader::on_proposed`] is called.
     pub fn next_proposal(&self) -> Option<Bytes> {
         self.pipeline.next_proposal()
     }
 
-    /// Those bytes became an entry.
+    /// Records that Raft accepted that entry at `index` in `term`.
     pub fn proposed(&mut self, term: u64, index: u64) {
         self.pipeline.on_proposed(term, index);
     }
 
-    /// When the leader must be woken although nothing arrives.
+    /// When the leader needs a turn even if no input arrives.
     pub fn next_deadline(&self, now: Now, state: &State) -> Option<Deadline> {
         if !self.awake {
             return None;
@@ -196,8 +194,8 @@ impl Leader {
         wishes.into_iter().flatten().reduce(|a, b| a.nearer(Some(b), now))
     }
 
-    /// After a turn: until when the calendar brings nothing, if nothing runs and nothing is on its
-    /// way. A host of tests moves its clock there.
+    /// When the next timer or fire time is due, if nothing is running or in flight. A test host
+    /// advances its clock to that time.
     pub fn rests_until(&self, state: &State) -> Option<Timestamp> {
         let rests = self.awake
             && !self.pipeline.has_in_flight()
@@ -208,8 +206,8 @@ impl Leader {
         rests.then(|| moments.min().unwrap_or(Timestamp::MAX))
     }
 
-    /// Leadership has ended: everybody who waits is told, and nothing is kept. `not_done` is the
-    /// answer where certainly nothing was done.
+    /// Ends the leadership and replies to everyone who waits. `not_done` is the rejection for
+    /// requests that certainly had no effect.
     pub fn step_down(
         self,
         not_done: &Rejection,
@@ -219,7 +217,7 @@ impl Leader {
         let mut answer = |ticket: Ticket, why: Rejection| {
             out.push(Effect::Answer { ticket, reply: Reply::Rejected(why) });
         };
-        // P3.6: what was proposed and is not known to be lost has an unknown outcome.
+        // P3.6: a proposed command may still commit, so its outcome is unknown.
         for (origin, proposed) in self.pipeline.into_origins() {
             if let Some(ticket) = origin.ticket() {
                 answer(ticket, if proposed { Rejection::OutcomeUnknown } else { not_done.clone() });
@@ -234,8 +232,8 @@ impl Leader {
         }
     }
 
-    /// When the next planning entry is due. None while one is on its way, or waits to be taken:
-    /// its apply, or raft's next tick, is a turn of its own (B4).
+    /// When the next planning entry is due. `None` while one is queued or in flight, because its
+    /// apply or Raft's next tick starts a turn anyway (B4).
     fn planning_deadline(&self, now: Now, state: &State) -> Option<Deadline> {
         if self.pipeline.has_planning()
             || self.pipeline.has_queued()
@@ -251,7 +249,7 @@ impl Leader {
             .leases()
             .next()
             .map(|at| Deadline { at: When::Mono(at), why: "a lease or a run timeout" });
-        // An entry on its way wakes what is due by itself.
+        // An entry in flight wakes the due timers when it is applied.
         let due = self
             .next_due(state)
             .filter(|due| *due > self.stamp.read(now) || !self.pipeline.has_in_flight());
@@ -267,7 +265,7 @@ impl Leader {
         wishes.reduce(|a, b| a.nearer(Some(b), now))
     }
 
-    /// The earliest moment at which something is due that this leader can act on.
+    /// The earliest timer, fire time or backfill step that this leader can act on.
     fn next_due(&self, state: &State) -> Option<Timestamp> {
         let fire = state.fires().find(|(_, task)| !self.firing.leaves(task.serial));
         let hand = self.hands(state).next();

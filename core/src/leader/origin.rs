@@ -6,140 +6,98 @@ use crate::id::{InstanceId, Serial, SessionId, Ticket, Token};
 use crate::state::view::{TaskStatus, TaskView};
 use crate::time::Timestamp;
 
-/// Why a command was proposed, and who waits for its answer.
+/// Why the leader proposed a command, and who waits for its result.
+///
+/// A *planning* command is one that the leader derives from the current state. Only one entry of
+/// them is in flight at a time (P2.3). `open` names the worker on which a slot is reserved for the
+/// command's run. `unreserved` means that the command may make a run ready without such a slot.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Origin {
-    /// A task of a submit.
+    /// One task of a submit.
     Submit {
-        /// The task's id.
         id: Box<str>,
-        /// Which submit.
+        /// The number of the submit in `Admission`.
         call: u64,
-        /// Which of its tasks.
+        /// The task's position in the submit.
         place: u32,
-        /// The status that it has if it does not open.
+        /// The task's status unless it starts immediately.
         status: TaskStatus,
-        /// Its first fire time or due time.
+        /// The task's first fire time or due time.
         due: Option<Timestamp>,
-        /// The slot promised to it (P2.3).
         open: Option<InstanceId>,
-        /// As of a change.
         loose: bool,
     },
-    /// A caller's cancel, trigger or retry.
+    /// A cancel, trigger, retry, pause, resume or backfill of a task.
     Change {
-        /// Who waits.
         ticket: Ticket,
-        /// The task's id, to answer with the task.
         id: Box<str>,
-        /// The task as history told of it, if it was not in memory.
+        /// The task as read from the history database, if it was not in memory.
         was: Option<Box<TaskView>>,
-        /// The slot promised to a triggered run.
         open: Option<InstanceId>,
-        /// A run may become ready by it with no slot promised.
         loose: bool,
     },
-    /// A caller's edit. Planning: what is planned beside it might start a run on a worker that does not
-    /// serve it any more.
+    /// An update of a task's spec. It counts as planning, because a concurrent plan could start a
+    /// run on a worker that no longer suits the task.
     Edit {
-        /// Who waits.
         ticket: Ticket,
-        /// The task's id, to answer with the task.
         id: Box<str>,
-        /// Which of those that had it.
+        /// Distinguishes the task from a later one with the same id.
         serial: Serial,
     },
-    /// A caller's delete.
+    /// The deletion of a task.
     Delete {
-        /// Who waits.
         ticket: Ticket,
-        /// The task as it was.
+        /// The task before the deletion, for the reply.
         was: Box<TaskView>,
     },
-    /// A request id put on record.
-    Claim {
-        /// Who waits.
-        ticket: Ticket,
-    },
-    /// What a queue may start.
-    Valve {
-        /// Who waits.
-        ticket: Ticket,
-        /// Its name.
-        queue: Box<str>,
-    },
-    /// Whom the doors let in.
-    Pass {
-        /// Who waits.
-        ticket: Ticket,
-        /// The pass's name.
-        name: Box<str>,
-    },
+    /// The recording of an idempotency key.
+    Claim { ticket: Ticket },
+    /// A change of a queue's pause or limits.
+    Valve { ticket: Ticket, queue: Box<str> },
+    /// The creation or revocation of an access token.
+    Pass { ticket: Ticket, name: Box<str> },
     /// An update of the cluster's settings.
-    Settings {
-        /// Who waits.
-        ticket: Ticket,
-    },
-    /// The start or end of a fault.
+    Settings { ticket: Ticket },
+    /// The start or end of a node or database fault.
     Fault,
-    /// A worker's report.
+    /// A worker's report that an attempt has finished.
     Report {
-        /// Over which session it came.
+        /// The session to acknowledge it on.
         session: SessionId,
-        /// Which attempt.
         token: Token,
     },
-    /// A ready run meets a free slot. Planning.
-    Open {
-        /// Whose slots are promised to it.
-        instance: InstanceId,
-        /// How many.
-        slots: u32,
-    },
-    /// A run with steps begins. Planning.
+    /// The start of a ready run on reserved slots. Planning.
+    Open { instance: InstanceId, slots: u32 },
+    /// The start of a workflow or broadcast. Planning.
     Begin,
-    /// What an attempt has saved.
+    /// A checkpoint that an attempt has saved.
     Save,
-    /// A fire time. Planning.
-    Fire {
-        /// The slot promised to its run.
-        open: Option<InstanceId>,
-        /// As of a change.
-        loose: bool,
-    },
-    /// A lease ended. Planning.
-    Lost {
-        /// Whose.
-        token: Token,
-    },
-    /// A run timeout's backstop. Planning.
+    /// A fire time, or the correction of one. Planning.
+    Fire { open: Option<InstanceId>, loose: bool },
+    /// The expiry of a lease. Planning.
+    Lost { token: Token },
+    /// The expiry of a run timeout on the leader's clock. Planning.
     TimeOut,
-    /// A worker's instance.
-    Register {
-        /// Which.
-        instance: InstanceId,
-    },
-    /// An instance that is gone.
-    Retire {
-        /// Which.
-        instance: InstanceId,
-    },
-    /// The pause for a cluster that was restored in the place of this one.
+    /// The registration of a worker instance.
+    Register { instance: InstanceId },
+    /// The removal of a worker instance that is gone.
+    Retire { instance: InstanceId },
+    /// The pause of this cluster after a restored cluster has replaced it.
     Heir,
-    /// History's cursor.
+    /// The progress of the history database.
     Stored,
-    /// Changes leave memory unstored (P9.5).
+    /// The dropping of changes that history has not stored (P9.5).
     Dropped,
-    /// What a node says of itself.
+    /// A node's addresses and feature levels.
     Addresses,
-    /// A higher feature level.
+    /// An increase of the cluster's feature level.
     Raise,
-    /// Whose the commands behind it are.
+    /// The principal of the commands that follow in the entry.
     By,
 }
 
 impl Origin {
-    /// Whether it belongs to the one planning entry (P2.3).
+    /// Whether the command belongs to the single planning entry (P2.3).
     pub const fn is_planning(&self) -> bool {
         match self {
             Self::Open { .. }
@@ -169,7 +127,7 @@ impl Origin {
         }
     }
 
-    /// The slots promised to the command.
+    /// The worker and the number of slots that are reserved for the command.
     pub fn promised(&self) -> Option<(InstanceId, u32)> {
         match self {
             Self::Submit { open, .. } | Self::Fire { open, .. } | Self::Change { open, .. } => {
@@ -199,14 +157,14 @@ impl Origin {
         }
     }
 
-    /// Whether a run may become ready by it with no slot promised: while one is in flight, no
-    /// `open` is promised to a later one, or first in, first out would invert (P2.2).
+    /// Whether the command may make a run ready without a reserved slot. While such a command is in
+    /// flight, later runs get no reservation, or they would overtake that run (P2.2).
     pub const fn is_loose(&self) -> bool {
         match self {
             Self::Submit { loose, .. } | Self::Fire { loose, .. } | Self::Change { loose, .. } => {
                 *loose
             }
-            // What stood still may start.
+            // Runs that were held back may become ready.
             Self::Valve { .. } | Self::Edit { .. } => true,
             Self::Delete { .. }
             | Self::Claim { .. }
@@ -230,7 +188,7 @@ impl Origin {
         }
     }
 
-    /// The caller that waits for this command alone.
+    /// The client that waits for this one command. A submit's client waits for several.
     pub(super) const fn ticket(&self) -> Option<Ticket> {
         match self {
             Self::Change { ticket, .. }

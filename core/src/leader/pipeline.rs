@@ -25,7 +25,7 @@ pub(super) struct Pipeline {
     bytes: usize,
     /// How many of their commands are [planning commands](Origin::is_planning).
     planning: u32,
-    /// How many of their commands are [unreserved](Origin::is_loose).
+    /// How many of their commands are [unreserved](Origin::is_unreserved).
     unreserved: u32,
     suspended: bool,
     backoff_until: Option<Instant>,

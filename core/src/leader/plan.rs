@@ -1,7 +1,7 @@
-//! The plan of a turn: everything staged, and everything due, becomes commands.
+//! Plans a turn: turns the pending requests and all due work into log commands.
 //!
-//! Order matters. Reports go first (they never wait), then the one planning entry (P2.3), then
-//! what callers ask: a new task takes a slot only when no ready run wants it (P2.2).
+//! The order matters. Worker reports come first because they never wait, then the planning entry
+//! (P2.3), then client requests. A new task gets a slot only if no ready run can use it (P2.2).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -23,17 +23,17 @@ use crate::state::view::TaskStatus;
 use crate::state::{Command, Create, DueHand, DueSchedule, Start, State};
 use crate::time::{Now, Timestamp};
 
-/// Fire times in one planning entry.
+/// The most fire times in one planning entry.
 const FIRES_MAX: usize = 256;
-/// Searches of calendars for one planning entry, at two to three microseconds each: 3 ms. The decision that
-/// goes beyond takes up to 500 for each expression of its schedule, mostly 1.5 ms. 256 decisions behind a
-/// long outage may take a million, and a leader that is silent for seconds is followed by one that plans
-/// the same.
+/// The most cron searches for one planning entry: about 3 ms, at 2 to 3 µs each. The decision that
+/// crosses the limit can add 500 per expression, usually 1.5 ms. Without a limit, 256 decisions
+/// after a long outage could take 1 million searches. The leader would stall and be replaced by one
+/// that plans the same.
 const SEARCHES_MAX: u32 = 1_000;
 
 impl Leader {
-    /// Plans the turn: the drafts join those that wait to be proposed. Questions that only a
-    /// confirmed leader may answer go to `unknown`.
+    /// Plans the turn and queues its entries for proposal. Mutations of unknown tasks, which need a
+    /// ReadIndex round first, are added to `unknown`.
     pub fn plan(
         &mut self,
         now: Now,
@@ -41,7 +41,7 @@ impl Leader {
         unknown: &mut Vec<Asked>,
         out: &mut Outbox<Effect>,
     ) {
-        // What raft did not take yet stays first in line.
+        // Entries that Raft has not accepted yet go first.
         if !self.awake || self.pipeline.has_queued() {
             return;
         }
@@ -51,8 +51,8 @@ impl Leader {
         self.roster.plan_level(at, state, &mut self.drafts);
         self.workers.plan(now.mono, at, state, &mut self.drafts);
         self.roster.plan_addresses(at, state, &mut self.drafts);
-        // Edits go out with the plans, and wait with them: each must find the other applied, and a
-        // stream of edits would else keep every plan waiting.
+        // Updates are proposed with a planning entry and wait with it. Each must see the other
+        // applied, and a stream of updates would otherwise block planning.
         let may_edit = !self.pipeline.has_planning();
         self.dispatcher.begin_plan(now.mono, at, state, self.workers.sessions_mut());
         self.plan_own(now, at, state, out);
@@ -68,7 +68,7 @@ impl Leader {
         }
     }
 
-    /// The one planning entry: lost leases, run timeouts, fire times, opens (P2.3).
+    /// Drafts the planning entry: expired leases, run timeouts, starts and fire times (P2.3).
     fn plan_own(&mut self, now: Now, at: Timestamp, state: &State, out: &mut Outbox<Effect>) {
         if self.pipeline.is_suspended() {
             self.dispatcher.withhold_all();
@@ -100,7 +100,7 @@ impl Leader {
             return;
         }
         let mut asked = 0;
-        // `apply` refuses a fire time above the entry's stamp.
+        // `apply` refuses a fire time after the entry's timestamp.
         self.drafts.cut_before(at);
         self.firing.rest();
         for schedule in due {
@@ -118,7 +118,7 @@ impl Leader {
             if schedule.recurrence.overlap.replaces() {
                 self.drafts.reaches(state.unfinished_runs(schedule.task));
             }
-            // A run that `apply` will skip for overlap, or let wait, gets no slot.
+            // A run that `apply` will skip or buffer because of overlap gets no slot.
             if fire.skip.is_none()
                 && schedule.starts
                 && let Some(profile) = state.profile_of(schedule.task)
@@ -128,25 +128,25 @@ impl Leader {
             let open = fire.open;
             let free = state.class_of(schedule.task).is_none_or(|(queue, _)| is_free(queue, state));
             let loose = open.is_none() && free;
-            // What a pause has missed is counted however young it is.
+            // Fire times missed during a pause are counted however recent they are.
             let late = schedule.skips_through.map_or(at.since(fire.fire_time), |_| Duration::MAX);
             asked += searches(&schedule.recurrence, late, fire.also_missed);
             self.drafts.push(at, &Command::Fire(fire), Origin::Fire { open, loose });
             if asked > SEARCHES_MAX {
-                // The others are due in the next turn.
+                // The remaining schedules are still due in the next turn.
                 break;
             }
         }
     }
 
-    /// Backfills that may go on. P9.5: they can wait until history has taken what was made before them.
+    /// The backfills that can advance. P9.5: they wait while the history backlog is full.
     pub(super) fn hands<'s>(&self, state: &'s State) -> impl Iterator<Item = DueHand<'s>> {
         let full = intake::is_full_of_history(state, self.terms.outbox_bytes_max);
         let leaves = |hand: &DueHand<'_>| self.firing.leaves(hand.task.serial);
         state.due_hands().filter(move |hand| !full && !leaves(hand))
     }
 
-    /// Backfills go on by one fire time each.
+    /// Advances each backfill by one fire time.
     fn plan_hands(&mut self, at: Timestamp, state: &State) {
         let hands: Vec<DueHand<'_>> = self.hands(state).take(FIRES_MAX).collect();
         let mut asked = 0;
@@ -165,10 +165,10 @@ impl Leader {
         }
     }
 
-    /// A slot for a run that does not exist yet (P2.2): one that no run in line may want, nor one that
-    /// comes into line before it.
+    /// Reserves a slot for a run that the next command creates, provided that no ready run, and no
+    /// run that becomes ready before it, could use the slot (P2.2).
     pub(super) fn slot_for_new(&mut self, profile: &Profile, state: &State) -> Option<InstanceId> {
-        // In a limited queue a new run would take the place of one in line.
+        // In a limited queue, a new run would overtake a queued one.
         if self.pipeline.has_unreserved()
             || self.drafts.has_unreserved()
             || !is_free(&profile.queue, state)
@@ -214,8 +214,8 @@ impl Leader {
                 // Dropped instead of refused: tracing must not fail submits during an upgrade.
                 trace: if state.level() >= SECOND { trace.as_stored() } else { "" },
             };
-            // The id moves into the origin once its bytes are in the entry.
-            // What its own queue holds back delays nobody else.
+            // A run that its own queue holds back delays no others. The id moves into the origin
+            // after it is encoded.
             let loose =
                 status == TaskStatus::Ready && open.is_none() && is_free(&profile.queue, state);
             let id_later = Box::default();
@@ -229,7 +229,8 @@ impl Leader {
     fn start(&mut self, task: &NewTask, at: Timestamp) -> (Start, TaskStatus, Option<Timestamp>) {
         match &task.schedule {
             Schedule::Now => (Start::Ready, TaskStatus::Ready, None),
-            // The moment stays part of the spec when it has passed: a repeat is the same task.
+            // A past due time stays in the spec, so that a repeated submit is recognized as the
+            // same task.
             Schedule::At(due) if *due <= at => (Start::At(*due), TaskStatus::Ready, None),
             Schedule::At(due) => (Start::At(*due), TaskStatus::Waiting, Some(*due)),
             Schedule::Recurring(recurrence) => {
@@ -241,9 +242,10 @@ impl Leader {
         }
     }
 
-    /// P2.1: every entry wakes what is due; when none goes out by itself, an empty one does.
+    /// P2.1: applying any entry wakes the due timers. If none is in flight, this proposes an empty
+    /// one.
     fn wake_due(&mut self, at: Timestamp, state: &State) {
-        // A leader that stands still fires nothing, so that a fire time would stay due for ever.
+        // A suspended leader fires nothing, so a due fire time would cause empty entries forever.
         let next =
             if self.pipeline.is_suspended() { state.next_wake() } else { self.next_due(state) };
         if next.is_some_and(|due| due <= at)
@@ -255,12 +257,12 @@ impl Leader {
     }
 }
 
-/// Whether workers alone decide when a run of this queue starts.
+/// Whether the queue is neither paused nor limited, so that only free slots decide when runs start.
 fn is_free(queue: &str, state: &State) -> bool {
     state.room_in(queue) == u32::MAX
 }
 
-/// Said once in a leadership.
+/// The warning for a schedule with an unknown time zone. It is logged once per term.
 fn unknown_calendar(due: &DueSchedule, state: &State) -> Note {
     let id = state.task_view(due.task).map(|view| view.id).unwrap_or_default();
     let text = alloc::format!(

@@ -21,7 +21,7 @@ pub(super) struct Rig {
     pub(super) leader: Leader,
     pub(super) failures: RecentFailures,
     pub(super) now: Now,
-    /// The profile of the tasks that [`Rig::apply`] creates.
+    /// The profile of the tasks that [`LeaderFixture::apply`] creates.
     pub(super) profile: Profile,
     changes: Changes,
 }

@@ -15,30 +15,31 @@ use crate::time::Timestamp;
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
     members: Vec<NodeId>,
-    announced: BTreeMap<NodeId, Member>,
+    announcements: BTreeMap<NodeId, Member>,
     /// A `RaiseLevel` command is in flight.
     raising: bool,
 }
 
 impl Roster {
-    /// A node said something of itself; it repeats that until it is agreed (P3.6).
+    /// Records a node's addresses and feature levels. The node repeats them until they are
+    /// replicated (P3.6).
     pub(crate) fn announced(&mut self, node: NodeId, member: Member) {
         let fits = member.grpc.len().max(member.http.len()) <= limits::ADDRESS_BYTES_MAX;
         if fits && !member.grpc.is_empty() {
-            self.announced.insert(node, member);
+            self.announcements.insert(node, member);
         }
     }
 
-    /// These belong to the cluster; where the others were reached is forgotten (P13.4).
+    /// Updates the member list, and clears the addresses of removed nodes (P13.4).
     pub(crate) fn know_members(&mut self, members: Vec<NodeId>, state: &State) {
         let gone = state.members().filter(|id| !members.contains(id));
-        self.announced.extend(gone.map(|id| (id, Member::default())));
+        self.announcements.extend(gone.map(|id| (id, Member::default())));
         self.members = members;
     }
 
-    /// P15.3: the cluster goes on to the next feature level as soon as every member has announced it.
-    /// `apply` looks again, for one may go back to an older program meanwhile; and takes it as an
-    /// entry's first command only.
+    /// P15.3: raises the cluster's feature level once every member supports the next one. `apply`
+    /// checks again, because a node may be rolled back meanwhile. It accepts the command only as
+    /// the first of an entry.
     pub(super) fn plan_level(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
         let to = state.level() + 1;
         if !self.raising && state.may_raise(to, &self.members) {
@@ -55,7 +56,7 @@ impl Roster {
     }
 
     pub(super) fn plan_addresses(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
-        for (node, member) in core::mem::take(&mut self.announced) {
+        for (node, member) in core::mem::take(&mut self.announcements) {
             let known = state.member(node);
             if known.map_or(member.grpc.is_empty(), |known| *known == member) {
                 continue;

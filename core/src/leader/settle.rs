@@ -1,5 +1,5 @@
-//! What `apply` answered: attempts start and end their leases, promised slots come free, and
-//! whoever waits is told (P2.3, P3.6).
+//! Handles applied entries on the leader: matches each result of `apply` to its command's origin,
+//! releases reserved slots and replies to waiting clients (P2.3, P3.6).
 
 use alloc::boxed::Box;
 
@@ -17,8 +17,7 @@ use crate::state::{Applied, Changes, Refusal, State};
 use crate::time::{Now, Timestamp};
 
 impl Leader {
-    /// An entry was applied. `changes` are what it did; when this leadership proposed it, its
-    /// answers are matched to their origins.
+    /// Handles an applied entry and its `changes`. Entries in flight up to `index` are settled.
     pub fn applied(
         &mut self,
         now: Now,
@@ -57,8 +56,8 @@ impl Leader {
             if let Some((instance, slots)) = origin.promised() {
                 self.workers.sessions_mut().unpromise(instance, slots);
             }
-            // An index applied with another term is known to be lost (P3.6); a refused entry
-            // has no answers, and did as little.
+            // An entry is lost if its index was applied with another term (P3.6). An entry that
+            // `apply` refused as a whole has no results, and is treated as lost too.
             match answers.next().filter(|_| ours) {
                 Some(answer) => self.settle(now, origin, *answer, entry.at, state, out),
                 None => self.lost(origin, &Rejection::NoLeader, out),
@@ -85,7 +84,8 @@ impl Leader {
             }
             Origin::Edit { ticket, id, serial } => {
                 match state.find(&id).filter(|task| task.serial != serial) {
-                    // It was deleted and made anew behind the edit: this one was not edited.
+                    // The task was deleted and created again after the update, so this one was not
+                    // updated.
                     Some(other) => {
                         let is = state.revision_of(other);
                         let reply = Reply::Rejected(Rejection::Revision { is });
@@ -142,7 +142,7 @@ impl Leader {
                 };
                 out.push(Effect::Answer { ticket, reply });
             }
-            // P7.2: the result is agreed, or was stale; the worker may forget it either way.
+            // P7.2: the result is committed or stale. Either way the worker can forget it.
             Origin::Report { session, token } => {
                 if matches!(answer, Applied::Refused(_)) {
                     out.push(Effect::Note(Note::Fenced { token }));
@@ -162,7 +162,8 @@ impl Leader {
                     self.workers.register(instance);
                 }
             }
-            // It may have come back while this was on its way, and found itself registered.
+            // The worker may have reconnected while this was in flight, when it was still
+            // registered.
             Origin::Retire { instance } => {
                 if self.workers.sessions().of(instance).is_some() {
                     self.workers.register(instance);
@@ -191,7 +192,7 @@ impl Leader {
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        // It may have another calendar by now, or none.
+        // The task's schedule may have changed or been removed.
         if !matches!(answer, Applied::Refused(_))
             && let Some(task) = state.find(id)
         {
@@ -201,8 +202,8 @@ impl Leader {
         out.push(Effect::Answer { ticket, reply });
     }
 
-    /// A plan that was refused, and would be again, waits a moment before it is made anew: an
-    /// idle cluster must not spin (B4). What state had moved on from is planned anew at once.
+    /// Backs off after a planning command was refused for a lasting reason, so that an idle cluster
+    /// does not spin (B4). A command that was merely out of date is planned again immediately.
     fn hold_after(&mut self, now: Now, origin: &Origin, answer: Applied) {
         let Applied::Refused(why) = answer else { return };
         let passing = match why {
@@ -233,7 +234,7 @@ impl Leader {
             | Refusal::Step
             | Refusal::Malformed => false,
         };
-        // An edit is its caller's to ask again.
+        // The client, not the leader, retries a refused update.
         if origin.is_planning() && !passing && !matches!(origin, Origin::Edit { .. }) {
             self.pipeline.back_off(now.mono);
         }

@@ -1,32 +1,33 @@
-//! Replicated time as the leader stamps it on entries (P6.1): its wall clock, never going back.
+//! The clock from which the leader timestamps entries (P6.1). It follows the wall clock, but never
+//! goes backwards.
 
 use core::time::Duration;
 
 use crate::machine::When;
 use crate::time::{Instant, Now, Timestamp};
 
-/// The source of `entry.at` for one leadership.
+/// The source of `entry.at` for one term.
 #[derive(Clone, Copy, Debug)]
 pub struct Stamp {
-    /// The newest stamp in the log, or what it has grown to since.
+    /// The latest timestamp that was put on an entry.
     last: Timestamp,
-    /// When `last` was right, on the clock that measures.
+    /// The monotonic time at which `last` was taken.
     mark: Instant,
 }
 
 impl Stamp {
-    /// Continues from `at`, the newest stamp that state holds.
+    /// Continues from `at`, the timestamp of the last applied entry.
     pub const fn new(at: Timestamp, now: Now) -> Self {
         Self { last: at, mark: now.mono }
     }
 
-    /// What an entry closed at `now` says. While the wall clock is behind, replicated time runs
-    /// at half of mono's rate: it never stands still, or every timer would (P6.1).
+    /// The timestamp for an entry drafted at `now`. While the wall clock is behind, time advances
+    /// at half the monotonic rate. If it stood still, so would every timer (P6.1).
     pub fn read(&self, now: Now) -> Timestamp {
         if now.wall >= self.last { now.wall } else { self.last + now.mono.since(self.mark) / 2 }
     }
 
-    /// Reads the stamp and remembers that an entry carries it.
+    /// Reads the clock and records that an entry carries the result.
     pub fn take(&mut self, now: Now) -> Timestamp {
         let at = self.read(now);
         if at > self.last {
@@ -36,7 +37,7 @@ impl Stamp {
         at
     }
 
-    /// When [`Stamp::read`] will have reached `due`.
+    /// When [`EntryClock::read`] will reach `due`.
     pub fn reaches(&self, due: Timestamp, now: Now) -> When {
         if now.wall >= self.last {
             return When::Wall(due);

@@ -1,4 +1,4 @@
-//! A leadership by itself: what it plans, and what it leaves.
+//! Tests of the leader's planning without a node, and fixtures that other tests share.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -65,23 +65,23 @@ pub(super) fn create(id: &str, open: Option<InstanceId>) -> Create<'_> {
 }
 
 #[test]
-fn a_bound_that_is_reached_is_told_with_its_number_and_the_way_out() {
+fn limit_rejection_names_the_limit_and_the_remedy() {
     let reply = refused("a", Refusal::Full, None, &one_attempt());
     let Reply::Rejected(Rejection::Full { what, retry_after_ms }) = reply else {
         panic!("{reply:?}")
     };
     assert!(what.contains("400 unfinished runs") && what.contains("cancel"), "{what}");
-    assert_eq!(retry_after_ms, 10_000, "whoever acts on many tasks goes on to the others");
+    assert_eq!(retry_after_ms, 10_000, "a bulk action should move on to other tasks");
 }
 
-/// A state with one running attempt, by a worker that nobody hears of.
+/// A state with one running attempt, whose worker never connects.
 pub(crate) fn one_attempt() -> State {
     let mut entry = EntryBuilder::new(1, Timestamp::from_seconds(1_000));
     entry.intern(&profile());
     entry.push(&Command::RegisterInstance { instance: WORKER, name: "w1", lease_ms: TTL_MS });
     entry.push(&Command::Create(create("a", Some(WORKER))));
     let mut state = State::new(IndexKey([7; 16]));
-    state.apply(1, &entry.finish(), &mut Changes::default()).expect("the level is ours");
+    state.apply(1, &entry.finish(), &mut Changes::default()).expect("the level is supported");
     assert_eq!(state.attempts_running(), 1);
     state
 }
@@ -102,7 +102,7 @@ pub(super) fn leading(state: &State) -> Leader {
     leader
 }
 
-/// The outcomes of the attempts that a turn proposes to end.
+/// Plans a turn and returns the outcomes of the attempts that it closes.
 fn ended(leader: &mut Leader, now: Now, state: &State) -> Vec<(Token, AttemptOutcome)> {
     leader.plan(now, state, &mut Vec::new(), &mut Outbox::new());
     let mut ended = Vec::new();
@@ -130,13 +130,13 @@ fn split_leader_ends_no_lease_until_a_majority_agrees() {
     assert_eq!(ended(&mut leader, at(61), &state), [(Token(1), AttemptOutcome::Lost)]);
 }
 
-/// A schedule of which a missed fire time runs once.
+/// A schedule with `rule` and the misfire policy `FireOnce`.
 pub(super) fn by(rule: Rule) -> Recurrence {
     let (misfire, overlap) = (Misfire::FireOnce, Overlap::Skip);
     Recurrence { rule, misfire, catch_up_ms: 86_400_000, overlap, details: Details::default() }
 }
 
-/// Two schedules that were due a second ago; this program does not know the zone of the first.
+/// Two schedules that are due at second 20. The first has an unknown time zone.
 pub(super) fn two_schedules() -> State {
     let cron = |zone: &str| Rule::Cron {
         expr: "0 0 1 1 *".into(),
@@ -153,12 +153,12 @@ pub(super) fn two_schedules() -> State {
         entry.push(&Command::Create(Create { start, ..create(id, None) }));
     }
     let mut state = State::new(IndexKey([7; 16]));
-    state.apply(1, &entry.finish(), &mut Changes::default()).expect("the level is ours");
+    state.apply(1, &entry.finish(), &mut Changes::default()).expect("the level is supported");
     state
 }
 
 #[test]
-fn a_schedule_in_a_zone_that_this_program_does_not_know_is_left_alone_and_says_so() {
+fn schedule_with_unknown_time_zone_waits_and_is_reported() {
     let state = two_schedules();
     let mut leader = leading(&state);
     let mut out = Outbox::new();
@@ -172,8 +172,8 @@ fn a_schedule_in_a_zone_that_this_program_does_not_know_is_left_alone_and_says_s
             Ok(_) | Err(_) => None,
         })
         .collect();
-    let [far, near] = ["far", "near"].map(|id| state.find(id).expect("it lives"));
-    assert_eq!(fired, [near], "nothing is invented for the other");
+    let [far, near] = ["far", "near"].map(|id| state.find(id).expect("the task exists"));
+    assert_eq!(fired, [near], "the other schedule must not fire");
     let told: Vec<_> = out
         .drain()
         .filter_map(|effect| match effect {
@@ -186,11 +186,11 @@ fn a_schedule_in_a_zone_that_this_program_does_not_know_is_left_alone_and_says_s
     assert_eq!(wait.code, WaitCode::UnknownCalendar);
     assert_eq!(leader.schedules_left(), 1);
 
-    // It is due for good, and does not keep the leader awake (B4).
+    // The schedule stays due, but does not make the leader spin (B4).
     leader.proposed(2, 2);
     let mut state = state;
     let mut changes = Changes::default();
-    state.apply(2, &data, &mut changes).expect("the level is ours");
+    state.apply(2, &data, &mut changes).expect("the level is supported");
     leader.applied(at(20), (2, 2), &state, &changes, &mut out);
     leader.plan(at(21), &state, &mut Vec::new(), &mut out);
     assert_eq!(leader.next_proposal(), None);
@@ -199,7 +199,7 @@ fn a_schedule_in_a_zone_that_this_program_does_not_know_is_left_alone_and_says_s
 }
 
 #[test]
-fn a_leader_that_stands_still_is_not_kept_awake_by_fire_times() {
+fn suspended_leader_proposes_nothing_for_due_schedules() {
     let state = two_schedules();
     let mut leader = leading(&state);
     leader.stand_still(true);
@@ -208,7 +208,7 @@ fn a_leader_that_stands_still_is_not_kept_awake_by_fire_times() {
 }
 
 #[test]
-fn behind_a_long_outage_a_plan_stays_short_and_takes_first_what_is_on_time() {
+fn plan_after_an_outage_is_short_and_prefers_on_time_schedules() {
     let mut entry = EntryBuilder::new(1, Timestamp::from_seconds(1_000));
     entry.intern(&profile());
     let schedule = |next| {
@@ -229,7 +229,7 @@ fn behind_a_long_outage_a_plan_stays_short_and_takes_first_what_is_on_time() {
     }
     entry.push(&Command::Create(Create { start: schedule(86_420), ..create("new", None) }));
     let mut state = State::new(IndexKey([7; 16]));
-    state.apply(1, &entry.finish(), &mut Changes::default()).expect("the level is ours");
+    state.apply(1, &entry.finish(), &mut Changes::default()).expect("the level is supported");
     let mut leader = leading(&state);
     leader.plan(at(86_421), &state, &mut Vec::new(), &mut Outbox::new());
     let data = leader.next_proposal().expect("some of them fire");

@@ -13,8 +13,8 @@ use crate::machine::Outbox;
 use crate::state::State;
 use crate::time::{Instant, Now};
 
-/// Between two announcements of a node's addresses: a commit takes far less, a lost message may
-/// cost a caller one look-up.
+/// The minimum time between announcements. A commit takes far less, and a lost message costs a
+/// client at most one extra lookup.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(3);
 
 /// Remembers what was last published, to avoid needless repeats.
@@ -39,8 +39,8 @@ impl Announcer {
         self.announce_at = now;
     }
 
-    /// P3.6, P15.2: tells the leader what there is to know of this node, until that is agreed. The
-    /// leader's own word needs no message. raft's ticks wake often enough.
+    /// Sends this node's addresses and feature levels to the leader until they are replicated
+    /// (P3.6, P15.2). Raft's ticks are frequent enough to drive the retries.
     pub(super) fn announce(
         &mut self,
         now: Now,
@@ -59,18 +59,19 @@ impl Announcer {
         consensus.announce(leader, own);
     }
 
-    /// Whom the doors let in, for the one that the host keeps.
+    /// Sends the replicated token grants to the host (P12.1).
     pub(super) fn tell_door(&mut self, state: &State, out: &mut Outbox<Effect>) {
         let passes = state.passes();
-        // At its start a host lets nobody in.
+        // A host starts without grants, so an empty first set need not be sent.
         if self.doors_told || !passes.is_empty() {
             out.push(Effect::Passes(Box::new(passes.clone())));
         }
         self.doors_told = true;
     }
 
-    /// Tells the host whom to keep links to, when that has changed (P13.6): the members, and whoever else of
-    /// this cluster is heard. An address is a hint: the node's own word comes first.
+    /// Sends the host the peer addresses if they have changed (P13.6). They cover the members and
+    /// any other node of this cluster that was heard recently. An address that a node reported
+    /// itself comes first.
     pub(super) fn tell_links<'a>(
         &mut self,
         config: &NodeConfig,
@@ -94,7 +95,7 @@ impl Announcer {
         for id in table.ids() {
             may_be(id, state.addresses(id).map_or("", |(grpc, _)| grpc));
         }
-        // One that is not in its own table has yet to hear who belongs to it.
+        // A node that is not in its own membership does not know the current members yet.
         let is_old = !table.has(config.id);
         for (id, address) in &config.peers {
             if is_old || table.has(*id) {

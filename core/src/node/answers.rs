@@ -1,5 +1,4 @@
-//! Answers from this node's own state: to reads that a ReadIndex round has cleared, or that may be
-//! stale.
+//! Serves reads from this node's state, either after a ReadIndex round or as stale reads.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -15,11 +14,11 @@ use crate::machine::Outbox;
 use crate::state::view::{TaskStatus, TaskView, WaitCode, WaitView};
 use crate::time::Now;
 
-/// Slots that one list looks at: bounds the turn; the caller goes on from the cursor.
+/// The most slots that one list request scans. This keeps a turn short, and the client continues
+/// from the cursor.
 pub(super) const WALK_SLOTS_MAX: usize = 2_000;
 
 impl Node {
-    /// Answers a read from state.
     pub(super) fn answer(
         &mut self,
         now: Now,
@@ -67,7 +66,7 @@ impl Node {
             },
             Request::Queues { .. } => Reply::Queues(self.state.queues()),
             Request::Settings { .. } => Reply::settings(&self.state),
-            // Writes never come here: they are the leader's.
+            // `Node::on_request` routes writes to the leader, so they never arrive here.
             Request::Submit(_)
             | Request::Resubmit(_)
             | Request::Mutate(_)
@@ -93,13 +92,14 @@ impl Node {
         Some(view)
     }
 
-    /// As lists show it: a list on this thread copies no payload, or it could depose the leader.
+    /// A task as lists show it, without its payload. Copying many payloads on this thread could
+    /// delay heartbeats and cost the leader its leadership.
     pub(super) fn brief(&self, task: RecordRef) -> Option<TaskView> {
         self.state.task_brief(task).map(|view| self.explained(view))
     }
 
     fn explained(&self, mut view: TaskView) -> TaskView {
-        // The state's own time may be older: then it is something else that it waits for.
+        // The replicated time may lag the clock, so a rate-limit wait can already be over.
         let by_rate = |wait: &WaitView| wait.code == WaitCode::RateLimit;
         let over = |wait: &WaitView| wait.until.is_some_and(|until| until <= self.now.wall);
         view.wait = view.wait.filter(|wait| !(by_rate(wait) && over(wait)));
@@ -117,13 +117,13 @@ impl Node {
                     position: None,
                 });
             }
-            // Only the leader knows its workers.
+            // Only the leader knows the workers.
             None => {}
         }
         view
     }
 
-    /// Attempts of a deleted task stay to be read in history.
+    /// Replies `NotLive` even for a deleted task, because its attempts remain readable in history.
     fn attempts(&self, id: &str, whole: Option<Token>) -> Reply {
         let Some(task) = self.state.find(id) else {
             return Reply::not_live(&self.state);
@@ -142,7 +142,7 @@ impl Node {
         }
     }
 
-    /// A bounded walk over slots; `next` is where to go on, also when nothing matched so far.
+    /// Scans a bounded number of slots. The reply has a cursor even if nothing has matched yet.
     fn walk_tasks(&self, filter: &TaskFilter, cursor: u64, limit: u32) -> Reply {
         let mut tasks = Vec::new();
         let each = |task| {
@@ -158,12 +158,12 @@ impl Node {
         Reply::Tasks { tasks, deleted: Vec::new(), next }
     }
 
-    /// The answer to [`Request::Cluster`].
+    /// The content of the reply to [`Request::Cluster`].
     pub fn cluster_view(&self) -> ClusterView {
         let (clocks, _) = self.fitness.vitals().clocks(self.now);
         let median = clocks::median(&clocks);
         let mut standing = self.consensus.standing();
-        // Upholds L11: a learner never campaigns, so raft lets it believe in a dead leader for ever.
+        // Upholds L11: a learner never campaigns, so Raft would let it name a dead leader forever.
         let learns = !is_voter(&self.consensus, self.config.id);
         standing
             .leader
@@ -178,7 +178,7 @@ impl Node {
         };
         let node = |id: NodeId| {
             let own = id == self.config.id;
-            // Its own it knows before the others do.
+            // A node knows its own addresses before they are replicated.
             let known = own.then_some((&*self.config.addresses.grpc, &*self.config.addresses.http));
             let (grpc, http) = self.state.addresses(id).or(known).unwrap_or(("", ""));
             let peer = progress.iter().find(|peer| peer.id == id);

@@ -1,5 +1,5 @@
-//! What a cluster may begin again with: a state out of a file, or out of the disk of a node that does not
-//! run (P14.6).
+//! Recovers a state to restore a cluster from: a backup file, or the disk of a stopped node
+//! (P14.6).
 
 use alloc::string::{String, ToString as _};
 
@@ -11,21 +11,21 @@ use crate::member::Levels;
 use crate::seeded_bugs::Bug;
 use crate::state::{Changes, State, Tail};
 
-/// A state, and whose it is.
+/// A replicated state to restore, with the cluster and log position that it comes from.
 #[derive(Debug)]
 pub struct Backup {
-    /// Whose it is, and of when.
     pub head: BackupHead,
-    /// What it holds.
     pub state: State,
 }
 
 impl Backup {
-    /// What a node knew to be agreed, as a program reads it that knows `levels` and begins a cluster with
-    /// the state `first`.
+    /// Rebuilds the state up to the commit index recorded on a node's disk. `levels` are the
+    /// feature levels that this binary supports, and `first` creates the initial state if there is
+    /// no snapshot.
     ///
     /// # Errors
-    /// In words.
+    ///
+    /// A message for the operator if the node never joined a cluster, or its data cannot be read.
     pub fn agreed(
         found: &Recovered,
         levels: Levels,
@@ -44,11 +44,12 @@ impl Backup {
         Ok(backup)
     }
 
-    /// Goes on to the end of that node's log. Upholds S45: of what the cluster had confirmed, perhaps only
-    /// lost nodes knew that it was; so nothing is left out.
+    /// Applies the rest of the node's log. Upholds S45: the lost nodes may have been the only ones
+    /// that knew an entry was committed, so no entry is left out.
     ///
     /// # Errors
-    /// In words.
+    ///
+    /// A message for the operator if an entry cannot be applied.
     pub fn take_tail(&mut self, found: &Recovered) -> Result<Tail, String> {
         let (mut tail, known) = (Tail::behind(&self.state), self.head.meta.index);
         let known = if Bug::RecoveryDropsLogTail.is_on() { u64::MAX } else { known };

@@ -1,20 +1,20 @@
-//! What the voters' clocks say of this node's (P6.2), as far as they are known.
+//! Compares this node's wall clock with those of the other voters (P6.2).
 //!
-//! A clock is judged only on proof: it is wrong when a majority of the voters, this node not
-//! counted, is known to be ahead of it, or behind it, by more than the tolerance. Then the median
-//! is that far away too, whatever the clocks that are not known show. Hence a node that hears of
-//! too few is never wrong: two of three, or a single one, cannot tell whose clock it is.
+//! The clock counts as wrong only if other voters that form a majority are all ahead of it, or all
+//! behind it, by more than the tolerance. The median is then at least that far away, whatever the
+//! unknown clocks show. A node that knows too few clocks therefore never counts as wrong.
 
 /// How far a clock may be from the median, in microseconds (P6.2).
 pub(super) const TOLERANCE: i64 = 1_000_000;
 
-/// What to add to this node's clock: zero while nothing proves it wrong, else up to where the
-/// median is at least. `ahead` holds how far each known clock of the other `voters` is ahead.
+/// The microseconds to add to this node's clock: zero unless it is proven wrong, and otherwise its
+/// minimum distance from the median. `ahead` has the known offsets of the other voters, and
+/// `voters` includes this node.
 pub(super) fn correction(ahead: &mut [i64], voters: usize) -> i64 {
     let majority = voters / 2 + 1;
     ahead.sort_unstable();
     let Some(place) = ahead.len().checked_sub(majority) else { return 0 };
-    // The least of the majority that is furthest ahead, and of the one that is furthest behind.
+    // The smallest offset within the majority furthest ahead, and within the one furthest behind.
     let bounds = [ahead.get(place), ahead.get(majority - 1)];
     match bounds {
         [Some(&low), _] if low > TOLERANCE => low,
@@ -23,7 +23,7 @@ pub(super) fn correction(ahead: &mut [i64], voters: usize) -> i64 {
     }
 }
 
-/// The median of the known clocks, as far as it is ahead of this node's: for people to look at.
+/// The median offset of the known clocks, including this node's. For display only.
 pub(super) fn median(ahead: &[i64]) -> i64 {
     let mut all = ahead.to_vec();
     all.push(0);
@@ -38,20 +38,20 @@ mod tests {
     const SECOND: i64 = 1_000_000;
 
     #[test]
-    fn a_single_voter_and_a_pair_cannot_tell() {
+    fn one_or_two_known_clocks_prove_nothing() {
         assert_eq!(correction(&mut [], 1), 0);
         assert_eq!(correction(&mut [600 * SECOND], 2), 0);
         assert_eq!(correction(&mut [600 * SECOND], 3), 0);
     }
 
     #[test]
-    fn the_odd_one_of_three_is_moved_to_the_nearer_of_the_others() {
+    fn outlier_is_corrected_to_the_nearer_peer() {
         assert_eq!(correction(&mut [601 * SECOND, 600 * SECOND], 3), 600 * SECOND);
         assert_eq!(correction(&mut [-601 * SECOND, -600 * SECOND], 3), -600 * SECOND);
     }
 
     #[test]
-    fn the_middle_one_is_right_whatever_the_others_show() {
+    fn median_clock_is_never_corrected() {
         assert_eq!(correction(&mut [-600 * SECOND, 600 * SECOND], 3), 0);
     }
 
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn of_five_voters_three_others_prove_it() {
+    fn five_voters_need_three_agreeing_peers() {
         assert_eq!(correction(&mut [9 * SECOND, 8 * SECOND], 5), 0);
         assert_eq!(correction(&mut [9 * SECOND, 8 * SECOND, -SECOND], 5), 0);
         assert_eq!(correction(&mut [9 * SECOND, 8 * SECOND, 7 * SECOND], 5), 7 * SECOND);
@@ -85,7 +85,7 @@ mod tests {
             all.sort_unstable();
             let median = all[voters / 2];
             assert!(by == 0 || (by.signum() == median.signum() && by.abs() <= median.abs()));
-            // With every clock known, the verdict is the rule's.
+            // When every clock is known, the result matches P6.2 exactly.
             if known + 1 == voters {
                 assert_eq!(by != 0, median.abs() > TOLERANCE);
             }

@@ -1,4 +1,4 @@
-//! What a node is told at its start.
+//! The configuration with which a node starts.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -8,58 +8,56 @@ use crate::id::{GroupId, Incarnation, NodeId};
 use crate::limits;
 use crate::member::{Levels, Member};
 
-/// A node's configuration. Everything about the cluster that can change is replicated instead.
+/// A node's local configuration. Cluster-wide settings that can change are replicated instead.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// The raft group that this machine serves.
     pub group: GroupId,
-    /// This node.
     pub id: NodeId,
-    /// The voters that `--peer` names, this node included, ascending. Once the cluster is formed
-    /// the log knows better.
+    /// The voters that `--peer` names, including this node, in ascending order. Once the cluster is
+    /// formed, the membership in the log replaces them.
     pub voters: Vec<NodeId>,
-    /// This life of the node's disk, written and synced before the node was made (P4.1).
+    /// Identifies this lifetime of the data directory. It is synced before the node is created
+    /// (P4.1).
     pub incarnation: Incarnation,
-    /// From the host's entropy: seeds election timeouts and whatever else is proposed by chance.
+    /// Entropy from the host, which seeds the election timeouts.
     pub seed: u64,
-    /// Where this node is reached, replicated once a leader knows it (P3.6).
+    /// This node's addresses, which the leader replicates (P3.6).
     pub addresses: Addresses,
-    /// The feature levels that this program knows (P15.2). Only tests and simulators say others than
-    /// [`Levels::OWN`].
+    /// The feature levels that this binary supports (P15.2). Only tests and simulators set anything
+    /// but [`Levels::OWN`].
     pub levels: Levels,
     /// Holds the cluster at this feature level, so that nodes can still be rolled back: the node announces
     /// no higher one. It has no effect once the cluster is above it.
     pub max_level: u32,
-    /// gRPC addresses by `--peer`, for a leader whose own word is not replicated yet.
+    /// The gRPC addresses from `--peer`, used until a node's own announcement is replicated.
     pub peers: Vec<(NodeId, Box<str>)>,
-    /// How often workers renew.
+    /// The interval at which workers renew their leases.
     pub lease_heartbeat: Duration,
-    /// A log below this many bytes is not worth a snapshot (P10.3).
+    /// The log must grow beyond this size before it is compacted into a snapshot (P10.3).
     pub snapshot_log_bytes_min: u64,
-    /// Bytes of its own snapshot that may wait for the disk.
+    /// The most bytes of this node's own snapshot that may wait for the disk.
     pub snapshot_ahead_bytes_max: usize,
-    /// Nodes compare their digests at indexes divisible by this, and at entries that say nothing
-    /// (P5.3). Equal on all of them.
+    /// Nodes compare digests at log indexes divisible by this, and at empty entries (P5.3). It must
+    /// be the same on all nodes.
     pub digest_every: u64,
-    /// Proposed and not yet applied bytes; a quarter is kept for what is not new work (P8.4).
+    /// The most bytes that may be proposed but not applied. New work may use 75% of them (P8.4).
     pub inflight_bytes_max: usize,
-    /// What the attempts may weigh that a leader puts together in one turn.
+    /// The byte budget for the attempts that a leader sends to workers in one turn.
     pub handout_bytes_max: usize,
-    /// How much may wait for history (P9.5).
+    /// The limit of the history backlog (P9.5).
     pub outbox_bytes_max: u64,
-    /// Ended ids that stay reserved in a cluster that is formed with this; later it is agreed (P8.2).
-    /// The same on every node.
+    /// How many ids of finished tasks stay reserved (P8.2). It applies when the cluster is formed
+    /// and is replicated afterwards, so it must be the same on all nodes.
     pub ended_ids_max: u64,
-    /// Ended tasks and runs that stay in memory when there is no history (P9.5).
+    /// How many finished tasks and runs stay in memory when there is no history database (P9.5).
     pub ended_kept: u64,
 }
 
-/// Where a node is reached.
+/// The `host:port` addresses on which clients and peers reach a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
-    /// gRPC `host:port`.
     pub grpc: Box<str>,
-    /// HTTP `host:port`; empty if it serves none.
+    /// Empty if the node does not serve HTTP.
     pub http: Box<str>,
 }
 
@@ -71,7 +69,7 @@ impl NodeConfig {
         Member { grpc, http, levels: Levels { from, to: to.min(self.max_level.max(level)) } }
     }
 
-    /// The defaults of `limits.rs`.
+    /// A configuration with the defaults from `limits.rs`.
     pub fn new(id: NodeId, voters: Vec<NodeId>, incarnation: Incarnation, seed: u64) -> Self {
         Self {
             group: GroupId(1),

@@ -1,53 +1,53 @@
-//! How long this node's disk takes, as far as its `Persist`s show (P3.9).
+//! Measures this node's fsync latency, from each `Persist` to its acknowledgement (P3.9).
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use crate::time::Instant;
 
-/// The slowest sync of this long, and of this long before, is remembered: a disk that was slow a
-/// moment ago is slow.
+/// The slowest sync is tracked for the current and the previous window, so a disk counts as slow
+/// for 5 to 10 seconds.
 const WINDOW: Duration = Duration::from_secs(5);
 
-/// The syncs of one node.
+/// The durations of this node's recent and pending log syncs.
 #[derive(Debug, Default)]
 pub(super) struct Syncs {
-    /// Asked for and not answered: number and when.
-    asked: VecDeque<(u64, Instant)>,
+    /// The number and start time of each unacknowledged `Persist`.
+    pending: VecDeque<(u64, Instant)>,
     began: Instant,
     slowest: Duration,
     before: Duration,
-    /// What the last three took.
+    /// The durations of the last 3 syncs.
     last: [Duration; 3],
 }
 
 impl Syncs {
-    /// A `Persist` was emitted.
     pub(super) fn asked(&mut self, now: Instant, n: u64) {
-        self.asked.push_back((n, now));
+        self.pending.push_back((n, now));
     }
 
-    /// Every `Persist` up to `n` is durable.
+    /// Records that every `Persist` up to `n` is durable.
     pub(super) fn done(&mut self, now: Instant, n: u64) {
         self.turn(now);
         self.last = [self.last[1], self.last[2], self.waits(now)];
-        while let Some((_, since)) = self.asked.pop_front_if(|(asked, _)| *asked <= n) {
+        while let Some((_, since)) = self.pending.pop_front_if(|(asked, _)| *asked <= n) {
             self.slowest = self.slowest.max(now.since(since));
         }
     }
 
-    /// For how long the oldest `Persist` has been under way.
+    /// How long the oldest pending `Persist` has been waiting.
     pub(super) fn waits(&self, now: Instant) -> Duration {
-        self.asked.front().map_or(Duration::ZERO, |(_, since)| now.since(*since))
+        self.pending.front().map_or(Duration::ZERO, |(_, since)| now.since(*since))
     }
 
-    /// What a sync takes at least, by the last few or by one that hangs: one slow sync says nothing.
+    /// The fastest of the last 3 syncs, or the age of one that hangs. A single slow sync is
+    /// ignored.
     pub(super) fn usual(&self, now: Instant) -> Duration {
         let hangs = Some(self.waits(now)).filter(|waits| *waits >= WINDOW);
         hangs.or(self.last.into_iter().min()).unwrap_or_default()
     }
 
-    /// The slowest sync of late, one that is under way included.
+    /// The slowest recent sync, including one that is still pending.
     pub(super) fn slowest(&mut self, now: Instant) -> Duration {
         self.turn(now);
         self.slowest.max(self.before).max(self.waits(now))
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_under_way_counts_from_its_beginning() {
+    fn pending_sync_counts_from_its_start() {
         let mut syncs = Syncs::default();
         syncs.asked(at(0), 1);
         syncs.asked(at(200), 2);

@@ -1,8 +1,8 @@
-//! Whether this node should lead, and who should instead.
+//! Decides whether this node is fit to lead, and which voter should lead instead.
 //!
-//! A node that is unfit still votes, replicates and, when nobody else can, leads: what it gives up
-//! is the first try at an election, and the leadership once another voter can take it. So a rule of
-//! fitness costs time at worst, never the cluster: a majority that is alive elects somebody.
+//! An unfit node still votes and replicates, and it leads if no other node can. It only delays its
+//! elections and transfers leadership to a fitter voter. These rules can therefore cost time, but a
+//! live quorum always elects a leader.
 
 use core::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
 use crate::time::{Instant, Now, Timestamp};
 
-/// Between two tries to hand leadership on: while one lasts, nothing is proposed.
+/// The minimum time between automatic leadership transfers. Nothing is proposed during one.
 const HAND_ON_EVERY: Duration = Duration::from_secs(3);
 
 /// What this node knows about the clock, disk and state of itself and of each peer.
@@ -113,7 +113,8 @@ impl Fitness {
     pub(super) fn take_vitals(&mut self, now: Now, envelope: &mut Envelope, consensus: &Consensus) {
         if let Some(vitals) = envelope.vitals.take() {
             let hears = consensus.hears(envelope);
-            // P13.4: who was removed and does not know it is told, so it must be reached.
+            // P13.4: a removed node may not know that it is removed, so its address is needed to
+            // tell it.
             if hears || consensus.was_removed(envelope.from, envelope.cluster) {
                 self.vitals.hear(now, envelope.from.0, &vitals);
             }
@@ -128,15 +129,14 @@ impl Fitness {
         at.plus_micros(-self.clock_error)
     }
 
-    /// The time that a leader stamps with: its own clock, or where the voters' median is at least
+    /// The time for the leader's entries: this node's clock, corrected towards the voters' median
     /// (P6.2).
     pub(super) fn stamped(&self, now: Now) -> Now {
         let error = if Bug::WrongClockStampsEntries.is_on() { 0 } else { self.clock_error };
         Now { mono: now.mono, wall: now.wall.plus_micros(error) }
     }
 
-    /// Tells the members that are due how this node is, on the way with `envelope` if it goes to
-    /// one of them.
+    /// Attaches this node's vitals to a Raft message if its receiver is due for them.
     pub(super) fn tell_vitals(&mut self, now: Now, grpc: &str, envelope: &mut Envelope) {
         if matches!(envelope.body, Body::Raft(_)) && self.vitals.is_due(envelope.to) {
             let (marks, sync) = (self.marks.newest(), self.syncs.slowest(now.mono));
@@ -145,7 +145,7 @@ impl Fitness {
         }
     }
 
-    /// Tells the others that are due, which no message went to.
+    /// Sends vitals to the due peers that got no Raft message in this turn.
     pub(super) fn tell_rest(
         &mut self,
         now: Now,
@@ -153,15 +153,14 @@ impl Fitness {
         consensus: &Consensus,
         out: &mut Outbox<Effect>,
     ) {
-        while let Some(to) = self.vitals.untold() {
+        while let Some(to) = self.vitals.next_due_peer() {
             let mut envelope = consensus.empty_envelope(to);
             self.tell_vitals(now, grpc, &mut envelope);
             out.push(Effect::Send(envelope.into()));
         }
     }
 
-    /// The most caught-up voter that is better where this node is not fit, as far as is known for
-    /// certain.
+    /// The most up-to-date live voter that is known not to have the problem `why`.
     pub(super) fn successor(&self, now: Now, why: Unfit, consensus: &Consensus) -> Option<NodeId> {
         let peers = consensus.progress();
         let fit = peers.iter().filter(|peer| self.fits(now, peer, why, consensus));
@@ -169,7 +168,7 @@ impl Fitness {
         best.map(|peer| peer.id)
     }
 
-    /// Whether this voter is among those.
+    /// Whether voter `id` is an acceptable successor.
     pub(super) fn is_fit(&self, now: Now, id: NodeId, why: Unfit, consensus: &Consensus) -> bool {
         let peers = consensus.progress();
         peers.iter().any(|peer| peer.id == id && self.fits(now, peer, why, consensus))
@@ -178,7 +177,7 @@ impl Fitness {
     fn fits(&self, now: Now, peer: &PeerProgress, why: Unfit, consensus: &Consensus) -> bool {
         let off = self.vitals.ahead(now, peer.id).map(|ahead| ahead - self.clock_error);
         let clock = off.is_some_and(|off| off.abs() <= clocks::TOLERANCE);
-        // Whoever has acknowledged what the own disk does not hold yet is faster.
+        // A peer that has acknowledged entries before this node has synced them has a faster disk.
         let disk = self.vitals.sync(now, peer.id).is_some_and(|sync| sync <= sync_max(consensus))
             && peer.match_index > consensus.durable_index();
         let fit = match why {

@@ -10,7 +10,7 @@ use crate::machine::Outbox;
 use crate::time::Now;
 
 impl Node {
-    /// Judges this node by what is known, before the turn plans.
+    /// Checks this node's health before the turn is planned.
     pub(super) fn weigh(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if self.fitness.begin_turn(now, self.config.id, &self.consensus) {
             let (members, heard) = (self.consensus.members(), self.fitness.vitals().heard(now));
@@ -21,7 +21,7 @@ impl Node {
         self.fitness.assess(now, &mut self.consensus, out);
     }
 
-    /// Shows the leader the health of the nodes, if a URL is set for their faults.
+    /// Passes the nodes' health to the leader, if a notification URL is set for node faults.
     fn watch_faults(&mut self, now: Now) {
         let is_wanted = self.state.settings().is_some_and(|row| row.values.notify.node.is_some());
         if !is_wanted || !self.is_leading() {
@@ -39,7 +39,7 @@ impl Node {
         }
     }
 
-    /// P5.3: what the marks prove.
+    /// Acts on the comparison of state digests (P5.3).
     fn weigh_state(&mut self, now: Now, out: &mut Outbox<Effect>) {
         match self.fitness.marks_mut().evaluate(now.mono, self.config.id, self.consensus.members())
         {
@@ -48,15 +48,16 @@ impl Node {
             Some(Finding::Split(index)) => {
                 let text = alloc::format!(
                     "the voters' states differ at log index {index} and no majority agrees, \
-                         so no task is dispatched; stop the nodes, keep copies of their data \
-                         directories, and restore the newest backup"
+                     so no task is dispatched; stop the nodes, keep copies of their data \
+                     directories, and restore the newest backup"
                 );
                 out.push(Effect::Note(Note::Warning { text }));
             }
         }
     }
 
-    /// This node's state is proven wrong: from here on it serves nothing, while its log votes.
+    /// Takes this node out of service because its state is proven wrong. It still votes and
+    /// replicates.
     pub(super) fn diverge(&mut self, index: u64, out: &mut Outbox<Effect>) {
         self.fitness.marks_mut().set_diverged();
         self.consensus.bar();

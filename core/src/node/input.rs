@@ -1,4 +1,4 @@
-//! What enters a scheduler node.
+//! The inputs of a scheduler node.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -9,111 +9,71 @@ use crate::frame::WorkerFrame;
 use crate::id::{ClusterId, NodeId, SessionId, Ticket};
 use crate::pass::Asker;
 
-/// What enters a node. Plain data: a node's life can be recorded and replayed (P1.1).
+/// An event that the host feeds to a node. Inputs are plain data, so a run can be recorded and
+/// replayed (P1.1).
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// Time has passed.
+    /// A deadline may have passed.
     Wake,
-    /// The turn ends: plan, propose, drain raft's Ready, emit (P1.2).
+    /// Ends the turn (event-loop iteration): the node plans, proposes, drains Raft and emits its
+    /// effects (P1.2).
     Flush,
     /// Every `Persist` up to and including this number is durable (P3.1).
-    Persisted {
-        /// The newest durable number.
-        n: u64,
-    },
-    /// A peer said something.
+    Persisted { n: u64 },
+    /// A message from another node.
     Peer(Box<Envelope>),
     /// The stream to a peer broke, or could not be opened.
-    PeerUnreachable {
-        /// Who.
-        to: NodeId,
-    },
-    /// `SendSnapshot` has ended.
+    PeerUnreachable { to: NodeId },
+    /// A `SendSnapshot` effect has finished.
     SnapshotSent {
-        /// To whom.
         to: NodeId,
-        /// Every piece was delivered.
+        /// Every chunk reached the peer.
         delivered: bool,
     },
-    /// The disk has taken this many bytes of `SnapshotWrite`s since the node was made, oldest first,
-    /// those of aborted files included: the next ones may follow.
-    SnapshotWritten {
-        /// The sum.
-        bytes: u64,
-    },
-    /// The snapshot file of `SnapshotFinish` is in place, synced and renamed (P10.1).
-    SnapshotSaved {
-        /// Which.
-        index: u64,
-    },
-    /// A caller's question.
+    /// The total bytes of `SnapshotWrite` effects that are written since the node started,
+    /// including those of aborted files. The node may then emit more.
+    SnapshotWritten { bytes: u64 },
+    /// The file of a `SnapshotFinish` effect is synced and renamed into place (P10.1).
+    SnapshotSaved { index: u64 },
+    /// A request from a client.
     Ask {
-        /// Names the answer.
+        /// Identifies the request in its reply.
         ticket: Ticket,
-        /// The question.
         request: Request,
-        /// Who asks, where passes are asked for (P12.4).
+        /// The sender, if the cluster requires authentication (P12.4).
         by: Option<Arc<Asker>>,
     },
-    /// The caller has gone (a wait timed out, a reader left).
-    Abandon {
-        /// Whose.
-        ticket: Ticket,
-    },
-    /// The caller of an attached `Follow` has all output before `offset` (P7.9).
-    Taken {
-        /// Whose.
-        ticket: Ticket,
-        /// How far it has come.
-        offset: u64,
-    },
-    /// A worker said something; the first frame of a session is its Hello.
-    Worker {
-        /// Which connection.
-        session: SessionId,
-        /// What it said.
-        frame: WorkerFrame,
-    },
-    /// The host has more for a worker than the network takes, or has no longer: no attempt is said to one
-    /// that is behind.
-    WorkerBehind {
-        /// Which.
-        session: SessionId,
-        /// False once it has caught up.
-        behind: bool,
-    },
-    /// A worker's connection ended.
-    WorkerGone {
-        /// Which.
-        session: SessionId,
-    },
-    /// The history writer is ready: the cursor row that it found or made (P9.2).
+    /// The client no longer wants a reply, for example because its wait timed out.
+    Abandon { ticket: Ticket },
+    /// An attached reader has consumed all output before `offset` (P7.9).
+    Taken { ticket: Ticket, offset: u64 },
+    /// A frame from a worker. The first frame of a session is its `Hello`.
+    Worker { session: SessionId, frame: WorkerFrame },
+    /// The host's send queue for a worker is congested, or has drained again. A worker that is
+    /// `behind` is sent no attempts.
+    WorkerBehind { session: SessionId, behind: bool },
+    /// A worker's connection has closed.
+    WorkerGone { session: SessionId },
+    /// The history database is open, and its cursor row has these values (P9.2).
     HistoryReady {
-        /// The database's epoch.
         epoch: u64,
-        /// The last change that it holds.
+        /// The last change that the database has.
         through: u64,
     },
-    /// A history transaction committed, cursor included.
+    /// A history transaction has committed and moved the cursor.
     HistoryStored {
-        /// The database's epoch.
         epoch: u64,
-        /// The last change that it holds.
+        /// The last change that the database has.
         through: u64,
     },
-    /// The history database cannot be reached or refused; the node offers the batch again after
-    /// the next `HistoryReady`.
+    /// The history database is unreachable or returned an error. The node offers the batch again
+    /// after the next `HistoryReady`.
     HistoryFailed {
-        /// For people: what happened, and what to do.
+        /// A message with the cause and the remedy.
         why: Box<str>,
     },
-    /// The history database that was to be opened is another cluster's.
-    HistoryForeign {
-        /// Whose.
-        owner: ClusterId,
-        /// Which database.
-        epoch: u64,
-    },
-    /// Stop leading and stop taking work: hand leadership on if there is a follower to take it.
+    /// The history database belongs to the cluster `owner`.
+    HistoryForeign { owner: ClusterId, epoch: u64 },
+    /// Stop taking work, and transfer leadership if a follower can take it.
     Shutdown,
 }

@@ -1,4 +1,4 @@
-//! For how long changes have waited for history, and entries for members, as this node has seen it.
+//! Measures how far the history database and the other members lag behind this node.
 
 use core::time::Duration;
 
@@ -6,34 +6,36 @@ use crate::seeded_bugs::Bug;
 use crate::state::{Dropped, State};
 use crate::time::Instant;
 
-/// A member that lacks what was agreed so long ago would not stand in for one that fails.
+/// A member that lacks entries committed this long ago could not replace a voter that fails.
 const KEEPS_UP: Duration = Duration::from_secs(5);
 
-/// One change that waits, and since when it is known to. Once it is stored, another one is watched:
-/// while history keeps up, none is old.
+/// The age of the history backlog, and the log position that members should have reached.
+///
+/// It times one unstored change. Once that is stored it times the newest one, so the age stays
+/// small while the database keeps up.
 #[derive(Debug, Default)]
 pub(super) struct Lag {
     watched: Option<(u64, Instant)>,
-    /// As of the last look.
+    /// The state's count of dropped changes at the previous observation.
     dropped: Dropped,
-    /// Changes have left unstored, and the database has failed ever since.
+    /// Changes were dropped unstored, and the database has been failing ever since.
     losing: bool,
-    /// What this leader had applied some seconds ago; what it had at the look after that, and when that was.
+    /// On the leader: the applied index at the last two samples, and the time of the newer sample.
     agreed: Option<(u64, u64, Instant)>,
 }
 
 impl Lag {
-    /// Looks at the end of each turn. The leader knows whether the database `fails`.
+    /// Observes the backlog at the end of a turn. Only a leader knows whether the database `fails`.
     pub(super) fn look(&mut self, now: Instant, state: &State, fails: bool) {
         let dropped = core::mem::replace(&mut self.dropped, state.dropped()) != state.dropped();
         self.losing = fails && (self.losing || dropped) && !Bug::DroppedHistoryLooksStored.is_on();
-        // Upholds L11: a change that has left unstored is no sign of life from the database.
+        // Upholds L11: a dropped change does not show that the database is making progress.
         if self.watched.is_none_or(|(change, _)| change <= state.stored() && !self.losing) {
             self.watched = (state.changes() > state.stored()).then(|| (state.changes(), now));
         }
     }
 
-    /// Looks at the log, in the same way.
+    /// Samples the applied index at the end of a turn.
     pub(super) fn look_at_log(&mut self, now: Instant, state: &State, leads: bool) {
         let applied = state.applied_index();
         self.agreed = match self.agreed {
@@ -44,12 +46,12 @@ impl Lag {
         };
     }
 
-    /// Whether a member whose log matches so far does not keep up.
+    /// Whether a member with this match index is not keeping up.
     pub(super) fn is_behind(&self, match_index: u64) -> bool {
         self.agreed.is_some_and(|(then, ..)| match_index < then)
     }
 
-    /// For how long a change has waited, at least.
+    /// A lower bound on the age of the oldest unstored change.
     pub(super) fn age(&self, now: Instant) -> Duration {
         self.watched.map_or(Duration::ZERO, |(_, since)| now.since(since))
     }

@@ -1,8 +1,9 @@
-//! Digests of the state at marked indexes, compared with the other voters' (P5.3).
+//! Detects state divergence by comparing digests with the other voters at checkpoint indexes
+//! (P5.3).
 //!
-//! Equal indexes of one log give equal states, so a digest that differs from what a majority of the
-//! voters has proves that this node's memory, disk or program went wrong. A pair that differs proves
-//! no more than that one of them did.
+//! The same log prefix always gives the same state. A digest that differs from the majority's
+//! therefore proves a fault in this node's memory, disk or binary. Two nodes that differ prove only
+//! that one of them is wrong.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -13,43 +14,41 @@ use crate::id::NodeId;
 use crate::seeded_bugs::Bug;
 use crate::time::Instant;
 
-/// Marks of this node that are kept: nodes apply within this many of each other, or one of them is
-/// sent a snapshot.
+/// How many of its own checkpoints a node keeps. A peer that lags further is sent a snapshot.
 const OWN_MAX: usize = 64;
-/// Marks of another node that are kept.
+/// How many checkpoints are kept for each peer.
 const PEER_MAX: usize = 16;
-/// Marks in one message: those of the last moments.
+/// How many checkpoints one message carries.
 const TOLD_MAX: usize = 4;
-/// A difference that no majority has decided by then is taken for undecidable.
+/// A disagreement that no majority has settled after this long counts as a split.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Entries that nobody has marked wait no longer than this for a mark, however slowly they come.
+/// Applied entries wait at most this long for a checkpoint, however few there are.
 const UNMARKED_MAX: Duration = Duration::from_secs(5);
-/// Between two entries by which members are to mark the same index: they tell of their marks twice a
-/// second.
+/// The minimum time between forced checkpoints. Members exchange theirs twice a second.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// What the marks prove.
+/// The result of comparing digest checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
-    /// Nothing is wrong, as far as is known.
+    /// No problem is proven.
     Sound,
-    /// A majority agrees on another state than this node's at this index.
+    /// A majority has a different state than this node at this index.
     Diverged(u64),
     /// Voters differ at this index, and no majority is known to agree.
     Split(u64),
 }
 
-/// The marks of all members.
+/// The recent digest checkpoints of this node and its peers, and what they have proven.
 #[derive(Debug)]
 pub(super) struct Marks {
     every: u64,
-    /// Oldest first.
+    /// This node's checkpoints, oldest first.
     own: VecDeque<Mark>,
     peers: BTreeMap<NodeId, VecDeque<Mark>>,
     dispute: Option<Dispute>,
-    /// The newest mark, and the last moment at which there was nothing after it.
+    /// The index of the newest checkpoint, and the last time at which no later entry was applied.
     marked: (u64, Instant),
-    /// Not before this moment does a leader ask for another mark.
+    /// The earliest time for the next forced checkpoint.
     ask_at: Instant,
     /// A checkpoint has arrived since the last evaluation, or that evaluation found a problem.
     pending: bool,
@@ -57,27 +56,27 @@ pub(super) struct Marks {
     diverged: bool,
 }
 
-/// Voters were seen to differ, and no majority has decided since.
+/// A disagreement between voters that no majority has settled yet.
 #[derive(Clone, Copy, Debug)]
 struct Dispute {
     index: u64,
     since: Instant,
 }
 
-/// What the voters say of one index.
+/// How the voters' digests at one index compare with this node's.
 enum Vote {
-    /// A majority has what this node has.
+    /// A majority has this node's digest.
     Agreed,
-    /// A majority has something else.
+    /// A majority has one other digest.
     Outvoted,
-    /// One has something else, and no majority is known.
+    /// Some voter has another digest, and no majority is known.
     Disputed,
-    /// Too few have told, and none of them something else.
+    /// Too few digests are known, and none of them differs.
     Open,
 }
 
 impl Marks {
-    /// No marks; one is made at each index divisible by `every`.
+    /// Creates a checker that takes a checkpoint at each index divisible by `every`.
     pub(super) const fn new(every: u64) -> Self {
         let start = Instant::from_micros(0);
         Self {
@@ -93,15 +92,14 @@ impl Marks {
         }
     }
 
-    /// Whether an index is marked: each so many, and those whose entry says nothing, as the first
-    /// one of a term does.
+    /// Whether an entry gets a checkpoint. Empty entries, such as the first of a term, always do.
     pub(super) const fn is_marked(&self, index: u64, data: &[u8]) -> bool {
         index.is_multiple_of(self.every) || data.is_empty()
     }
 
-    /// Whether a leader shall let all members mark another index now: where voters differ and no
-    /// majority is known to agree it may decide that, and a cluster that does little would come to its
-    /// next mark much later than to a wrong state.
+    /// Whether the leader should force a checkpoint now by proposing an empty entry. A new
+    /// checkpoint can settle a dispute, and a quiet cluster would otherwise notice divergence very
+    /// late.
     pub(super) fn ask(&mut self, now: Instant, applied: u64) -> bool {
         let newest = self.own.back().map_or(0, |mark| mark.index);
         if applied <= newest || newest != self.marked.0 {
@@ -115,7 +113,7 @@ impl Marks {
         true
     }
 
-    /// This node has applied a marked index.
+    /// Records a checkpoint of this node's state.
     pub(super) fn note(&mut self, mark: Mark) {
         self.own.push_back(mark);
         if self.own.len() > OWN_MAX {
@@ -123,15 +121,15 @@ impl Marks {
         }
     }
 
-    /// The state was replaced: what the old one showed says nothing of the new one.
+    /// Forgets this node's checkpoints after a snapshot has replaced its state.
     pub(super) fn forget_own(&mut self) {
         self.own.clear();
         self.dispute = None;
     }
 
-    /// What to tell the others: the newest, and the roundest of those that are kept. Where marks
-    /// come faster than messages the newest of two members may never be of one index; the roundest
-    /// is the same for all of them, and stays it for some messages.
+    /// The checkpoints to send to peers: the newest ones, and the one whose index has the most
+    /// trailing zero bits. Under load, two members may never send the same newest index, but they
+    /// choose the same round index for several messages.
     pub(super) fn newest(&self) -> Vec<Mark> {
         let mut told: Vec<Mark> = self.own.iter().rev().take(TOLD_MAX - 1).copied().collect();
         let roundest = self.own.iter().max_by_key(|mark| mark.index.trailing_zeros());
@@ -141,12 +139,12 @@ impl Marks {
         told
     }
 
-    /// A member told its marks.
+    /// Records the checkpoints that a peer has sent.
     pub(super) fn hear(&mut self, from: NodeId, marks: &[Mark]) {
         self.pending = true;
         let known = self.peers.entry(from).or_default();
         for mark in marks.iter().take(TOLD_MAX) {
-            // The newest word counts: a node that was restarted may have been mended.
+            // The latest digest wins, because a restart may have repaired the peer.
             known.retain(|old| old.index != mark.index);
             known.push_back(*mark);
             if known.len() > PEER_MAX {
@@ -186,9 +184,9 @@ impl Marks {
         self.diverged = true;
     }
 
-    /// What the marks prove: the newest index at which a majority is known to agree decides. Under
-    /// load members tell of different indexes, so that only few are known of all of them, and none
-    /// for long: a difference counts until a majority is known to agree there or later.
+    /// Decides by the newest index at which a majority is known to agree. Under load, members
+    /// report different indexes and forget them quickly, so a dispute stands until a majority
+    /// agrees at the same or a later index.
     fn judge(&mut self, now: Instant, own: NodeId, voters: &[NodeId]) -> Finding {
         let (mut disputed, mut agreed) = (None, None);
         for mark in self.own.iter().rev() {
@@ -211,7 +209,7 @@ impl Marks {
         }
     }
 
-    /// A learner's own mark is judged and does not count.
+    /// A learner's own digest is compared, but does not count as a vote.
     fn vote(&self, mark: &Mark, own: NodeId, voters: &[NodeId]) -> Vote {
         let majority = voters.len() / 2 + 1;
         let own_vote = usize::from(voters.contains(&own));
@@ -229,7 +227,7 @@ impl Marks {
         }
     }
 
-    /// Whether a member's state differs from this node's at the newest index where both are known.
+    /// Whether a peer's digest differs from this node's at the newest index where both are known.
     pub(super) fn differs(&self, peer: NodeId) -> bool {
         let compared = self
             .own
@@ -258,7 +256,7 @@ mod tests {
         Instant::from_micros(seconds * 1_000_000)
     }
 
-    /// Node 1 at index 8, and what the others said of it, judged after `seconds`.
+    /// Node 1's verdict on index 8 after `seconds`, given the digests of `others`.
     fn judged(own: u128, others: &[(u64, u128)], voters: &[NodeId], seconds: u64) -> Finding {
         let mut marks = Marks::new(8);
         marks.note(mark(8, own));
@@ -270,26 +268,26 @@ mod tests {
     }
 
     #[test]
-    fn members_that_tell_at_other_moments_tell_one_index_too() {
+    fn members_at_different_indexes_share_a_checkpoint() {
         let told = |last: u64| {
             let mut marks = Marks::new(8);
             (1..=last).for_each(|n| marks.note(mark(8 * n, 1)));
             marks.newest()
         };
-        // Twenty marks apart: the newest three of each are not the other's.
+        // The nodes are 20 checkpoints apart, so their newest 3 do not overlap.
         let (early, late) = (told(100), told(120));
         assert_eq!(early.len(), TOLD_MAX);
         assert!(early.iter().any(|mark| late.contains(mark)), "{early:?}, {late:?}");
     }
 
     #[test]
-    fn a_cluster_that_does_little_marks_what_it_did_and_then_rests() {
+    fn quiet_cluster_forces_one_checkpoint() {
         let mut marks = Marks::new(1_024);
         let asks = |marks: &mut Marks, applied, seconds| marks.ask(at(seconds), applied);
         assert!(!asks(&mut marks, 0, 100));
         assert!(!asks(&mut marks, 7, 104));
         assert!(asks(&mut marks, 7, 105));
-        assert!(!asks(&mut marks, 7, 105), "it is on its way");
+        assert!(!asks(&mut marks, 7, 105), "one is already in flight");
         marks.note(mark(8, 1));
         assert!(!asks(&mut marks, 8, 106));
         assert!(!asks(&mut marks, 8, 1_000));
@@ -304,13 +302,13 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_is_judged_and_does_not_vote() {
+    fn learner_is_checked_but_does_not_vote() {
         assert_eq!(judged(5, &[(2, 6), (3, 6)], &VOTERS[1..], 0), Finding::Diverged(8));
         assert_eq!(judged(5, &[(4, 6), (5, 6)], &VOTERS, 60), Finding::Sound);
     }
 
     #[test]
-    fn a_pair_that_differs_waits_for_the_third_and_then_for_nobody() {
+    fn two_differing_voters_become_a_split_after_a_delay() {
         assert_eq!(judged(5, &[(2, 6)], &VOTERS, 0), Finding::Sound);
         assert_eq!(judged(5, &[(2, 6)], &VOTERS, 3), Finding::Split(8));
         assert_eq!(judged(5, &[(2, 6), (3, 7)], &VOTERS, 3), Finding::Split(8));
@@ -329,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_that_few_have_told_of_hides_no_older_one() {
+    fn undecided_index_does_not_hide_an_older_divergence() {
         let mut marks = Marks::new(8);
         for index in [8, 16] {
             marks.note(mark(index, u128::from(index)));
@@ -340,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_that_is_no_longer_kept_still_counts() {
+    fn dispute_outlives_its_checkpoints() {
         let mut marks = Marks::new(8);
         marks.note(mark(8, 1));
         marks.hear(NodeId(2), &[mark(8, 2)]);
@@ -356,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mended_node_is_believed() {
+    fn repaired_peer_no_longer_differs() {
         let mut marks = Marks::new(8);
         marks.note(mark(8, 8));
         marks.hear(NodeId(2), &[mark(8, 1)]);

@@ -1,8 +1,8 @@
-//! Who belongs to the cluster, as callers want it and as the leader brings it about (P13).
+//! Carries out membership changes and leadership transfers that clients request (P13).
 //!
-//! The leader compares the table of members with what is wanted and proposes the next step that is
-//! missing, one at a time. Whoever wants what the table has already is answered, once that is confirmed. So
-//! a wish that is repeated does no harm, and a new leader needs nothing but the table to go on.
+//! The leader compares the membership with the requests and proposes the next missing step, one at
+//! a time. It replies once the confirmed membership satisfies a request. Requests are therefore
+//! idempotent, and a new leader needs only the membership to continue.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -23,41 +23,41 @@ use crate::machine::Outbox;
 use crate::member::release;
 use crate::time::{Instant, Now};
 
-/// Callers that may wait for a change of the membership at once.
+/// The most membership requests that may be pending at once.
 const WISHES_MAX: usize = 64;
-/// A learner that lacks no more entries than this keeps up…
+/// A learner counts as caught up while it lacks at most this many entries.
 const BEHIND_MAX: u64 = 1_000;
-/// … and may vote once it has done so for this long.
+/// A learner may be promoted after it has been caught up for this long.
 const STEADY: Duration = Duration::from_secs(5);
-/// How long the others may take to show that they live, before a voter is removed.
+/// How long the remaining voters have to prove that they are alive before a voter is removed.
 const ANSWERS_MAX: Duration = Duration::from_secs(3);
-/// How long another node may take to lead when it is asked to.
+/// How long a requested leadership transfer may take.
 const TRANSFER_MAX: Duration = Duration::from_secs(3);
 
-/// What callers want of the membership, and how far that has come.
+/// The pending membership requests and leadership transfer, and the leader's progress on them.
 #[derive(Debug, Default)]
 pub(super) struct Wishes {
     open: Vec<(Ticket, MemberWish, Since)>,
-    /// The entry of the step that is on its way.
+    /// The log index of the latest proposed membership step.
     under_way: Option<u64>,
-    /// Whose address is on its way to the log, by this leadership.
+    /// The joining nodes whose addresses this leader has proposed.
     placed: BTreeSet<Incarnation>,
-    /// The count of changes that this leadership was told of.
+    /// The membership's change count when the leader's roster was last updated.
     told: Option<u64>,
-    /// Learners that keep up: since when, and how far the log went then.
+    /// For each caught-up learner: when it caught up, and the last log index at that time.
     steady: BTreeMap<NodeId, (Instant, u64)>,
-    /// Who waits until another node leads, and no longer than until then.
+    /// The client that waits for a leadership transfer, and its deadline.
     transfer: Option<(Ticket, Instant)>,
 }
 
-/// When a wish came, and how far the logs of the others must go for it.
+/// When a request arrived, and the log index that voters must reach to count as alive for it.
 #[derive(Clone, Copy, Debug)]
 struct Since {
     at: Instant,
     agreed: u64,
 }
 
-/// What is to be done about a wish.
+/// The leader's next action for a membership request.
 enum Next {
     Propose(Amendment),
     Refuse(Rejection),
@@ -65,18 +65,17 @@ enum Next {
 }
 
 impl Wishes {
-    /// Forgets a caller.
     pub(super) fn abandon(&mut self, ticket: Ticket) {
         self.open.retain(|(open, ..)| *open != ticket);
         self.transfer.take_if(|(open, _)| *open == ticket);
     }
 
-    /// Whether a step may be agreed that this node has not heard of.
+    /// Whether a proposed step is not applied yet, so that it may still commit.
     pub(super) fn is_under_way(&self, applied: u64) -> bool {
         self.under_way.is_some_and(|index| index > applied)
     }
 
-    /// This node leads no more: those who wait ask the next one.
+    /// Drops the pending membership requests and returns their tickets. A pending transfer stays.
     pub(super) fn step_down(&mut self) -> Vec<Ticket> {
         let transfer = self.transfer.take();
         let open = core::mem::take(self).open;
@@ -94,7 +93,6 @@ fn nobody_fit() -> Rejection {
 }
 
 impl Node {
-    /// Takes a wish in.
     pub(super) fn wish(
         &mut self,
         now: Now,
@@ -105,7 +103,8 @@ impl Node {
         if self.wishes.open.len() < WISHES_MAX {
             let mut since = Since { at: now.mono, agreed: self.consensus.commit_index() };
             if matches!(wish, MemberWish::Remove { .. }) {
-                // In a quiet cluster a disk that hangs has all there is: the others must write something.
+                // In a quiet cluster, a node with a hung disk has every entry. An empty entry
+                // exposes it.
                 let probe = self.consensus.propose(Bytes::new());
                 since.agreed = probe.map_or(since.agreed + 1, |(_, index)| index);
             }
@@ -117,7 +116,7 @@ impl Node {
         out.push(Effect::Answer { ticket, reply });
     }
 
-    /// What is wrong with a wish, by a table that is known to be the newest.
+    /// Why a request is invalid, if it is. The membership must be confirmed as current.
     fn wrong(&self, wish: &MemberWish) -> Option<Rejection> {
         let (field, detail) = match wish {
             MemberWish::Join { member, .. } if !member.levels.know(self.state.level()) => {
@@ -152,7 +151,7 @@ impl Node {
         Some(Rejection::Invalid { field: field.into(), detail: detail.into() })
     }
 
-    /// Proposes the next step, if one is missing. True when it was.
+    /// Proposes the next membership step if one is needed, and returns whether it did.
     pub(super) fn plan_members(&mut self, now: Now, out: &mut Outbox<Effect>) -> bool {
         let Some(leader) = self.leader.as_mut().filter(|leader| leader.is_awake()) else {
             return false;
@@ -165,7 +164,7 @@ impl Node {
         if self.wishes.is_under_way(self.state.applied_index()) {
             return false;
         }
-        // P13.3: the entry that says so reaches only those who have heard that the others are agreed.
+        // P13.3: the `Confirm` entry reaches only nodes that know the earlier steps are committed.
         let change = if confirmed { self.next_change(now, out) } else { Some(Amendment::Confirm) };
         let Some(change) = change else { return false };
         let step = self.consensus.propose_step(Step { on: changes, change });
@@ -173,8 +172,8 @@ impl Node {
         step.is_ok()
     }
 
-    /// Answers those whose wish is fulfilled; then the first of the others, or else a free seat, has the
-    /// next step.
+    /// Replies to the satisfied requests. Returns the next step for the oldest other request, or
+    /// else a promotion to a free seat.
     fn next_change(&mut self, now: Now, out: &mut Outbox<Effect>) -> Option<Amendment> {
         let (mut open, mut change) = (core::mem::take(&mut self.wishes.open), None);
         open.retain(|(ticket, wish, since)| {
@@ -198,13 +197,14 @@ impl Node {
         change.or_else(|| self.promotion(now))
     }
 
-    /// The answer to a wish that the table fulfils.
+    /// The reply to a request that the membership already satisfies.
     fn fulfilled(&mut self, wish: &MemberWish) -> Option<Reply> {
         let table = self.consensus.members();
         match wish {
             MemberWish::Join { incarnation, member, .. } => {
                 let id = table.nodes.iter().find(|place| place.incarnation == *incarnation)?.id;
-                // Whoever leads next has to know where it is.
+                // The reply waits until the address is replicated, because the next leader needs
+                // it.
                 if self.state.member(id) == Some(&**member) {
                     self.wishes.placed.remove(incarnation);
                     return self.place_of(*incarnation);
@@ -225,8 +225,8 @@ impl Node {
         }
     }
 
-    /// The place of whoever has this disk, told to it once more: it may have been stopped between the answer
-    /// and its own disk.
+    /// The `Joined` reply for the member with this incarnation. A node may ask again, because it
+    /// can stop between receiving the reply and writing it to disk.
     pub(super) fn place_of(&self, incarnation: Incarnation) -> Option<Reply> {
         let table = self.consensus.members();
         let id = table.nodes.iter().find(|place| place.incarnation == incarnation)?.id;
@@ -256,7 +256,7 @@ impl Node {
                 Next::Refuse(Rejection::Invalid { field: "id".into(), detail })
             }
             MemberWish::Join { incarnation, member, .. } => {
-                // P13.5: it stands where one stood that never came to vote.
+                // P13.5: the node replaces a dead learner that had the same address.
                 let is_former = |id: &NodeId| {
                     !self.fitness.vitals().is_alive(now, *id)
                         && self.state.addresses(*id).is_some_and(|(grpc, _)| *grpc == *member.grpc)
@@ -278,7 +278,7 @@ impl Node {
             MemberWish::Remove { node } => match self.at_risk_without(now, *node, since) {
                 Some(_) if now.mono.since(since.at) < ANSWERS_MAX => Next::Wait,
                 Some(detail) => Next::Refuse(Rejection::QuorumAtRisk { detail }),
-                // P13.2: it would end its own leadership, and be gone before anybody knows.
+                // P13.2: a leader that removed itself would be gone before the others knew.
                 None if *node == self.config.id => {
                     let ok =
                         self.fitness.try_transfer(now, Unfit::Leaves, &mut self.consensus, out);
@@ -289,9 +289,9 @@ impl Node {
         }
     }
 
-    /// Why the others could not go on without this voter. Alive is who has answered `since` that was
-    /// asked, and has what was agreed by then: one that has just died was heard of late, and so is one that
-    /// hears nobody, or whose disk hangs.
+    /// Why removing this voter would lose the quorum. A voter counts as alive only if it has
+    /// responded since the request and stored the entries up to it. Recent contact is not enough:
+    /// the voter may have just died, be unable to receive, or have a hung disk.
     fn at_risk_without(&self, now: Now, node: NodeId, since: Since) -> Option<Box<str>> {
         if !is_voter(&self.consensus, node) {
             return None;
@@ -331,8 +331,8 @@ impl Node {
         })
     }
 
-    /// P13.5: a learner that keeps up takes a free seat. The number of those who must agree rises only when
-    /// another one is ready to follow.
+    /// P13.5: promotes a caught-up learner to a free seat. A promotion that raises the quorum size
+    /// waits until a second learner is ready, unless it fills the last seat.
     fn promotion(&mut self, now: Now) -> Option<Amendment> {
         let table = self.consensus.members();
         let (voters, seats) = (table.voters().count(), table.seats as usize);
@@ -344,7 +344,7 @@ impl Node {
         let progress = self.consensus.progress();
         let keeps_up = |id: &NodeId| {
             let knows = |level| self.state.member(*id).is_some_and(|it| it.levels.know(level));
-            // In a short log one that has nothing yet would seem near.
+            // In a short log, a learner without any entry would otherwise count as caught up.
             let near = |at: u64| at > 0 && at + BEHIND_MAX >= last;
             progress.iter().any(|peer| peer.id == *id && !peer.snapshot && near(peer.match_index))
                 && self.fitness.vitals().is_alive(now, *id)
@@ -368,7 +368,7 @@ impl Node {
         (!rises || steady.next().is_some()).then_some(Amendment::Promote(first))
     }
 
-    /// Hands leadership on as a caller wishes.
+    /// Starts a leadership transfer that a client requested.
     pub(super) fn hand_over(
         &mut self,
         now: Now,
@@ -405,7 +405,7 @@ impl Node {
         out.push(Effect::Answer { ticket, reply: Reply::Rejected(refused) });
     }
 
-    /// Tells who waits for it that another node leads, or that none does in time.
+    /// Replies to the pending transfer request once another node leads, or when it times out.
     pub(super) fn end_transfer(&mut self, now: Now, out: &mut Outbox<Effect>) {
         let Some((ticket, until)) = self.wishes.transfer else { return };
         if self.leader_elsewhere().is_some() {

@@ -1,8 +1,7 @@
-//! One scheduler node: the only match on [`Input`].
+//! A scheduler node: the state machine that connects Raft, the replicated state and the leader.
 //!
-//! A node holds what is agreed (`state`), how it comes to be agreed (`consensus`), and while it
-//! leads, the volatile half that plans ([`Leader`]). Everything it does in a turn happens when the
-//! turn ends: plan, propose, drain raft's Ready, apply, answer, emit (P1.2).
+//! Inputs are collected during a turn (one event-loop iteration). At `Input::Flush` the node plans,
+//! proposes, drains Raft, applies committed entries and replies (P1.2).
 
 mod announcer;
 mod answers;
@@ -190,7 +189,7 @@ impl Machine for Node {
 }
 
 impl Node {
-    /// The leader counts calendar time by the stamped clock, the host sleeps by its own.
+    /// Converts the leader's deadline from the corrected clock to the host's own clock.
     fn leader_deadline(&self) -> Option<Deadline> {
         let leader = self.leader.as_ref()?;
         let mut deadline = leader.next_deadline(self.fitness.stamped(self.now), &self.state)?;
@@ -200,17 +199,16 @@ impl Node {
         Some(deadline)
     }
 
-    /// What is agreed, as far as this node has applied it.
+    /// The replicated state, as far as this node has applied the log.
     pub const fn state(&self) -> &State {
         &self.state
     }
 
-    /// How it comes to be agreed.
     pub const fn consensus(&self) -> &Consensus {
         &self.consensus
     }
 
-    /// Whether this node leads and has woken (P2.4).
+    /// Whether this node is the leader and has applied the first entry of its term (P2.4).
     pub fn is_leading(&self) -> bool {
         self.leader.as_ref().is_some_and(|leader| leader.is_awake())
     }
@@ -231,7 +229,7 @@ impl Node {
                 let confirm = leader.workers.hear(now, session, frame, &self.state, out);
                 self.confirm(now, confirm);
             }
-            // P3.6: a follower says where the leader is, and that is all.
+            // P3.6: a follower only redirects the worker to the leader.
             Some(_) | None => {
                 out.push(Effect::ToWorker { session, frame: self.not_leader_frame() });
                 out.push(Effect::CloseSession { session });
@@ -239,7 +237,7 @@ impl Node {
         }
     }
 
-    /// Lets a ReadIndex round begun from here on confirm this leader.
+    /// Queues `confirm` for the next ReadIndex round.
     fn confirm(&mut self, now: Now, confirm: Option<Confirm>) {
         if let Some(confirm) = confirm {
             self.reads.ask(now.mono, Question::Confirm(confirm));
@@ -275,7 +273,7 @@ impl Node {
         out.push(Effect::Halt { reason });
     }
 
-    /// What a caller is told who needs the leader.
+    /// The rejection for a request that needs the leader.
     fn not_leader(&self) -> Rejection {
         match self.leader_elsewhere() {
             Some(leader) => {
@@ -297,7 +295,7 @@ impl Node {
         self.role.leader.filter(|leader| *leader != self.config.id)
     }
 
-    /// A node's gRPC address: its own word when that is agreed, else what `--peer` says.
+    /// A node's gRPC address: the replicated one, or else the one from `--peer`.
     fn address(&self, node: NodeId) -> Option<Box<str>> {
         if let Some((grpc, _)) = self.state.addresses(node) {
             return Some(grpc.into());

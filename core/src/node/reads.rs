@@ -1,5 +1,5 @@
-//! Linearizable reads (P3.7): one ReadIndex round serves every question of a turn, begun after
-//! their receipt; a question is ready when this node has applied what the round returned.
+//! Linearizable reads (P3.7). One ReadIndex round serves all reads that arrived before it began. A
+//! read is ready once this node has applied the index that the round returned.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -12,19 +12,19 @@ use crate::leader::Confirm;
 use crate::leader::callers::admission::Asked;
 use crate::time::Instant;
 
-/// Rounds under way at once: more only wait in raft instead of here.
+/// The most rounds in flight. Further rounds would only wait inside Raft.
 const ROUNDS_MAX: usize = 4;
-/// Without a leader a caller waits this long, two elections' worth, before it is told so.
+/// How long a client waits before it gets `NoLeader`: enough for 2 elections.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// A question that must not be answered by a node that was deposed or lags.
+/// Work that must wait for a ReadIndex round, because a deposed or lagging node must not do it.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Question {
-    /// A caller's.
+    /// A client's read request.
     Ask(Ticket, Request),
-    /// A worker's, or the history database's word.
+    /// A message from a worker or from the history database.
     Confirm(Confirm),
-    /// A change of a task that the leader does not know.
+    /// A mutation of a task that the leader did not find.
     Unknown(Asked),
 }
 
@@ -34,39 +34,37 @@ struct Asking {
     question: Question,
 }
 
-/// The questions of one node.
+/// The pending reads of one node, grouped by ReadIndex round.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     fresh: Vec<Asking>,
     rounds: BTreeMap<ReadId, Vec<Asking>>,
-    /// Rounds that have ended, by the index to be applied.
+    /// Completed rounds, each with the index that must be applied first.
     waiting: VecDeque<(u64, Vec<Asking>)>,
 }
 
 impl Reads {
-    /// Takes a question in.
     pub(super) fn ask(&mut self, now: Instant, question: Question) {
         self.fresh.push(Asking { since: now, question });
     }
 
-    /// Whether a round should begin.
     pub(super) fn wants_round(&self) -> bool {
         !self.fresh.is_empty() && self.rounds.len() < ROUNDS_MAX
     }
 
-    /// A round began: it serves every question that has arrived.
+    /// Assigns all new reads to the round `id`.
     pub(super) fn begin(&mut self, id: ReadId) {
         self.rounds.insert(id, core::mem::take(&mut self.fresh));
     }
 
-    /// A round ended: its questions wait until `index` is applied.
+    /// Completes a round. Its reads then wait until `index` is applied.
     pub(super) fn ended(&mut self, id: ReadId, index: u64) {
         if let Some(asking) = self.rounds.remove(&id) {
             self.waiting.push_back((index, asking));
         }
     }
 
-    /// Takes the questions that this node may answer, having applied up to `applied`.
+    /// Removes the reads that can be served now that the log is applied up to `applied`.
     pub(super) fn ready(&mut self, applied: u64) -> Vec<Question> {
         let mut ready = Vec::new();
         while self.waiting.front().is_some_and(|(index, _)| *index <= applied) {
@@ -76,13 +74,12 @@ impl Reads {
         ready
     }
 
-    /// Forgets a caller.
     pub(super) fn abandon(&mut self, ticket: Ticket) {
         let is = |asking: &Asking| matches!(&asking.question, Question::Ask(t, _) if *t == ticket);
         self.retain(|asking| !is(asking));
     }
 
-    /// Forgets what only a leader answers; the callers among them are returned.
+    /// Drops the work that only a leader can do, and returns the tickets of the affected clients.
     pub(super) fn step_down(&mut self) -> Vec<Ticket> {
         let mut tickets = Vec::new();
         self.retain(|asking| match &asking.question {
@@ -96,8 +93,8 @@ impl Reads {
         tickets
     }
 
-    /// Takes the callers whose patience has ended: no round has served them, or this node was cut
-    /// off before it had applied what their round returned.
+    /// Removes the client reads that have timed out, because their round did not complete or this
+    /// node never applied its index.
     pub(super) fn impatient(&mut self, now: Instant) -> Vec<Ticket> {
         let mut tickets = Vec::new();
         if self.next().is_none_or(|next| next > now) {
@@ -113,10 +110,9 @@ impl Reads {
         tickets
     }
 
-    /// When to call [`Reads::impatient`] next.
+    /// When to call [`Reads::take_expired`] next.
     pub(super) fn next(&self) -> Option<Instant> {
-        // Each round keeps the order of its questions; rounds may end in another order than they
-        // began.
+        // Reads within a round are in arrival order, but rounds may complete out of order.
         let rounds = self.rounds.values().chain(self.waiting.iter().map(|(_, asking)| asking));
         let oldest = rounds.chain([&self.fresh]).filter_map(|asking| {
             asking.iter().find(|asking| matches!(asking.question, Question::Ask(..)))
@@ -124,7 +120,7 @@ impl Reads {
         oldest.map(|asking| asking.since + PATIENCE).min()
     }
 
-    /// Looks at every question, the freshest first.
+    /// Keeps only the reads that `keep` accepts, at every stage.
     fn retain(&mut self, mut keep: impl FnMut(&Asking) -> bool) {
         self.fresh.retain(&mut keep);
         let asked = self.rounds.values_mut().chain(self.waiting.iter_mut().map(|(_, it)| it));
@@ -142,12 +138,12 @@ mod tests {
     }
 
     #[test]
-    fn reader_is_told_when_its_index_is_never_applied() {
+    fn read_times_out_if_its_index_is_never_applied() {
         let mut reads = Reads::default();
         let (id, caller) = (ReadId(1), Ticket(7));
         reads.ask(at(0), Question::Ask(caller, Request::Barrier));
         reads.begin(id);
-        // The leader has answered; then this node is cut off, at an older index.
+        // The round completes, and then this node is cut off at an older index.
         reads.ended(id, 10);
         assert_eq!(reads.ready(9), []);
         assert_eq!(reads.next(), Some(at(0) + PATIENCE));
@@ -157,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_serves_what_came_before_it_and_nothing_after() {
+    fn round_serves_only_earlier_reads() {
         let mut reads = Reads::default();
         let [early, late] = [Ticket(1), Ticket(2)].map(|it| Question::Ask(it, Request::Barrier));
         reads.ask(at(0), early.clone());
@@ -171,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_steps_down_still_owes_its_readers_an_answer() {
+    fn client_reads_survive_a_step_down() {
         let mut reads = Reads::default();
         let reader = Question::Ask(Ticket(1), Request::Barrier);
         reads.ask(at(0), Question::Confirm(Confirm::Hello(SessionId(5))));

@@ -66,8 +66,8 @@ impl Node {
     ) {
         if self.leader.is_none() {
             let reply = match (&request, self.not_leader()) {
-                // P13.5: a founder that was stopped while the others formed the cluster may be the one whose
-                // vote is missing.
+                // P13.5: a founder that was stopped while the others formed the cluster may hold
+                // the missing vote, so it gets its reply even without a leader.
                 (Request::Members(MemberWish::Join { incarnation, .. }), Rejection::NoLeader) => {
                     self.place_of(*incarnation).unwrap_or(Reply::Rejected(Rejection::NoLeader))
                 }

@@ -1,5 +1,6 @@
-//! Snapshots (P10.1–P10.3): the walk over this node's own state into a local file, and a received
-//! one on its way into a shadow state that is swapped in as a whole.
+//! Writes and installs snapshots (P10.1–P10.3). The node encodes its own state to a file in small
+//! steps. It decodes a received snapshot into a shadow state, which then replaces the state at
+//! once.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -20,48 +21,48 @@ use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::snapshot::{Loader, SnapshotError};
 
-/// What a step of the walk may encode: about a thousand records, a millisecond.
+/// The most bytes that one step encodes: about 1,000 records, or 1 ms.
 const STEP_BYTES: usize = 128 << 10;
-/// Before-images that may wait for the walk: intake slows above this (P10.1).
+/// New work is refused while more bytes of before-images than this wait to be encoded (P10.1).
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
-/// How far the log may grow while a follower is sent a snapshot: intake slows above this rather
-/// than the log being cut past the transfer (P10.3).
+/// New work is refused if the log exceeds this size during a snapshot transfer. Compacting the log
+/// instead would invalidate the transfer (P10.3).
 const TRANSFER_LOG_BYTES_MAX: u64 = 512 << 20;
-/// Pages of a replaced state that one turn frees (P10.2).
+/// How many pages of a replaced state one turn frees (P10.2).
 const PAGES_FREED: usize = 64;
 
-/// The snapshots of one node.
+/// The snapshots that a node is writing or receiving, and the clients that wait for a backup.
 #[derive(Debug)]
 pub(super) struct Snapshots {
     log_bytes_min: u64,
-    /// Index and term of the entry that was applied last.
+    /// The index and term of the last applied entry.
     applied: (u64, u64),
     /// The size of the newest snapshot, in bytes.
     size: u64,
     ahead: Ahead,
     own: Option<Own>,
-    /// The own snapshot that is in place while the log still reaches further back: a transfer to
-    /// a follower needs it (P10.3).
+    /// A finished snapshot for which the log is not compacted yet, because a transfer to a follower
+    /// still needs the older entries (P10.3).
     saved: Option<SnapshotMeta>,
     received: Option<Received>,
-    /// Replaced states, freed in slices.
+    /// A replaced state, which is freed over several turns.
     replaced: Option<Box<State>>,
-    /// Callers who want a backup, and what it must reach.
+    /// Clients that wait for a backup, each with the index that it must include.
     wanted: Vec<(Ticket, u64)>,
 }
 
-/// How far the walk is ahead of the disk: a slow one must not fill memory.
+/// Limits how far encoding runs ahead of the disk, so that a slow disk cannot fill memory.
 #[derive(Debug)]
 struct Ahead {
     bytes_max: u64,
-    /// Bytes of all `SnapshotWrite`s so far.
+    /// The total bytes of all `SnapshotWrite` effects.
     handed: u64,
-    /// How many of them the disk has taken.
+    /// How many of those bytes are written.
     taken: u64,
 }
 
 impl Ahead {
-    /// How much more the disk may be handed.
+    /// How many more bytes may be sent to the disk.
     fn room(&self) -> usize {
         let handed = if Bug::SnapshotOutrunsDisk.is_on() { 0 } else { self.handed };
         self.bytes_max.saturating_sub(handed.saturating_sub(self.taken)) as usize
@@ -73,21 +74,20 @@ impl Ahead {
     }
 }
 
-/// A snapshot of this node's own state.
+/// A snapshot of this node's state that is being written.
 #[derive(Debug)]
 struct Own {
     meta: SnapshotMeta,
     bytes: u64,
-    /// Encoded, and not handed to the disk yet.
+    /// Bytes that are encoded but not sent to the disk yet.
     rest: Bytes,
-    /// The walk is over.
+    /// The whole state is encoded.
     encoded: bool,
-    /// The disk was handed everything; the host syncs and renames the file.
+    /// All bytes were sent to the disk, and the host is syncing and renaming the file.
     walked: bool,
 }
 
-/// A snapshot from a peer on its way into a state. Which pieces count, and how far it has come, is
-/// consensus's to know.
+/// A snapshot that is arriving from a peer. `consensus` decides which chunks are accepted.
 #[derive(Debug)]
 struct Received {
     index: u64,
@@ -95,16 +95,15 @@ struct Received {
     shadow: Shadow,
 }
 
+/// The state that is being decoded from a received snapshot.
 #[derive(Debug)]
 enum Shadow {
-    /// Made of the pieces so far.
     Loading(Box<Loader>),
-    /// The state that waits to take the other one's place.
+    /// The complete state, which waits for Raft to accept the snapshot.
     Loaded(Box<State>),
 }
 
 impl Snapshots {
-    /// What the disk holds.
     pub(super) fn new(config: &NodeConfig, recovered: &Recovered) -> Self {
         let applied = recovered.meta.as_ref().map_or((0, 0), |meta| (meta.index, meta.term));
         let size = recovered.snapshot.iter().map(|piece| piece.len() as u64).sum();
@@ -122,39 +121,37 @@ impl Snapshots {
         }
     }
 
-    /// Whether a turn has something to do although nothing arrives.
+    /// Whether there is work that needs another turn even if no input arrives.
     pub(super) fn is_walking(&self) -> bool {
         let walks = self.own.as_ref().is_some_and(|own| !own.walked) && self.ahead.room() > 0;
         walks || self.replaced.is_some()
     }
 
-    /// The disk has taken so many bytes of snapshots.
+    /// Records the total bytes that the host has written.
     pub(super) fn written(&mut self, bytes: u64) {
         self.ahead.taken = self.ahead.taken.max(bytes);
     }
 
-    /// A caller wants a backup of all that is applied.
+    /// Queues a request for a backup of everything applied so far.
     pub(super) fn want(&mut self, ticket: Ticket) {
         self.wanted.push((ticket, self.applied.0));
     }
 
-    /// This node's state is wrong: nobody gets a copy of it.
+    /// Drops all backup requests, because a diverged state must not be copied.
     pub(super) fn leave(&mut self) -> Vec<Ticket> {
         core::mem::take(&mut self.wanted).into_iter().map(|(ticket, _)| ticket).collect()
     }
 
-    /// Forgets a caller.
     pub(super) fn abandon(&mut self, ticket: Ticket) {
         self.wanted.retain(|(wants, _)| *wants != ticket);
     }
 
-    /// An entry was applied.
     pub(super) fn applied(&mut self, entry: &LogEntry) {
         self.applied = (entry.index, entry.term);
     }
 }
 
-/// The state at `index` from a snapshot file's content.
+/// Decodes the content of a snapshot file into the state at `index`.
 pub(super) fn decode(levels: Levels, index: u64, pieces: &[Bytes]) -> Result<State, String> {
     let mut loader = Loader::knowing(levels);
     for piece in pieces {
@@ -163,8 +160,8 @@ pub(super) fn decode(levels: Levels, index: u64, pieces: &[Bytes]) -> Result<Sta
     finish(loader, index).map_err(|error| unreadable(&error))
 }
 
-/// A snapshot's name and its content come apart only by damage, or from a peer that is out of its
-/// mind: entries would then be applied to a state that they do not follow.
+/// Checks that the state is at `index`. A mismatch means a damaged file or a faulty peer, and later
+/// entries would be applied to the wrong state.
 fn finish(loader: Loader, index: u64) -> Result<State, SnapshotError> {
     let state = loader.finish()?;
     if state.applied_index() != index {
@@ -178,14 +175,14 @@ fn unreadable(error: &impl core::fmt::Display) -> String {
 }
 
 impl Node {
-    /// Goes on with the walk, or begins one when the log has grown enough (P10.3).
+    /// Continues the current snapshot, or starts one if the log has grown enough (P10.3).
     pub(super) fn walk(&mut self, out: &mut Outbox<Effect>) {
         if let Some(replaced) = &mut self.snapshots.replaced
             && !replaced.dismantle(PAGES_FREED)
         {
             self.snapshots.replaced = None;
         }
-        // P5.3: what would show how the state went wrong stays on disk.
+        // P5.3: the old snapshot and log stay on disk as evidence of how the state diverged.
         if self.has_diverged() {
             return self.abort_own(out);
         }
@@ -203,7 +200,7 @@ impl Node {
         }
     }
 
-    /// P14.2: the newest snapshot goes to whom it is new enough for.
+    /// P14.2: sends the newest snapshot to each waiting client for which it is new enough.
     fn give_backups(&mut self, out: &mut Outbox<Effect>) {
         let newest = self.snapshots.saved.clone().or_else(|| self.consensus.snapshot().cloned());
         let (Some(meta), Some(cluster)) = (newest, self.consensus.cluster_id()) else { return };
@@ -214,7 +211,7 @@ impl Node {
         }
     }
 
-    /// Upholds B1: no more is encoded than the disk has room for.
+    /// Upholds B1: encodes only while the write window has space.
     fn step_walk(&mut self, out: &mut Outbox<Effect>) {
         let room = self.snapshots.ahead.room();
         let own = self.snapshots.own.as_mut().filter(|own| !own.walked && room > 0);
@@ -226,7 +223,7 @@ impl Node {
                     own.bytes += step.data.len() as u64;
                     (own.rest, own.encoded) = (step.data, step.done);
                 }
-                // The sum over the walked rows is not the digest: such a file never gets its name.
+                // The encoded rows do not add up to the digest, so the file is discarded.
                 Err(error) => {
                     self.snapshots.own = None;
                     out.push(Effect::SnapshotAbort { index });
@@ -235,7 +232,7 @@ impl Node {
                 }
             }
         }
-        // Before-images may have made it larger than a step.
+        // Before-images can make the encoded data larger than one step.
         let data = own.rest.split_to(own.rest.len().min(room));
         own.walked = own.encoded && own.rest.is_empty();
         let walked = own.walked;
@@ -248,7 +245,7 @@ impl Node {
     fn begin_walk(&mut self) {
         let snapshots = &mut self.snapshots;
         let long = self.consensus.log_bytes() > snapshots.log_bytes_min.max(snapshots.size / 4);
-        // P13.5: one that joined is named by none before.
+        // P13.5: a node that has joined is not a member in any earlier snapshot.
         let worth = long || self.consensus.lacks_snapshot() || !snapshots.wanted.is_empty();
         let (index, term) = snapshots.applied;
         if !worth || snapshots.received.is_some() || index <= self.consensus.snapshot_index() {
@@ -261,7 +258,7 @@ impl Node {
         snapshots.own = Some(Own { meta, bytes: 0, rest, encoded, walked });
     }
 
-    /// The host has a snapshot file in place: this node's own, or a received one.
+    /// Handles a snapshot file that is now durable, either this node's own or a received one.
     pub(super) fn snapshot_saved(&mut self, index: u64, out: &mut Outbox<Effect>) {
         let snapshots = &mut self.snapshots;
         if let Some(own) = snapshots.own.take_if(|own| own.walked && own.meta.index == index) {
@@ -269,12 +266,12 @@ impl Node {
             out.push(Effect::Note(Note::SnapshotTaken { index }));
             self.snapshots.saved = Some(own.meta);
         } else {
-            // P10.2: raft hears of it when everything was decoded and is durable.
+            // P10.2: Raft learns of a received snapshot only when it is decoded and durable.
             self.consensus.snapshot_received(index);
         }
     }
 
-    /// A piece of a peer's snapshot: decoded at once, and written to a file.
+    /// Decodes a chunk of a peer's snapshot and writes it to the file.
     pub(super) fn receive_piece(&mut self, piece: SnapshotPiece, out: &mut Outbox<Effect>) {
         let SnapshotPiece { index, term: _, offset, data, last } = piece;
         if offset == 0 {
@@ -282,7 +279,7 @@ impl Node {
             let shadow = Shadow::Loading(Box::new(Loader::knowing(self.config.levels)));
             self.snapshots.received = Some(Received { index, bytes: 0, shadow });
         }
-        // None is left when a piece of this turn could not be read.
+        // This is `None` if an earlier chunk of this turn could not be decoded.
         let Some(received) = &mut self.snapshots.received else { return };
         let Shadow::Loading(loader) = &mut received.shadow else { return };
         debug_assert_eq!((received.index, received.bytes), (index, offset), "pieces are in order");
@@ -296,7 +293,7 @@ impl Node {
                 out.push(Effect::SnapshotFinish { index });
             });
         }
-        // P5.1: the cluster has gone on to a level that this program does not know.
+        // P5.1: the cluster is at a feature level that this binary does not support.
         if let Err(error @ SnapshotError::Level { .. }) = &decoded {
             return self.halt(alloc::format!("{error}"), out);
         }
@@ -308,15 +305,15 @@ impl Node {
         }
     }
 
-    /// raft has no use for a received snapshot.
+    /// Discards a received snapshot that Raft has rejected.
     pub(super) fn refuse_snapshot(&mut self, index: u64, out: &mut Outbox<Effect>) {
         if self.snapshots.received.take_if(|received| received.index == index).is_some() {
-            // What was written must not stand before the own snapshot of the same index.
+            // The partial file would otherwise precede this node's own snapshot of the same index.
             out.push(Effect::SnapshotAbort { index });
         }
     }
 
-    /// raft took the received snapshot: the shadow state becomes the state, in one move.
+    /// Replaces the state with the shadow state, once Raft has accepted the snapshot.
     pub(super) fn install(&mut self, meta: &SnapshotMeta, out: &mut Outbox<Effect>) {
         let index = meta.index;
         let received = self.snapshots.received.take_if(|received| received.index == index);
@@ -341,7 +338,7 @@ impl Node {
         }
     }
 
-    /// Why new work has to wait for a snapshot, if it has to.
+    /// The rejection for new work while a snapshot is using too much memory or log space.
     pub(super) fn pressure(&self) -> Option<Rejection> {
         let encoded = self.snapshots.own.as_ref().map_or(0, |own| own.rest.len());
         let what = if self.state.snapshot_backlog() + encoded > BACKLOG_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! From what the disk holds to a node that goes on where it was.
+//! Creates a node from the data recovered from its disk.
 
 use alloc::string::String;
 
@@ -20,7 +20,7 @@ use crate::state::{Changes, State};
 use crate::time::Now;
 
 impl Node {
-    /// A node that resumes what its disk holds. When that cannot be, its first step says `Halt`
+    /// Creates a node that resumes from `recovered`. If that fails, its first step emits `Halt`
     /// with the reason.
     pub fn new(config: NodeConfig, recovered: Recovered) -> Self {
         let mut consensus_config = ConsensusConfig::new(
@@ -73,14 +73,14 @@ fn initial_state(config: &NodeConfig, recovered: &Recovered) -> Result<State, St
     Ok(state)
 }
 
-/// The state of a cluster that was just formed of these.
+/// The initial state of a cluster that these voters have formed.
 pub(super) fn new_state(config: &NodeConfig, voters: &[(NodeId, Incarnation)]) -> State {
     let state = State::new(index_key(voters)).knowing(config.levels);
     state.keeping_ended_ids(config.ended_ids_max)
 }
 
-/// The key of a new cluster's index, digest and jitter: drawn from the incarnations, which are
-/// random, the same on every voter, and told to nobody else.
+/// The secret key for a new cluster's index, digest and jitter. It is derived from the founders'
+/// random incarnations, so every voter computes the same key.
 pub fn index_key(voters: &[(NodeId, Incarnation)]) -> IndexKey {
     const SEED: u64 = 0x6b65_7920_6f66_2069;
     let mut bytes = alloc::vec::Vec::with_capacity(voters.len() * 16);

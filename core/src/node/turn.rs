@@ -1,4 +1,5 @@
-//! The end of a turn: plan, propose, drain raft's Ready completely, apply, answer, emit (P1.2).
+//! The end of a turn (event-loop iteration): plan, propose, drain Raft completely, apply and reply
+//! (P1.2).
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -24,8 +25,8 @@ impl Node {
         let leader = self.leader_elsewhere();
         self.announcer.announce(now, &self.config, &self.state, leader, &mut self.consensus);
         let applied = self.state.applied_index();
-        // Ends: a proposal is committed by a later turn at the earliest, since it has to be
-        // durable first (P3.1), so the second pass finds nothing more to propose or to ask.
+        // The loop ends because a proposal must be durable before it commits (P3.1), which takes a
+        // later turn. The second pass therefore has nothing more to propose or read.
         loop {
             let asked = self.begin_reads();
             self.drain(now, out);
@@ -53,7 +54,7 @@ impl Node {
         }
     }
 
-    /// Begins a ReadIndex round for what was asked since the last one.
+    /// Begins a ReadIndex round for the new reads, and returns whether it did.
     fn begin_reads(&mut self) -> bool {
         if !self.reads.wants_round() || !self.may_read() {
             return false;
@@ -63,7 +64,7 @@ impl Node {
         true
     }
 
-    /// raft drops a leader's reads until the first entry of its term is committed.
+    /// Raft drops a leader's reads until the first entry of its term is committed.
     fn may_read(&self) -> bool {
         match &self.leader {
             Some(leader) => leader.is_awake(),
@@ -74,7 +75,7 @@ impl Node {
     fn plan(&mut self, now: Now, out: &mut Outbox<Effect>) -> bool {
         let (stamped, still) = (self.fitness.stamped(now), self.fitness.marks().is_split());
         let Some(leader) = &mut self.leader else { return false };
-        // P5.3: an entry that says nothing is marked by all.
+        // P5.3: every node takes a digest checkpoint at an empty entry.
         let asks = self.fitness.marks_mut().ask(now.mono, self.state.applied_index());
         let asked = asks && self.consensus.propose(Bytes::new()).is_ok();
         leader.stand_still(still);
@@ -88,8 +89,8 @@ impl Node {
                     leader.proposed(term, index);
                     proposed = true;
                 }
-                // Leadership is on its way elsewhere, or too much waits for commit: the draft
-                // stays first in line.
+                // Leadership is being transferred, or too much is uncommitted. The entry stays
+                // queued.
                 Err(_) => break,
             }
         }
@@ -129,8 +130,8 @@ impl Node {
             }
             out.push(Effect::Note(Note::Formed { cluster }));
         }
-        // Before the pieces: the first one of a newer snapshot may have come in the same turn, and what
-        // it finds half received it drops.
+        // Install before handling chunks: the first chunk of a newer snapshot may have arrived in
+        // the same turn, and it discards the snapshot received before it.
         if let Some(meta) = turn.installed.take() {
             self.install(&meta, out);
         }
@@ -152,14 +153,15 @@ impl Node {
         }
         for send in turn.send_snapshots.drain(..) {
             let (to, index, term) = (send.to, send.index, send.term);
-            // P5.3: nobody gets a state from here that may be wrong.
+            // P5.3: a diverged state must not spread to other nodes.
             if self.has_diverged() {
                 self.consensus.snapshot_sent(to, false);
                 continue;
             }
             out.push(Effect::SendSnapshot { to, index, term });
         }
-        // After the entries: those of the old role were proposed under it (P3.6).
+        // The role changes after the entries are applied, because they were proposed under the old
+        // role (P3.6).
         if let Some(change) = turn.role.take() {
             self.turn_role(now, change, out);
         }
@@ -175,10 +177,10 @@ impl Node {
         let data: &[u8] = if entry.conf_change { &[] } else { &entry.data };
         self.changes.clear();
         if let Err(error) = self.state.apply(entry.index, data, &mut self.changes) {
-            // P5.1: never skipped, and never guessed at.
+            // P5.1: an entry that cannot be applied is never skipped.
             return self.halt(alloc::format!("{error}"), out);
         }
-        // Before anybody is answered: who was turned away is out by then (P12.1).
+        // Update the grants before replying, so that a revoked token is already refused (P12.1).
         if self.changes.passes
             && !(Bug::LastRevokeNotEnforced.is_on() && self.state.passes().is_empty())
         {
@@ -200,7 +202,8 @@ impl Node {
         if self.waits.is_empty() {
             return;
         }
-        // Hundreds of runs of one task may have ended, and thousands may wait for it.
+        // Hundreds of runs of one task may finish at once, so each task's waiters are checked only
+        // once.
         let tasks = self.changes.finished.iter().map(|finished| finished.task);
         for task in tasks.filter(|task| self.waits.is_awaited(*task)).collect::<BTreeSet<_>>() {
             for (ticket, reply) in self.waits.look(task, &self.state) {
@@ -250,7 +253,7 @@ impl Node {
     pub(super) fn step_down(&mut self, out: &mut Outbox<Effect>) {
         let Some(leader) = self.leader.take() else { return };
         let not_done = self.not_leader();
-        // Where another one leads, the wish is repeated there, which does no harm.
+        // If another leader is known, the request is repeated there, which is safe.
         let unknown =
             not_done == Rejection::NoLeader && self.wishes.is_under_way(self.state.applied_index());
         let why = if unknown { Rejection::OutcomeUnknown } else { not_done.clone() };

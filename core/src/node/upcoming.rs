@@ -1,4 +1,4 @@
-//! What comes next, for whoever asks: schedules and waiting tasks in one order.
+//! Lists schedules and waiting tasks together, ordered by their next due time.
 
 use alloc::vec::Vec;
 
@@ -9,17 +9,17 @@ use crate::id::RecordRef;
 use crate::state::Moment;
 use crate::time::Timestamp;
 
-/// Waiting runs that one answer looks at: a page far behind has to pass all before it.
+/// The most waiting runs that one request scans. A late page has to pass all earlier ones.
 const WAITING_MAX: usize = 20_000;
 
 impl Node {
-    /// After a turn: until when the calendar brings nothing, if this node leads, nothing runs and
-    /// nothing is on its way.
+    /// When the next timer or fire time is due, if this node leads and nothing is running or in
+    /// flight. Call it after a flush.
     pub fn rests_until(&self) -> Option<Timestamp> {
         self.leader.as_ref()?.rests_until(&self.state)
     }
 
-    /// Live tasks behind a place, by their next moment. A bounded walk, as every list's.
+    /// One page of tasks after the cursor `after`, from a bounded scan.
     pub(super) fn upcoming(&self, filter: &TaskFilter, after: Option<Moment>, limit: u32) -> Reply {
         let mut schedules = self.state.next_schedules(after).peekable();
         let others =

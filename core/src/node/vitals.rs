@@ -1,8 +1,9 @@
-//! What this node and the others tell each other of themselves, beside raft's messages.
+//! The health data that nodes exchange beside Raft messages: clock, fsync latency, digests and
+//! address.
 //!
-//! A clock is read across the network as NTP does it: each message carries a mark, the answer names
-//! it, and the time that both took bounds the error. A message that waited anywhere (a paused
-//! process, a slow link) therefore says nothing, instead of something wrong.
+//! Clock offsets are measured as in NTP. Each message has a sequence number that the peer echoes,
+//! and the round-trip time bounds the error. A delayed message gives no sample instead of a wrong
+//! one.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -14,49 +15,49 @@ use crate::id::NodeId;
 use crate::limits::NODES_MAX;
 use crate::time::{Instant, Now, Timestamp};
 
-/// Between two messages to a peer: of ten that may be lost, one must arrive while a sample counts.
+/// The interval between messages to a peer. One in 10 must arrive to keep a sample fresh.
 const EVERY: Duration = Duration::from_millis(500);
-/// The same while a voter's clock is not known after the start: elections are near.
+/// The interval after startup while some voter's clock is unknown, because an election is near.
 const EVERY_AT_FIRST: Duration = Duration::from_millis(100);
-/// After the start a node waits this long to hear every voter's clock before it campaigns.
+/// How long a starting node waits for every voter's clock before it campaigns normally.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
-/// A sample counts for this long: on it, at worst, hangs how long a cluster may be without a leader.
+/// How long a sample is valid. In the worst case, this determines how long a cluster has no leader.
 const FRESH: Duration = Duration::from_secs(5);
-/// Who has said nothing for this long is taken for dead when it matters.
+/// A peer that has been silent for longer is treated as dead.
 const ALIVE: Duration = Duration::from_secs(2);
-/// A question and its answer that took longer say nothing: half of it bounds the error.
+/// Slower round trips give no clock sample. The error is at most half of this.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
-/// Marks whose sending is remembered: as many as fit into a round trip and the peer's own pace.
+/// How many send times are kept per peer: enough for a round trip plus the peer's own interval.
 const MARKS: usize = 8;
 
-/// The vitals of the other members, and the pace of our own.
+/// The latest vitals from each peer, and the schedule for sending this node's own.
 #[derive(Debug)]
 pub(super) struct PeerVitals {
-    /// The newest mark that was sent.
+    /// The sequence number of the latest message sent.
     mark: u64,
     due: Instant,
-    /// When the voters were first known.
+    /// When the other voters were first known.
     began: Option<Instant>,
-    /// Members that are told in this turn.
+    /// Peers that still need vitals in this turn.
     untold: Vec<NodeId>,
-    /// The other voters.
+    /// The voters other than this node.
     voters: Vec<NodeId>,
     peers: BTreeMap<NodeId, Peer>,
 }
 
 #[derive(Debug, Default)]
 struct Peer {
-    /// Marks sent to it, and when.
+    /// The sequence numbers sent to the peer, with their send times.
     asked: VecDeque<(u64, Instant)>,
-    /// The newest mark heard from it, and when.
+    /// The newest sequence number from the peer, and when it arrived.
     heard: Option<(u64, Instant)>,
-    /// When the newest mark was sent that it has answered.
+    /// The send time of the newest message that the peer has echoed.
     answered: Option<Instant>,
-    /// Its wall clock, and when it showed that.
+    /// The peer's estimated wall clock at a local instant.
     clock: Option<(Timestamp, Instant)>,
-    /// Its slowest sync, and when it told of that.
+    /// The peer's slowest recent fsync, and when that report arrived.
     sync: Option<(Duration, Instant)>,
-    /// Where it says that it is reached.
+    /// The gRPC address that the peer reports.
     grpc: Box<str>,
 }
 
@@ -66,19 +67,19 @@ impl Peer {
     }
 }
 
-/// What a node tells of itself beside its clock.
+/// This node's vitals other than its clock.
 #[derive(Debug, Default)]
 pub(super) struct Rest {
-    /// Digests, the newest first (P5.3).
+    /// Digest checkpoints, newest first (P5.3).
     pub(super) marks: Vec<Mark>,
-    /// The slowest sync of late (P3.9).
+    /// The slowest recent fsync (P3.9).
     pub(super) sync: Duration,
-    /// Where it is reached (P13.6).
+    /// This node's gRPC address (P13.6).
     pub(super) grpc: Box<str>,
 }
 
 impl PeerVitals {
-    /// Nothing is known. `life` is the log's: marks rise across lives.
+    /// `life` counts the node's starts, so that sequence numbers keep rising across restarts.
     pub(super) const fn new(life: u64) -> Self {
         Self {
             mark: life << 32,
@@ -90,14 +91,15 @@ impl PeerVitals {
         }
     }
 
-    /// Begins a turn. True when the members are due to be told.
+    /// Begins a turn, and returns whether the peers are due to be sent vitals.
     pub(super) fn begin_turn(&mut self, now: Now, own: NodeId, members: &Membership) -> bool {
         if now.mono < self.due {
             return false;
         }
         self.due = now.mono + if self.is_settled(now) { EVERY } else { EVERY_AT_FIRST };
         self.untold = members.ids().filter(|id| *id != own).collect();
-        // Whoever joined or was removed unknown to this node is told too, while it speaks.
+        // A non-member also gets vitals while it is heard. It may have joined or been removed
+        // without one side knowing.
         self.peers.retain(|id, peer| members.has(*id) || peer.is_heard(now));
         self.untold.extend(self.peers.keys().filter(|id| !members.has(**id)));
         self.voters = members.voters().filter(|id| *id != own).collect();
@@ -107,19 +109,18 @@ impl PeerVitals {
         true
     }
 
-    /// Whether every voter's clock is known, or it was waited for long enough after the start: a
-    /// node that leads before it has heard of its wrong clock would stamp with it.
+    /// Whether every voter's clock is known, or the startup wait is over. A node that led before
+    /// then could put a wrong time on its entries.
     pub(super) fn is_settled(&self, now: Now) -> bool {
         let waited = self.began.is_some_and(|began| now.mono.since(began) >= SETTLED_AFTER);
         waited || self.voters.iter().all(|voter| self.ahead(now, *voter).is_some())
     }
 
-    /// Whether `to` is to be told in this turn.
     pub(super) fn is_due(&self, to: NodeId) -> bool {
         self.untold.contains(&to)
     }
 
-    /// What to tell `to` with a message that goes there anyway; nothing when it was told lately.
+    /// The vitals to send to `to`, or `None` if it is not due for them.
     pub(super) fn speak(&mut self, now: Now, to: NodeId, rest: Rest) -> Option<Vitals> {
         let place = self.untold.iter().position(|id| *id == to)?;
         self.untold.remove(place);
@@ -134,19 +135,19 @@ impl PeerVitals {
         Some(Vitals { wall: now.wall, mark: self.mark, echo, marks, sync, grpc })
     }
 
-    /// Who has not been told in this turn.
-    pub(super) fn untold(&self) -> Option<NodeId> {
+    /// The next peer that still needs vitals in this turn.
+    pub(super) fn next_due_peer(&self) -> Option<NodeId> {
         self.untold.first().copied()
     }
 
-    /// Somebody of this cluster said how it is.
+    /// Records the vitals of a node of this cluster.
     pub(super) fn hear(&mut self, now: Now, from: NodeId, vitals: &Vitals) {
         if self.peers.len() >= NODES_MAX && !self.peers.contains_key(&from) {
             return;
         }
         let peer = self.peers.entry(from).or_default();
-        // A repeated or late copy must not pass for a new question. Its marks begin lower when its disk was
-        // started elsewhere in between, as a copy: after a silence they count again.
+        // Duplicate and late messages are ignored. Lower numbers count again after a silence,
+        // because a copy of the peer's disk may have run elsewhere in between.
         let is_newer = |(mark, at)| mark < vitals.mark || now.mono.since(at) > ALIVE;
         if peer.heard.is_none_or(is_newer) {
             peer.heard = Some((vitals.mark, now.mono));
@@ -162,7 +163,7 @@ impl PeerVitals {
         }
     }
 
-    /// How far a member's wall clock is ahead of ours, in microseconds, if that is known.
+    /// How many microseconds a peer's wall clock is ahead of this node's, if that is known.
     pub(super) fn ahead(&self, now: Now, peer: NodeId) -> Option<i64> {
         let (wall, at) = self.peers.get(&peer)?.clock?;
         let age = now.mono.since(at);
@@ -170,7 +171,7 @@ impl PeerVitals {
         (age <= FRESH).then(|| theirs.saturating_sub(now.wall.as_micros()))
     }
 
-    /// Whether it spoke within the last seconds: several of its words may be lost.
+    /// Whether the peer was heard within [`ALIVE_TIMEOUT`], which tolerates several lost messages.
     pub(super) fn is_alive(&self, now: Now, peer: NodeId) -> bool {
         let heard = self.peers.get(&peer).and_then(|peer| peer.heard);
         heard.is_some_and(|(_, at)| now.mono.since(at) <= ALIVE)
@@ -181,36 +182,36 @@ impl PeerVitals {
         self.peers.get(&peer)?.heard.map(|(_, at)| now.mono.since(at))
     }
 
-    /// Whether it was heard, and that is too long ago.
+    /// Whether the peer was heard once, but not within [`SAMPLE_TTL`].
     pub(super) fn has_fallen_silent(&self, now: Now, peer: NodeId) -> bool {
         self.peers.get(&peer).is_some_and(|peer| peer.heard.is_some() && !peer.is_heard(now))
     }
 
-    /// Whether it has answered something that it was told from that moment on.
+    /// Whether the peer has echoed a message that was sent at or after `since`.
     pub(super) fn has_answered(&self, peer: NodeId, since: Instant) -> bool {
         self.peers.get(&peer).is_some_and(|peer| peer.answered >= Some(since))
     }
 
-    /// Whether it has just spoken, and hears this node too.
+    /// Whether the peer was heard very recently and also receives this node's messages.
     pub(super) fn answers(&self, now: Now, peer: NodeId) -> bool {
         let heard = self.peers.get(&peer).and_then(|peer| peer.heard);
         heard.is_some_and(|(_, at)| now.mono.since(at) <= 2 * EVERY)
             && self.ahead(now, peer).is_some()
     }
 
-    /// Who was heard of late, and where each says that it is reached.
+    /// The recently heard nodes, each with the address that it reports.
     pub(super) fn heard(&self, now: Now) -> impl Iterator<Item = (NodeId, &str)> {
         let heard = self.peers.iter().filter(move |(_, peer)| peer.is_heard(now));
         heard.map(|(id, peer)| (*id, &*peer.grpc))
     }
 
-    /// A member's slowest sync, if it told of it lately.
+    /// A peer's slowest recent fsync, if its report is fresh.
     pub(super) fn sync(&self, now: Now, peer: NodeId) -> Option<Duration> {
         let (sync, at) = self.peers.get(&peer)?.sync?;
         (now.mono.since(at) <= FRESH).then_some(sync)
     }
 
-    /// The known clocks of the other voters, as [`Self::ahead`] has them; how many voters there are.
+    /// The known clock offsets of the other voters, and the total number of voters.
     pub(super) fn clocks(&self, now: Now) -> (Vec<i64>, usize) {
         let known = self.voters.iter().filter_map(|voter| self.ahead(now, *voter));
         (known.collect(), self.voters.len() + 1)
@@ -236,8 +237,8 @@ mod tests {
         Membership::founded(&[US, THEM].map(|id| (id, Incarnation(id.0))))
     }
 
-    /// A question at 1,000 ms, answered by a clock that shows `wall` and has held it for `held`,
-    /// and heard at `heard`.
+    /// Sends vitals at 1,000 ms. The peer echoes them after `held` ms with its clock at `wall`, and
+    /// the echo arrives at `heard`.
     fn answered(wall: i64, held: u64, heard: u64) -> PeerVitals {
         let mut vitals = PeerVitals::new(1);
         vitals.begin_turn(at(1_000, 0), US, &members());
@@ -254,13 +255,13 @@ mod tests {
 
     #[test]
     fn half_of_the_round_trip_is_added() {
-        // 40 ms on the way, 300 ms at the peer, whose clock is 10 s ahead.
+        // 40 ms in transit and 300 ms at the peer, whose clock is 10 s ahead.
         let vitals = answered(11_320, 300, 1_340);
         assert_eq!(vitals.ahead(at(1_340, 1_340), THEM), Some(10_000_000));
     }
 
     #[test]
-    fn a_message_that_waited_says_nothing() {
+    fn delayed_message_gives_no_sample() {
         let vitals = answered(11_000, 300, 1_900);
         assert_eq!(vitals.ahead(at(1_900, 1_900), THEM), None);
     }
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_to_another_life_say_nothing() {
+    fn echo_from_before_a_restart_is_ignored() {
         let mut vitals = PeerVitals::new(2);
         vitals.begin_turn(at(1_000, 0), US, &members());
         vitals.speak(at(1_000, 1_000), THEM, Rest::default());

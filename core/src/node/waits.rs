@@ -1,5 +1,5 @@
-//! Callers that wait for a task's end: on any node, bounded in number, told by what `apply`
-//! finishes there.
+//! Clients that wait for a run to finish. Any node serves a limited number of them from the entries
+//! that it applies.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -11,14 +11,14 @@ use crate::limits;
 use crate::state::State;
 use crate::state::view::TaskView;
 
-/// The waiting callers of one node.
+/// The waiting clients of one node, indexed by task and by ticket.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
     by_task: BTreeMap<RecordRef, Waiting>,
     tasks: BTreeMap<Ticket, RecordRef>,
 }
 
-/// Those of one task.
+/// The clients that wait for one task, each for a given run or for the latest.
 #[derive(Debug)]
 struct Waiting {
     id: Box<str>,
@@ -26,7 +26,7 @@ struct Waiting {
 }
 
 impl Waits {
-    /// Takes a caller in; the reply, if there is nothing to wait for.
+    /// Registers a waiter. Returns the reply instead if the wait is already over or is refused.
     pub(super) fn wait(
         &mut self,
         ticket: Ticket,
@@ -57,17 +57,15 @@ impl Waits {
         None
     }
 
-    /// Whether nobody waits.
     pub(super) fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
 
-    /// Whether somebody waits for this one.
     pub(super) fn is_awaited(&self, task: RecordRef) -> bool {
         self.by_task.contains_key(&task)
     }
 
-    /// A task changed: those whose wait is over.
+    /// Removes the task's waiters whose wait is over, and returns their replies.
     pub(super) fn look(&mut self, task: RecordRef, state: &State) -> Vec<(Ticket, Reply)> {
         let Some(waiting) = self.by_task.get_mut(&task) else { return Vec::new() };
         let view = state.task_view(task);
@@ -92,9 +90,9 @@ impl Waits {
         over
     }
 
-    /// Looks at every task again: state was replaced by a snapshot's.
+    /// Checks every waiter again after a snapshot has replaced the state.
     pub(super) fn look_at_all(&mut self, state: &State) -> Vec<(Ticket, Reply)> {
-        // Upholds S19: a task that ended, left memory and was run again lies elsewhere.
+        // Upholds S19: a task that finished, left memory and was rerun is in a different slot.
         for (was, waiting) in core::mem::take(&mut self.by_task) {
             let task = state.find(&waiting.id).filter(|it| it.serial == was.serial).unwrap_or(was);
             self.tasks.extend(waiting.callers.iter().map(|(ticket, _)| (*ticket, task)));
@@ -104,13 +102,12 @@ impl Waits {
         tasks.into_iter().flat_map(|task| self.look(task, state)).collect()
     }
 
-    /// Takes all callers, whom this node can tell nothing any more.
+    /// Removes all waiters and returns their tickets.
     pub(super) fn leave(&mut self) -> Vec<Ticket> {
         self.by_task.clear();
         core::mem::take(&mut self.tasks).into_keys().collect()
     }
 
-    /// Forgets a caller.
     pub(super) fn abandon(&mut self, ticket: Ticket) {
         let Some(task) = self.tasks.remove(&ticket) else { return };
         if let Some(waiting) = self.by_task.get_mut(&task) {
@@ -122,7 +119,7 @@ impl Waits {
     }
 }
 
-/// Whether the task's latest run, or the one asked for, has ended.
+/// Whether `run`, or else the task's latest run, has finished.
 fn is_over(view: &TaskView, task: RecordRef, run: Option<RunNumber>, state: &State) -> bool {
     if view.status.is_terminal() {
         return true;
@@ -133,7 +130,7 @@ fn is_over(view: &TaskView, task: RecordRef, run: Option<RunNumber>, state: &Sta
         Some(run) if latest.is_some_and(|latest| latest.run == run) => {
             latest.is_some_and(|run| run.status.is_terminal())
         }
-        // An older run has ended unless it is among the unfinished; a later one has yet to come.
+        // An older run has finished unless it is still live. A later run has not started.
         Some(run) => {
             latest.is_some_and(|latest| run < latest.run) && state.live_run(task, run).is_none()
         }
@@ -154,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn who_has_left_is_forgotten_and_the_others_are_told_once() {
+    fn abandoned_waiter_gets_no_reply_and_others_get_one() {
         let (mut waits, state) = (Waits::default(), one_attempt());
         for ticket in [1, 2] {
             assert_eq!(waits.wait(Ticket(ticket), "a", None, &state), None);
         }
         waits.abandon(Ticket(1));
-        assert_eq!(waits.look_at_all(&state), [], "it runs still");
-        // A snapshot's state takes the place of this one, and has no such task.
+        assert_eq!(waits.look_at_all(&state), [], "the task is still running");
+        // A snapshot replaces the state and does not contain the task.
         let other = State::new(crate::id::IndexKey([7; 16]));
         let told: Vec<Ticket> = waits.look_at_all(&other).into_iter().map(|it| it.0).collect();
         assert_eq!(told, [Ticket(2)]);

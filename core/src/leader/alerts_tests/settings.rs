@@ -1,4 +1,4 @@
-//! Default notifications: who gets them, their limit, and node faults.
+//! Tests of default notifications: their recipients, their rate limit, and node faults.
 
 use super::*;
 use crate::ask::{ClusterView, NodeView};

@@ -1,5 +1,5 @@
-//! Requests on their way to become commands: staged until the turn's plan, then counted until
-//! `apply` has answered every part.
+//! Admission control. Queues submits and mutations until the next plan, refuses new work under
+//! overload (P8.4), and collects the results of a submit's tasks into one reply.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -15,7 +15,7 @@ use crate::pass::Asker;
 use crate::spec::upstream::recalled_bytes;
 use crate::spec::{NewTask, Profile, Recurrence, Schedule, schedule, steps};
 
-/// When a refused caller should try again: a commit takes less, a full share some of them.
+/// When a refused client should retry. One commit takes less, and draining the quota takes several.
 const FULL_RETRY_MS: u64 = 100;
 
 /// A mutation that waits for the next plan.
@@ -30,44 +30,45 @@ pub struct Asked {
     pub by: Option<Arc<Asker>>,
 }
 
-/// The submits and changes of one leadership.
+/// The submits and mutations that a leader has accepted but not planned, and the unanswered
+/// submits.
 #[derive(Debug, Default)]
 pub struct Admission {
     calls: BTreeMap<u64, Call>,
     next_call: u64,
     tasks: VecDeque<Staged>,
-    /// What is left of submits that were too much effort for their turn.
+    /// Tasks that were postponed because the effort budget was used up.
     later: Later,
-    /// The [`effort`] of the tasks that were taken since an entry was last applied.
+    /// The [`effort`] of the tasks planned since the budget was last reset.
     spent: u32,
-    /// The same of changes.
+    /// The effort of the mutations planned since then.
     changed: u32,
-    /// What the staged tasks and changes weigh.
+    /// The size of all queued tasks and mutations.
     bytes: usize,
-    /// Changes in order of arrival.
+    /// Mutations in arrival order.
     changes: Vec<Asked>,
 }
 
-/// What is on its way, and how much of it there may be (P8.4).
+/// The bytes that are drafted or proposed but not applied, and their limit (P8.4).
 #[derive(Clone, Copy, Debug)]
 pub struct Share {
-    /// Bytes that are drafted or proposed, and not yet applied.
     pub taken: usize,
-    /// The bound of all of them.
     pub max: usize,
 }
 
+/// A submit that is waiting for the results of its tasks.
 #[derive(Debug)]
 struct Call {
     ticket: Ticket,
     answers: Vec<Option<Result<Accepted, Rejection>>>,
     left: usize,
-    /// One of its tasks is proposed, so its outcome may become unknown.
+    /// At least one task was planned, so the outcome is unknown if leadership ends.
     proposed: bool,
 }
 
 impl Admission {
-    /// Stages a submit or, with `retry`, a re-send; the reply, if it can be given at once.
+    /// Queues a submit, or a resend if `retry` is set. Returns the reply if it is known
+    /// immediately.
     pub fn submit(
         &mut self,
         ticket: Ticket,
@@ -99,11 +100,11 @@ impl Admission {
         None
     }
 
-    /// Stages a change; the reply if it is refused.
+    /// Queues a mutation. Returns the reply if it is refused.
     pub fn change(&mut self, asked: Asked, share: Share) -> Option<Reply> {
         let bytes = weight_of(&asked);
         match asked.mutation {
-            // P8.4: admitted under every overload.
+            // P8.4: these are admitted under any load.
             Mutation::Cancel { .. }
             | Mutation::Pause { .. }
             | Mutation::Valve { .. }
@@ -127,8 +128,8 @@ impl Admission {
         None
     }
 
-    /// P8.4: new work takes three quarters of what may be on its way; the rest is for reports,
-    /// stops, leases, fires and history. What is larger than that goes when nothing else does.
+    /// P8.4: new work may use 75% of the quota. The rest is for reports, stops, leases, fire times
+    /// and history. A larger request is admitted only when nothing else is pending.
     fn refuse(&self, bytes: usize, share: Share) -> Option<Rejection> {
         let taken = share.taken + self.bytes;
         let max = share.max / 4 * 3;
@@ -144,33 +145,33 @@ impl Admission {
         Some(Rejection::Full { what: what.into(), retry_after_ms: FULL_RETRY_MS })
     }
 
-    /// Takes the staged changes, in order of arrival.
+    /// Removes all queued mutations, in arrival order.
     pub fn take_changes(&mut self) -> Vec<Asked> {
         let bytes: usize = self.changes.iter().map(weight_of).sum();
         self.bytes = self.bytes.saturating_sub(bytes);
         core::mem::take(&mut self.changes)
     }
 
-    /// A change that cannot be planned yet waits for the next turn, in its order.
+    /// Queues a mutation again that cannot be planned in this turn.
     pub fn put_back(&mut self, asked: Asked) {
         self.bytes += weight_of(&asked);
         self.changes.push(asked);
     }
 
-    /// Whether this turn has time for a change of this effort; if so, it is spent.
+    /// Charges `cost` to the effort budget of mutations, and returns `false` if that is used up.
     pub const fn has_time_for(&mut self, cost: u32) -> bool {
         let has = cost == 0 || self.changed < limits::EXPRESSIONS_OF_TURN_MAX;
         self.changed += if has { cost } else { 0 };
         has
     }
 
-    /// Whether something is staged that may take a slot at once.
+    /// Whether anything is queued that might take a slot immediately.
     pub fn wants_slots(&self) -> bool {
         !self.tasks.is_empty() || !self.later.is_empty() || !self.changes.is_empty()
     }
 
-    /// Takes the next task to be proposed. When a turn has had its share of effort, submits that take more wait
-    /// for the next one, which what becomes of this entry begins; others pass them.
+    /// Removes the next task to plan. Once the effort budget is used up, costly tasks and the rest
+    /// of their submits are deferred until an entry is applied, and cheap tasks overtake them.
     pub fn pop(&mut self) -> Option<Staged> {
         let staged = if self.spent < limits::EXPRESSIONS_OF_TURN_MAX {
             self.later.pop().or_else(|| self.tasks.pop_front())?
@@ -190,13 +191,13 @@ impl Admission {
         Some(staged)
     }
 
-    /// There is time again: an entry was applied, or none is on its way. If each turn had its share,
-    /// many quick ones would make entries that all nodes apply at once.
+    /// Resets the effort budgets when an entry is applied or none is in flight. With a budget per
+    /// turn, many quick turns would produce entries that every node then applies at once.
     pub const fn rest(&mut self) {
         (self.spent, self.changed) = (0, 0);
     }
 
-    /// Notes the answer to one task of a submit; the reply when it was the last.
+    /// Records the result of one task of a submit. Returns the reply once all results are in.
     pub fn answer(
         &mut self,
         call: u64,
@@ -215,8 +216,8 @@ impl Admission {
         Some((call.ticket, Reply::Submitted(call.answers.into_iter().flatten().collect())))
     }
 
-    /// Everything that still waits, when leadership ends: a submit of which nothing was proposed
-    /// was certainly not done, of any other nobody here can know (P3.6).
+    /// The rejections for all pending requests when leadership ends. A submit of which any task was
+    /// planned has an unknown outcome, and everything else gets `not_done` (P3.6).
     pub fn drop_all(self, not_done: &Rejection) -> Vec<(Ticket, Rejection)> {
         let calls = self.calls.into_values().map(|call| {
             let why = if call.proposed { Rejection::OutcomeUnknown } else { not_done.clone() };
@@ -227,13 +228,13 @@ impl Admission {
     }
 }
 
-/// What a task takes beyond its bytes, in expressions of a calendar.
+/// The CPU cost of a task besides its size, in units of one cron expression.
 fn effort(Staged { task, by, .. }: &Staged) -> u32 {
     recurrence_of(task).map_or(0, schedule::cost) + tables_to_judge(by.as_deref(), &task.profile)
 }
 
-/// How many tables of steps each node may have to read to judge a token's command about such a task
-/// (P12.4): its own, and one of each task that it comes after, whatever that has become by then.
+/// The cost for each node to authorize an access token's command about `task` (P12.4). A node may
+/// have to read the task's own step table, and that of each upstream task.
 pub fn tables_to_judge(by: Option<&Asker>, task: &Profile) -> u32 {
     if by.is_none_or(|by| by.hash.is_none()) {
         return 0;
@@ -241,10 +242,10 @@ pub fn tables_to_judge(by: Option<&Asker>, task: &Profile) -> u32 {
     task.conditions().after.len() as u32 + if *task.kind == *steps::KIND { OWN_TABLE } else { 0 }
 }
 
-/// Of its own steps all is read, of the others' only queue and type.
+/// The cost of the task's own step table, which is read in full. Of an upstream table, only queues
+/// and types are read.
 const OWN_TABLE: u32 = 4;
 
-/// How a task recurs.
 pub fn recurrence_of(task: &NewTask) -> Option<&Recurrence> {
     match &task.schedule {
         Schedule::Recurring(recurrence) => Some(recurrence),
@@ -252,7 +253,7 @@ pub fn recurrence_of(task: &NewTask) -> Option<&Recurrence> {
     }
 }
 
-/// What a task weighs while it waits.
+/// The bytes that a queued task is charged.
 fn weight(task: &NewTask) -> usize {
     const REST: usize = 256;
     REST + task.id.len()
@@ -262,7 +263,7 @@ fn weight(task: &NewTask) -> usize {
         + recalled_bytes(&task.recalled)
 }
 
-/// What a change weighs while it waits.
+/// The bytes that a queued mutation is charged.
 fn weight_of(asked: &Asked) -> usize {
     const REST: usize = 64;
     let past = asked.mutation.archived().map_or(0, |past| past.view.payload.len());
@@ -330,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancel_is_taken_under_every_load() {
+    fn cancel_is_admitted_under_any_load() {
         let mut admission = Admission::default();
         let cancel = Mutation::Cancel { id: "a".into(), run: None, request: None, retry: false };
         for _ in 0..100 {
@@ -340,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_weighs_nothing() {
+    fn planned_mutations_free_their_quota() {
         let mut admission = Admission::default();
         for _ in 0..1_000 {
             assert_eq!(admission.change(trigger(), share(0)), None);
@@ -349,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_larger_than_all_goes_when_nothing_else_does() {
+    fn oversized_request_is_admitted_only_when_idle() {
         let mut admission = Admission::default();
         let tiny = |taken| Share { taken, max: 8 };
         assert!(admission.change(trigger(), tiny(1)).is_some());

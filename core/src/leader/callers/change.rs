@@ -1,5 +1,5 @@
-//! What callers want done to one task, from the question to `apply`'s answer. A task that has ended
-//! and left memory is acted on as history tells it (P8.5).
+//! Turns each pending mutation into a log command. For a task that has left memory, the command
+//! carries the task's row from the history database (P8.5).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -157,7 +157,7 @@ impl Leader {
         let key = key(&id, &change);
         match &change {
             Mutation::Pause { note, .. } => {
-                // Whoever pauses it once more without a word leaves the words of the first.
+                // Pausing again without a note keeps the first note.
                 let held = state.task_brief(target).and_then(|view| view.paused);
                 let note = match (&**note, &held) {
                     ("", Some(pause)) => &pause.note,
@@ -194,7 +194,8 @@ impl Leader {
                 self.drafts.push(at, &Command::Cancel { target, key }, origin);
             }
             Mutation::Backfill { range, .. } => {
-                // What was answered before is answered again, whatever the schedule names by now.
+                // A repeated request gets its original result, even if the schedule has changed
+                // since.
                 let known = state.asked_before(key).is_some();
                 let hand = match range.filter(|_| !known) {
                     Some(range) => match self.second_hand(range, target, at, state) {
@@ -248,7 +249,7 @@ impl Leader {
                 let origin = Origin::Delete { ticket, was: Box::new(was) };
                 self.drafts.push(at, &Command::Delete { target, cancel: *cancel }, origin);
             }
-            // Planned above.
+            // These are planned in the callers of this function.
             Mutation::Claim { .. }
             | Mutation::Valve { .. }
             | Mutation::SkipAhead
@@ -259,7 +260,7 @@ impl Leader {
         }
     }
 
-    /// P8.5: the command carries what history tells, with the creation's serial.
+    /// P8.5: plans a mutation of an archived task. The command carries its history row and serial.
     fn plan_again(
         &mut self,
         at: Timestamp,
@@ -269,7 +270,7 @@ impl Leader {
         out: &mut Outbox<Effect>,
     ) {
         let (ticket, id, change) = (asked.ticket, asked.mutation.subject(), &asked.mutation);
-        // Whoever writes to the database could make an entry that no node can be sent.
+        // An oversized row, written by someone else, would make an entry too large to replicate.
         if !stored.view.is_bounded() {
             let (field, detail) = (
                 "id".into(),
@@ -282,8 +283,8 @@ impl Leader {
         let &StoredTask { ref view, as_of, before_gap } = stored;
         // After a restore, the database may hold a trace context that the cluster's level cannot store.
         let trace = if state.level() >= SECOND { view.trace.as_stored() } else { "" };
-        // Upholds S13: in the gap the task may have run again, or have been deleted, unless what the
-        // state remembers of its end says that the row is right.
+        // Upholds S13: during the gap the task may have been rerun or deleted. The row is trusted
+        // only if it matches what the state remembers of the task's end.
         let past = Box::new(Past { id, trace, ..Past::of(view, as_of) });
         if before_gap && !state.remembers_end(id, view.serial, past.ended_at) {
             return reject(ticket, Rejection::InGap, out);
@@ -318,7 +319,7 @@ impl Leader {
                 }
                 Err(why) => return reject(ticket, why, out),
             },
-            // What has ended cannot be changed, whatever history tells; a claim has no task.
+            // These mutations never carry an archived task.
             Mutation::Cancel { .. }
             | Mutation::Claim { .. }
             | Mutation::Update { .. }
@@ -347,7 +348,7 @@ fn reject(ticket: Ticket, why: Rejection, out: &mut Outbox<Effect>) {
     out.push(Effect::Answer { ticket, reply: Reply::Rejected(why) });
 }
 
-/// What a change takes beyond its bytes: calendars that are asked, and tables by which it is judged.
+/// The CPU cost of a mutation: the cron expressions to evaluate and the step tables to authorize.
 fn effort(asked: &Asked, target: Option<RecordRef>, state: &State) -> u32 {
     let new =
         if let Mutation::Update { task, .. } = &asked.mutation { Some(&**task) } else { None };
@@ -358,7 +359,7 @@ fn effort(asked: &Asked, target: Option<RecordRef>, state: &State) -> u32 {
             | Mutation::Resume { .. }
     );
     let held = target.filter(|_| asks).and_then(|task| state.recurrence(task));
-    // Its first fire time, and those that have passed.
+    // Both its next fire time and the missed ones are computed.
     let archived = asked.mutation.archived().map(|past| &past.view);
     let held = held.or(archived.filter(|_| asks).and_then(|view| view.recurrence.as_ref()));
     let calendars = held.into_iter().chain(new.and_then(recurrence_of));
@@ -369,9 +370,8 @@ fn effort(asked: &Asked, target: Option<RecordRef>, state: &State) -> u32 {
     calendars + profiles.map(|it| tables_to_judge(asked.by.as_deref(), it)).sum::<u32>()
 }
 
-/// The request id of a change, with a hash of what is asked for (P8.3): the task by the id that the
-/// caller knows it by, so that neither its end nor another creation of the id makes a repeat look
-/// like another request.
+/// A mutation's idempotency key with a hash of its content (P8.3). The hash covers the task id but
+/// not the serial, so a repeat is still recognized after the task finishes or is created again.
 fn key<'a>(id: &str, change: &'a Mutation) -> Option<RequestId<'a>> {
     let mut said = Vec::with_capacity(id.len() + 8);
     let (request, retry) = match change {
@@ -383,7 +383,7 @@ fn key<'a>(id: &str, change: &'a Mutation) -> Option<RequestId<'a>> {
         Mutation::Trigger { wish, beside, payload, request, retry, .. } => {
             said.put_u8(2);
             put_wish(&mut said, *wish);
-            // Which steps a retry takes over is not its caller's word, and differs when he asks again.
+            // A step table is added by the host, not the client, and can differ in a repeat.
             let payload = payload.as_deref().filter(|payload| !steps::is_table(payload));
             if *beside || payload.is_some() {
                 said.put_flag(*beside);
@@ -400,7 +400,7 @@ fn key<'a>(id: &str, change: &'a Mutation) -> Option<RequestId<'a>> {
             });
             (request, *retry)
         }
-        // To say it again does no harm.
+        // These mutations have no key, because repeating them is harmless.
         Mutation::Delete { .. }
         | Mutation::Claim { .. }
         | Mutation::Update { .. }

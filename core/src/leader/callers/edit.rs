@@ -1,5 +1,5 @@
-//! Edits and resumes: what needs a calendar is answered here, and the command carries the answers
-//! (P2.1).
+//! Plans task updates, resumes, backfills and queue pauses. The leader computes the fire times that
+//! they need and puts them into the command (P2.1).
 
 use alloc::boxed::Box;
 
@@ -17,7 +17,7 @@ use crate::state::{Command, Missed, Onward, Passed, Start, State, Update};
 use crate::time::Timestamp;
 
 impl Leader {
-    /// Plans an edit. While a fire time is due and will be taken, the edit of its rule waits.
+    /// Plans an update. A change of the schedule waits until a due fire time has been fired.
     pub(super) fn plan_update(
         &mut self,
         at: Timestamp,
@@ -26,7 +26,7 @@ impl Leader {
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
-        // Upholds S34: another task may have the id by now, and the same revision, or not yet that one.
+        // Upholds S34: the id may now belong to another task, whose revision is equal or lower.
         let is = state.revision_of(target);
         let is_other = seen.serial.is_some_and(|serial| serial != target.serial);
         if is_other || seen.revision.is_some_and(|revision| revision > is) {
@@ -80,7 +80,8 @@ impl Leader {
             *task;
         let update = Update {
             target,
-            // `apply` compares: an edit whose answer was lost is no other one.
+            // `apply` compares the revision, so that it can recognize a repeat of an applied
+            // update.
             revision: seen.revision.unwrap_or(is),
             name: &name,
             payload: &payload,
@@ -93,8 +94,8 @@ impl Leader {
         self.drafts.update(at, &profile, update, origin);
     }
 
-    /// The first fire time of a schedule by its `new` spec. A period that stays goes on from where the
-    /// clock stands: who sets another end moves no run.
+    /// The first fire time under the `new` schedule. An unchanged interval keeps its phase, so
+    /// changing only the end time moves no run.
     fn next_by(
         &mut self,
         (new, held): (&Recurrence, &Recurrence),
@@ -112,7 +113,7 @@ impl Leader {
         }
     }
 
-    /// What becomes of a fire time that is due by the old rule.
+    /// Decides what happens to a fire time that is due under the old schedule.
     fn due_of(
         &mut self,
         target: RecordRef,
@@ -123,8 +124,8 @@ impl Leader {
         let Some(due) = state.due_time(target, at) else { return Due::Nothing };
         let fires = state.is_ticking(target) && !self.firing.leaves(target.serial);
         if fires && (self.pipeline.is_suspended() || self.pipeline.backoff_until().is_some()) {
-            // The last plan was refused, perhaps this very fire time, or the cluster is split: nobody
-            // waits for that.
+            // Planning is suspended or backing off, perhaps because of this fire time. The update
+            // does not wait for that.
             let reason = "the task has a due fire time that cannot be processed yet; try again";
             return Due::Refused(Rejection::Unavailable { reason: reason.into() });
         }
@@ -136,7 +137,7 @@ impl Leader {
         Due::Passed(onward.map_or(unknown, |onward| onward.passed))
     }
 
-    /// Where the clock of a resumed task goes on.
+    /// Where a resumed schedule continues, if it skips its missed fire times.
     pub(super) fn resumed(
         &mut self,
         missed: Missed,
@@ -151,8 +152,8 @@ impl Leader {
         }
     }
 
-    /// Where a backfill's hand begins, and where it ends: before the first fire time that is still the
-    /// schedule's own.
+    /// The initial cursor of a backfill. It ends before the first fire time that the schedule
+    /// itself will still fire.
     pub(super) fn second_hand(
         &mut self,
         range: Stretch,
@@ -180,7 +181,7 @@ impl Leader {
         }
         let own = state.due_time(target, Timestamp::MAX);
         let end = range.to.min(own.unwrap_or(range.to)).min(at.plus_micros(1));
-        // A period is counted from any of its fire times.
+        // Any fire time gives the phase of an interval.
         let known = own.or_else(|| state.last_fire_time(target)).unwrap_or(at);
         match self.firing.from(recurrence, known, range.from).filter(|next| *next < end) {
             Some(next) => Ok(BackfillView { next, end, parallel: range.parallel }),
@@ -188,7 +189,7 @@ impl Leader {
         }
     }
 
-    /// A task as a backfill would make it.
+    /// The reply to a dry run: the task as it would be with this backfill.
     pub(super) fn with_hand(&self, target: RecordRef, hand: BackfillView, state: &State) -> Reply {
         match self.task_view(target, state) {
             Some(mut view) => {
@@ -199,7 +200,7 @@ impl Leader {
         }
     }
 
-    /// Lets a queue, or the cluster, start nothing, or go on.
+    /// Plans the pause or resume of a queue, or of the whole cluster.
     pub(super) fn plan_valve(
         &mut self,
         at: Timestamp,
@@ -207,7 +208,7 @@ impl Leader {
         pause: Option<&str>,
         state: &State,
     ) {
-        // As of a task's pause.
+        // Pausing again without a note keeps the first note.
         let pause = match (pause, state.pause_of(&queue)) {
             (Some(""), Some(held)) => Some(&*held.note),
             (pause, _) => pause,
@@ -218,29 +219,30 @@ impl Leader {
     }
 }
 
-/// A fire time of the old rule when an edit brings another rule.
+/// What happens to a due fire time of the old schedule when an update replaces it.
 enum Due {
     Nothing,
-    /// It is taken first; the edit comes again with the next turn.
+    /// It fires first, and the update is planned again in the next turn.
     Fires,
-    /// Nobody takes it, nor so many after it: they are recorded as skipped.
+    /// It cannot fire, so it and the later missed ones are recorded as skipped.
     Passed(Passed),
     Refused(Rejection),
 }
 
-/// To guess its first fire time, or none, would end the schedule.
+/// Without the time zone the schedule would get no fire time, and so would finish.
 fn unknown_zone() -> Rejection {
     let detail = "the leader's version of DTask does not know this time zone; upgrade the leader";
     Rejection::Invalid { field: "timezone".into(), detail: detail.into() }
 }
 
-/// It would end the schedule, which nobody asks for by another time.
+/// An update must not finish a schedule as a side effect.
 fn never_fires() -> Rejection {
     let detail = "the schedule would have no future fire time; to end the task, cancel it instead";
     Rejection::Invalid { field: "cron_expr".into(), detail: detail.into() }
 }
 
-/// A task of the other kind cannot be made by an edit: its runs would mean something else.
+/// An update cannot turn a one-off task into a schedule or back, because its runs would change
+/// meaning.
 fn other_kind(recurs: bool) -> Rejection {
     let (field, detail) = if recurs {
         (

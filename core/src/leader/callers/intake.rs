@@ -1,5 +1,4 @@
-//! Callers' questions that only the leader answers, and what only it knows about a task: whether
-//! any worker could run it.
+//! The leader's entry points for submits and mutations, and the wait reasons that only it knows.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -15,13 +14,13 @@ use crate::spec::NewTask;
 use crate::state::State;
 use crate::state::view::{TaskStatus, TaskView, WaitCode, WaitView};
 
-/// P9.5: whether so much waits for history that new work is refused.
+/// P9.5: whether the history backlog is so large that new work is refused.
 pub fn is_full_of_history(state: &State, outbox_bytes_max: u64) -> bool {
     state.outbox_bytes() > outbox_bytes_max / 4 * 3
 }
 
 impl Leader {
-    /// Takes new tasks in.
+    /// Admits a submit, or replies with a rejection.
     pub fn submit(
         &mut self,
         ticket: Ticket,
@@ -39,8 +38,8 @@ impl Leader {
         }
     }
 
-    /// Takes a wish for a change in. A cancel is never refused for load: it frees more than it
-    /// takes (P8.4).
+    /// Admits a mutation, or replies with a rejection. A cancel is never refused for load, because
+    /// it frees more than it uses (P8.4).
     pub fn change(&mut self, asked: Asked, state: &State, out: &mut Outbox<Effect>) {
         let ticket = asked.ticket;
         if asked.mutation.adds_work()
@@ -55,13 +54,12 @@ impl Leader {
         }
     }
 
-    /// What new work may weigh beside what is already on its way (P8.4).
     const fn share(&self) -> Share {
         Share { taken: self.pipeline.bytes(), max: self.terms.inflight_bytes_max }
     }
 
-    /// P9.5: above three quarters of the outbox's bound new work is refused; fires, reports and
-    /// cancels go on.
+    /// P9.5: new work is refused above 75% of the backlog limit. Fire times, reports and cancels
+    /// continue.
     fn outbox_bound(&self, state: &State) -> Option<Rejection> {
         let (bytes, max) = (state.outbox_bytes(), self.terms.outbox_bytes_max);
         if !is_full_of_history(state, max) {
@@ -76,21 +74,21 @@ impl Leader {
         Some(Rejection::Full { what: what.into(), retry_after_ms: 1_000 })
     }
 
-    /// A task as callers see it, with the wait reasons that only the leader knows.
+    /// A task's view, including the wait reasons that only the leader knows.
     pub fn task_view(&self, task: RecordRef, state: &State) -> Option<Box<TaskView>> {
         let mut view = Box::new(state.task_view(task)?);
         self.explain(&mut view);
         Some(view)
     }
 
-    /// How many schedules wait for a leader with a newer program.
+    /// The number of due schedules whose time zone this binary does not know.
     pub fn schedules_left(&self) -> u64 {
         self.firing.left() as u64
     }
 
-    /// Fills in why a ready task is not running (S27), or a due schedule does not fire.
+    /// Adds the reason why a ready task is not running (S27), or why a due schedule does not fire.
     pub fn explain(&self, view: &mut TaskView) {
-        // A pause or a limit comes before whatever workers lack.
+        // A pause or a limit takes precedence over a lack of workers.
         if view.wait.as_ref().is_some_and(|wait| wait.code.is_wished()) {
             return;
         }

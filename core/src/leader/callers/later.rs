@@ -1,5 +1,6 @@
-//! Tasks that wait for a turn with time for them. Callers take turns, so that nobody's schedule waits for
-//! another's batch of ten thousand; those of one caller keep their order.
+//! Tasks that are deferred because the effort budget was used up. Principals are served
+//! round-robin, so that one large batch cannot delay the others. Each principal's tasks keep their
+//! order.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -7,22 +8,21 @@ use alloc::sync::Arc;
 use crate::pass::Asker;
 use crate::spec::NewTask;
 
-/// A task on its way.
+/// One task of a submit that waits to be planned.
 #[derive(Debug)]
 pub struct Staged {
-    /// Which submit.
+    /// The number of the submit in `Admission`.
     pub call: u64,
-    /// Which of its tasks.
+    /// The task's position in the submit.
     pub place: u32,
-    /// What it asks for.
     pub task: NewTask,
-    /// It was sent before (P8.2).
+    /// The submit is a resend (P8.2).
     pub retry: bool,
-    /// For whom, where passes are asked for.
+    /// The sender, if the cluster requires authentication.
     pub by: Option<Arc<Asker>>,
 }
 
-/// A line for each caller, and none that is empty.
+/// One non-empty queue for each principal.
 #[derive(Debug, Default)]
 pub(super) struct Later(VecDeque<VecDeque<Staged>>);
 
@@ -31,7 +31,7 @@ impl Later {
         self.0.is_empty()
     }
 
-    /// Whether a task of the same submit waits, which this one must not pass.
+    /// Whether an earlier task of the same submit is deferred, which `task` must not overtake.
     pub(super) fn has_call_of(&self, task: &Staged) -> bool {
         self.0.iter().filter_map(VecDeque::back).any(|last| last.call == task.call)
     }
@@ -59,9 +59,9 @@ mod tests {
     use crate::spec::Draft;
 
     #[test]
-    fn callers_take_turns_and_keep_their_order() {
+    fn principals_are_served_round_robin_in_order() {
         let task =
-            Draft { id: "a", kind: "mail", ..Draft::default() }.check().expect("it is legal");
+            Draft { id: "a", kind: "mail", ..Draft::default() }.check().expect("the task is valid");
         let mut later = Later::default();
         for (call, place, name) in [(0, 0, "shop"), (0, 1, "shop"), (1, 0, "shop"), (2, 0, "bank")]
         {

@@ -1,4 +1,4 @@
-//! What callers ask of a leader, from the question to its answer.
+//! Handles client requests on the leader, from admission through the log command to the reply.
 
 pub mod admission;
 mod change;

@@ -1,4 +1,4 @@
-//! What callers are told of the answers of `apply`.
+//! Converts the results of `apply` into replies and rejections for clients.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -12,7 +12,8 @@ use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Applied, Refusal, State};
 use crate::time::Timestamp;
 
-/// Why what has a name of its own was not set; there may be so many of its kind.
+/// The rejection if a named object, such as a queue setting or an access token, was not stored. The
+/// tuple has the limit on such objects and their plural name.
 pub(in crate::leader) fn not_set(
     answer: Applied,
     name: &str,
@@ -35,7 +36,7 @@ pub(in crate::leader) fn not_set(
     }
 }
 
-/// The answer to one task of a submit.
+/// The result for one task of a submit.
 pub(in crate::leader) fn accepted(
     id: &str,
     answer: Applied,
@@ -44,7 +45,7 @@ pub(in crate::leader) fn accepted(
     state: &State,
 ) -> Result<Accepted, Rejection> {
     match answer {
-        // It may be skipped, or due earlier than it asked for.
+        // A task with conditions may be skipped, or be due earlier than it requested.
         Applied::Created { task, opened: None } if state.is_conditional(task) => {
             Ok(Accepted { new: true, ..repeated(id, Some(task), at, state) })
         }
@@ -78,7 +79,7 @@ pub(in crate::leader) fn accepted(
     }
 }
 
-/// The answer to a change that `apply` refused.
+/// The reply to a mutation that `apply` refused.
 pub(in crate::leader) fn refused(
     id: &str,
     refusal: Refusal,
@@ -190,7 +191,7 @@ fn namespace_full() -> Rejection {
     Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
 }
 
-/// Which bound the state has reached, with its numbers.
+/// The rejection that names which limit on tasks and runs is reached.
 fn full(state: &State) -> Rejection {
     let (live, most) = (state.live_tasks(), limits::LIVE_TASKS_MAX);
     let records = state.records() as u64;
@@ -208,13 +209,14 @@ fn full(state: &State) -> Rejection {
             "the task has {runs} unfinished runs, which is the limit; wait for them, or cancel \
              some"
         );
-        // Of one task, and not of the cluster: it lasts as long as its runs do.
+        // This limit applies to one task and lasts as long as its runs, so the retry delay is
+        // longer.
         return Rejection::Full { what: what.into(), retry_after_ms: 10_000 };
     };
     Rejection::Full { what: what.into(), retry_after_ms: 1_000 }
 }
 
-/// What the first acceptance of the same task says today.
+/// The result for a repeated submit: the current status of the original task.
 fn repeated(id: &str, live: Option<RecordRef>, at: Timestamp, state: &State) -> Accepted {
     if let Some(view) = live.and_then(|live| state.task_brief(live)) {
         return Accepted {
@@ -236,7 +238,7 @@ fn repeated(id: &str, live: Option<RecordRef>, at: Timestamp, state: &State) -> 
 }
 
 impl Leader {
-    /// The answer to a cancel, a trigger or a retry. `was` is the task as history told of it.
+    /// The reply to a mutation of a task. `was` is the archived task, if the mutation carried one.
     pub(in crate::leader) fn changed(
         &self,
         id: &str,
@@ -269,7 +271,7 @@ impl Leader {
         }
     }
 
-    /// The answer to a delete: the task as it was.
+    /// The reply to a delete, which contains the task as it was.
     pub(in crate::leader) fn deleted(was: Box<TaskView>, answer: Applied, state: &State) -> Reply {
         match answer {
             Applied::Refused(refusal) => moved_on(&was.id, refusal, state)
@@ -285,7 +287,7 @@ impl Leader {
     }
 }
 
-/// The task is there, but not as the command was planned on it.
+/// The reply if the task still exists, but has changed since the command was planned.
 fn moved(task: RecordRef, refusal: Refusal, state: &State) -> Option<Reply> {
     if refusal == Refusal::Revision {
         return Some(Reply::Rejected(Rejection::Revision { is: state.revision_of(task) }));
@@ -294,8 +296,8 @@ fn moved(task: RecordRef, refusal: Refusal, state: &State) -> Option<Reply> {
     (refusal == Refusal::Stale).then_some(Reply::Rejected(Rejection::Unavailable { reason }))
 }
 
-/// What the command was planned on is no more (it left memory, or came back as another): the caller
-/// may look again, and at history.
+/// The reply if the command's task has left memory or was replaced. The host can then look again,
+/// including in history.
 fn moved_on(id: &str, refusal: Refusal, state: &State) -> Option<Reply> {
     matches!(refusal, Refusal::NotFound | Refusal::Stale).then(|| Reply::missing(id, state))
 }

@@ -11,7 +11,7 @@ use crate::spec::steps;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Original, OwnPayload, RequestId, RunInput, State, Wish};
 
-/// The inputs that the retry in `mutation` takes over. `None` for a trigger, and wherever `apply` answers
+/// The inputs that the retry in `mutation` inherits. `None` for a trigger, and wherever `apply` answers
 /// without making a run.
 ///
 /// # Errors

@@ -1,5 +1,4 @@
-//! A leadership with a state and a worker: who gets a free slot, and what becomes of edits and pauses
-//! while fire times are due.
+//! Tests of slot reservation, and of updates and pauses while fire times are due.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -36,7 +35,7 @@ impl Rig {
         Self { state, leader, index: 0, out: Outbox::new() }
     }
 
-    /// A worker with one slot, for one type.
+    /// Connects a worker with one slot for the type `kind`.
     fn worker(&mut self, number: u64, kind: &str) {
         let (session, instance) = (SessionId(number), InstanceId(number));
         let hello = Hello {
@@ -79,7 +78,7 @@ impl Rig {
         for entry in entries {
             self.index += 1;
             let mut changes = Changes::default();
-            self.state.apply(self.index, &entry, &mut changes).expect("the level is ours");
+            self.state.apply(self.index, &entry, &mut changes).expect("the level is supported");
             let place = (2, self.index);
             self.leader.applied(now, place, &self.state, &changes, &mut self.out);
         }
@@ -106,7 +105,7 @@ impl Rig {
         self.out.drain().filter_map(answered).collect()
     }
 
-    /// What workers were told to run.
+    /// The ids of the tasks that were sent to workers.
     fn sent(&mut self) -> Vec<Box<str>> {
         let opens = |effect| match effect {
             Effect::ToWorker { frame: LeaderFrame::Open(opens), .. } => Some(opens),
@@ -164,8 +163,7 @@ fn pause(queue: &str, pause: Option<&str>) -> Mutation {
     Mutation::Valve { queue: queue.into(), pause: pause.map(Into::into) }
 }
 
-/// One slot is free, the moment of an urgent run has come, and a submit arrives before any entry has
-/// told the state so.
+/// One slot is free, an urgent run is due, and a submit arrives before an entry has woken that run.
 #[test]
 fn a_new_task_never_takes_the_slot_of_a_run_that_wakes_with_it() {
     let mut rig = Rig::new();
@@ -192,7 +190,7 @@ fn a_new_task_starts_within_one_commit_beside_timers_that_want_other_workers() {
 }
 
 #[test]
-fn a_new_task_of_a_paused_queue_is_promised_no_slot() {
+fn new_task_of_a_paused_queue_reserves_no_slot() {
     let mut rig = Rig::new();
     rig.worker(1, "exec");
     rig.ask(pause("default", Some("")));
@@ -208,7 +206,7 @@ fn a_new_task_of_a_paused_queue_is_promised_no_slot() {
 }
 
 #[test]
-fn another_rule_waits_until_what_is_due_has_fired() {
+fn schedule_update_waits_for_a_due_fire_time() {
     let mut rig = Rig::new();
     rig.submit(every(60));
     rig.turn(at(0));
@@ -224,7 +222,7 @@ fn another_rule_waits_until_what_is_due_has_fired() {
 }
 
 #[test]
-fn an_edit_that_waits_is_answered_when_leadership_ends() {
+fn waiting_update_is_rejected_at_step_down() {
     let mut rig = Rig::new();
     rig.submit(every(60));
     rig.turn(at(0));
@@ -236,11 +234,11 @@ fn an_edit_that_waits_is_answered_when_leadership_ends() {
         let reply = Reply::Rejected(Rejection::NoLeader);
         effect == Effect::Answer { ticket: Ticket(2), reply }
     });
-    assert!(answered, "nothing was done, and it is told so");
+    assert!(answered, "the update must be rejected as not done");
 }
 
 #[test]
-fn while_the_cluster_is_paused_nothing_fires_and_an_edit_passes_over_what_is_due() {
+fn update_in_a_paused_cluster_skips_due_fire_times() {
     let mut rig = Rig::new();
     rig.submit(every(60));
     rig.ask(pause("", Some("a release")));
@@ -262,7 +260,7 @@ fn while_the_cluster_is_paused_nothing_fires_and_an_edit_passes_over_what_is_due
 }
 
 #[test]
-fn a_resumed_schedule_passes_over_what_it_missed_or_hands_it_to_its_policy() {
+fn resume_skips_missed_fire_times_or_applies_the_misfire_policy() {
     for (missed, runs, status) in
         [(Missed::Skip, 1, TaskStatus::Waiting), (Missed::Run, 2, TaskStatus::Ready)]
     {
@@ -281,19 +279,18 @@ fn a_resumed_schedule_passes_over_what_it_missed_or_hands_it_to_its_policy() {
     }
 }
 
-/// Mars has no time zone that this program knows.
 #[test]
-fn a_schedule_that_was_left_alone_fires_once_it_has_a_calendar_that_is_known() {
+fn blocked_schedule_fires_after_an_update_to_a_known_rule() {
     let mut rig = Rig::new();
     rig.submit(every(60));
     rig.turn(at(0));
     rig.ask(update(yearly("Mars/Phobos")));
     rig.turn(at(1));
     let [Reply::Rejected(Rejection::Invalid { field, .. })] = &rig.replies()[..] else {
-        panic!("to guess its fire times would end it")
+        panic!("an unknown time zone must be refused")
     };
     assert_eq!(&**field, "timezone");
-    // Another leader knew it.
+    // This schedule was accepted by a leader that knew its time zone.
     let mut rig = Rig { state: crate::leader::tests::two_schedules(), index: 1, ..Rig::new() };
     rig.turn(at(20));
     assert_eq!(rig.leader.schedules_left(), 1);
@@ -307,7 +304,7 @@ fn a_schedule_that_was_left_alone_fires_once_it_has_a_calendar_that_is_known() {
 }
 
 #[test]
-fn another_end_leaves_the_clock_of_a_period() {
+fn changing_the_end_time_keeps_the_phase_of_an_interval() {
     for from_finish in [false, true] {
         let task = |ends_at| {
             let mut task = every(60);

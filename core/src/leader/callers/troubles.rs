@@ -1,4 +1,4 @@
-//! What is wrong with tasks: what a person should look at first, with what to do about it.
+//! Finds troubles: problems with tasks that need an operator, each with a summary and advice.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -17,22 +17,22 @@ use crate::state::{ReadyClass, ReadyRun, State};
 use crate::stored_text;
 use crate::time::{Now, Timestamp};
 
-/// Tasks that one trouble names.
+/// The most tasks that one trouble lists.
 const NAMED_MAX: usize = 20;
-/// Schedules, or changed tasks, that one answer looks at: it is given on the node's thread.
+/// The most schedules or paused tasks that one request scans, since it runs on the event loop.
 const LOOK_MAX: usize = 2_000;
-/// Classes of ready runs that one answer looks at.
+/// The most classes of ready runs that one request scans.
 const CLASSES_MAX: usize = 10_000;
-/// A run that waits for longer is late.
+/// A ready run that has waited longer is reported as late.
 const LATE: Duration = Duration::from_secs(10);
-/// A pause that lasts longer may be forgotten.
+/// A pause that has lasted longer is reported, because it may be forgotten.
 const FORGOTTEN: Duration = Duration::from_secs(86_400);
 /// A missed fire time is reported until the schedule's next run, but no longer than a weekend.
 const MISSED_FOR: Duration = Duration::from_secs(3 * 86_400);
-/// Fire times in a row that were skipped.
+/// A schedule is reported after skipping this many fire times in a row.
 const SKIPPED_MIN: u32 = 3;
 
-/// Tasks in the same trouble.
+/// Collects the tasks that share one trouble.
 #[derive(Debug)]
 struct Group {
     since: Timestamp,
@@ -70,7 +70,7 @@ impl Group {
     }
 }
 
-/// The wording of a trouble.
+/// The summary and advice of a trouble.
 struct Text {
     summary: String,
     advice: String,
@@ -88,7 +88,7 @@ impl Text {
 }
 
 impl Leader {
-    /// All troubles, the worst kinds first.
+    /// Lists all troubles, most severe kinds first.
     pub fn troubles(&self, now: Now, state: &State, recent: &RecentFailures) -> Reply {
         let mut troubles = failing(state);
         troubles.extend(recent.failing(now.wall, state).iter().map(failing_type));
@@ -104,7 +104,8 @@ impl Leader {
         Reply::Troubles { troubles, capped }
     }
 
-    /// Runs that wait for a worker, line by line; and schedules that nobody here can read.
+    /// One trouble for each class whose runs are late, and one for schedules with unknown time
+    /// zones.
     fn waiting(&self, now: Now, state: &State) -> Vec<Trouble> {
         let late = |since: Timestamp| now.wall.since(since) > LATE;
         let passed = state.passed();
@@ -167,7 +168,7 @@ impl Leader {
         Trouble { tasks, ..text.trouble(trouble, since, class.len as u64) }
     }
 
-    /// What workers lack for a run that stands in line.
+    /// Why no worker has started a ready run with this queue, type and requirements.
     pub(super) fn lack(&self, queue: &str, kind: &str, needs: &Needs) -> (WaitCode, String) {
         let sessions = self.workers.sessions();
         let serves = |it: &&Session| it.takes_more() && sessions.serves(it, queue, kind);
@@ -198,7 +199,7 @@ impl Leader {
     }
 }
 
-/// Schedules that fail, those with the same error together.
+/// Failing schedules, grouped by the pattern of their error.
 fn failing(state: &State) -> Vec<Trouble> {
     let mut groups: BTreeMap<String, (Group, u32, String)> = BTreeMap::new();
     for schedule in state.failing().take(LOOK_MAX) {
@@ -285,7 +286,7 @@ fn because(reason: &str) -> String {
     if reason.is_empty() { String::new() } else { format!(": {}", stored_text::display(reason)) }
 }
 
-/// Schedules that do not keep up with their fire times.
+/// Schedules whose runs outlast their next fire time.
 fn busy(state: &State) -> Vec<Trouble> {
     let (mut overrunning, mut skipping) = (Group::new(), Group::new());
     for schedule in state.busy().take(LOOK_MAX) {
@@ -330,7 +331,7 @@ fn busy(state: &State) -> Vec<Trouble> {
     overrunning.into_iter().chain(skipping).collect()
 }
 
-/// What has been paused for more than a day; and whether there may be more.
+/// Tasks and queues that have been paused for more than a day, and whether the scan was cut short.
 fn paused(now: Now, state: &State) -> (Vec<Trouble>, bool) {
     let old = |pause: &PauseView| now.wall.since(pause.since) > FORGOTTEN;
     let note = |pause: &PauseView| because(&pause.note);
@@ -381,7 +382,7 @@ mod tests {
     use crate::state::command::entry::EntryBuilder;
     use crate::state::{Applied, Changes, Command, Create, Start};
 
-    /// A run that nobody can take, and a schedule that somebody has paused, at second 1,000.
+    /// A state with a run that no worker can take, and a paused schedule.
     fn waiting() -> State {
         let mut state = State::new(IndexKey([7; 16]));
         let mut changes = Changes::default();
@@ -391,19 +392,19 @@ mod tests {
         let recurrence = Box::new(by(Rule::Every { period_ms: 60_000, start: None }));
         let start = Start::Recurring { recurrence, next: Some(at(60).wall) };
         entry.push(&Command::Create(Create { start, ..create("paused", None) }));
-        state.apply(1, &entry.finish(), &mut changes).expect("the level is ours");
+        state.apply(1, &entry.finish(), &mut changes).expect("the level is supported");
         let Some(Applied::Created { task: target, .. }) = changes.answers.last().copied() else {
             panic!("{:?}", changes.answers)
         };
         let mut entry = EntryBuilder::new(1, at(0).wall);
         entry.push(&Command::Pause { target, note: "holidays" });
         changes.clear();
-        state.apply(2, &entry.finish(), &mut changes).expect("the level is ours");
+        state.apply(2, &entry.finish(), &mut changes).expect("the level is supported");
         state
     }
 
     #[test]
-    fn what_waits_is_told_once_it_is_late_and_a_pause_once_it_may_be_forgotten() {
+    fn late_runs_and_old_pauses_are_reported() {
         let state = waiting();
         let leader = leading(&state);
         let told = |seconds| match leader.troubles(at(seconds), &state, &RecentFailures::default())
@@ -429,7 +430,9 @@ mod tests {
             let mut state = State::new(IndexKey([7; 16]));
             let mut entry = EntryBuilder::new(1, at(0).wall);
             entry.push(&Command::Valve { queue: "", pause: Some(note) });
-            state.apply(1, &entry.finish(), &mut Changes::default()).expect("the level is ours");
+            state
+                .apply(1, &entry.finish(), &mut Changes::default())
+                .expect("the level is supported");
             paused(at(86_401), &state).0.remove(0).advice
         };
         assert_eq!(advice("maintenance"), "resume it with `dtask cluster resume`");

@@ -1,5 +1,5 @@
-//! Runs with steps begin at the leader's word, as others do, and take no slot (P18.2). For a broadcast it
-//! names the workers (P18.7).
+//! Starts workflows and broadcasts, which take no slot themselves (P18.2). For a broadcast, the
+//! leader also chooses the workers (P18.7).
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ pub(super) struct Starter {
 }
 
 impl Starter {
-    /// Begins those that have stood longest, up to a thousand steps or so in one entry (P1.5).
+    /// Begins the oldest ready runs, up to about 1,000 steps per entry (P1.5).
     pub(super) fn plan(
         &mut self,
         now: Instant,
@@ -33,12 +33,13 @@ impl Starter {
         workers: &Workers,
         drafts: &mut Drafts,
     ) {
-        // While alarms are left over, what has begun goes first.
+        // While due alarms are pending, workflows that have already begun go first.
         if state.is_plain() || state.is_behind_alarms() {
             return;
         }
         let sessions = workers.sessions();
-        // They stand before these opens in the entry, and must not take the key of an older one.
+        // `Begin` commands precede `opens` in the entry, so they must not take a concurrency key
+        // from an older run.
         let turns: BTreeSet<_> = opens.iter().filter_map(|open| open.turn).collect();
         let free = |run: &ReadyRun| {
             let is_first = |key| turns.range((key, 0)..(key, run.sequence)).next().is_none();
@@ -49,7 +50,8 @@ impl Starter {
             let Some((queue, kind, needs)) = state.names_of(line.class) else { continue };
             let mut names = BTreeSet::new();
             if needs.broadcast && workers.registry().has_gathered(now, sessions) {
-                // Thousands may wait that nobody can run: each plan asks only who has come since.
+                // Thousands of broadcasts may have no worker, so each plan checks only the new
+                // arrivals.
                 let known = self.unmet.get(&line.class).filter(|(born, _)| *born == line.born);
                 let mut new = sessions.arrived_after(known.map_or(0, |(_, asked)| *asked));
                 if !new.any(|it| sessions.serves(it, queue, kind) && it.meets(needs)) {

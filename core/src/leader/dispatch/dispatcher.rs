@@ -15,7 +15,7 @@ use crate::time::{Instant, Timestamp};
 
 /// The most `Open` commands in one plan: one full entry, which keeps a turn short (P1.3).
 const OPENS_MAX: usize = limits::ENTRY_COMMANDS_MAX;
-/// Runs that wake at once and are looked at singly. More than that will take whatever is free.
+/// Up to this many due timers are examined one by one. With more, all free slots are kept for them.
 const WAKING_MAX: usize = 100;
 
 /// Assigns free worker slots: first to ready runs, then to runs that the plan creates (P2.2).
@@ -92,13 +92,12 @@ impl Dispatcher {
         self.next_start
     }
 
-    /// Marks the slots that runs may want whose moment has come: the turn's first entry puts them in
-    /// line, before its commands make any run. Otherwise: one slot is free, an urgent run's moment has
-    /// come, a submit arrives before an entry wakes that run; the new task gets the slot, and the
-    /// urgent one waits for all of its time.
+    /// Keeps slots for the runs whose timers are due. The turn's first entry makes these runs ready
+    /// before it applies any command. Otherwise a new task could take the last free slot just
+    /// before an urgent run wakes, and the urgent run would wait for the whole task.
     ///
-    /// Only workers that serve what wakes are kept from new runs, so that a submit beside many timers
-    /// still starts within one commit. A timer costs a look in each turn until it is applied.
+    /// Only workers that can serve the waking runs are affected, so other submits still start
+    /// within one commit. Each due timer is examined in every turn until it is applied.
     fn mark_waking(at: Timestamp, state: &State, floor: &mut Floor) {
         if state.next_wake().is_none_or(|due| due > at) || floor.is_full() {
             return;

@@ -1,10 +1,9 @@
-//! Which ready run goes to which free slot: decides, touches nothing.
+//! Decides which ready run gets which free worker slot. It does not change the replicated state.
 //!
-//! Runs of all classes (queue, type) are taken by priority, then by age, as far as a worker that
-//! serves the class has a slot; a class without one never holds up another. Every seventeenth start of
-//! a crew goes to whoever has stood longest of those that it serves, so that nobody waits for ever
-//! behind what is more urgent. (Counted over all crews, one of those that start in turns might never
-//! have its seventeenth; counted by worker, those that live for a few runs would not.)
+//! Runs of all classes (a queue, a type and any worker requirements) are taken by priority and then
+//! by age. A class without a free slot never blocks another. To prevent starvation, every 17th
+//! start of a worker group goes to the oldest run that the group serves. A global count might never
+//! reach some groups, and a count per worker would miss short-lived workers.
 
 mod begin;
 pub(super) mod dispatcher;
@@ -28,87 +27,87 @@ use crate::state::{KeyId, Line, State};
 use crate::time::{Instant, Timestamp};
 use order::{Next, Order};
 
-/// Of so many starts of a crew one is by age alone. A prime: where a queue lets one run go at a time, and
-/// its runs and others start in turns, every sixteenth start would be one of the others, and find that
-/// queue full.
+/// One in this many starts of a group is chosen by age alone. It is prime because a queue with a
+/// limit of 1 can alternate with others, and every 16th start would then find that queue full.
 const BY_AGE_EVERY: u32 = 17;
-/// Lines of classes that are gone, before all are forgotten.
+/// The cache of classes is cleared once it holds this many stale entries.
 const LINES_KEPT_MAX: usize = 20_000;
 
-/// A ready run and the worker that gets it.
+/// The assignment of a ready run to a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pairing {
-    /// The run.
     pub target: RecordRef,
-    /// The number of the attempt.
+    /// The number of the attempt that will start.
     pub attempt: u16,
-    /// The worker.
     pub instance: InstanceId,
-    /// How many of its slots.
     pub slots: u32,
-    /// The run's key, and its place in line.
+    /// The run's concurrency key and its sequence number in the ready queue.
     pub turn: Option<(KeyId, u64)>,
 }
 
-/// The free slots as a plan sees them: promised slots are gone from it as the plan goes on. Who serves
-/// what, and who has room, stays known from plan to plan.
+/// The free worker slots during a plan, from which each assignment is subtracted. It also caches,
+/// from plan to plan, which worker groups serve each class.
 #[derive(Debug, Default)]
 pub struct Floor {
     crews: Vec<Crew>,
-    /// How many crews had been formed at the last plan.
+    /// The number of worker groups ever formed, as of the last refresh.
     formed: u64,
     lines: Vec<Served>,
-    /// The lines by queue and type, for runs that do not exist yet.
+    /// Indexes into `classes` by queue and type, for runs that do not exist yet.
     by_name: BTreeMap<Box<str>, BTreeMap<Box<str>, usize>>,
-    /// The line that was asked for last: neighbours in a batch are mostly of one class.
+    /// The latest lookup by name. Neighbouring tasks of a batch usually share a class.
     last: usize,
-    /// The lines by the number of their class, with what tells it from another one of that number.
+    /// Indexes into `classes` by class id, each with the class's `born` to detect a reused id.
     by_class: Vec<(u64, usize)>,
-    /// Where each worker with a free slot is in this plan: worked out when a run has needs.
+    /// The position of each worker that has a free slot. Built only when a run has requirements.
     seats: BTreeMap<InstanceId, Seat>,
-    /// By line, a run whose turn by age came at a worker where it did not fit: it goes first from then on.
+    /// For each class, a run that was chosen by age but did not fit the worker. It goes first from
+    /// then on.
     owed: BTreeMap<usize, RecordRef>,
-    /// Those of whom the last plan took slots.
+    /// The workers whose slots the last plan took. The next refresh recounts them.
     taken: Vec<(SessionId, CrewId)>,
-    /// Before this moment nobody on the floor has fallen silent; `None`: all must be looked at.
+    /// No worker in the pool can become unresponsive before this time. `None` forces a full
+    /// refresh.
     sure_until: Option<Instant>,
 }
 
+/// The free slots of one worker group.
 #[derive(Debug, Default)]
 struct Crew {
     offer: Arc<Offer>,
-    /// Those with a free slot, by session.
+    /// The group's workers that have a free slot, sorted by session id.
     members: Vec<Member>,
     free: u32,
-    /// Runs that it was given out of a line.
+    /// How many ready runs the group has started.
     starts: u32,
-    /// Whose turn it is: slots are taken in turns, so that workers fill evenly.
+    /// The round-robin position in `members`, which spreads runs evenly.
     turn: usize,
-    /// Ready runs may still want its slots.
+    /// Ready runs may still need these slots, so new runs do not get them.
     wanted: bool,
 }
 
+/// The free slots of one worker.
 #[derive(Debug)]
 struct Member {
     session: SessionId,
     instance: InstanceId,
     free: u32,
-    /// It stands in `Floor::taken`.
+    /// The worker is listed in `SlotPool::taken`.
     taken: bool,
 }
 
-/// Who serves a class.
+/// The worker groups that serve one class.
 #[derive(Debug)]
 struct Served {
     queue: Box<str>,
     kind: Box<str>,
-    /// Ascending.
+    /// Group indexes in ascending order.
     crews: Vec<usize>,
-    /// Not all of their members will do.
+    /// Set if the class has requirements that only some workers of these groups meet.
     choosy: Option<Choosy>,
 }
 
-/// A worker on the floor.
+/// The position of a worker in the pool.
 #[derive(Clone, Copy, Debug)]
 struct Seat {
     crew: usize,
@@ -116,18 +115,17 @@ struct Seat {
 }
 
 impl Floor {
-    /// Whether no slot is free.
     pub fn is_full(&self) -> bool {
         self.crews.iter().all(|crew| crew.free == 0)
     }
 
-    /// Takes a slot that no ready run may want: for a run that does not exist yet (P2.2).
+    /// Takes a slot that no ready run may need, for a run that does not exist yet (P2.2).
     pub fn take_unwanted(&mut self, queue: &str, kind: &str) -> Option<InstanceId> {
         let line = self.line(queue, kind);
         self.any_seat(line, true).map(|seat| self.take(seat, 1))
     }
 
-    /// Marks the slots that ready runs of state may want.
+    /// Marks the slots that the state's ready runs may need.
     pub fn mark_wanted(&mut self, at: Timestamp, state: &State) {
         for line in state.open_lines(at) {
             if let Some(served) = self.line_of(state, &line) {
@@ -136,13 +134,12 @@ impl Floor {
         }
     }
 
-    /// Marks the slots that runs of a class may want.
+    /// Marks the slots that runs of this queue and type may need.
     pub fn want(&mut self, queue: &str, kind: &str) {
         let line = self.line(queue, kind);
         self.want_in(line);
     }
 
-    /// Marks every slot.
     pub fn want_all(&mut self) {
         for crew in &mut self.crews {
             crew.wanted = true;
@@ -155,7 +152,7 @@ impl Floor {
         }
     }
 
-    /// The line of a class that has a number: no text is looked at but for the first time.
+    /// The index of a ready queue's class. Names are compared only on the first lookup.
     fn line_of(&mut self, state: &State, line: &Line) -> Option<usize> {
         let number = line.class.0 as usize;
         if let Some(&(born, known)) = self.by_class.get(number)
@@ -164,7 +161,7 @@ impl Floor {
             return Some(known);
         }
         let (queue, kind, needs) = state.names_of(line.class)?;
-        // No worker gets these; their steps stand in other lines.
+        // Workers never get these runs. Their steps have classes of their own.
         if kind == steps::KIND || needs.broadcast {
             return None;
         }
@@ -211,13 +208,13 @@ impl Floor {
         self.lines[line].crews.iter().any(|&crew| self.crews[crew].free > 0)
     }
 
-    /// A free slot for a run without needs.
+    /// A worker with a free slot for a run without requirements.
     fn any_seat(&self, line: usize, unwanted: bool) -> Option<Seat> {
         let free = self.lines[line].crews.iter().copied().filter(|&crew| {
             let crew = &self.crews[crew];
             crew.free > 0 && !(unwanted && crew.wanted)
         });
-        // The crew whose workers have most room. The first of equals.
+        // Prefer the group with the most free slots per worker, and the first on a tie.
         let number = free.reduce(|a, b| {
             let (one, other) = (&self.crews[a], &self.crews[b]);
             let more = u64::from(other.free) * one.members.len() as u64
@@ -246,8 +243,8 @@ impl Floor {
         member.instance
     }
 
-    /// Gives a run that stands in line its slots. Only such starts count: where nobody stands in line,
-    /// nobody is passed over.
+    /// Assigns slots to a ready run. Only such starts count towards [`BY_AGE_EVERY`], because a run
+    /// that never queued has overtaken no other.
     fn start(&mut self, seat: Seat, next: &Next) -> Pairing {
         let starts = &mut self.crews[seat.crew].starts;
         *starts = starts.wrapping_add(1);
@@ -261,7 +258,8 @@ impl Floor {
         }
     }
 
-    /// Whoever has stood longest of those that a worker could run, if it is that one's turn. Upholds L12.
+    /// The oldest run that this worker can take, if its group's next start is chosen by age.
+    /// Upholds L12.
     fn by_age(&mut self, seat: Seat, order: &mut Order<'_>) -> Option<Next> {
         if !self.crews[seat.crew].starts.wrapping_add(1).is_multiple_of(BY_AGE_EVERY) {
             return None;
@@ -279,8 +277,8 @@ impl Floor {
     }
 }
 
-/// Pairs ready runs with free slots, at most `max`. The second value tells whether every run that
-/// could be paired was: then no slot left on the floor is wanted.
+/// Pairs at most `max` ready runs with free slots. The flag tells whether every possible pairing
+/// was made, in which case no ready run needs the remaining slots.
 pub fn pair(
     at: Timestamp,
     state: &State,

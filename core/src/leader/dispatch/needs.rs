@@ -1,5 +1,5 @@
-//! Seats for runs that require labels, prefer some, or take several slots (P17.8). Labels are compared once
-//! for a line and a worker.
+//! Chooses workers for runs that require or prefer labels, or need several slots (P17.8). Labels
+//! are compared only once for each class and worker.
 
 use alloc::collections::BTreeMap;
 
@@ -10,17 +10,17 @@ use crate::leader::workers::sessions::Sessions;
 use crate::spec::Needs;
 use crate::time::Timestamp;
 
-/// How long one worker starts nothing else for a large run, before another one tries. Each further one
-/// has twice as long, so that in the end one outlasts whatever it runs.
+/// How long one worker is kept clear for a large run before the next one is tried. The time doubles
+/// for each worker, so that eventually it outlasts any running attempt.
 const CLEARING_SECONDS: u64 = 60;
 
-/// A line whose runs have needs.
+/// The workers that meet the requirements of one class.
 #[derive(Debug)]
 pub(super) struct Choosy {
     needs: Needs,
-    /// Who could run them, and how many of the preferred labels each has.
+    /// Each eligible worker, with the number of preferred labels that it has.
     workers: BTreeMap<InstanceId, usize>,
-    /// As of so many arrivals.
+    /// The number of worker arrivals that are already checked.
     arrivals: u64,
 }
 
@@ -31,7 +31,7 @@ impl Choosy {
 }
 
 impl Floor {
-    /// Works out who could run what stands in a line, and where they are.
+    /// Updates the eligible workers of a class, and their positions in the pool.
     pub(super) fn know_workers(&mut self, line: usize, sessions: &Sessions) {
         let line = &mut self.lines[line];
         let Some(Choosy { needs, workers, arrivals }) = &mut line.choosy else { return };
@@ -40,7 +40,7 @@ impl Floor {
             if line.crews.binary_search(&worker.crew.0).is_ok() && worker.meets(needs) {
                 workers.insert(instance, needs.prefer.iter().filter(|it| worker.has(it)).count());
             } else {
-                // It may have come back with other labels.
+                // The worker may have reconnected with different labels.
                 workers.remove(&instance);
             }
         }
@@ -53,8 +53,8 @@ impl Floor {
         }
     }
 
-    /// Room for the next run of a line. Where a large one finds none, a worker starts nothing else: small
-    /// runs would take each slot that comes free.
+    /// A worker with enough free slots for `next`. If there is none, one worker is kept clear,
+    /// because small runs would otherwise take every slot that frees up.
     pub(super) fn seat(&mut self, next: &Next, at: Timestamp) -> Option<Seat> {
         let line = next.served;
         let Some(Choosy { needs, workers, .. }) = &self.lines[line].choosy else {
@@ -73,17 +73,17 @@ impl Floor {
         None
     }
 
-    /// How many slots a run of a line takes.
+    /// The number of slots that one run of the class takes.
     pub(super) fn slots(&self, line: usize) -> u32 {
         self.lines[line].choosy.as_ref().map_or(1, |it| it.needs.slots())
     }
 
-    /// Whether any worker meets the needs of a line.
+    /// Whether any worker meets the requirements of the class.
     pub(super) fn has_anybody(&self, line: usize) -> bool {
         self.lines[line].choosy.as_ref().is_none_or(|it| !it.workers.is_empty())
     }
 
-    /// Whether this one does, and has room.
+    /// Whether this worker meets the requirements of the class and has enough free slots.
     pub(super) fn fits(&self, seat: Seat, line: usize) -> bool {
         let member = self.member(seat);
         let meets = |it: &Choosy| it.workers.contains_key(&member.instance);

@@ -1,6 +1,7 @@
-//! Who of those in line comes next, as a plan goes on: the highest priority first, then whoever has
-//! stood longest (L13). A plan takes some of them, and the state changes only when that is agreed. Whoever
-//! follows within a key comes behind all others meanwhile, as it will there.
+//! Yields ready runs in dispatch order during one plan: highest priority first, then oldest (L13).
+//!
+//! The state changes only when the plan is applied, so this module tracks the runs taken so far.
+//! The next run of a concurrency key joins the end of its ready queue, as it will in the state.
 
 use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use alloc::vec::Vec;
@@ -10,55 +11,54 @@ use crate::seeded_bugs::Bug;
 use crate::state::{Behind, ClassId, KeyId, Line, QueueId, ReadyRun, Rest, State};
 use crate::time::Timestamp;
 
-/// The turns of those who come into line while the plan is made: no run of the state has such a
-/// sequence.
+/// The first position for runs that join a ready queue during the plan. It is above every sequence
+/// number in the state.
 const FOLLOWERS: u64 = 1 << 62;
 
-/// One line in the plan.
+/// The plan's position in one ready queue.
 #[derive(Debug)]
 struct Planned {
     class: ClassId,
-    /// Who could run it: a number of the floor's.
+    /// The index of the queue's class in the slot pool.
     served: usize,
-    /// Of a queue with a limit: whose place in `left`.
+    /// The index into `left`, if the task queue has a limit.
     budget: Option<usize>,
     rest: Rest,
 }
 
-/// A run, and its line.
+/// A ready run that may start next, with the ready queue that it comes from.
 #[derive(Clone, Copy, Debug)]
 pub struct Next {
     line: usize,
     turn: u64,
-    /// The run.
     pub run: ReadyRun,
-    /// Who could run it.
+    /// The index of the run's class in the slot pool.
     pub served: usize,
 }
 
-/// What is in line.
+/// A merged view of all ready queues that honours queue limits and concurrency keys.
 #[derive(Debug)]
 pub struct Order<'a> {
     state: &'a State,
     lines: Vec<Planned>,
-    /// The first of each line, and who has come behind. One whose run was taken meanwhile stands for the
-    /// next one.
+    /// The head of each ready queue, and the runs that joined during the plan. A head that was
+    /// taken meanwhile stands for the run after it.
     firsts: BinaryHeap<(u8, Reverse<u64>, Reverse<usize>)>,
-    /// Lines by who has stood longest in each: worked out when first asked for.
+    /// The ready queues by the sequence number of their oldest run. Built on first use.
     by_age: Option<BTreeSet<(u64, usize)>>,
-    /// How many runs of each queue with a limit may still start.
+    /// How many more runs may start in each limited task queue.
     left: Vec<u32>,
-    /// The same of each key whose runs were taken.
+    /// How many more runs may start for each concurrency key that the plan has used.
     keys: BTreeMap<KeyId, u32>,
-    /// Who waits behind those, by line and priority.
+    /// The runs that wait behind those keys, by ready queue, key and priority.
     behind: BTreeMap<(usize, KeyId, u8), Behind<'a>>,
-    /// Who of them has come into line, by turn.
+    /// The runs that joined a ready queue during the plan, by position.
     followers: BTreeMap<u64, ReadyRun>,
     turn: u64,
 }
 
 impl<'a> Order<'a> {
-    /// All lines whose runs may start at `at`, as far as `served` finds somebody who could run them.
+    /// Merges the ready queues whose runs may start at `at` and for which `served` returns a class.
     pub fn of(
         state: &'a State,
         at: Timestamp,
@@ -92,7 +92,8 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// Takes the first of all out: [`Order::go_on`] brings its line back.
+    /// Removes the next run in priority order. [`DispatchOrder::advance`] must then restore its
+    /// queue.
     pub fn first(&mut self) -> Option<Next> {
         while let Some((_, Reverse(turn), Reverse(line))) = self.firsts.pop() {
             let planned = &self.lines[line];
@@ -115,7 +116,7 @@ impl<'a> Order<'a> {
         None
     }
 
-    /// Whoever has stood longest of those whom `could` accepts.
+    /// The oldest run among the classes that `could` accepts.
     pub fn oldest(&mut self, could: impl Fn(usize) -> bool) -> Option<Next> {
         if self.by_age.is_none() {
             let age = |line: &Planned| self.state.oldest_of(&line.rest).map(|run| run.sequence);
@@ -131,7 +132,7 @@ impl<'a> Order<'a> {
             if blocked || !could(planned.served) || !may_start(planned, &self.left) {
                 from = (age, line + 1);
             } else if self.is_spent(&run) {
-                // Another one of its key has got the last place: whoever stands behind it comes next.
+                // Another run took this key's last permit, so move on to the next run.
                 self.pass(line, &run);
             } else {
                 return Some(Next { line, turn: run.sequence, run, served: planned.served });
@@ -140,7 +141,7 @@ impl<'a> Order<'a> {
         None
     }
 
-    /// The run gets a slot.
+    /// Records that `next` was assigned a slot.
     pub fn take(&mut self, next: &Next) {
         if let Some(budget) = self.lines[next.line].budget {
             self.left[budget] -= 1;
@@ -153,7 +154,7 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// The line goes on whose `first` run was taken out. `taken` may be another.
+    /// Restores the ready queue from which `first` was removed. `taken` may be a different run.
     pub fn go_on(&mut self, first: &Next, taken: &Next) {
         if first.turn < FOLLOWERS {
             self.enter(first.line);
@@ -162,7 +163,8 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// A run of the key has got a slot: if more may start, the next one comes to the end of the line.
+    /// Charges a start to `key`. If the key allows more, its next run joins the end of the ready
+    /// queue.
     fn follow(&mut self, line: usize, key: KeyId, priority: u8) {
         let state = self.state;
         let left = self.keys.entry(key).or_insert_with(|| state.room_of_key(key));
@@ -184,7 +186,7 @@ impl<'a> Order<'a> {
         self.firsts.push((run.priority, Reverse(turn), Reverse(line)));
     }
 
-    /// The line comes in by its first run whose key lets it start.
+    /// Pushes the ready queue's first run whose key allows it to start.
     fn enter(&mut self, line: usize) {
         while let Some(run) = self.state.first_of(&self.lines[line].rest) {
             if !self.is_spent(&run) {
@@ -204,7 +206,7 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// Whether as many of its key run, or will by this plan, as may be.
+    /// Whether the run's concurrency key is at its limit, counting the starts of this plan.
     fn is_spent(&self, run: &ReadyRun) -> bool {
         match run.key.and_then(|key| self.keys.get(&key)) {
             Some(left) => *left == 0,

@@ -1,5 +1,5 @@
-//! From one plan's floor to the next: only those are looked at to whom something has happened, or a turn
-//! would cost as much as there are workers, and a crowd that comes or goes the square of that.
+//! Updates the slot pool between plans. Only workers that changed are visited. Otherwise each turn
+//! would be linear in the number of workers, and a mass reconnect quadratic.
 
 use alloc::sync::Arc;
 use core::time::Duration;
@@ -10,7 +10,7 @@ use crate::leader::workers::crews::{CrewId, Offer};
 use crate::leader::workers::sessions::Sessions;
 use crate::time::Instant;
 
-/// All are looked at this often, even when nobody is on the floor who could fall silent.
+/// The longest time between full refreshes, even if no worker in the pool can become unresponsive.
 const SURE_MAX: Duration = Duration::from_secs(60);
 
 impl Floor {
@@ -39,15 +39,17 @@ impl Floor {
         }
     }
 
-    /// Forgets all lines once most of them are of classes that are gone; `classes` are left.
+    /// Clears the pool once most cached classes are stale. `classes` is the number that still
+    /// exist.
     pub fn tidy(&mut self, classes: usize) {
-        // A class with needs has two.
+        // A class with requirements has 2 entries.
         if self.lines.len() > LINES_KEPT_MAX + 4 * classes {
             *self = Self::default();
         }
     }
 
-    /// A new crew asks each line once: to ask all crews anew would cost a crowd of them the square of that.
+    /// Adds a new worker group to each class that it serves. Rechecking all groups would be
+    /// quadratic.
     fn take_in(&mut self, CrewId(crew): CrewId, offer: &Arc<Offer>) {
         if self.crews.len() <= crew {
             self.crews.resize_with(crew + 1, Crew::default);
@@ -62,7 +64,7 @@ impl Floor {
         }
     }
 
-    /// Leaves no slot free.
+    /// Removes all free slots until the next refresh.
     pub fn close(&mut self) {
         self.seats.clear();
         self.sure_until = None;

@@ -1,4 +1,4 @@
-//! Who starts next, and where.
+//! Tests of the dispatch order and of the choice of workers.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -21,12 +21,12 @@ use crate::time::{Instant, Timestamp};
 
 const NOW: Instant = Instant::from_micros(0);
 
-/// So many at once.
+/// Queue limits with this concurrency.
 fn most(concurrency: u32) -> NewLimits {
     NewLimits { concurrency: Becomes::Is(concurrency), ..NewLimits::default() }
 }
 
-/// A state, workers, and what the leader keeps between its plans.
+/// A state with connected workers and a slot pool, without a leader.
 struct Rig {
     state: State,
     sessions: Sessions,
@@ -43,7 +43,7 @@ struct Begun {
 }
 
 impl Rig {
-    /// Workers by their slots and the queues that they serve; none are all.
+    /// Each worker is given by its slots and its queues. No queues means all.
     fn new(workers: &[(u32, &[&str])]) -> Self {
         let (sessions, floor) = (Sessions::default(), Floor::default());
         let mut rig = Self { state: State::new(IndexKey([7; 16])), sessions, floor, index: 0 };
@@ -84,7 +84,9 @@ impl Rig {
         }
         self.index += 1;
         let mut changes = Changes::default();
-        self.state.apply(self.index, &entry.finish(), &mut changes).expect("the level is ours");
+        self.state
+            .apply(self.index, &entry.finish(), &mut changes)
+            .expect("the level is supported");
         self.state.audit().expect("the state is consistent");
         changes
     }
@@ -104,14 +106,14 @@ impl Rig {
         self.apply_with(&Profile { conditions, ..profile() }, &[Command::Create(create)]);
     }
 
-    /// A run of the one key that there is.
+    /// Submits a task with the concurrency key `k`.
     fn submit_keyed(&mut self, id: &str, kind: &str, priority: u8) {
         let profile = Profile { kind: kind.into(), key: "k".into(), ..profile() };
         let create = Create { priority, ..crate::leader::tests::create(id, None) };
         self.apply_with(&profile, &[Command::Create(create)]);
     }
 
-    /// One plan, whose runs start.
+    /// Makes one plan and starts its runs.
     fn begin(&mut self) -> Vec<Begun> {
         self.floor.renew(NOW, &mut self.sessions);
         let (pairings, _) =
@@ -150,7 +152,8 @@ impl Rig {
         self.apply(&[Command::Close(close)], "");
     }
 
-    /// One plan, whose runs start and end: ids in their order, and who had them.
+    /// Makes one plan, and starts and finishes its runs. Returns each task id with its worker, in
+    /// order.
     fn plan(&mut self) -> Vec<(Box<str>, u64)> {
         let begun = self.begin();
         begun.iter().for_each(|run| self.end(run));
@@ -163,7 +166,7 @@ fn place(order: &[(Box<str>, u64)], id: &str) -> Option<usize> {
 }
 
 #[test]
-fn every_seventeenth_start_goes_to_whoever_has_stood_longest() {
+fn every_17th_start_goes_to_the_oldest_run() {
     let mut rig = Rig::new(&[(1, &[])]);
     rig.submit("default", 0, 0..2);
     rig.submit("default", 9, 0..40);
@@ -185,8 +188,8 @@ fn the_share_of_the_oldest_is_the_same_when_one_plan_fills_many_slots() {
 }
 
 #[test]
-fn workers_that_serve_other_queues_have_turns_of_their_own() {
-    // Counted over both, the one that serves the old run might never have a seventeenth.
+fn each_worker_group_counts_its_own_starts() {
+    // With one count for both workers, the second might never get a 17th start.
     let mut rig = Rig::new(&[(1, &["urgent"]), (1, &["urgent", "night"])]);
     rig.submit("night", 0, 0..1);
     rig.submit("urgent", 9, 0..60);
@@ -196,7 +199,7 @@ fn workers_that_serve_other_queues_have_turns_of_their_own() {
 }
 
 #[test]
-fn workers_that_live_for_a_few_runs_make_turns_together() {
+fn short_lived_workers_share_one_start_count() {
     let mut rig = Rig::new(&[]);
     rig.submit("default", 0, 0..1);
     rig.submit("default", 9, 0..40);
@@ -210,11 +213,11 @@ fn workers_that_live_for_a_few_runs_make_turns_together() {
 }
 
 #[test]
-fn whoever_stands_behind_a_full_key_has_the_turn_of_the_oldest() {
+fn oldest_run_with_a_full_key_yields_to_the_next_oldest() {
     let mut rig = Rig::new(&[(40, &[])]);
     rig.submit_keyed("old", "exec", 0);
     rig.submit("default", 0, 0..1);
-    // It starts first: of its key no other may then, and the old one keeps its place in the plan.
+    // This run starts first and fills the key, while the old run is still in the plan.
     rig.submit_keyed("urgent", "other", 9);
     rig.submit("default", 9, 0..50);
     let order = rig.plan();
@@ -223,13 +226,13 @@ fn whoever_stands_behind_a_full_key_has_the_turn_of_the_oldest() {
 }
 
 #[test]
-fn a_queue_that_runs_one_at_a_time_has_turns_too() {
+fn queue_with_concurrency_1_is_not_starved() {
     let mut rig = Rig::new(&[(2, &[])]);
     rig.apply(&[Command::Limit { queue: "mail", new: most(1) }], "");
     rig.submit("mail", 0, 0..1);
     rig.submit("mail", 9, 0..40);
     rig.submit("default", 9, 0..40);
-    // Its runs and others start in turns: whenever one of the others does, it is full.
+    // The queue alternates with the other one, so it is full whenever the other starts a run.
     let (mut running, mut order) = (VecDeque::new(), Vec::new());
     for _ in 0..40 {
         let begun = rig.begin();
@@ -243,7 +246,7 @@ fn a_queue_that_runs_one_at_a_time_has_turns_too() {
 }
 
 #[test]
-fn a_full_queue_keeps_no_other_from_starting_and_is_not_passed() {
+fn queue_limit_holds_and_blocks_no_other_queue() {
     let mut rig = Rig::new(&[(10, &[])]);
     rig.apply(&[Command::Limit { queue: "mail", new: most(2) }], "");
     rig.submit("mail", 9, 0..30);
@@ -254,7 +257,7 @@ fn a_full_queue_keeps_no_other_from_starting_and_is_not_passed() {
 }
 
 #[test]
-fn slots_are_taken_in_turns() {
+fn workers_are_filled_round_robin() {
     let mut rig = Rig::new(&[(4, &[]), (4, &[])]);
     rig.submit("default", 5, 0..4);
     let mut who: Vec<_> = rig.plan().into_iter().map(|(_, worker)| worker).collect();
@@ -263,7 +266,7 @@ fn slots_are_taken_in_turns() {
 }
 
 #[test]
-fn of_keys_that_take_turns_each_has_the_turn_of_its_oldest() {
+fn alternating_keys_each_start_their_oldest_run() {
     let mut rig = Rig::new(&[(1, &[])]);
     for key in ["a", "b"] {
         let profile = Profile { key: key.into(), ..profile() };
@@ -278,7 +281,7 @@ fn of_keys_that_take_turns_each_has_the_turn_of_its_oldest() {
 }
 
 #[test]
-fn what_is_required_is_waited_for_and_what_is_preferred_is_not() {
+fn required_labels_wait_and_preferred_labels_do_not() {
     let mut rig = Rig::new(&[(1, &[]), (5, &[])]);
     let first = || alloc::vec!["number=1".into()];
     rig.submit_needy("likes", 5, Needs { prefer: first(), ..Needs::default() });
@@ -294,7 +297,7 @@ fn what_is_required_is_waited_for_and_what_is_preferred_is_not() {
 }
 
 #[test]
-fn small_urgent_runs_do_not_keep_a_large_one_out_for_ever() {
+fn small_urgent_runs_do_not_starve_a_large_one() {
     let mut rig = Rig::new(&[(4, &[])]);
     rig.submit_needy("large", 0, Needs { more_slots: 3, ..Needs::default() });
     rig.submit("default", 9, 0..60);

@@ -1,38 +1,37 @@
-//! Whether a history database fits the log, and what an operator hears where it does not (P9.2, P9.3).
+//! Checks whether a history database matches the log, and words the warnings if not (P9.2, P9.3).
 
 use alloc::string::String;
 
 use crate::state::State;
 
-/// How far a history database has come.
+/// The identity and progress of a history database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryCursor {
-    /// Which database; zero where there is none (`--history none`).
+    /// Identifies the database. Zero with `--history none`.
     pub epoch: u64,
-    /// The last change that it holds.
+    /// The last change that the database has.
     pub through: u64,
 }
 
-/// How a database's cursor fits the log.
+/// How a database's cursor relates to the replicated state.
 pub(super) enum Fit {
-    /// All that it lacks is in memory.
+    /// Every change that the database lacks is still in memory.
     GoesOn,
-    /// It lacks changes that have left memory.
+    /// The database lacks changes that have left memory.
     Lacks,
-    /// It is empty, and the log names another: it takes that one's place.
+    /// The database is empty and replaces the one that the log names.
     Replaces,
-    /// It holds changes that this node has not applied.
+    /// The database has changes that this node has not applied.
     Beyond,
-    /// It holds changes, and the log names another.
+    /// The database has changes, but the log names another one.
     Another,
 }
 
 impl Fit {
-    /// P9.2: the log names the database that it writes, and no row goes to one that it does not
-    /// name. So a leader that was deposed, or was given another address than its successor, takes
-    /// nothing away from the others' history. An empty one takes the place of the one before. One
-    /// that holds changes was named before: were it taken, nodes with different addresses would tear
-    /// history apart, a piece at each change of leader.
+    /// P9.2: the log names its database, and no other gets any rows. A deposed or misconfigured
+    /// leader therefore cannot divert history. An empty database replaces the named one. A
+    /// different non-empty one is refused, or nodes with different `--history` values would split
+    /// history between databases at each change of leader.
     pub(in crate::leader) const fn of(cursor: HistoryCursor, state: &State) -> Self {
         let HistoryCursor { epoch, through } = cursor;
         let known = state.history_epoch();
@@ -48,12 +47,12 @@ impl Fit {
         }
     }
 
-    /// Whether a newer leader may know more.
+    /// Whether a newer leader could explain the mismatch.
     pub(super) const fn is_doubtful(&self) -> bool {
         matches!(self, Self::Beyond | Self::Another)
     }
 
-    /// What an operator hears of it.
+    /// The warning to log for this result, if any.
     pub(super) fn warning(&self, cursor: HistoryCursor, state: &State) -> Option<String> {
         match self {
             Self::GoesOn | Self::Another => None,

@@ -1,4 +1,4 @@
-//! The leader and the history database.
+//! The leader's side of writing history: batches for the database, and its position in the log.
 
 pub mod fit;
 

@@ -1,24 +1,25 @@
-//! The history outbox on its way to the database (P9.1–P9.3): one batch at a time, offered again
-//! after a failure; the database is never needed to decide.
+//! Sends the history backlog to the database in batches (P9.1–P9.3), one at a time and again after
+//! a failure. No scheduling decision depends on the database.
 //!
 //! ```text
-//!            the host tells a cursor              a batch goes out
-//! Closed ─┬─ that fits ──────────────► Idle ─────────────────────► Storing ─► Idle, or Behind again
-//!         ├─ below what is in memory ► Behind ── tasks, again ───►
-//!         ├─ that does not fit ──────► Doubtful ── a round has confirmed this leader ─► Closed
-//!         └─ of no database ─────────► Nowhere
+//!            the database's cursor                a batch is sent
+//! Closed ─┬─ matches the log ─────► Idle ─────────────────────► Storing ─► Idle or Behind
+//!         ├─ is behind memory ────► Behind ── rewrite tasks ──►
+//!         ├─ does not match ──────► Doubtful ── leadership confirmed ─► Closed
+//!         └─ has epoch zero ──────► Disabled
 //! ```
 //!
-//! Whatever fails, is refused or gets lost leads back to `Closed`, from where the host is asked again.
+//! Any failure, refusal or lost message leads back to `Closed`, which reopens the database.
 //!
-//! A phase only says what to try next: one that is mistaken costs time, never a row. What keeps rows
-//! safe stands elsewhere, and is compared anew each time:
-//! - The database takes a batch only where its own cursor stands at the batch's `after`, so a late
-//!   or repeated one changes nothing.
-//! - Rows leave memory only by an agreed `HistoryStored`, which `apply` refuses from a database that
-//!   the log does not name and beyond the numbers that it has given out (`state/apply/stored.rs`).
-//! - [`State::stored`] is the last number that has left memory so, [`State::changes`] the newest one.
-//!   A cursor between them lacks nothing and knows nothing foreign.
+//! The phase only decides what to try next, so a wrong one costs time but never a row. These checks
+//! keep the rows safe:
+//!
+//! - The database accepts a batch only if its cursor equals the batch's `after`, so a late or
+//!   repeated batch changes nothing.
+//! - Stored rows leave memory only through a committed `HistoryStored`. `apply` refuses one from a
+//!   database that the log does not name, or beyond the newest change.
+//! - [`State::stored`] is the last change that has left memory, and [`State::changes`] the newest.
+//!   A database between the two can continue without a gap.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -34,86 +35,82 @@ use crate::state::State;
 use crate::state::outbox::{HistoryBatch, HistoryGap};
 use crate::time::Instant;
 
-/// Fewer changes than this wait for company, as long as [`COMPANY`].
+/// A smaller batch waits up to [`LINGER`] for more changes.
 const BATCH_CHANGES_MIN: u64 = 1_000;
-/// How long a change waits for company: the commit's fsync is then a small part.
+/// How long a small batch waits, so that more changes share the cost of the commit's fsync.
 const COMPANY: Duration = Duration::from_millis(50);
-/// Changes that are looked at in one turn when they are only counted: more than a turn brings.
+/// The most changes that one turn counts without a database. A turn produces fewer.
 const COUNTED_MAX: usize = 8 * limits::HISTORY_BATCH_CHANGES_MAX;
-/// After a failed transaction the database is opened anew, not sooner than this.
+/// The delay before reopening the database after a failed transaction.
 const REOPEN_AFTER: Duration = Duration::from_secs(1);
-/// Between two looks at a database that is not the log's: an operator may have given another one.
+/// The interval for rechecking a refused database, which an operator may have replaced.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(5);
-/// A host that says nothing for so long is asked again, since orders and answers may be lost. Longer
-/// than a database may take for a transaction; only a change of its tables may take longer, and a
-/// repeated order does no harm then.
+/// The database is opened again if the host is silent for this long, because effects and inputs can
+/// be lost. Only a migration can take longer, and a repeated open is harmless then.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
-/// What a database's word leads to.
+/// What the leader must do about a cursor that the database has reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// Nothing further.
     Nothing,
-    /// The log should be told that history has everything up to there, and in which database.
+    /// Propose a `HistoryStored` command with this cursor.
     Stored(HistoryCursor),
-    /// A round begun from here on must confirm this leader; then [`Projection::confirmed`] is
-    /// called with the same cursor.
+    /// Run a new ReadIndex round, then call [`Projection::on_confirmed`] with this cursor.
     Confirm(HistoryCursor),
 }
 
-/// Where the projection of one leadership stands.
+/// The state machine that sends history batches to the host during one term.
 #[derive(Debug)]
 pub struct Projection {
     cluster: ClusterId,
     phase: Phase,
-    /// Why nothing is stored; none once something is.
+    /// Why nothing is being stored. The next stored batch clears it.
     trouble: Option<Box<str>>,
-    /// A database whose rows are another log's, as a round has shown, and where it stood then.
+    /// The cursor of a database that a ReadIndex round has proven to belong to another log.
     alien: Option<HistoryCursor>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Nothing can be stored. The host was asked to open the database, or had a reason not to; it is
-    /// asked at this moment.
-    Closed { ask: Instant },
-    /// The next batch begins behind the cursor, once the log names this database.
+    /// The database is not open. The host is asked to open it at `reopen_at`.
+    Closed { reopen_at: Instant },
+    /// The next batch starts after the cursor, once the log names this database.
     Idle { cursor: HistoryCursor, lonely_since: Option<Instant> },
-    /// The database lacks what has left memory: current tasks are written again.
+    /// The database lacks changes that have left memory, so current tasks are being rewritten.
     Behind { epoch: u64, again: Rewrite },
-    /// A batch is out that ends at `through`; behind it, tasks may have to be written again.
-    Storing { through: u64, then: Option<Rewrite>, ask: Instant },
-    /// The cursor does not fit what this node has applied: a newer leader's word, or not this log's.
-    /// Nothing is stored until a ReadIndex round or the end of this leadership tells which.
+    /// A batch up to `through` is in flight. `then` is a rewrite to continue afterwards.
+    Storing { through: u64, then: Option<Rewrite>, reopen_at: Instant },
+    /// The cursor does not match this node's state: a newer leader or another log wrote it. Nothing
+    /// is stored until a ReadIndex round or a step-down shows which.
     Doubtful(HistoryCursor),
-    /// `--history none`: the leader lets ended tasks go by itself. What has ended is handed out all the
-    /// same, up to `counted` so far and from `look` on again: the host counts it.
-    Nowhere { counted: u64, look: Instant },
+    /// `--history none`: the leader evicts finished tasks itself, and sends batches only for the
+    /// host's metrics. Changes up to `counted` are sent, and the next small batch is due at
+    /// `next_at`.
+    Nowhere { counted: u64, next_at: Instant },
 }
 
-/// A walk over all current tasks, for a database that lacks changes.
+/// The progress of a pass that rewrites all current tasks after a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Rewrite {
     gap: HistoryGap,
-    /// Where it goes on.
     slot: u64,
 }
 
 impl Projection {
-    /// Asks for the database.
+    /// Asks the host to open the database.
     pub fn open(cluster: ClusterId, now: Instant, out: &mut Outbox<Effect>) -> Self {
-        let phase = Phase::Closed { ask: now };
+        let phase = Phase::Closed { reopen_at: now };
         let mut projection = Self { cluster, phase, trouble: None, alien: None };
-        projection.ask(now, out);
+        projection.request_open(now, out);
         projection
     }
 
-    fn ask(&mut self, now: Instant, out: &mut Outbox<Effect>) {
+    fn request_open(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         out.push(Effect::OpenHistory { cluster: self.cluster });
-        self.phase = Phase::Closed { ask: now + SILENCE_MAX };
+        self.phase = Phase::Closed { reopen_at: now + SILENCE_MAX };
     }
 
-    /// The database is ready and stands at `cursor`.
+    /// Handles a database that is open and at `cursor`.
     pub fn ready(
         &mut self,
         now: Instant,
@@ -126,8 +123,8 @@ impl Projection {
         }
         if cursor.epoch == 0 {
             if !self.is_nowhere() {
-                // An earlier leader has counted the rest.
-                self.phase = Phase::Nowhere { counted: state.changes(), look: now };
+                // An earlier leader has counted the older changes.
+                self.phase = Phase::Nowhere { counted: state.changes(), next_at: now };
             }
             return Heard::Nothing;
         }
@@ -150,10 +147,10 @@ impl Projection {
         if news { Heard::Stored(cursor) } else { Heard::Nothing }
     }
 
-    /// A round has confirmed that this node led after it had heard of a cursor that does not fit the
-    /// log. A leader has applied all that was ever committed when it was elected, so no newer leader
-    /// wrote there. That our own changes have those numbers by now would prove nothing: they are
-    /// others than the rows' (decision 6).
+    /// Refuses a mismatched database once a ReadIndex round has confirmed this leader. A leader has
+    /// applied every committed entry, so no newer leader wrote the cursor. It proves nothing if
+    /// this log has reached the same change numbers by now, because its changes differ (decision
+    /// 6).
     pub fn confirmed(
         &mut self,
         now: Instant,
@@ -173,7 +170,7 @@ impl Projection {
         }
     }
 
-    /// A transaction committed, or an earlier one had.
+    /// Handles a committed transaction, which may be an earlier one.
     pub fn stored(
         &mut self,
         now: Instant,
@@ -189,8 +186,8 @@ impl Projection {
         }
         self.trouble = None;
         if cursor.through > expected {
-            // The cursor stands where another leader left it: as after an open.
-            self.phase = Phase::Closed { ask: now };
+            // Another leader has moved the cursor, so treat the database as newly opened.
+            self.phase = Phase::Closed { reopen_at: now };
             return self.ready(now, cursor, state, out);
         }
         match then {
@@ -205,50 +202,50 @@ impl Projection {
         }
     }
 
-    /// Whether there is no database and never will be (P9.5).
+    /// Whether the node runs without a history database (P9.5).
     pub fn is_nowhere(&self) -> bool {
         matches!(self.phase, Phase::Nowhere { .. })
     }
 
-    /// Why nothing is stored, and what to do, as far as the database or this node said so.
+    /// Why nothing is being stored and the remedy, if they are known.
     pub fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }
 
-    /// The database is not this log's. An operator hears of it once, and it is looked at again.
+    /// Refuses a database that does not match the log. Logs `text` once and checks again later.
     pub fn refused(&mut self, now: Instant, text: String, out: &mut Outbox<Effect>) {
-        self.phase = Phase::Closed { ask: now + LOOK_AGAIN_AFTER };
+        self.phase = Phase::Closed { reopen_at: now + LOOK_AGAIN_AFTER };
         if self.trouble.as_deref() != Some(&*text) {
             self.trouble = Some(text.as_str().into());
             out.push(Effect::Note(Note::HistoryRefused { text }));
         }
     }
 
-    /// The database cannot be reached, or refused. The host tries again by itself.
+    /// Handles a database error. The host retries a failed open by itself.
     pub fn failed(&mut self, now: Instant, why: Box<str>) {
         if self.is_nowhere() {
             return;
         }
         self.trouble = Some(why);
         if !matches!(self.phase, Phase::Closed { .. }) {
-            self.phase = Phase::Closed { ask: now + REOPEN_AFTER };
+            self.phase = Phase::Closed { reopen_at: now + REOPEN_AFTER };
         }
     }
 
-    /// Offers the next batch when it is time.
+    /// Emits the next batch or open request if one is due.
     pub fn offer(&mut self, now: Instant, state: &State, out: &mut Outbox<Effect>) {
         match self.phase {
-            Phase::Closed { ask } | Phase::Storing { ask, .. } => {
-                if ask <= now {
-                    self.ask(now, out);
+            Phase::Closed { reopen_at } | Phase::Storing { reopen_at, .. } => {
+                if reopen_at <= now {
+                    self.request_open(now, out);
                 }
             }
             Phase::Doubtful(_) => {}
-            Phase::Nowhere { counted, look } => self.count(now, (counted, look), state, out),
+            Phase::Nowhere { counted, next_at } => self.count(now, (counted, next_at), state, out),
             Phase::Behind { epoch, again } => self.store_again(now, epoch, again, state, out),
-            // Upholds S18: no row before the log names the database (P9.2).
+            // Upholds S18: no row is written before the log names the database (P9.2).
             Phase::Idle { cursor, .. } if cursor.epoch != state.history_epoch() => {}
-            // P9.5: changes have left memory that this database was to get.
+            // P9.5: changes were dropped before this database stored them.
             Phase::Idle { cursor, .. } if cursor.through < state.stored() => {
                 let again = Rewrite { gap: state.gap_after(cursor.through), slot: 0 };
                 self.store_again(now, cursor.epoch, again, state, out);
@@ -259,26 +256,26 @@ impl Projection {
         }
     }
 
-    /// Hands out what has ended since, where nothing stores it.
+    /// Sends newly finished runs and attempts for the metrics, when there is no database.
     fn count(
         &mut self,
         now: Instant,
-        (counted, look): (u64, Instant),
+        (counted, next_at): (u64, Instant),
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
         let waiting = state.changes().saturating_sub(counted);
-        if waiting == 0 || waiting < BATCH_CHANGES_MIN && now < look {
+        if waiting == 0 || waiting < BATCH_CHANGES_MIN && now < next_at {
             return;
         }
         let batch = state.history_counts(counted, COUNTED_MAX);
-        self.phase = Phase::Nowhere { counted: batch.through, look: now + COMPANY };
+        self.phase = Phase::Nowhere { counted: batch.through, next_at: now + COMPANY };
         if !(batch.runs.is_empty() && batch.attempts.is_empty()) {
             out.push(Effect::StoreHistory(Box::new(batch)));
         }
     }
 
-    /// The next changes, once there are many or the first has waited.
+    /// Stores the next changes once there are enough, or the first has waited for [`LINGER`].
     fn store_next(
         &mut self,
         now: Instant,
@@ -302,7 +299,7 @@ impl Projection {
         }
     }
 
-    /// The next current tasks that the database lacks; the last of them with the gap.
+    /// Rewrites the next current tasks that the database lacks. The last batch records the gap.
     fn store_again(
         &mut self,
         now: Instant,
@@ -317,7 +314,7 @@ impl Projection {
         }
         let then = next.map(|slot| Rewrite { gap, slot });
         match then {
-            // Nothing here is newer than the database: the next turn goes on from there.
+            // No task in this range is newer than the database. The next turn continues the pass.
             Some(again) if batch.tasks.is_empty() => self.phase = Phase::Behind { epoch, again },
             Some(_) | None => self.store(now, epoch, batch, then, out),
         }
@@ -332,18 +329,17 @@ impl Projection {
         out: &mut Outbox<Effect>,
     ) {
         (batch.cluster, batch.epoch) = (self.cluster, epoch);
-        self.phase = Phase::Storing { through: batch.through, then, ask: now + SILENCE_MAX };
+        self.phase = Phase::Storing { through: batch.through, then, reopen_at: now + SILENCE_MAX };
         out.push(Effect::StoreHistory(Box::new(batch)));
     }
 
-    /// When to call [`Projection::offer`] although nothing happened.
+    /// When to call [`Projection::poll`] even if no input arrives.
     pub fn next(&self) -> Option<Instant> {
         match self.phase {
             Phase::Idle { lonely_since: Some(since), .. } => Some(since + COMPANY),
-            Phase::Closed { ask } | Phase::Storing { ask, .. } => Some(ask),
-            // At once.
+            Phase::Closed { reopen_at } | Phase::Storing { reopen_at, .. } => Some(reopen_at),
             Phase::Behind { .. } => Some(Instant::from_micros(0)),
-            // Raft's ticks are turns enough to count in.
+            // Without a database, Raft's ticks provide enough turns for counting.
             Phase::Idle { lonely_since: None, .. } | Phase::Doubtful(_) | Phase::Nowhere { .. } => {
                 None
             }

@@ -19,7 +19,7 @@ use crate::state::{Command, State};
 use crate::time::{Instant, Timestamp};
 use crate::{limits, stored_text};
 
-/// Changes that one HistoryStored covers (P1.5).
+/// The most changes that one `HistoryStored` command covers (P1.5).
 const STORED_STEP: u64 = limits::ROWS_PER_COMMAND_MAX as u64;
 
 /// The leader's writer of history, and how much of its progress is proposed to the log.
@@ -156,11 +156,11 @@ impl HistorySync {
     fn plan_stored(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
         for (epoch, through) in core::mem::take(&mut self.stored) {
             let mut from = self.stored_through.max(state.stored());
-            // P9.2: names the database from which history goes on.
+            // P9.2: names the new database in the log, even without progress.
             if through <= from && epoch != state.history_epoch() {
                 drafts.push(at, &Command::HistoryStored { epoch, through }, Origin::Stored);
             }
-            // P1.5: a command touches a bounded number of rows.
+            // P1.5: one command touches a limited number of rows.
             while from < through {
                 from = through.min(from + STORED_STEP);
                 let command = Command::HistoryStored { epoch, through: from };
@@ -171,9 +171,9 @@ impl HistorySync {
         }
     }
 
-    /// P9.5: history never stops an accepted run. When it has been away for so long that memory
-    /// is short, the oldest changes leave memory unstored, and are counted. Each gap costs the
-    /// database a look at all tasks, so room is made for a while at once: it comes to store meanwhile.
+    /// P9.5: history never blocks an accepted run. When the backlog nears its limit, the oldest
+    /// changes are dropped unstored and counted. Each gap makes the database rewrite all tasks, so
+    /// dropping starts at 95% and continues down to 90%, which gives the database time to catch up.
     fn plan_dropped(&mut self, at: Timestamp, state: &State, terms: &Terms, drafts: &mut Drafts) {
         let percent = if self.dropping { 90 } else { 95 };
         self.dropping = state.outbox_bytes() > terms.outbox_bytes_max / 100 * percent;
@@ -188,16 +188,16 @@ impl HistorySync {
         self.stored_through = through;
     }
 
-    /// P9.5: without history the oldest ended tasks leave memory once `ended_kept` are there, or
-    /// once they weigh so much that new work would be refused.
+    /// P9.5: without a database, the oldest finished tasks leave memory when there are more than
+    /// `finished_kept`, or before their size would cause new work to be refused.
     fn plan_nowhere(&mut self, state: &State, terms: &Terms) {
-        // One step at a time: what it frees is known when it is applied.
+        // One step at a time, because its effect is known only after it is applied.
         if !self.is_disabled() || self.stored_through > state.stored() {
             return;
         }
         let (kept, ended) = (terms.ended_kept, state.ended_in_memory());
-        // A change frees at most one run and its task, so a step leaves `kept` there; several
-        // share a step.
+        // A change frees at most one run and its task, so a step leaves at least `kept`. The 10%
+        // slack batches the steps.
         let many = ended > kept + kept / 10;
         let heavy = state.outbox_bytes() > terms.outbox_bytes_max / 2;
         if many || heavy {
@@ -206,13 +206,14 @@ impl HistorySync {
         }
     }
 
-    /// The database is another cluster's. If it is the very one that the log names, a restore has brought
-    /// that about; any other is a wrong address. The host says so at each try, so nothing is kept for long.
+    /// Handles a database that belongs to the cluster `owner`. If it is the one that the log names,
+    /// a restore has taken it over. Any other is a wrong address. The host repeats this on every
+    /// try.
     pub(crate) fn on_foreign(&mut self, owner: ClusterId, epoch: u64, state: &State) {
         self.heir = (epoch == state.history_epoch()).then_some(owner);
     }
 
-    /// Upholds S30.
+    /// Pauses this cluster if a restored one has replaced it. Upholds S30.
     fn plan_heir(
         &mut self,
         at: Timestamp,

@@ -1,5 +1,4 @@
-//! A leadership and its history database, without a host: what is lost, and what is dropped while a
-//! batch is out.
+//! Tests of history writing without a host: lost messages, and changes dropped during a batch.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -28,10 +27,10 @@ fn apply(state: &mut State, command: Command<'_>) {
     entry.intern(&profile());
     entry.push(&command);
     let next = state.applied_index() + 1;
-    state.apply(next, &entry.finish(), &mut Changes::default()).expect("the level is ours");
+    state.apply(next, &entry.finish(), &mut Changes::default()).expect("the level is supported");
 }
 
-/// What a turn asks of the database.
+/// The history effect that one turn emitted.
 #[derive(Debug, PartialEq)]
 enum Asked {
     Nothing,
@@ -75,7 +74,7 @@ fn ended(state: &mut State) {
 }
 
 #[test]
-fn without_a_database_what_has_ended_is_handed_out_once_to_be_counted() {
+fn without_a_database_finished_attempts_are_counted_once() {
     let mut state = one_attempt();
     let mut leader = leading(&state);
     leader.history.on_ready(at(1).mono, cursor(0, 0), &state, &mut Outbox::new());
@@ -89,10 +88,10 @@ fn without_a_database_what_has_ended_is_handed_out_once_to_be_counted() {
 }
 
 #[test]
-fn a_database_that_was_not_asked_or_did_not_answer_is_asked_again() {
+fn silent_database_is_opened_again() {
     let mut state = one_attempt();
     let mut leader = leading(&state);
-    // The order to open, which was given when it woke, is lost.
+    // The `OpenHistory` effect from the start of the term is lost.
     assert_eq!(turn(&mut leader, at(60), &state), Asked::Nothing);
     assert_eq!(turn(&mut leader, at(121), &state), Asked::Open);
     let mut out = Outbox::new();
@@ -100,7 +99,7 @@ fn a_database_that_was_not_asked_or_did_not_answer_is_asked_again() {
     apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 0 });
     turn(&mut leader, at(122), &state);
     stores(&mut leader, at(123), &state);
-    // And so is the batch, or the word that it is stored.
+    // The batch, or its acknowledgement, is lost too.
     assert_eq!(turn(&mut leader, at(200), &state), Asked::Nothing);
     assert_eq!(turn(&mut leader, at(250), &state), Asked::Open);
 }
@@ -114,7 +113,7 @@ fn no_row_goes_to_a_database_that_the_log_does_not_name() {
     assert_eq!(turn(&mut leader, at(2), &state), Asked::Nothing);
     apply(&mut state, Command::HistoryStored { epoch: EPOCH + 1, through: 0 });
     let batch = stores(&mut leader, at(3), &state);
-    let gap = batch.gap.expect("what the one before held is missing");
+    let gap = batch.gap.expect("the previous database's changes are missing");
     assert_eq!((batch.epoch, gap.from, gap.to), (EPOCH + 1, 1, state.stored()));
 }
 
@@ -129,7 +128,7 @@ fn changes_dropped_while_the_gap_is_stored_cost_only_the_tasks_that_they_touched
     leader.history.on_ready(at(1).mono, cursor(EPOCH, 0), &state, &mut Outbox::new());
     let batch = stores(&mut leader, at(2), &state);
     assert!(batch.gap.is_some() && batch.tasks.len() == 2, "{batch:?}");
-    // One ends and is dropped before the answer comes; the other is as it was stored.
+    // One task finishes and is dropped before the acknowledgement. The other is unchanged.
     ended(&mut state);
     let through = state.changes();
     apply(&mut state, Command::HistoryDropped { through });
@@ -148,7 +147,7 @@ fn drop_all(state: &mut State) {
 }
 
 #[test]
-fn a_task_that_is_made_behind_the_walk_is_written_by_the_next_one() {
+fn task_created_behind_a_rewrite_is_written_by_the_next() {
     let mut state = one_attempt();
     let mut leader = leading(&state);
     for n in 0..limits::HISTORY_BATCH_CHANGES_MAX {
@@ -158,8 +157,8 @@ fn a_task_that_is_made_behind_the_walk_is_written_by_the_next_one() {
     drop_all(&mut state);
     leader.history.on_ready(at(1).mono, cursor(EPOCH, 0), &state, &mut Outbox::new());
     let mut batch = stores(&mut leader, at(2), &state);
-    assert!(batch.gap.is_none(), "the walk has to go on");
-    // The first slot, which the walk has passed, gets another task, and that change is dropped.
+    assert!(batch.gap.is_none(), "the rewrite is not finished");
+    // A new task takes the first slot, which the rewrite has passed, and that change is dropped.
     ended(&mut state);
     drop_all(&mut state);
     apply(&mut state, Command::Create(create("new", None)));
@@ -181,7 +180,7 @@ fn a_task_that_is_made_behind_the_walk_is_written_by_the_next_one() {
 }
 
 #[test]
-fn changes_are_dropped_until_there_is_room_for_a_while() {
+fn dropping_starts_at_95_percent_and_stops_at_90() {
     let mut state = one_attempt();
     ended(&mut state);
     let mut leader = leading(&state);
@@ -213,7 +212,7 @@ fn a_backfill_waits_until_history_has_room() {
     apply(&mut state, Command::Backfill(Backfill { target, revision: 1, hand, key: None }));
     ended(&mut state);
     let mut leader = leading(&state);
-    // New work is refused, and nothing leaves memory yet.
+    // The backlog refuses new work, but nothing is dropped yet.
     leader.terms.outbox_bytes_max = state.outbox_bytes() / 85 * 100;
     assert_eq!(
         (backfilled(&mut leader, &state), leader.next_due(&state)),
@@ -224,7 +223,7 @@ fn a_backfill_waits_until_history_has_room() {
     assert_eq!(backfilled(&mut leader, &state), 1);
 }
 
-/// Fire times of the past in a plan.
+/// The number of backfill fire times in one plan.
 fn backfilled(leader: &mut Leader, state: &State) -> usize {
     leader.plan(at(1), state, &mut Vec::new(), &mut Outbox::new());
     let Some(data) = leader.next_proposal() else { return 0 };

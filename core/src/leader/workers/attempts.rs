@@ -18,17 +18,17 @@ use crate::state::{Changes, Close, Command, State};
 use crate::stored_text;
 use crate::time::{Instant, Now, Timestamp};
 
-/// Leases and run timeouts in one planning entry.
+/// The most expired leases and run timeouts in one planning entry.
 const DUE_MAX: usize = 512;
 
 impl Workers {
     /// Starts a lease for each attempt that an earlier leader left open.
     pub(in crate::leader) fn adopt_open_attempts(&mut self, now: Now, state: &State) {
         for attempt in state.open_attempts().filter(|it| it.instance != InstanceId::SCHEDULER) {
-            // P6.4: a run timeout goes on where replicated time left it.
+            // P6.4: a run timeout continues from the elapsed replicated time.
             let spent = state.at().since(attempt.opened_at);
             let left = Duration::from_millis(attempt.run_timeout_ms).saturating_sub(spent);
-            // P7.3: a full TTL from waking outlasts every fence that an earlier leader set.
+            // P7.3: a full TTL from now outlasts every lease that an earlier leader granted.
             let (token, target) = (attempt.token, attempt.target);
             let mut lease = (attempt.instance, state.lease_of(attempt.instance));
             if Bug::ShortestLeaseAfterElection.is_on() {
@@ -82,8 +82,8 @@ impl Workers {
         }
     }
 
-    /// A stop is agreed: the worker is told, now or when it connects again, and has the last
-    /// word (P7.6).
+    /// Starts a committed stop. The worker is told now or when it reconnects, and its report
+    /// decides the outcome (P7.6).
     fn stop(&mut self, now: Instant, token: Token, instance: InstanceId, why: StopWhy) {
         self.leases.stop(now, token, why);
         if let Some(session) = self.sessions.of(instance) {

@@ -1,5 +1,5 @@
-//! Crews: workers that offer the same types in the same queues. Whatever serves a class is a few crews,
-//! however many workers there are, and that is worked out once a class.
+//! Groups the workers that handle the same types and queues. Dispatch then matches each class
+//! against a few groups, however many workers there are.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -9,38 +9,37 @@ use alloc::vec::Vec;
 use crate::frame::Hello;
 use crate::namespace;
 
-/// A crew's number. It is given to another crew once nobody is left in this one.
+/// The index of a worker group. It is reused once the group is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrewId(pub usize);
 
-/// What a crew takes.
+/// The task types and queues that a worker serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Offer {
-    /// Ascending: each line asks each crew, and a worker may name a thousand.
+    /// Sorted for binary search, because a worker may list 1,000 types.
     kinds: Vec<Box<str>>,
-    /// The same, of those that it names singly.
+    /// The exact queue names, sorted.
     queues: Vec<Box<str>>,
-    /// Those that stand for a namespace. With neither it serves all.
+    /// Patterns for whole namespaces. A worker with no names and no patterns serves all queues.
     stems: Vec<Box<str>>,
 }
 
-/// The crews of all connected workers.
+/// The groups of all connected workers.
 #[derive(Debug, Default)]
 pub struct Crews {
-    /// How many are in a crew, by its number.
+    /// The number of workers in each group.
     members: Vec<u32>,
-    /// Runs that it was given out of a line. Whoever takes the number over counts on from there: workers
-    /// that come and go after a few runs make turns together.
+    /// How many ready runs each group has started. A group that reuses an id continues the count,
+    /// so that short-lived workers also reach a start by age.
     starts: Vec<u32>,
     by_offer: BTreeMap<Arc<Offer>, usize>,
-    /// What the crew of each number takes, or took; and which of all that ever were it is, from 1.
+    /// Each id's latest capabilities, and the value of `formed` when that group was formed.
     offers: Vec<(Arc<Offer>, u64)>,
-    /// Crews that ever were: while it stays, every number means what it meant.
+    /// The number of groups ever formed. While it is unchanged, every id keeps its meaning.
     formed: u64,
 }
 
 impl Offer {
-    /// What a worker says that it takes.
     pub fn of(hello: &Hello) -> Self {
         let (mut kinds, mut queues) = (hello.kinds.clone(), hello.queues.clone());
         kinds.sort_unstable();
@@ -49,7 +48,6 @@ impl Offer {
         Self { kinds, queues, stems }
     }
 
-    /// Whether it takes this type, in this queue.
     pub fn serves(&self, queue: &str, kind: &str) -> bool {
         let has =
             |names: &[Box<str>], name| names.binary_search_by(|own| (**own).cmp(name)).is_ok();
@@ -60,7 +58,7 @@ impl Offer {
 }
 
 impl Crews {
-    /// A worker has come.
+    /// Adds a worker to the group with these capabilities, and forms the group if necessary.
     pub fn join(&mut self, offer: Offer) -> CrewId {
         if let Some(&crew) = self.by_offer.get(&offer) {
             self.members[crew] += 1;
@@ -81,7 +79,6 @@ impl Crews {
         CrewId(crew)
     }
 
-    /// A worker has gone.
     pub fn leave(&mut self, crew: CrewId) {
         self.members[crew.0] -= 1;
         if self.members[crew.0] == 0 {
@@ -89,27 +86,25 @@ impl Crews {
         }
     }
 
-    /// One of the crew was given a run out of a line.
+    /// Counts the start of a ready run in the group.
     pub fn started(&mut self, crew: CrewId) {
         self.starts[crew.0] = self.starts[crew.0].wrapping_add(1);
     }
 
-    /// How many runs the crew was given out of a line.
     pub fn starts(&self, crew: CrewId) -> u32 {
         self.starts[crew.0]
     }
 
-    /// Changes when a number has come to mean something else.
+    /// Increases whenever an id is given to a new group.
     pub const fn formed(&self) -> u64 {
         self.formed
     }
 
-    /// What a crew takes.
     pub fn offer(&self, crew: CrewId) -> &Offer {
         &self.offers[crew.0].0
     }
 
-    /// What those take that came after so many were [formed](Self::formed).
+    /// The groups that were formed since [`Self::formed`] returned `after`.
     pub fn offers(&self, after: u64) -> impl Iterator<Item = (CrewId, &Arc<Offer>)> {
         let new = self.offers.iter().enumerate().filter(move |(_, (_, formed))| *formed > after);
         new.map(|(crew, (offer, _))| (CrewId(crew), offer))

@@ -1,8 +1,8 @@
-//! Live output on its way from workers to readers (P7.9): by (token, offset), so that a reader
-//! goes on anywhere after a failover. Nothing of it is kept here.
+//! Relays live output from workers to readers without storing it (P7.9). Positions are a fencing
+//! token and an offset, so a reader can resume on any node after a failover.
 //!
-//! A reader that the output waits for is *attached*: it gets its pieces apart from all others, and
-//! what it has is told to the worker. Others get what there is while it lasts.
+//! An *attached* reader applies backpressure: it gets its own chunks, and its progress is reported
+//! to the worker. Other readers get whatever output the worker still has.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,44 +16,43 @@ use crate::id::{RecordRef, Ticket, Token};
 use crate::machine::Outbox;
 use crate::tail;
 
-/// The readers of one leadership.
+/// The clients that follow live output, indexed by the attempt or run that they follow.
 #[derive(Debug, Default)]
 pub(super) struct Follow {
     readers: BTreeMap<Ticket, Reader>,
-    /// Readers of an attempt that is open.
+    /// The readers of each open attempt.
     watched: BTreeMap<Token, Vec<Ticket>>,
-    /// Readers of a run whose next attempt has not opened yet.
+    /// The readers of each run whose next attempt has not started yet.
     awaiting: BTreeMap<RecordRef, Vec<Ticket>>,
 }
 
+/// One client's position in the output of a run.
 #[derive(Debug)]
 struct Reader {
     token: Option<Token>,
     target: RecordRef,
-    /// Everything before this was sent to the reader.
+    /// The offset up to which output was sent to the reader.
     next: u64,
-    /// The output waits for it, and it has everything before this.
+    /// The offset up to which an attached reader has consumed output. `None` for other readers.
     taken: Option<u64>,
 }
 
-/// A piece of a worker's output.
+/// A chunk of live output from a worker.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Said<'a> {
-    /// Where it begins.
     pub(super) offset: u64,
-    /// What was written.
     pub(super) data: &'a Bytes,
-    /// For attached readers.
+    /// Set if the chunk is meant for attached readers.
     pub(super) attached: Option<Kept>,
 }
 
 impl Follow {
-    /// Whether nobody reads.
     pub(super) fn is_empty(&self) -> bool {
         self.readers.is_empty()
     }
 
-    /// Adds a reader of an open attempt. Its worker is to be told [`Follow::signs`].
+    /// Adds a reader of an open attempt. Send [`OutputRelay::subscriptions`] to its worker
+    /// afterwards.
     pub(super) fn watch(
         &mut self,
         ticket: Ticket,
@@ -66,7 +65,7 @@ impl Follow {
         self.watched.entry(token).or_default().push(ticket);
     }
 
-    /// Adds a reader of a run that waits for its attempt.
+    /// Adds a reader of a run that has no open attempt yet.
     pub(super) fn wait(
         &mut self,
         ticket: Ticket,
@@ -78,7 +77,7 @@ impl Follow {
         self.awaiting.entry(target).or_default().push(ticket);
     }
 
-    /// An attempt opened: those who waited for it read it.
+    /// Moves the readers that wait for `target` to its new attempt.
     pub(super) fn opened(&mut self, target: RecordRef, token: Token) {
         let Some(tickets) = self.awaiting.remove(&target) else { return };
         for ticket in &tickets {
@@ -89,8 +88,8 @@ impl Follow {
         self.watched.insert(token, tickets);
     }
 
-    /// What the worker of an attempt is to be told when somebody reads it: also one that has just
-    /// connected again.
+    /// The frames that make an attempt's worker send output for its readers, also after a
+    /// reconnection.
     pub(super) fn signs(&self, token: Token) -> impl Iterator<Item = LeaderFrame> {
         let readers = |attached| {
             let tickets = self.watched.get(&token).into_iter().flatten();
@@ -104,12 +103,11 @@ impl Follow {
         [begin(false), begin(true), self.taken_by_all(token)].into_iter().flatten()
     }
 
-    /// An attached reader has everything before `offset`. Returns what to tell its worker, if that
-    /// is news.
+    /// Records an attached reader's progress. If it has advanced, returns the frame for the worker.
     pub(super) fn taken(&mut self, ticket: Ticket, offset: u64) -> Option<(Token, LeaderFrame)> {
         let reader = self.readers.get_mut(&ticket)?;
         let taken = reader.taken.as_mut()?;
-        // More than it was sent it cannot have.
+        // A reader cannot have consumed more than it was sent.
         let has = offset.min(reader.next);
         if has <= *taken {
             return None;
@@ -125,8 +123,8 @@ impl Follow {
         taken.min().map(|offset| LeaderFrame::Taken { token, offset })
     }
 
-    /// The worker said what its handler wrote. Each reader gets what it does not have yet: the
-    /// worker may have begun anew for another reader.
+    /// Forwards a chunk. Each reader gets only the part that it lacks, because the worker may have
+    /// rewound for another reader.
     pub(super) fn output(&mut self, token: Token, said: Said<'_>, out: &mut Outbox<Effect>) {
         let Said { offset, data, attached } = said;
         let end = offset.saturating_add(data.len() as u64);
@@ -135,15 +133,15 @@ impl Follow {
             if end <= reader.next || reader.taken.is_some() != attached.is_some() {
                 continue;
             }
-            // Upholds S28. This piece was under way to another reader when this one came. The worker
-            // has been asked to begin at `next`, and can.
+            // Upholds S28. This chunk was in flight for another reader when this one arrived. The
+            // worker was asked to rewind to `next`, and still has that output.
             if attached.is_some_and(|kept| kept.from <= reader.next && reader.next < offset) {
                 continue;
             }
-            // Another piece beyond `next` means that the worker has lost what was between.
+            // Any other chunk beyond `next` means that the worker has lost the output in between.
             let from = reader.next.max(offset);
             let piece = data.slice(usize::try_from(from - offset).unwrap_or(data.len())..);
-            // A byte of it would keep a megabyte, and be weighed as one byte.
+            // A small slice would keep the whole buffer alive, but be charged only its own length.
             let piece = if from > offset { Bytes::copy_from_slice(&piece) } else { piece };
             reader.next = end;
             let stderr = attached.is_some_and(|kept| kept.pipe == Pipe::Stderr);
@@ -152,7 +150,7 @@ impl Follow {
         }
     }
 
-    /// The attempt has ended; `tail` is final.
+    /// Ends the streams of a finished attempt with the rest of its final `tail`.
     pub(super) fn closed(&mut self, token: Token, tail: &Bytes, out: &mut Outbox<Effect>) {
         for ticket in self.watched.remove(&token).unwrap_or_default() {
             if let Some(reader) = self.readers.remove(&ticket) {
@@ -162,7 +160,7 @@ impl Follow {
         }
     }
 
-    /// The run ended without another attempt: nothing will come.
+    /// Ends the streams of readers whose run finished without another attempt.
     pub(super) fn finished(&mut self, target: RecordRef, out: &mut Outbox<Effect>) {
         for ticket in self.awaiting.remove(&target).unwrap_or_default() {
             if let Some(reader) = self.readers.remove(&ticket) {
@@ -172,7 +170,7 @@ impl Follow {
         }
     }
 
-    /// A reader has gone. Returns its attempt, and what to tell the worker about those who are left.
+    /// Removes a reader. Returns the frame for its attempt's worker, if one is needed.
     pub(super) fn abandon(&mut self, ticket: Ticket) -> Option<(Token, LeaderFrame)> {
         let reader = self.readers.remove(&ticket)?;
         let Some(token) = reader.token else {
@@ -196,22 +194,20 @@ impl Follow {
         }
         let frame = match (left, attached) {
             (false, _) => LeaderFrame::Unfollow { token, attached },
-            // What the others have, the worker was not told while this one lagged behind.
+            // This reader may have been the slowest, so the worker needs the others' progress.
             (true, true) => self.taken_by_all(token)?,
             (true, false) => return None,
         };
         Some((token, frame))
     }
 
-    /// Everybody who reads, when leadership ends.
     pub(super) fn into_readers(self) -> impl Iterator<Item = Ticket> {
         self.readers.into_keys()
     }
 }
 
-/// The last piece for a reader that has everything before `next`: what was kept behind that. One that
-/// is attached gets no more, since a tail does not tell stdout from stderr; its last piece says by its
-/// offset where the output ended.
+/// The final chunk for a reader at offset `next`: the part of `tail` after that offset. An attached
+/// reader gets only the end offset, because a tail does not separate stdout from stderr.
 pub(super) fn last_piece(
     ticket: Ticket,
     token: Token,
@@ -235,7 +231,7 @@ mod tests {
     use crate::id::{Serial, Slot};
 
     #[test]
-    fn a_worker_hears_what_the_others_have_when_a_reader_that_lagged_is_gone() {
+    fn worker_gets_the_remaining_progress_when_the_slowest_reader_leaves() {
         let (token, target) = (Token(1), RecordRef { slot: Slot(0), serial: Serial(1) });
         let (dead, alive) = (Ticket(1), Ticket(2));
         let mut follow = Follow::default();

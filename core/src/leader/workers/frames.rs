@@ -1,13 +1,13 @@
-//! What a turn has to say to a worker, in few frames.
+//! Batches a turn's attempts and acknowledgements for one worker into few frames.
 
 use alloc::vec::Vec;
 
 use crate::frame::{Assignment, LeaderFrame};
 use crate::id::Token;
 
-/// Attempts in one frame: some hundreds, so that its cost is spread.
+/// The most attempts in one frame: enough to amortize the cost of a frame.
 const OPENS_PER_FRAME_MAX: usize = 256;
-/// Payload bytes in one frame of attempts: well below `limits::MESSAGE_BYTES_MAX`.
+/// The most payload bytes in one frame of attempts, well below `limits::MESSAGE_BYTES_MAX`.
 const OPEN_BYTES_PER_FRAME_MAX: usize = 2 << 20;
 
 /// Packs attempts into frames of bounded count and bytes.
@@ -31,7 +31,7 @@ pub(super) fn open_frames(opens: Vec<Assignment>) -> Vec<LeaderFrame> {
     frames
 }
 
-/// Joins neighbouring tokens into ranges.
+/// Merges consecutive fencing tokens into inclusive ranges.
 pub(super) fn ranges(mut tokens: Vec<Token>) -> Vec<(Token, Token)> {
     tokens.sort_unstable();
     let mut ranges: Vec<(Token, Token)> = Vec::new();

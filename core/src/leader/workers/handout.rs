@@ -1,6 +1,8 @@
-//! Attempts on their way to their workers. One may weigh megabytes, a thousand may open in a turn, and
-//! a Hello asks for all that a worker lacks: what a turn has no time for goes in the next ones (P1.5).
-//! What a worker is too far behind for waits here as a number, and not with its host as a megabyte.
+//! Sends open attempts to their workers within a byte budget for each turn (P1.5).
+//!
+//! An attempt can be megabytes, and a turn can open 1,000 of them. Attempts beyond the budget, or
+//! for a congested worker, wait here as fencing tokens instead of as payloads in the host's
+//! buffers.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -10,23 +12,23 @@ use crate::id::{InstanceId, RecordRef, SessionId, Token};
 use crate::state::State;
 use crate::time::Instant;
 
-/// What is still to be sent.
+/// The open attempts that have not been sent to their workers yet.
 #[derive(Debug, Default)]
 pub(super) struct Handout {
-    /// What was put together in this turn.
+    /// The bytes sent in this turn.
     bytes: usize,
     unsent: BTreeSet<Token>,
-    /// Of workers that are behind.
+    /// Attempts that wait because their worker's connection is congested.
     withheld: BTreeSet<(InstanceId, Token)>,
 }
 
 impl Handout {
-    /// Whether another turn has to follow at once.
+    /// Whether attempts wait only for the next turn's budget.
     pub(super) fn is_behind(&self) -> bool {
         !self.unsent.is_empty()
     }
 
-    /// An attempt is withheld no longer; tells whether it was.
+    /// Stops withholding an attempt, and returns whether it was withheld.
     pub(super) fn forget(&mut self, instance: InstanceId, token: Token) -> bool {
         self.withheld.remove(&(instance, token))
     }
@@ -64,7 +66,7 @@ impl Workers {
         }
     }
 
-    /// A worker has fallen behind with what is said to it, or has caught up.
+    /// Records that a worker's connection is congested, or has drained again.
     pub(crate) fn pace(&mut self, id: SessionId, behind: bool) {
         self.sessions.set_behind(id, behind);
         if let Some(session) = self.sessions.session(id).filter(|_| !behind) {
@@ -76,7 +78,8 @@ impl Workers {
         }
     }
 
-    /// Those that were left have a share of their own, so that they keep no small one waiting.
+    /// Sends postponed attempts. They have their own budget, so that they do not delay new small
+    /// ones.
     pub(super) fn send_unsent(&mut self, now: Instant, state: &State) {
         self.handout.bytes = 0;
         while self.has_time_to_send()
@@ -87,8 +90,8 @@ impl Workers {
         self.handout.bytes = 0;
     }
 
-    /// An attempt whose lease is about to be extended no more goes at once: its worker can report
-    /// only of one that it has got.
+    /// Sends an attempt immediately because its lease will not be extended again. A worker can only
+    /// report on an attempt that it has received.
     pub(super) fn hurry(&mut self, now: Instant, state: &State, token: Token) {
         let Some(instance) = self.leases.lease(token).map(|lease| lease.instance) else { return };
         if self.handout.unsent.remove(&token) | self.handout.forget(instance, token) {
@@ -104,13 +107,13 @@ impl Workers {
     fn send_late(&mut self, now: Instant, state: &State, token: Token) {
         let Some(lease) = self.leases.lease(token).filter(|it| !it.is_over(now)) else { return };
         let (instance, target) = (lease.instance, lease.target);
-        // Upholds S11: the worker may have been answered meanwhile, and counts from then.
+        // Upholds S11: the worker may have had a renewal meanwhile, and counts the lease from then.
         self.leases.extend(now, token, instance);
         self.send_attempt(now, state, token, target);
         self.resend_signs(token, true, state);
     }
 
-    /// Whether an attempt of this worker is still to be sent.
+    /// Whether an attempt for this worker is still unsent.
     pub(super) fn owes(&self, instance: InstanceId) -> bool {
         let mut leases = self.handout.unsent.iter().filter_map(|token| self.leases.lease(*token));
         leases.any(|lease| lease.instance == instance)

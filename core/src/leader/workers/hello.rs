@@ -34,7 +34,7 @@ pub(super) fn objection(hello: &Hello) -> Option<Box<str>> {
             alloc::format!("lease: {given:?} is outside the allowed range of {low:?} to {high:?}");
         return Some(reason.into());
     }
-    // It becomes part of the ids and labels of a broadcast's steps.
+    // The name becomes part of the ids and labels of a broadcast's steps.
     if hello.name.contains(char::is_control) {
         return Some("name: must not contain control characters".into());
     }

@@ -1,5 +1,5 @@
-//! The leases of open attempts, as only the leader judges them (P7.3, P7.6, P7.8): by its monotonic
-//! clock, per token, never shorter than what any worker was told.
+//! The leases of open attempts (P7.3, P7.6, P7.8). The leader times each on its monotonic clock,
+//! and never ends one earlier than its worker expects.
 
 use alloc::collections::{BTreeMap, BinaryHeap};
 use alloc::vec::Vec;
@@ -13,53 +13,52 @@ use crate::seeded_bugs::Bug;
 use crate::spec::StopWhy;
 use crate::time::Instant;
 
-/// After a stop was sent, how long the leader goes on extending the token: time for the worker's
-/// own grace and its report, with room for a slow disk (P7.6).
+/// How long a lease can still be extended after a stop: the worker's grace period, its report and a
+/// margin for a slow disk (P7.6).
 const STOP_PATIENCE: Duration = Duration::from_secs(3 * limits::STOP_GRACE.as_secs());
-/// The leader's run timeout is the backstop: it lets the worker's clock speak first (P6.4).
+/// The leader's run timeout is only a backstop, so it expires this long after the worker's (P6.4).
 const BACKSTOP_SLACK: Duration = limits::STOP_GRACE;
-/// A gap between turns above this means that the process was stopped (P7.8).
+/// A longer gap between steps means that the process was paused (P7.8).
 const GAP: Duration = Duration::from_millis(5 * limits::TICK.as_millis() as u64);
 
-/// An open attempt and its worker's right to it.
+/// A worker's time-limited right to run one open attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// The life of the worker process that it belongs to.
+    /// The worker process that holds the lease.
     pub instance: InstanceId,
-    /// The run's record.
     pub target: RecordRef,
-    /// When the run timeout's backstop strikes; `None` once it has, or after a stop.
+    /// When the leader enforces the run timeout. `None` once it has, or after a stop.
     pub timeout: Option<Instant>,
-    /// A close by the worker's report is proposed.
+    /// The worker has reported the result, and its `Close` is pending.
     pub closing: bool,
-    /// A close as lost is proposed: nothing extends it any more.
+    /// A `Close` for the expiry is proposed, so the lease cannot be extended.
     lost: bool,
     /// When the attempt was last sent to its worker.
     pub sent: Instant,
-    /// How long it lasts from a renewal on.
+    /// How long the lease lasts after each renewal.
     ttl: Duration,
-    /// When the lease ends without a renewal.
+    /// When the lease expires unless it is renewed.
     expires: Instant,
-    /// After a stop: when the leader stops extending.
+    /// Set by a stop: the time after which the lease is not extended.
     stop_by: Option<Instant>,
 }
 
-/// What has fallen due.
+/// A deadline of an attempt that has passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// The lease ended without a word.
+    /// The lease expired without a renewal or a report.
     Lost(Token, RecordRef),
-    /// The run timeout passed by the leader's clock.
+    /// The run timeout expired on the leader's clock.
     TimedOut(Token, RecordRef),
 }
 
-/// All leases of one leadership.
+/// The leases of all open attempts, by fencing token, with their deadlines.
 #[derive(Debug, Default)]
 pub struct Leases {
     open: BTreeMap<Token, Lease>,
-    /// Of those open attempts whose handlers have said how far they are.
+    /// The latest progress of the open attempts whose handlers have reported any.
     progress: BTreeMap<Token, ProgressView>,
-    /// One wish an open token, perhaps early, perhaps of a token that has closed since.
+    /// The next deadline of each lease. An entry may be too early, or belong to a closed attempt.
     heap: BinaryHeap<Reverse<(Instant, Token)>>,
     /// When the node last handled an input.
     last_turn: Instant,
@@ -70,8 +69,8 @@ impl Leases {
         Self { last_turn: now, ..Self::default() }
     }
 
-    /// Notices time: a long gap since the last turn means that this process was stopped, and
-    /// that workers could not be heard (P7.8).
+    /// Records the time of a step. A long gap since the previous one means that this process was
+    /// paused and could not hear its workers (P7.8).
     pub fn notice(&mut self, now: Instant) {
         let gap = now.since(self.last_turn);
         self.last_turn = now;
@@ -80,8 +79,8 @@ impl Leases {
         }
     }
 
-    /// Starts a full lease of `ttl` at `now`: when an attempt opens, and for every open one when the
-    /// leader wakes, whatever it was told before (P7.3).
+    /// Starts a full lease when an attempt opens. A new leader does so for every open attempt,
+    /// whatever was granted before (P7.3).
     pub fn start(
         &mut self,
         now: Instant,
@@ -105,8 +104,8 @@ impl Leases {
         self.heap.push(Reverse((lease.next(), token)));
     }
 
-    /// Extends a token for its instance; false when it is not that instance's to hold any more
-    /// (closed, being closed as lost, or stopped too long ago).
+    /// Renews a lease. Returns `false` if `instance` does not hold it, or it is closed, expired or
+    /// past its stop deadline.
     pub fn extend(&mut self, now: Instant, token: Token, instance: InstanceId) -> bool {
         let Some(lease) = self.open.get_mut(&token) else { return false };
         if lease.instance != instance || lease.is_over(now) {
@@ -117,9 +116,9 @@ impl Leases {
         true
     }
 
-    /// The attempt was told to stop: no backstop from here on, and an end to the leader's
-    /// patience. One that is to be killed is not extended any more: whoever waits for its place gets
-    /// it when the lease ends, whatever the worker does.
+    /// Records a stop, which cancels the run timeout and limits further renewals. A terminated
+    /// attempt gets no renewal at all, so its replacement can start when the lease expires,
+    /// whatever the worker does.
     pub fn stop(&mut self, now: Instant, token: Token, why: StopWhy) {
         let by = match why {
             StopWhy::Cancelled | StopWhy::TimedOut => now + STOP_PATIENCE,
@@ -131,7 +130,7 @@ impl Leases {
         }
     }
 
-    /// The close that was proposed did not come about: the lease is judged anew.
+    /// Restores a lease whose proposed `Close` was lost.
     pub fn reopen(&mut self, token: Token) {
         if let Some(lease) = self.open.get_mut(&token) {
             lease.closing = false;
@@ -140,7 +139,7 @@ impl Leases {
         }
     }
 
-    /// The attempt has ended.
+    /// Removes the lease of a finished attempt.
     pub fn close(&mut self, token: Token) -> Option<Lease> {
         let lease = self.open.remove(&token);
         self.progress.remove(&token);
@@ -150,35 +149,32 @@ impl Leases {
         lease
     }
 
-    /// Keeps an attempt's progress until it ends, if it is that instance's to tell.
+    /// Stores an attempt's progress if `instance` holds its lease.
     pub fn progressed(&mut self, instance: InstanceId, view: ProgressView) {
         if self.open.get(&view.token).is_some_and(|lease| lease.instance == instance) {
             self.progress.insert(view.token, view);
         }
     }
 
-    /// How far an open attempt has come.
     pub fn progress(&self, token: Token) -> Option<&ProgressView> {
         self.progress.get(&token)
     }
 
-    /// One lease.
     pub fn lease(&self, token: Token) -> Option<&Lease> {
         self.open.get(&token)
     }
 
-    /// One lease, to mark.
     pub fn lease_mut(&mut self, token: Token) -> Option<&mut Lease> {
         self.open.get_mut(&token)
     }
 
-    /// Every open token with its lease, ascending.
+    /// All leases, in ascending order of fencing token.
     pub fn iter(&self) -> impl Iterator<Item = (Token, &Lease)> {
         self.open.iter().map(|(token, lease)| (*token, lease))
     }
 
-    /// The process was stopped for `gap`: workers could not be heard meanwhile, so every lease
-    /// lasts that much longer (P7.8).
+    /// Extends every lease by `gap`, during which this process was paused and could not hear its
+    /// workers (P7.8).
     fn add_gap(&mut self, gap: Duration) {
         for lease in self.open.values_mut() {
             lease.expires = lease.expires + gap;
@@ -186,8 +182,8 @@ impl Leases {
         self.rebuild();
     }
 
-    /// Takes what has fallen due, at most `max`. A lost token is never extended again; a
-    /// timed out one loses its backstop.
+    /// Returns up to `max` passed deadlines. An expired lease is never extended again, and a run
+    /// timeout is returned only once.
     pub fn due(&mut self, now: Instant, max: usize) -> Vec<Due> {
         let mut due = Vec::new();
         while due.len() < max {
@@ -198,7 +194,7 @@ impl Leases {
             self.heap.pop();
             let Some(lease) = self.open.get_mut(&token) else { continue };
             if lease.expires <= now {
-                // A report on its way to commit decides by itself.
+                // A pending report closes the attempt by itself.
                 if !lease.closing && !lease.lost {
                     lease.lost = true;
                     due.push(Due::Lost(token, lease.target));
@@ -213,7 +209,7 @@ impl Leases {
         due
     }
 
-    /// When to call [`Leases::due`] next; perhaps early.
+    /// When to call [`Leases::take_expired`] next. The time may be too early.
     pub fn next(&self) -> Option<Instant> {
         self.heap.peek().map(|Reverse((at, _))| *at)
     }
@@ -225,8 +221,8 @@ impl Leases {
 }
 
 impl Lease {
-    /// Whether nothing extends it any more.
-    // Upholds S11: a lease that has ended is lost even while its Close is on the way.
+    /// Whether the lease can no longer be extended.
+    // Upholds S11: an expired lease is lost even while its `Close` is in flight.
     pub fn is_over(&self, now: Instant) -> bool {
         self.lost || self.expires <= now || self.stop_by.is_some_and(|by| by <= now)
     }
@@ -300,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attempt_that_is_to_be_killed_is_lost_after_its_lease_at_the_latest() {
+    fn terminated_attempt_is_not_renewed() {
         let mut leases = one_lease();
         leases.stop(at(1), Token(1), StopWhy::Cancelled);
         leases.stop(at(2), Token(1), StopWhy::Terminated);
@@ -309,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn run_timeout_strikes_once() {
+    fn run_timeout_expires_once() {
         let mut leases = Leases::default();
         leases.start(at(0), Token(1), TARGET, (WORKER, TTL), Duration::from_secs(5));
         assert_eq!(leases.due(at(10), 10), [Due::TimedOut(Token(1), TARGET)]);

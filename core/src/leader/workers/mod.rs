@@ -1,5 +1,5 @@
-//! What workers say (P7.2, P7.3, P7.5): Hellos and heartbeats wait for a ReadIndex round begun
-//! after their receipt, reports become commands, live output goes to its readers.
+//! Handles the frames that workers send to the leader (P7.2, P7.3, P7.5). Hellos and heartbeats
+//! wait for a ReadIndex round, reports become log commands, and live output goes to its readers.
 
 mod attempts;
 pub mod crews;
@@ -122,12 +122,12 @@ impl Workers {
         }
     }
 
-    /// Connected workers.
+    /// Lists the workers that are connected or still have attempts.
     pub(crate) fn list(&self, now: Now) -> Reply {
         Reply::Workers(self.sessions.views(now.mono))
     }
 
-    /// Lets the connected workers of a name finish and end.
+    /// Tells the connected workers with this name to finish their attempts and exit.
     pub(crate) fn dismiss(&mut self, now: Now, name: &str) -> Reply {
         self.sessions.dismiss(name);
         let mut workers = self.sessions.views(now.mono);
@@ -135,7 +135,7 @@ impl Workers {
         Reply::Workers(workers)
     }
 
-    /// Takes a frame in. Returns what must be confirmed before it is answered.
+    /// Handles a frame from a worker. Returns it if it needs a ReadIndex round first.
     pub(crate) fn hear(
         &mut self,
         now: Now,
@@ -146,8 +146,8 @@ impl Workers {
     ) -> Option<Confirm> {
         if let WorkerFrame::Hello(hello) = frame {
             if self.sessions.session(id).is_some() {
-                // P7.2, P7.3: a session is of one instance, and what confirms its Hello began
-                // after that one. Who introduces itself twice is not a worker of ours.
+                // P7.2, P7.3: a session belongs to one instance and is confirmed after its one
+                // `Hello`, so a second `Hello` violates the protocol.
                 self.hang_up(now, id);
                 out.push(Effect::CloseSession { session: id });
                 return None;
@@ -208,12 +208,12 @@ impl Workers {
         }
     }
 
-    /// How far an open attempt has come, if its handler has said so.
+    /// The latest progress that an open attempt's handler has reported.
     pub(crate) fn progress(&self, token: Token) -> Option<ProgressView> {
         self.leases.progress(token).cloned()
     }
 
-    /// A worker's connection ended.
+    /// Ends a worker's session. Its leases run on until they expire.
     pub(crate) fn hang_up(&mut self, now: Now, id: SessionId) {
         if let Some(session) = self.sessions.session(id) {
             let instance = session.hello.instance;
@@ -229,6 +229,7 @@ impl Workers {
         }
     }
 
+    /// Handles the result of a `RegisterInstance` command.
     pub(super) fn registered(
         &mut self,
         now: Now,
@@ -239,7 +240,7 @@ impl Workers {
     ) {
         let Some(session) = self.sessions.of(instance) else { return };
         if matches!(answer, Applied::Refused(_)) {
-            // The registry is full until instances are retired: the worker tries again.
+            // The registry is full until instances are retired. The worker will reconnect.
             out.push(Effect::CloseSession { session });
             self.sessions.gone(session);
             self.registry.make_room(now.mono);
@@ -248,7 +249,7 @@ impl Workers {
         self.welcome(now.mono, session, state);
     }
 
-    /// Accepts a session once it is confirmed and its instance is registered.
+    /// Sends `Welcome` once the session is confirmed and its instance is registered.
     fn welcome(&mut self, now: Instant, id: SessionId, state: &State) {
         let Some(session) = self.sessions.session_mut(id) else { return };
         let instance = session.hello.instance;
@@ -269,6 +270,7 @@ impl Workers {
         self.resend(now, instance, &held, Duration::ZERO, state);
     }
 
+    /// Extends the leases of a confirmed heartbeat, and resends attempts that the worker lacks.
     pub(super) fn renew(
         &mut self,
         now: Instant,
@@ -282,8 +284,8 @@ impl Workers {
             return;
         }
         let instance = session.hello.instance;
-        // Whoever takes nothing new leaves when this is answered: not before the last attempt that
-        // was promised to it has come, or nobody would hear of that until its lease ends.
+        // A draining worker may exit after this renewal. Delay it until all attempts reserved for
+        // the worker are delivered, or they would be stuck until their leases expire.
         if session.hello.draining
             && (self.sessions.load(instance).promised > 0 || self.owes(instance))
         {
@@ -299,15 +301,16 @@ impl Workers {
 
     fn extend(&mut self, now: Instant, instance: InstanceId, tokens: &[Token]) -> Vec<Token> {
         for token in tokens {
-            // It was sent before the worker fell behind, and has arrived.
+            // The worker has this attempt, so it was delivered before the connection became
+            // congested.
             self.handout.forget(instance, *token);
         }
         let leases = &mut self.leases;
         tokens.iter().copied().filter(|token| leases.extend(now, *token, instance)).collect()
     }
 
-    /// Sends the instance's open attempts that it does not name, unless they were sent within
-    /// `grace`. Nothing runs twice by it: a worker starts a token at most once (P7.5).
+    /// Resends the instance's open attempts that are not in `held`, unless they were sent within
+    /// `grace`. This is safe because a worker starts each fencing token at most once (P7.5).
     fn resend(
         &mut self,
         now: Instant,
@@ -320,7 +323,7 @@ impl Workers {
         let its = |(_, lease): &(Token, &Lease)| lease.instance == instance;
         let named = held.iter().filter_map(|token| Some((*token, self.leases.lease(*token)?)));
         let mut own: Vec<_> = named.filter(its).collect();
-        // Mostly it names them all: ten thousand that come back do not each look through every lease.
+        // Usually `held` is complete, so 10,000 reconnecting workers do not each scan every lease.
         if own.len() < self.sessions.load(instance).running as usize {
             own = self.leases.iter().filter(its).collect();
         }
@@ -331,8 +334,8 @@ impl Workers {
             .collect();
         for (token, target, sent) in own {
             if !held.contains(&token) && sent + grace <= now {
-                // Upholds S11: the worker counts its fence from the question that this answers,
-                // so the lease lasts as long from here (P7.3).
+                // Upholds S11: the worker counts the lease from the request that this answers, so
+                // the lease must last a full TTL from now (P7.3).
                 self.leases.extend(now, token, instance);
                 self.send_attempt(now, state, token, target);
             }
@@ -340,7 +343,7 @@ impl Workers {
         }
     }
 
-    /// Says again, after a reconnection, what goes with an attempt: its stop and its readers.
+    /// Resends an attempt's stop and output subscriptions after a reconnection.
     fn resend_signs(&mut self, token: Token, reconnected: bool, state: &State) {
         let Some(attempt) = state.open_attempt(token).filter(|_| reconnected) else { return };
         let Some(session) = self.sessions.of(attempt.instance) else { return };
@@ -352,7 +355,7 @@ impl Workers {
 
     fn reported(&mut self, id: SessionId, reports: Vec<Report>, out: &mut Outbox<Effect>) {
         let Some(session) = self.sessions.session(id) else { return };
-        // Before the Welcome nothing of this worker may be judged: this node may be deposed.
+        // Reports before `Welcome` are ignored, because this node may be deposed.
         if !session.active {
             return;
         }
@@ -368,7 +371,7 @@ impl Workers {
                     }
                     self.reports.push(id, report);
                 }
-                // Upholds S12: the lease was lost, or the report is a repeat; it is answered and
+                // Upholds S12: the lease was lost or the report is a repeat. It is acknowledged and
                 // changes nothing (P7.8).
                 None => {
                     self.sessions.send_ack(id, token);

@@ -9,7 +9,7 @@ use crate::machine::Outbox;
 use crate::state::State;
 
 impl Workers {
-    /// Begins to relay an attempt's live output to a reader.
+    /// Starts to relay an attempt's live output to a reader.
     pub(crate) fn follow(
         &mut self,
         (ticket, id, token, place): (Ticket, &str, Option<Token>, (u64, bool)),
@@ -21,7 +21,7 @@ impl Workers {
         let Some(view) = state.task_brief(task) else { return out.push(not_live) };
         let run = view.last_run.as_ref().and_then(|run| state.live_run(task, run.run));
         let of = if token.is_some() { task } else { run.unwrap_or(task) };
-        // Whole, each would come with its result and the graph of its steps.
+        // Full views would copy each attempt's result and step graph.
         let attempts = state.attempt_briefs(of, |_| false);
         let attempt = match token {
             Some(token) => attempts.into_iter().find(|attempt| attempt.token == token),
@@ -45,7 +45,7 @@ impl Workers {
         }
     }
 
-    /// Tells the worker of an attempt who reads it.
+    /// Asks an attempt's worker for the output that its readers need.
     pub(super) fn tell_of_readers(&mut self, token: Token, instance: InstanceId) {
         let Some(session) = self.sessions.of(instance) else { return };
         for frame in self.follow.signs(token) {
@@ -53,13 +53,13 @@ impl Workers {
         }
     }
 
-    /// An attached reader has everything before `offset`.
+    /// Records that an attached reader has consumed all output before `offset`.
     pub(crate) fn taken(&mut self, ticket: Ticket, offset: u64) {
         let news = self.follow.taken(ticket, offset);
         self.tell_worker(news);
     }
 
-    /// A caller has gone.
+    /// Removes the reader with this ticket, if there is one.
     pub(crate) fn abandon(&mut self, ticket: Ticket) {
         let news = self.follow.abandon(ticket);
         self.tell_worker(news);
@@ -73,6 +73,7 @@ impl Workers {
         }
     }
 
+    /// Ends the streams of readers that were waiting for another attempt of `run`.
     pub(in crate::leader) fn on_run_finished(&mut self, run: RecordRef, out: &mut Outbox<Effect>) {
         self.follow.finished(run, out);
     }

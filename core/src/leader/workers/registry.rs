@@ -12,30 +12,31 @@ use crate::limits;
 use crate::state::{Command, State};
 use crate::time::{Instant, Timestamp};
 
-/// An instance without a session and without attempts is forgotten after this: long enough for
-/// any reconnection, short enough that restarts of workers do not fill the registry.
+/// An instance with no session and no attempts is retired after this long. It allows for any
+/// reconnection, but keeps worker restarts from filling the registry.
 const RETIRE_AFTER: Duration = Duration::from_secs(300);
 
-/// How long the workers of an earlier leader take to find this one, if that was frozen or cut off.
+/// How long the previous leader's workers may take to find this one, if that leader was frozen or
+/// cut off.
 const GATHERING: Duration = Duration::from_secs(15);
 
-/// Instances on their way into and out of replicated state.
+/// The worker instances that are waiting to be registered or retired.
 #[derive(Debug, Default)]
 pub(in crate::leader) struct Registry {
-    /// To be registered by the next plan.
+    /// The instances that the next plan registers.
     arriving: Vec<InstanceId>,
-    /// Since when an instance has no session.
+    /// When each disconnected instance lost its session.
     idle: BTreeMap<InstanceId, Instant>,
-    /// When to look at `idle` next; perhaps early.
+    /// When to scan `idle` next. The time may be too early.
     look: Option<Instant>,
-    /// There is no room for another instance: none is kept for a reconnection.
+    /// A registration was refused, so the next scan retires idle instances without waiting.
     full: bool,
-    /// Until when workers may still be on their way to this leader.
+    /// Until this time, the previous leader's workers may still be reconnecting.
     gathers: Option<Instant>,
 }
 
 impl Registry {
-    /// Instances that state holds and that have no session here.
+    /// Starts the term, and marks each registered instance without a session as idle.
     pub(super) fn wake(&mut self, now: Instant, state: &State, sessions: &Sessions) {
         self.gathers = Some(now + GATHERING);
         for (instance, ..) in state.instances() {
@@ -45,27 +46,29 @@ impl Registry {
         }
     }
 
-    /// Whether the workers are here that an earlier leader had: a broadcast would leave them out.
+    /// Whether the previous leader's workers have reconnected, or had time to. A broadcast that
+    /// began earlier would leave them out.
     pub(in crate::leader) fn has_gathered(&self, now: Instant, sessions: &Sessions) -> bool {
         let here = |instance: &InstanceId| sessions.of(*instance).is_some();
         self.gathers.is_none_or(|until| until <= now)
             || self.idle.keys().all(here) && sessions.iter().all(|(_, it)| it.active)
     }
 
-    /// An instance found no room. Those of a token that was taken back must not keep it for minutes.
+    /// Retires idle instances early because the registry is full. Otherwise the instances of a
+    /// revoked token would block it for minutes.
     pub(super) fn make_room(&mut self, now: Instant) {
         self.full = true;
-        // A crowd that is refused does not have all looked at in each turn.
+        // Wait one tick, so that many refusals do not cause a full scan in every turn.
         let soon = now + limits::TICK;
         self.look = Some(self.look.map_or(soon, |look| look.min(soon)));
     }
 
-    /// When to look for instances to retire.
+    /// When to scan for instances to retire.
     pub(in crate::leader) const fn next(&self) -> Option<Instant> {
         self.look
     }
 
-    /// Takes the instances that nothing refers to any more.
+    /// Removes and returns the instances that are due to be retired.
     fn retiring(&mut self, now: Instant, sessions: &Sessions) -> Vec<InstanceId> {
         if self.look.is_none_or(|look| look > now) {
             return Vec::new();

@@ -1,5 +1,5 @@
-//! Workers' connections to the leader (P7.2, P7.3): who is there, what may run where, and what
-//! has to be said to whom when the turn ends.
+//! The workers' connections to the leader (P7.2, P7.3): each worker's capabilities and load, and
+//! the frames to send to it at the end of the turn.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -22,66 +22,65 @@ use crate::spec::conditions::WORKER_LABEL;
 use crate::state::OpenAttempt;
 use crate::time::Instant;
 
-/// What the types of all workers may weigh in a list, and so their queues and their labels: whoever
-/// names very many must not make the list too large to be sent.
+/// The size limit for the types of all workers in a list, and likewise for queues and labels. It
+/// keeps the reply sendable even if workers declare very many.
 const LIST_BYTES_MAX: usize = 3 << 20;
 /// Sessions that one turn may visit to explain why runs wait: some tens of milliseconds.
 const SCANNED_MAX: usize = 500_000;
 
-/// A worker that has missed two heartbeats and a half gets nothing new.
+/// A worker that has been silent for 2.5 heartbeat intervals gets no new attempts.
 const SILENCE_MAX: Duration =
     Duration::from_millis(limits::LEASE_HEARTBEAT.as_millis() as u64 * 5 / 2);
 
-/// One life of a worker's connection.
+/// One connection of a worker to this leader.
 #[derive(Debug)]
 pub struct Session {
-    /// Its introduction; `hello.tokens` is taken when it is answered.
+    /// The worker's introduction. `hello.tokens` is emptied when `Welcome` is sent.
     pub hello: Hello,
-    /// It was answered with Welcome and may get attempts.
+    /// `Welcome` was sent, so the worker may get attempts.
     pub active: bool,
-    /// A ReadIndex round begun after its Hello has confirmed it (P7.3).
+    /// A ReadIndex round that began after the `Hello` has completed (P7.3).
     pub confirmed: bool,
-    /// When its last frame arrived.
+    /// When the latest frame arrived.
     pub heard: Instant,
-    /// Somebody has asked it to finish and end: it gets nothing new, whether or not it has heard.
+    /// An operator has dismissed the worker. It gets no new attempts, even before it is told.
     pub dismissed: bool,
-    /// Its host has more for it than the network takes: attempts wait here.
+    /// The connection is congested, so attempts are withheld.
     pub behind: bool,
-    /// Those who offer the same.
     pub crew: CrewId,
-    /// Which of all that ever were, from 1.
+    /// The value of `Sessions::arrivals` when this session began, counted from 1.
     arrival: u64,
     opens: Vec<Assignment>,
     acks: Vec<Token>,
     frames: Vec<LeaderFrame>,
 }
 
-/// What one life of a worker process carries: kept while it has attempts or a session.
+/// The slots in use on one worker instance. It is kept while the instance has attempts or a
+/// session.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Load {
-    /// Open attempts.
     pub running: u32,
-    /// Slots that these take beyond one each.
+    /// The slots that the running attempts take beyond 1 each.
     more: u32,
-    /// Slots promised by commands in flight (P2.3).
+    /// The slots reserved for commands in flight (P2.3).
     pub promised: u32,
-    /// It stands in `Sessions::reloaded`.
+    /// The instance is listed in `Sessions::changed_loads`.
     noted: bool,
 }
 
 impl Load {
-    /// The slots that its open attempts occupy.
     const fn used_slots(&self) -> u32 {
         self.running.saturating_add(self.more)
     }
 
-    /// It has no attempt, and none on its way.
+    /// Whether the instance has no attempts and no reserved slots.
     pub const fn is_idle(&self) -> bool {
         self.running == 0 && self.promised == 0
     }
 }
 
-/// All sessions of one leadership.
+/// All worker sessions and loads. It records which ones changed, so that the slot pool can refresh
+/// only those.
 #[derive(Debug, Default)]
 pub struct Sessions {
     sessions: BTreeMap<SessionId, Session>,
@@ -89,27 +88,27 @@ pub struct Sessions {
     /// The newest session of each instance.
     by_instance: BTreeMap<InstanceId, SessionId>,
     loads: BTreeMap<InstanceId, Load>,
-    /// What instances said that have no session and still carry something, and when each was last
-    /// heard: people who look for a worker that fell silent find it.
+    /// The `Hello` and last contact of disconnected instances that still have attempts, so that
+    /// worker lists show them.
     away: BTreeMap<InstanceId, (Hello, Instant)>,
-    /// Open attempts that take several slots: how many beyond the first.
+    /// The extra slots of each open attempt that takes more than 1.
     large: BTreeMap<Token, u32>,
-    /// Sessions that ever were.
+    /// The number of sessions ever opened.
     arrivals: u64,
     by_arrival: BTreeMap<u64, SessionId>,
-    /// Sessions with something to say, each once.
+    /// The sessions that have queued frames, each listed once.
     talkative: Vec<SessionId>,
-    /// Sessions that have changed or ended since the last plan.
+    /// The sessions that have changed or ended since the last plan.
     stirred: BTreeMap<SessionId, CrewId>,
-    /// Instances whose loads have changed since then.
+    /// The instances whose load has changed since the last plan.
     reloaded: Vec<InstanceId>,
     /// How many sessions [`Sessions::scan`] has visited in this turn.
     scanned: Cell<usize>,
 }
 
 impl Sessions {
-    /// Takes a Hello in. An older session of the same instance ends; a Hello that is out of
-    /// bounds is refused for good.
+    /// Opens a session and closes any older one of the same instance. Returns `false` if the worker
+    /// is refused, which is permanent for an invalid `Hello`.
     pub fn hello(
         &mut self,
         now: Instant,
@@ -122,8 +121,9 @@ impl Sessions {
             out.push(Effect::CloseSession { session: id });
             return false;
         }
-        // A worker whose connection broke is here before its old session is seen to have ended, and takes the
-        // place of that one. Others try again: one that is refused ends what it runs.
+        // The limit does not apply to a reconnecting worker, which can arrive before its old
+        // session is seen to end. Others are only disconnected, because a refused worker aborts its
+        // attempts.
         let returns =
             self.by_instance.contains_key(&hello.instance) || self.load(hello.instance).running > 0;
         if !returns && self.sessions.len() >= limits::WORKERS_MAX {
@@ -157,7 +157,7 @@ impl Sessions {
         true
     }
 
-    /// A connection ended. Its leases go on until they end by themselves.
+    /// Removes a session whose connection has closed. Its leases run on until they expire.
     pub fn gone(&mut self, id: SessionId) {
         if let Some(session) = self.remove(id)
             && self.by_instance.get(&session.hello.instance) == Some(&id)
@@ -180,29 +180,27 @@ impl Sessions {
         Some(session)
     }
 
-    /// Who offers what.
     pub const fn crews(&self) -> &Crews {
         &self.crews
     }
 
-    /// One session.
     pub fn session(&self, id: SessionId) -> Option<&Session> {
         self.sessions.get(&id)
     }
 
-    /// One session, to change.
+    /// Returns a session for modification, and marks it as changed.
     pub fn session_mut(&mut self, id: SessionId) -> Option<&mut Session> {
         let session = self.sessions.get_mut(&id)?;
         self.stirred.insert(id, session.crew);
         Some(session)
     }
 
-    /// Says whether a session is behind; tells whether it was.
+    /// Sets whether a session is congested, and returns the previous value.
     pub fn set_behind(&mut self, id: SessionId, behind: bool) -> bool {
         self.sessions.get_mut(&id).is_some_and(|it| core::mem::replace(&mut it.behind, behind))
     }
 
-    /// Takes the next session that may have more or fewer slots free than the last plan saw.
+    /// Removes the next session whose free slots may have changed since the last plan.
     pub fn next_stirred(&mut self) -> Option<(SessionId, CrewId)> {
         while let Some(instance) = self.reloaded.pop() {
             self.loads.entry(instance).and_modify(|load| load.noted = false);
@@ -219,7 +217,7 @@ impl Sessions {
         self.by_instance.get(&instance).copied()
     }
 
-    /// Every session, oldest id first.
+    /// All sessions, in ascending order of id.
     pub fn iter(&self) -> impl Iterator<Item = (SessionId, &Session)> {
         self.sessions.iter().map(|(id, session)| (*id, session))
     }
@@ -235,32 +233,29 @@ impl Sessions {
         self.scanned.get() < SCANNED_MAX
     }
 
-    /// What an instance carries.
     pub fn load(&self, instance: InstanceId) -> Load {
         self.loads.get(&instance).copied().unwrap_or_default()
     }
 
-    /// Changes whenever a worker has come.
+    /// Increases whenever a session opens.
     pub const fn arrivals(&self) -> u64 {
         self.arrivals
     }
 
-    /// Those that have come after so many.
+    /// The sessions that opened since [`Self::arrivals`] returned `arrivals`.
     pub fn arrived_after(&self, arrivals: u64) -> impl Iterator<Item = &Session> {
         self.by_arrival.range(arrivals + 1..).filter_map(|(_, id)| self.session(*id))
     }
 
-    /// Those that take attempts of this type, in this queue.
+    /// The sessions that accept new attempts of this queue and type.
     pub fn serving(&self, queue: &str, kind: &str) -> impl Iterator<Item = &Session> {
         self.sessions.values().filter(move |it| it.takes_more() && self.serves(it, queue, kind))
     }
 
-    /// Whether it runs the type, in the queue.
     pub fn serves(&self, session: &Session, queue: &str, kind: &str) -> bool {
         self.crews.offer(session.crew).serves(queue, kind)
     }
 
-    /// An attempt opened.
     pub fn opened(&mut self, attempt: &OpenAttempt) {
         let load = self.load_mut(attempt.instance);
         load.running += 1;
@@ -270,7 +265,6 @@ impl Sessions {
         }
     }
 
-    /// An attempt of the instance ended.
     pub fn closed(&mut self, instance: InstanceId, token: Token) {
         let more = self.large.remove(&token).unwrap_or(0);
         self.change(instance, |load| {
@@ -279,12 +273,12 @@ impl Sessions {
         });
     }
 
-    /// Slots were promised to a command.
+    /// Reserves slots for a command until [`Self::release`] is called.
     pub fn promise(&mut self, instance: InstanceId, slots: u32) {
         self.load_mut(instance).promised += slots;
     }
 
-    /// The instance was given a run out of a line.
+    /// Counts the start of a ready run for the instance's group.
     pub fn started(&mut self, instance: InstanceId) {
         let session = self.of(instance).and_then(|id| self.sessions.get(&id));
         if let Some(crew) = session.map(|session| session.crew) {
@@ -292,13 +286,13 @@ impl Sessions {
         }
     }
 
-    /// The command was answered, or lost.
+    /// Releases the slots of a command that was applied or lost.
     pub fn unpromise(&mut self, instance: InstanceId, slots: u32) {
         self.change(instance, |load| load.promised = load.promised.saturating_sub(slots));
     }
 
-    /// Slots of a session that may be given away: none of a worker that has been silent for a
-    /// while, since its leases are about to end.
+    /// The slots that can be assigned now. An unresponsive worker has none, because its leases are
+    /// about to expire.
     pub fn free(&self, now: Instant, session: &Session) -> u32 {
         if !session.takes_more() || session.silent_from() <= now {
             return 0;
@@ -307,22 +301,22 @@ impl Sessions {
         session.hello.slots.saturating_sub(load.running + load.promised).saturating_sub(load.more)
     }
 
-    /// Says at the turn's end: run this.
+    /// Queues an attempt for the end of the turn.
     pub fn send_open(&mut self, id: SessionId, assignment: Assignment) {
         self.say(id, |session| session.opens.push(assignment));
     }
 
-    /// Says at the turn's end: this report is settled.
+    /// Queues the acknowledgement of a report for the end of the turn.
     pub fn send_ack(&mut self, id: SessionId, token: Token) {
         self.say(id, |session| session.acks.push(token));
     }
 
-    /// Says this at the turn's end, after attempts and acknowledgements.
+    /// Queues a frame, which is sent after the turn's attempts and acknowledgements.
     pub fn send(&mut self, id: SessionId, frame: LeaderFrame) {
         self.say(id, |session| session.frames.push(frame));
     }
 
-    /// Lets the workers of a name finish and end.
+    /// Tells the workers with this name to finish their attempts and exit.
     pub fn dismiss(&mut self, name: &str) {
         let named = self.sessions.iter_mut().filter(|(_, session)| *session.hello.name == *name);
         let mut told = Vec::new();
@@ -338,19 +332,19 @@ impl Sessions {
         }
     }
 
-    /// Tells a worker that it may go, if that was asked.
+    /// Queues `Dismiss` if the session was dismissed.
     pub fn send_dismissal(&mut self, id: SessionId) {
         if self.sessions.get(&id).is_some_and(|session| session.dismissed) {
             self.send(id, LeaderFrame::Dismiss);
         }
     }
 
-    /// Emits what there is to say.
+    /// Emits all queued frames, and resets the scan budget.
     pub fn flush(&mut self, out: &mut Outbox<Effect>) {
         self.scanned.set(0);
         for id in core::mem::take(&mut self.talkative) {
             let Some(session) = self.sessions.get_mut(&id) else { continue };
-            // A Welcome names the session and so goes before anything else.
+            // `Welcome` establishes the session, so it must be the first frame.
             let welcome = |frame: &LeaderFrame| matches!(frame, LeaderFrame::Welcome { .. });
             if session.frames.first().is_some_and(welcome) {
                 let frame = session.frames.remove(0);
@@ -372,7 +366,7 @@ impl Sessions {
         }
     }
 
-    /// Workers that are connected, and those that are not and have attempts; by name.
+    /// The workers that are connected or still have attempts, sorted by name.
     pub fn views(&self, now: Instant) -> Vec<WorkerView> {
         let here = self.sessions.values().map(|session| (&session.hello, session.heard, true));
         let away = self.away.values().map(|(hello, heard)| (hello, *heard, false));
@@ -427,24 +421,23 @@ impl Sessions {
 }
 
 impl Session {
-    /// From when on it gets nothing new, unless it is heard before.
+    /// When the worker counts as unresponsive, unless another frame arrives first.
     pub fn silent_from(&self) -> Instant {
         self.heard + SILENCE_MAX
     }
 
-    /// Whether it is there to take attempts, and not about to leave.
+    /// Whether the worker is welcomed, and neither draining nor dismissed.
     pub fn takes_more(&self) -> bool {
         self.active
             && (!self.hello.draining || Bug::DrainingWorkerGetsWork.is_on())
             && !self.dismissed
     }
 
-    /// Whether it has the labels that a run requires, and as many slots, free or not.
+    /// Whether the worker has a run's required labels, and enough slots in total.
     pub fn meets(&self, needs: &Needs) -> bool {
         needs.slots() <= self.hello.slots && needs.require.iter().all(|label| self.has(label))
     }
 
-    /// Whether it has a label.
     pub fn has(&self, label: &str) -> bool {
         match label.strip_prefix(WORKER_LABEL) {
             Some(name) => *name == *self.hello.name,
@@ -453,7 +446,7 @@ impl Session {
     }
 }
 
-/// The first names, as far as they fit, and then a sign that there are more.
+/// As many `names` as fit into `bytes`, followed by `…` if some are left out.
 fn within(mut bytes: usize, names: &[Box<str>]) -> Vec<Box<str>> {
     let mut fits = |len: usize| bytes.checked_sub(len + 3).map(|left| bytes = left).is_some();
     let mut shown: Vec<_> = names.iter().take_while(|name| fits(name.len())).cloned().collect();

@@ -1,4 +1,4 @@
-//! Sessions come, go and are refused.
+//! Tests of opening, closing and refusing worker sessions.
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn hello(instance: u64) -> Hello {
 }
 
 #[test]
-fn worker_that_comes_back_takes_its_own_place_when_all_are_taken() {
+fn reconnecting_worker_is_admitted_at_the_session_limit() {
     let (now, mut out) = (Instant::from_micros(0), Outbox::new());
     let mut sessions = Sessions::default();
     let full = limits::WORKERS_MAX as u64;
@@ -26,11 +26,15 @@ fn worker_that_comes_back_takes_its_own_place_when_all_are_taken() {
     }
     assert!(!sessions.hello(now, SessionId(full), hello(full), &mut out), "one too many");
     let said: Vec<Effect> = out.drain().collect();
-    assert_eq!(said, [Effect::CloseSession { session: SessionId(full) }], "but not for good");
+    assert_eq!(
+        said,
+        [Effect::CloseSession { session: SessionId(full) }],
+        "the refusal is not permanent"
+    );
     let odd = Hello { name: "a\0b".into(), ..hello(7) };
     assert!(!sessions.hello(now, SessionId(full), odd, &mut out));
     out.drain();
-    // The old session of worker 7 has not been seen to end.
+    // The leader has not yet noticed that worker 7's old session has ended.
     assert!(sessions.hello(now, SessionId(full + 1), hello(7), &mut out));
     let said: Vec<Effect> = out.drain().collect();
     assert_eq!(said, [Effect::CloseSession { session: SessionId(7) }]);
@@ -65,7 +69,7 @@ fn neighbouring_tokens_are_acknowledged_as_ranges() {
 }
 
 #[test]
-fn the_floor_follows_loads_silence_and_ends_from_plan_to_plan() {
+fn slot_pool_tracks_load_silence_and_disconnects() {
     let (now, id) = (Instant::from_micros(0), SessionId(1));
     let (mut sessions, mut floor) =
         (Sessions::default(), crate::leader::dispatch::Floor::default());
@@ -80,9 +84,9 @@ fn the_floor_follows_loads_silence_and_ends_from_plan_to_plan() {
         &mut Outbox::new(),
     );
     assert!(!has_room(now, &mut sessions));
-    sessions.session_mut(id).expect("it has come").active = true;
+    sessions.session_mut(id).expect("the session exists").active = true;
     assert!(has_room(now, &mut sessions));
-    assert!(has_room(now, &mut sessions), "what was taken and not promised is back");
+    assert!(has_room(now, &mut sessions), "an unreserved slot is free again");
     sessions.promise(InstanceId(7), 1);
     assert!(!has_room(now, &mut sessions));
     sessions.unpromise(InstanceId(7), 1);
@@ -100,15 +104,15 @@ fn the_floor_follows_loads_silence_and_ends_from_plan_to_plan() {
 }
 
 #[test]
-fn a_new_leader_gives_nothing_to_a_worker_that_drains_already() {
+fn draining_worker_gets_nothing_from_a_new_leader() {
     let (now, id, mut sessions) = (Instant::from_micros(0), SessionId(1), Sessions::default());
     sessions.hello(now, id, Hello { draining: true, ..hello(7) }, &mut Outbox::new());
-    sessions.session_mut(id).expect("it has come").active = true;
+    sessions.session_mut(id).expect("the session exists").active = true;
     assert_eq!(sessions.session(id).map(|session| sessions.free(now, session)), Some(0));
 }
 
 #[test]
-fn worker_with_odd_or_too_many_names_is_told_why_it_is_refused() {
+fn invalid_hello_is_refused_with_a_reason() {
     let heavy = alloc::vec!["k".repeat(100).into(); 700];
     for (kinds, why) in [(alloc::vec!["a\nb".into()], "control character"), (heavy, "70000 bytes")]
     {

@@ -1,4 +1,4 @@
-//! One node by itself, told by hand what a cluster of three would tell it.
+//! Tests of a single node, whose peers and host are played by the test.
 
 mod samples;
 mod snapshots;
@@ -32,14 +32,14 @@ fn config() -> NodeConfig {
     NodeConfig::new(NodeId(1), VOTERS.map(|(id, _)| id).to_vec(), Incarnation(11), 1)
 }
 
-/// Node 1. New, it follows node 2.
+/// Node 1 with a manual clock. `new` makes it a follower in a cluster of 3.
 struct Alone {
     node: Node,
     now: Now,
 }
 
 fn task(id: &str, cron: Option<&str>) -> NewTask {
-    Draft { id, kind: "a", cron, ..Draft::default() }.check().expect("it is legal")
+    Draft { id, kind: "a", cron, ..Draft::default() }.check().expect("the task is valid")
 }
 
 impl Alone {
@@ -51,7 +51,7 @@ impl Alone {
         Self { node: Node::new(config(), disk), now }
     }
 
-    /// A cluster of one, which leads.
+    /// The leader of a single-node cluster.
     fn leading(change: impl FnOnce(&mut NodeConfig)) -> Self {
         let mut config = NodeConfig::new(NodeId(1), alloc::vec![NodeId(1)], Incarnation(11), 1);
         change(&mut config);
@@ -61,7 +61,7 @@ impl Alone {
         sole
     }
 
-    /// Turns, whose writes are each durable for the next.
+    /// Runs `count` turns, and acknowledges each write before the next turn.
     fn turns(&mut self, count: usize) -> Vec<Effect> {
         let mut all = Vec::new();
         for _ in 0..count {
@@ -97,7 +97,7 @@ impl Alone {
         self.tell(Input::Peer(envelope.into()))
     }
 
-    /// The leader says that the state at `index` is there.
+    /// Delivers the leader's `MsgSnapshot` for `index`.
     fn hear_of(&mut self, index: u64) {
         let members = Membership::founded(&VOTERS);
         let snapshot = Some(SnapshotMeta { index, term: TERM, members });
@@ -113,7 +113,7 @@ impl Alone {
 }
 
 #[test]
-fn a_node_whose_state_is_wrong_answers_only_what_is_asked_of_itself() {
+fn diverged_node_serves_only_its_cluster_view() {
     let mut follower = Alone::new();
     follower.node.diverge(7, &mut Outbox::new());
     let ask = |request| Input::Ask { ticket: Ticket(1), request, by: None };
@@ -123,12 +123,12 @@ fn a_node_whose_state_is_wrong_answers_only_what_is_asked_of_itself() {
     let [Effect::Answer { reply: Reply::Cluster(_), .. }] =
         &follower.tell(ask(Request::Cluster))[..]
     else {
-        panic!("it tells how it is")
+        panic!("expected the cluster view")
     };
 }
 
 #[test]
-fn a_reader_without_a_leader_is_told_so_when_its_patience_ends() {
+fn read_without_a_leader_times_out() {
     let mut follower = Alone::new();
     let request = Request::Queues { stale: false };
     follower.tell(Input::Ask { ticket: Ticket(1), request, by: None });
@@ -140,7 +140,7 @@ fn a_reader_without_a_leader_is_told_so_when_its_patience_ends() {
 }
 
 #[test]
-fn a_node_that_has_halted_says_nothing_more() {
+fn halted_node_emits_nothing() {
     let mut follower = Alone::new();
     follower.hear_of(5);
     let reason = "this node refuses to go on".into();
@@ -149,9 +149,9 @@ fn a_node_that_has_halted_says_nothing_more() {
     assert_eq!(follower.node.next_deadline(), None);
 }
 
-/// The entry that took a pass back may be on its disk and not be known to be committed.
+/// An entry that revokes a token may be on the node's disk without being known as committed.
 #[test]
-fn a_leader_that_has_not_woken_takes_nothing_where_passes_are_asked_for() {
+fn new_leader_refuses_writes_until_grants_are_current() {
     let mut follower = Alone::new();
     follower.node.lead(follower.now, 2);
     let claim = Request::Mutate(Mutation::Claim { request: "r".into(), content: 1 });
@@ -170,7 +170,11 @@ fn a_leader_that_has_not_woken_takes_nothing_where_passes_are_asked_for() {
     };
     let mut entry = EntryBuilder::new(1, made_at);
     entry.push(&Command::Pass { name: "ci", pass: Some(Box::new(pass)) });
-    follower.node.state.apply(1, &entry.finish(), &mut Changes::default()).expect("it is ours");
+    follower
+        .node
+        .state
+        .apply(1, &entry.finish(), &mut Changes::default())
+        .expect("the level is supported");
     let refused = Effect::Answer { ticket: Ticket(1), reply: Reply::Rejected(Rejection::NoLeader) };
     assert_eq!(follower.tell(ask()), [refused]);
 }

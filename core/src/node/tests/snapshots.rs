@@ -1,4 +1,4 @@
-//! A node's own snapshots, and those that it is sent.
+//! Tests of writing, receiving and installing snapshots.
 
 use alloc::vec::Vec;
 
@@ -13,14 +13,14 @@ use crate::node::snapshots::decode;
 use crate::node::{Input, start};
 use crate::state::Changes;
 
-/// The state after `index` empty entries, in two pieces.
+/// The state after `index` empty entries, in 2 chunks.
 fn snapshot(index: u64) -> [Body; 2] {
     let mut state = start::new_state(&config(), &VOTERS);
     for next in 1..=index {
-        state.apply(next, &[], &mut Changes::default()).expect("it says nothing");
+        state.apply(next, &[], &mut Changes::default()).expect("an empty entry applies");
     }
     state.begin_snapshot();
-    let all = state.step_snapshot(usize::MAX).expect("it walks");
+    let all = state.step_snapshot(usize::MAX).expect("the digest matches");
     assert!(all.done);
     let half = all.data.len() / 2;
     let piece = |offset: usize, data: Bytes, last| {
@@ -37,8 +37,8 @@ fn a_snapshot_is_installed_before_the_first_piece_of_the_next_one() {
     }
     assert!(follower.tell(Input::Flush).contains(&Effect::SnapshotFinish { index: 5 }));
     follower.hear_of(5);
-    // In one turn its file is in place, and the leader, which was not answered in time, begins again
-    // with what it has by now.
+    // In one turn, the file becomes durable and the leader, which timed out, starts to send a newer
+    // snapshot.
     follower.tell(Input::SnapshotSaved { index: 5 });
     let [first, rest] = snapshot(9);
     follower.hear(first);
@@ -70,7 +70,7 @@ fn written(effects: &[Effect]) -> Vec<Bytes> {
 }
 
 #[test]
-fn a_walk_waits_for_its_disk_and_shows_the_state_at_which_it_began() {
+fn snapshot_waits_for_the_disk_and_is_point_in_time() {
     let mut sole = Alone::leading(|config| config.snapshot_ahead_bytes_max = 40);
     sole.submit(1, "before");
     sole.turns(3);
@@ -80,19 +80,20 @@ fn a_walk_waits_for_its_disk_and_shows_the_state_at_which_it_began() {
     sole.submit(3, "meanwhile");
     effects.extend(sole.turns(3));
     assert_eq!(written(&effects).concat().len(), 40);
-    assert!(!sole.node.snapshots.is_walking(), "only the disk can bring it on");
+    assert!(!sole.node.snapshots.is_walking(), "the snapshot must wait for the disk");
     for bytes in (1..200).map(|pieces| pieces * 40) {
         sole.tell(Input::SnapshotWritten { bytes });
         effects.extend(sole.turns(1));
     }
     assert!(effects.contains(&Effect::SnapshotFinish { index }));
-    let copy = decode(config().levels, index, &written(&effects)).expect("it is whole");
+    let copy =
+        decode(config().levels, index, &written(&effects)).expect("the snapshot is complete");
     assert_eq!(copy.digest(), digest);
     assert!(copy.find("meanwhile").is_none() && sole.node.state().find("meanwhile").is_some());
 }
 
 #[test]
-fn a_backup_is_given_when_its_file_is_in_place_to_whoever_still_waits() {
+fn backup_goes_to_remaining_clients_once_its_file_is_saved() {
     let copies = |effects: Vec<Effect>| -> Vec<Ticket> {
         let to =
             |effect| if let Effect::Copy { ticket, .. } = effect { Some(ticket) } else { None };

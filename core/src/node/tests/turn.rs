@@ -1,4 +1,4 @@
-//! What the end of a turn does, and in which order.
+//! Tests of what a flush does, and in which order.
 
 use alloc::vec::Vec;
 
@@ -26,7 +26,7 @@ fn writes(effects: &[Effect]) -> Vec<u64> {
 }
 
 #[test]
-fn what_arrives_in_one_turn_is_one_entry_and_is_answered_when_that_is_durable() {
+fn requests_of_one_turn_share_an_entry_and_wait_for_its_sync() {
     let mut sole = Alone::leading(|_| ());
     let before = sole.node.state().applied_index();
     sole.submit(1, "one");
@@ -34,7 +34,7 @@ fn what_arrives_in_one_turn_is_one_entry_and_is_answered_when_that_is_durable() 
     let planned = sole.tell(Input::Flush);
     let [n] = writes(&planned)[..] else { panic!("one write: {planned:?}") };
     assert_eq!(answers(&planned), []);
-    assert_eq!(answers(&sole.tell(Input::Flush)), [], "the disk has not said yes");
+    assert_eq!(answers(&sole.tell(Input::Flush)), [], "the entry is not durable yet");
     sole.tell(Input::Persisted { n });
     let applied = sole.tell(Input::Flush);
     assert_eq!(answers(&applied).iter().map(|(ticket, _)| *ticket).collect::<Vec<_>>(), [1, 2]);
@@ -42,7 +42,7 @@ fn what_arrives_in_one_turn_is_one_entry_and_is_answered_when_that_is_durable() 
 }
 
 #[test]
-fn a_leader_that_steps_down_tells_what_was_proposed_from_what_was_not() {
+fn step_down_distinguishes_proposed_from_queued_requests() {
     let mut sole = Alone::leading(|_| ());
     sole.submit(1, "proposed");
     sole.tell(Input::Flush);
@@ -57,7 +57,7 @@ fn a_leader_that_steps_down_tells_what_was_proposed_from_what_was_not() {
 }
 
 #[test]
-fn changes_that_ask_a_calendar_take_several_turns_of_which_each_brings_the_next() {
+fn cron_heavy_mutations_are_spread_over_turns() {
     let mut sole = Alone::leading(|_| ());
     let request = Request::Submit(alloc::vec![task("night", Some("0 0 * * *"))]);
     sole.tell(Input::Ask { ticket: Ticket(0), request, by: None });
@@ -76,7 +76,7 @@ fn changes_that_ask_a_calendar_take_several_turns_of_which_each_brings_the_next(
 }
 
 #[test]
-fn a_batch_of_calendars_takes_several_turns_and_keeps_no_plain_task_waiting() {
+fn batch_of_schedules_does_not_delay_a_plain_task() {
     let mut sole = Alone::leading(|_| ());
     let batch = (0..300).map(|n| task(&alloc::format!("{n}"), Some("* 2 * 3 0L; 0 0 * * *")));
     for (ticket, tasks) in [(1, batch.collect()), (2, alloc::vec![task("plain", None)])] {
@@ -91,9 +91,9 @@ fn a_batch_of_calendars_takes_several_turns_and_keeps_no_plain_task_waiting() {
     assert!((0..300).map(|n| serial(&alloc::format!("{n}"))).is_sorted());
 }
 
-/// Each node reads the steps of all that such a task comes after, to see that its caller reaches them.
+/// To authorize such a task, every node reads the workflow steps of all its upstream tasks.
 #[test]
-fn what_a_token_submits_behind_many_tasks_goes_an_entry_at_a_time_however_quick_turns_are() {
+fn costly_authorization_is_limited_per_entry_not_per_turn() {
     let mut sole = Alone::leading(|_| ());
     let mut follower = task("follower", None);
     let after = (0..64).map(|n| alloc::format!("{n}").into()).collect();
@@ -109,7 +109,7 @@ fn what_a_token_submits_behind_many_tasks_goes_an_entry_at_a_time_however_quick_
 }
 
 #[test]
-fn heavy_attempts_reach_their_worker_over_several_turns_that_follow_at_once() {
+fn large_attempts_are_delivered_over_consecutive_turns() {
     let mut sole = Alone::leading(|config| config.handout_bytes_max = 1_500);
     let heavy = |n| NewTask { payload: alloc::vec![0; 1_000].into(), ..task(n, None) };
     sole.ask(1, Request::Submit(["a", "b", "c", "d", "e", "f", "g"].map(heavy).into()));
