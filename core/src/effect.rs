@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::ask::Reply;
+use crate::ask::{Rejection, Reply};
 use crate::consensus::Envelope;
 use crate::frame::LeaderFrame;
 use crate::id::{ClusterId, NodeId, SessionId, Ticket};
@@ -24,30 +24,49 @@ pub enum Effect {
     /// Write these log records durably and in order, then send `Persisted` (P3.1). A failure must
     /// crash the process.
     Persist(Persist),
-    /// Send a message to a peer.
     Send(Box<Envelope>),
     /// Send the local snapshot file `index` to a peer in chunks, then send `SnapshotSent`.
-    SendSnapshot { to: NodeId, index: u64, term: u64 },
+    SendSnapshot {
+        to: NodeId,
+        index: u64,
+        term: u64,
+    },
     /// Stream a backup to a client as `Reply::BackupChunk`: first `head`, then the local snapshot
     /// file `index`.
-    Copy { ticket: Ticket, index: u64, head: Bytes },
+    Copy {
+        ticket: Ticket,
+        index: u64,
+        head: Bytes,
+    },
     /// Append to the temporary snapshot file `index`, then send `SnapshotWritten`.
-    SnapshotWrite { index: u64, data: Bytes },
+    SnapshotWrite {
+        index: u64,
+        data: Bytes,
+    },
     /// Sync the temporary file, rename it into place, sync the directory, then send `SnapshotSaved`
     /// (P4.3). Older snapshot files may be deleted once the log no longer names them.
-    SnapshotFinish { index: u64 },
-    /// Delete the temporary snapshot file.
-    SnapshotAbort { index: u64 },
+    SnapshotFinish {
+        index: u64,
+    },
+    SnapshotAbort {
+        index: u64,
+    },
     /// Reply to a client. More replies follow a `Reply::Output` without `end`.
-    Answer { ticket: Ticket, reply: Reply },
-    /// Send a frame to a worker.
-    ToWorker { session: SessionId, frame: LeaderFrame },
+    Answer {
+        ticket: Ticket,
+        reply: Reply,
+    },
+    ToWorker {
+        session: SessionId,
+        frame: LeaderFrame,
+    },
     /// Close a worker's connection after the earlier frames have been sent.
-    CloseSession { session: SessionId },
+    CloseSession {
+        session: SessionId,
+    },
     /// Open the history database, migrate it and claim its cursor row. Then send `HistoryReady`, or
     /// `HistoryFailed` after each failed try. Only a leader emits this.
     OpenHistory {
-        /// The cluster that must own the database.
         cluster: ClusterId,
     },
     /// Store the rows and advance the cursor in one transaction, then send `HistoryStored` or
@@ -60,11 +79,18 @@ pub enum Effect {
     Links(Links),
     /// From now on, accept exactly these access tokens (P12.1).
     Passes(Box<Passes>),
-    /// Log an event and count it in the metrics.
     Note(Note),
     /// Exit the process because the node cannot continue. `reason` is one line that includes the
     /// remedy.
-    Halt { reason: String },
+    Halt {
+        reason: String,
+    },
+}
+
+impl Effect {
+    pub(crate) const fn reject(ticket: Ticket, why: Rejection) -> Self {
+        Self::Answer { ticket, reply: Reply::Rejected(why) }
+    }
 }
 
 /// The candidate gRPC addresses of each peer.
@@ -91,7 +117,6 @@ pub enum Note {
     },
     /// Attempts started or finished. For metrics, at most once per turn.
     Attempts(Vec<AttemptSample>),
-    /// An attempt's lease expired without a report from its worker.
     LeaseExpired {
         token: crate::id::Token,
         task: Box<str>,
@@ -133,7 +158,6 @@ pub enum Note {
     HistoryRefused {
         text: String,
     },
-    /// A problem that does not stop the node, described in one line.
     Warning {
         text: String,
     },

@@ -21,13 +21,10 @@ pub struct Signs {
     pub nodes: Vec<NodeSigns>,
     /// The number of due schedules whose time zone the leader does not know.
     pub unknown_calendars: u64,
-    /// The history backlog is too old or too large. See [`is_history_late`].
     pub history_late: bool,
-    /// The whole cluster is paused.
     pub paused: bool,
     /// Problems that individual nodes report about themselves.
     pub troubles: Vec<String>,
-    /// How many more voters can fail without losing the quorum, if a leader is known.
     pub spare: Option<u32>,
 }
 
@@ -36,7 +33,6 @@ pub struct Signs {
 pub struct NodeSigns {
     pub id: NodeId,
     pub alive: Option<bool>,
-    /// The node's state differs from the majority's.
     pub diverged: bool,
     /// How far the node's clock is ahead of the voters' median.
     pub clock_offset_ms: Option<i64>,
@@ -46,15 +42,12 @@ pub struct NodeSigns {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ailment<'a> {
     NoLeader,
-    /// A member is unreachable.
     Silent(NodeId),
-    /// A member's state differs from the majority's.
     Diverged(NodeId),
     /// A member's clock is ahead by this many milliseconds, or behind if negative.
     Clock(NodeId, i64),
     /// This many schedules are due, but the leader does not know their time zones.
     UnknownCalendars(u64),
-    /// The history database is falling behind.
     HistoryLate,
     Paused,
     /// A problem that a node reports about itself.

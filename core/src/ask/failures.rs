@@ -37,7 +37,6 @@ const ERROR_BYTES_MAX: usize = 200;
 pub struct RecentFailures {
     /// By queue, then by type.
     results: BTreeMap<Box<str>, BTreeMap<Box<str>, Results>>,
-    /// How many types `results` holds.
     types: usize,
     /// The bucket in which expired types were last removed.
     pruned: i64,
@@ -51,11 +50,8 @@ pub struct FailingType<'a> {
     /// The queue, with its namespace.
     pub queue: &'a str,
     pub kind: &'a str,
-    /// Runs that failed permanently.
     pub failed: u64,
-    /// Unfinished runs with a failed attempt.
     pub retrying: u64,
-    /// Runs that succeeded.
     pub succeeded: u64,
     /// When the earliest of these failures happened.
     pub since: Timestamp,
@@ -138,7 +134,6 @@ impl RecentFailures {
         self.types >= TYPES_MAX || self.retrying.len() >= RETRYING_MAX
     }
 
-    /// The queues and types to report at `now`.
     pub fn failing<'a>(&'a self, now: Timestamp, state: &'a State) -> Vec<FailingType<'a>> {
         let now = now.max(state.at());
         let mut tallies: BTreeMap<(&str, &str), Tally<'_>> = BTreeMap::new();

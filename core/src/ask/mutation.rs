@@ -22,20 +22,22 @@ use crate::time::Timestamp;
 /// outcome: if the key may have been forgotten, the reply is `Rejection::Forgotten` (P8.2).
 #[derive(Clone, Debug, PartialEq)]
 pub enum Mutation {
-    /// Cancels a task, or only `run` of a recurring task.
-    Cancel { id: Box<str>, run: Option<RunNumber>, request: Option<Box<str>>, retry: bool },
+    Cancel {
+        id: Box<str>,
+        run: Option<RunNumber>,
+        request: Option<Box<str>>,
+        retry: bool,
+    },
     /// Records an idempotency key before tasks are submitted under it. Replies `Reply::Claimed`, or
     /// `Rejection::RequestReused` if the key was used for a different request (P8.3).
     Claim {
         request: Box<str>,
-        /// A hash of the whole request.
         content: u64,
     },
     /// Starts a new run now, or retries an earlier run.
     Trigger {
         id: Box<str>,
         wish: Wish,
-        /// Starts the run regardless of the task's overlap policy.
         beside: bool,
         /// Replaces the task's payload for this run.
         payload: Option<Bytes>,
@@ -48,26 +50,54 @@ pub enum Mutation {
         stored_run: Option<Box<RunInput>>,
     },
     /// Deletes a task, and replies with the task as it was. A running task needs `cancel`.
-    Delete { id: Box<str>, cancel: bool, past: Option<Box<StoredTask>> },
+    Delete {
+        id: Box<str>,
+        cancel: bool,
+        past: Option<Box<StoredTask>>,
+    },
     /// Replaces the spec of the task `task.id`. An identical spec changes nothing, and runs that have
     /// started keep the old one. A mismatch with `expected` replies `Rejection::Revision`.
-    Update { task: Box<NewTask>, seen: Seen },
+    Update {
+        task: Box<NewTask>,
+        seen: Seen,
+    },
     /// Stops a task from firing and holds its queued runs. Running attempts continue.
-    Pause { id: Box<str>, note: Box<str> },
+    Pause {
+        id: Box<str>,
+        note: Box<str>,
+    },
     /// Resumes a paused task, or revives a cancelled schedule.
-    Resume { id: Box<str>, missed: Missed, past: Option<Box<StoredTask>> },
+    Resume {
+        id: Box<str>,
+        missed: Missed,
+        past: Option<Box<StoredTask>>,
+    },
     /// Runs the past fire times in `range`. `None` stops the backfill in progress.
-    Backfill { id: Box<str>, range: Option<Stretch>, request: Option<Box<str>>, retry: bool },
+    Backfill {
+        id: Box<str>,
+        range: Option<Stretch>,
+        request: Option<Box<str>>,
+        retry: bool,
+    },
     /// Pauses a queue with the note `pause`, or resumes it if that is `None`. An empty `queue` means
     /// the whole cluster. Replies `Reply::Queues` with that queue.
-    Valve { queue: Box<str>, pause: Option<Box<str>> },
+    Valve {
+        queue: Box<str>,
+        pause: Option<Box<str>>,
+    },
     /// Resumes the cluster and skips the fire times that it missed. Replies `Reply::Queues`.
     SkipAhead,
     /// Changes a queue's concurrency and rate limits. Replies `Reply::Queues` with that queue.
-    Limit { queue: Box<str>, new: NewLimits },
+    Limit {
+        queue: Box<str>,
+        new: NewLimits,
+    },
     /// Creates the access token `name`, or revokes it if no grant is given. Replies
     /// `Reply::Applied` once this node authenticates accordingly.
-    Pass { name: Box<str>, pass: Option<Box<Pass>> },
+    Pass {
+        name: Box<str>,
+        pass: Option<Box<Pass>>,
+    },
     /// Updates the cluster's settings. Replies `Reply::Settings`.
     UpdateSettings(Box<SettingsUpdate>),
 }
@@ -114,7 +144,6 @@ impl Mutation {
 /// The fire times that a backfill runs, and how it runs them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stretch {
-    /// The start of the range, inclusive.
     pub from: Timestamp,
     /// The end of the range, exclusive. Future fire times are left to the schedule.
     pub to: Timestamp,

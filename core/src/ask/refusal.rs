@@ -17,10 +17,7 @@ pub enum Rejection {
     /// The task has already finished. HTTP 409.
     Terminal { status: TaskStatus },
     /// The task has changed since the revision that the request names. HTTP 412.
-    Revision {
-        /// The task's current revision.
-        is: u32,
-    },
+    Revision { is: u32 },
     /// The task's only run has started, so it keeps the spec that it started with. HTTP 409.
     Begun,
     /// A backfill of the task is in progress. HTTP 409.
@@ -29,22 +26,15 @@ pub enum Rejection {
     NeedsLevel {
         /// The feature that was requested, as the subject of a sentence.
         feature: &'static str,
-        /// The level that introduces the feature.
         needed: u32,
         level: u32,
     },
     /// The fire time or payload of the run to retry is no longer known. HTTP 409.
-    RunInputUnknown {
-        /// Which input is missing, and what to do instead.
-        detail: Box<str>,
-    },
+    RunInputUnknown { detail: Box<str> },
     /// The task is running, and the request did not ask to cancel it. HTTP 409.
     Running,
     /// The request needs the leader but reached another node, whose host forwards it.
-    NotLeader {
-        /// The leader's id and gRPC address, if they are known.
-        leader: Option<(NodeId, Box<str>)>,
-    },
+    NotLeader { leader: Option<(NodeId, Box<str>)> },
     /// The cluster has no leader. HTTP 503.
     NoLeader,
     /// Leadership was lost after the request was proposed. Retry with the same id. HTTP 503.
@@ -64,11 +54,7 @@ pub enum Rejection {
     /// The task depends on a task that is not in memory. The history database may have its outcome.
     UpstreamUnknown,
     /// A limit is reached. HTTP 429.
-    Full {
-        /// A message that names the limit and its value.
-        what: Box<str>,
-        retry_after_ms: u64,
-    },
+    Full { what: Box<str>, retry_after_ms: u64 },
     /// The request failed for a temporary reason, such as a shutdown. HTTP 503.
     Unavailable { reason: Box<str> },
     /// The request is invalid, or does not apply to this task. HTTP 400.

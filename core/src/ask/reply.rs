@@ -19,7 +19,6 @@ pub enum Reply {
     /// The result for each task of a submit, in order.
     Submitted(Vec<Result<Accepted, Rejection>>),
     Task(Box<TaskView>),
-    /// One page of a task list.
     Tasks {
         /// In slot order, or in the order of the requested ids. Missing tasks are left out.
         tasks: Vec<TaskView>,
@@ -32,14 +31,12 @@ pub enum Reply {
     /// One page of tasks, ordered by their next due time.
     Upcoming {
         tasks: Vec<TaskView>,
-        /// The cursor of the next page, or `None` at the end.
         next: Option<Moment>,
         /// The scan limit was reached, so later waiting tasks are missing.
         capped: bool,
     },
     /// A task's runs and attempts that are in memory, oldest first.
     Attempts {
-        /// The task, without its payload.
         task: Box<TaskView>,
         runs: Vec<RunView>,
         attempts: Vec<AttemptView>,
@@ -57,13 +54,11 @@ pub enum Reply {
     /// The request is a repeat, and its task has left memory. The host replies with the task from
     /// the history database (P8.3).
     Repeated {
-        /// The last change that has left memory, as in [`Reply::NotLive`].
         stored: u64,
     },
     /// A chunk of an attempt's live output. More chunks follow until `end`.
     Output {
         token: Token,
-        /// The position of `data` in the whole output.
         offset: u64,
         data: Bytes,
         /// The attempt has finished and all retained output was sent. Read the task for the
@@ -81,9 +76,7 @@ pub enum Reply {
     Queues(Vec<QueueView>),
     /// Workers, sorted by name.
     Workers(Vec<WorkerView>),
-    /// Problems with tasks that need an operator's attention.
     Troubles {
-        /// The most severe kinds come first.
         troubles: Vec<Trouble>,
         /// A scan limit was reached, so some troubles may be missing.
         capped: bool,
@@ -95,12 +88,10 @@ pub enum Reply {
         data: Bytes,
         end: bool,
     },
-    /// The joining node is now a member.
     Joined(Box<Joined>),
     /// The request has taken effect on this node.
     Applied {
         index: u64,
-        /// The newest change number.
         changes: u64,
     },
     Rejected(Rejection),
@@ -121,7 +112,6 @@ impl Reply {
         Self::Settings(Box::new(state.settings().cloned().unwrap_or_default()))
     }
 
-    /// The reply that refers the host to the history database.
     pub fn not_live(state: &State) -> Self {
         Self::NotLive { stored: state.stored(), ended: state.ended_end() }
     }
@@ -141,12 +131,10 @@ pub struct ProgressView {
 /// What a node needs to start as a new member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// The id assigned to the new member.
     pub id: NodeId,
     pub cluster: ClusterId,
     /// The founding members, from which the initial state is derived.
     pub founders: Vec<(NodeId, Incarnation)>,
-    /// The other members and their gRPC addresses.
     pub nodes: Vec<(NodeId, Box<str>)>,
 }
 
@@ -156,7 +144,6 @@ pub struct Accepted {
     /// `false` if a task with the same id and spec was accepted earlier.
     pub new: bool,
     pub serial: u64,
-    /// The task's status just after it was accepted.
     pub status: TaskStatus,
     /// When the task was accepted. For a repeat this is the original time, if it is still known.
     pub created_at: Timestamp,

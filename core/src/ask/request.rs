@@ -28,13 +28,15 @@ pub enum Request {
     Mutate(Mutation),
     /// Reads one task. Replies `Reply::Task`, or `Reply::NotLive`, after which the host reads the
     /// history database.
-    Task { id: Box<str>, stale: bool },
+    Task {
+        id: Box<str>,
+        stale: bool,
+    },
     /// Lists the matching tasks in memory with a bounded scan. Replies `Reply::Tasks`.
     Tasks {
         /// Returns exactly these tasks instead of scanning, to bring a page of history up to date.
         ids: Option<Vec<Box<str>>>,
         filter: Box<TaskFilter>,
-        /// Where the previous page ended.
         cursor: u64,
         limit: u32,
         stale: bool,
@@ -43,7 +45,6 @@ pub enum Request {
     /// Replies `Reply::Upcoming`.
     Upcoming {
         filter: Box<TaskFilter>,
-        /// Where the previous page ended.
         after: Option<Moment>,
         limit: u32,
         stale: bool,
@@ -57,21 +58,26 @@ pub enum Request {
     },
     /// Waits until `run`, or else the task's latest run, has finished. Replies `Reply::Task` or
     /// `Reply::NotLive`. The host cancels a wait with `Input::Abandon`.
-    Wait { id: Box<str>, run: Option<RunNumber> },
+    Wait {
+        id: Box<str>,
+        run: Option<RunNumber>,
+    },
     /// Reads the cluster's settings. Replies `Reply::Settings`.
-    Settings { stale: bool },
+    Settings {
+        stale: bool,
+    },
     /// Streams a backup of everything committed so far, as `Reply::BackupChunk`.
     Backup,
-    /// Changes the cluster's membership.
     Members(MemberWish),
     /// Transfers leadership. Replies `Reply::Applied` once another node leads.
     Transfer {
-        /// The new leader. With `None`, the current leader chooses it.
         to: Option<NodeId>,
     },
     /// Lists the queues that are paused or limited, or have ready or running runs. Replies
     /// `Reply::Queues`.
-    Queues { stale: bool },
+    Queues {
+        stale: bool,
+    },
     /// Streams an attempt's live output from `offset`, as `Reply::Output`. The host cancels the
     /// stream with `Input::Abandon`.
     Follow {
@@ -86,7 +92,9 @@ pub enum Request {
     /// Tells the workers with this name to finish their attempts and exit. Replies `Reply::Workers`
     /// with those that are connected. The request is not replicated, so repeat it until each worker
     /// reports that it is draining.
-    Dismiss { worker: Box<str> },
+    Dismiss {
+        worker: Box<str>,
+    },
     /// Lists the workers that are connected or have attempts. The leader replies `Reply::Workers`.
     Workers,
     /// Lists problems with tasks. The leader replies `Reply::Troubles`.
@@ -104,7 +112,6 @@ impl Request {
         matches!(self, Self::Submit(_) | Self::Resubmit(_) | Self::Mutate(_))
     }
 
-    /// Whether the request is new work, which is refused under backpressure.
     pub const fn adds_work(&self) -> bool {
         matches!(self, Self::Submit(_) | Self::Resubmit(_))
             || matches!(self, Self::Mutate(mutation) if mutation.adds_work())
@@ -122,7 +129,6 @@ pub enum MemberWish {
         /// The id that the node believes it has, or zero. The join is refused while a member with
         /// another incarnation has that id.
         was: NodeId,
-        /// The node's addresses and feature levels.
         member: Box<Member>,
     },
     /// Removes a node. Replies `Reply::Applied` when the node can be switched off.
@@ -141,7 +147,6 @@ pub struct TaskFilter {
     pub queue: Option<Box<str>>,
     pub name: Option<Box<str>>,
     pub owner: Option<Box<str>>,
-    /// The task must have all of these tags, each with this value.
     pub tags: Vec<(Box<str>, Box<str>)>,
     pub created_after: Option<Timestamp>,
     pub created_before: Option<Timestamp>,

@@ -15,17 +15,13 @@ pub struct WorkerView {
     pub name: Box<str>,
     /// Identifies this lifetime of the worker's process.
     pub instance: u64,
-    /// The worker's total number of slots.
     pub slots: u32,
     pub running: u32,
-    /// The slots that the running attempts occupy.
     pub used_slots: u32,
-    /// The task types that the worker handles.
     pub kinds: Vec<Box<str>>,
     /// The queues that the worker serves. An empty list means all.
     pub queues: Vec<Box<str>>,
     pub labels: Vec<Box<str>>,
-    /// The worker takes no new attempts.
     pub draining: bool,
     /// The worker has a session. Without one, it keeps its attempts until their leases expire.
     pub connected: bool,
@@ -89,9 +85,7 @@ pub struct ClusterView {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
     pub id: NodeId,
-    /// The gRPC `host:port`, or empty until it is known.
     pub grpc: Box<str>,
-    /// The HTTP `host:port`, or empty until it is announced.
     pub http: Box<str>,
     pub role: Role,
     /// The last log index known to be replicated to the member. Only the leader has it.

@@ -14,7 +14,6 @@ pub enum TroubleKind {
     Failing,
     /// Runs that have waited too long although a suitable worker exists.
     Late,
-    /// Runs that no connected worker can run.
     NoWorker,
     /// Schedules that were still running at their next fire time.
     Overrunning,
@@ -47,7 +46,6 @@ pub struct AffectedTask {
     pub name: Box<str>,
     pub kind: Box<str>,
     pub queue: Box<str>,
-    /// When the trouble began for this task.
     pub since: Timestamp,
 }
 

@@ -9,10 +9,13 @@ use crate::id::{SessionId, Token};
 /// (P7.3, P9.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Confirm {
-    /// The `Hello` of a new worker session.
     Hello(SessionId),
     /// A worker's request to renew the leases of `tokens`.
-    Heartbeat { session: SessionId, seq: u64, tokens: Vec<Token> },
+    Heartbeat {
+        session: SessionId,
+        seq: u64,
+        tokens: Vec<Token>,
+    },
     /// A history cursor that does not match this node's state.
     Cursor(HistoryCursor),
 }

@@ -80,7 +80,6 @@ impl Drafts {
         self.reach += records;
     }
 
-    /// Adds a command that has no profile.
     pub fn push(&mut self, at: Timestamp, command: &Command<'_>, origin: Origin) {
         self.unreserved |= origin.is_loose();
         let (builder, origins) = self.room(at, weight(command));
@@ -154,7 +153,6 @@ impl Drafts {
         self.room(at, 0);
     }
 
-    /// Closes the open entry if its timestamp is before `at`.
     pub fn cut_before(&mut self, at: Timestamp) {
         if self.open.as_ref().is_some_and(|(_, _, begun)| *begun < at) {
             self.close();

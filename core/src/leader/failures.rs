@@ -23,7 +23,6 @@ pub(super) struct Failures {
 }
 
 impl Failures {
-    /// Logs that `run` has failed permanently, unless the rate limit is reached.
     pub(super) fn tell(
         &mut self,
         now: Instant,

@@ -30,7 +30,6 @@ const HISTORY: Fault = Fault { kind: FaultKind::History, node: NodeId(0) };
 pub(crate) struct Faults {
     /// Since when each observation has differed from the replicated state without interruption.
     differing: BTreeMap<Fault, Instant>,
-    /// When the latest observation was made.
     observed_at: Instant,
     /// The changes to propose in the next plan, each with its text.
     due: Vec<(Fault, bool, String)>,

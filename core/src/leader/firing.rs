@@ -230,7 +230,6 @@ impl Firing {
         self.with(rule, |_| ()).is_some()
     }
 
-    /// Unblocks a schedule, because its rule may have changed.
     pub fn look_again(&mut self, task: Serial) {
         self.unknown.remove(&task);
     }

@@ -43,7 +43,7 @@ use roster::Roster;
 use stamp::Stamp;
 use workers::Workers;
 
-use crate::ask::{Rejection, Reply};
+use crate::ask::Rejection;
 use crate::effect::{Effect, Note};
 use crate::id::{ClusterId, NodeId, Ticket};
 use crate::machine::{Deadline, Outbox, When};
@@ -59,9 +59,7 @@ pub use history::fit::HistoryCursor;
 pub struct Terms {
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// This node's addresses and feature levels.
     pub member: Member,
-    /// The interval at which workers renew their leases.
     pub heartbeat: Duration,
     /// The most bytes that may be proposed but not applied (P8.4).
     pub inflight_bytes_max: usize,
@@ -146,7 +144,6 @@ impl Leader {
         self.term
     }
 
-    /// Whether the first entry of the leader's term is applied.
     pub const fn is_awake(&self) -> bool {
         self.awake
     }
@@ -174,7 +171,6 @@ impl Leader {
         self.pipeline.next_proposal()
     }
 
-    /// Records that Raft accepted that entry at `index` in `term`.
     pub fn proposed(&mut self, term: u64, index: u64) {
         self.pipeline.on_proposed(term, index);
     }
@@ -215,7 +211,7 @@ impl Leader {
         out: &mut Outbox<Effect>,
     ) {
         let mut answer = |ticket: Ticket, why: Rejection| {
-            out.push(Effect::Answer { ticket, reply: Reply::Rejected(why) });
+            out.push(Effect::reject(ticket, why));
         };
         // P3.6: a proposed command may still commit, so its outcome is unknown.
         for (origin, proposed) in self.pipeline.into_origins() {

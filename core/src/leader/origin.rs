@@ -16,9 +16,7 @@ pub enum Origin {
     /// One task of a submit.
     Submit {
         id: Box<str>,
-        /// The number of the submit in `Admission`.
         call: u64,
-        /// The task's position in the submit.
         place: u32,
         /// The task's status unless it starts immediately.
         status: TaskStatus,
@@ -41,56 +39,67 @@ pub enum Origin {
     Edit {
         ticket: Ticket,
         id: Box<str>,
-        /// Distinguishes the task from a later one with the same id.
         serial: Serial,
     },
-    /// The deletion of a task.
     Delete {
         ticket: Ticket,
-        /// The task before the deletion, for the reply.
         was: Box<TaskView>,
     },
     /// The recording of an idempotency key.
-    Claim { ticket: Ticket },
+    Claim {
+        ticket: Ticket,
+    },
     /// A change of a queue's pause or limits.
-    Valve { ticket: Ticket, queue: Box<str> },
-    /// The creation or revocation of an access token.
-    Pass { ticket: Ticket, name: Box<str> },
-    /// An update of the cluster's settings.
-    Settings { ticket: Ticket },
+    Valve {
+        ticket: Ticket,
+        queue: Box<str>,
+    },
+    Pass {
+        ticket: Ticket,
+        name: Box<str>,
+    },
+    Settings {
+        ticket: Ticket,
+    },
     /// The start or end of a node or database fault.
     Fault,
     /// A worker's report that an attempt has finished.
     Report {
-        /// The session to acknowledge it on.
         session: SessionId,
         token: Token,
     },
     /// The start of a ready run on reserved slots. Planning.
-    Open { instance: InstanceId, slots: u32 },
+    Open {
+        instance: InstanceId,
+        slots: u32,
+    },
     /// The start of a workflow or broadcast. Planning.
     Begin,
     /// A checkpoint that an attempt has saved.
     Save,
     /// A fire time, or the correction of one. Planning.
-    Fire { open: Option<InstanceId>, loose: bool },
+    Fire {
+        open: Option<InstanceId>,
+        loose: bool,
+    },
     /// The expiry of a lease. Planning.
-    Lost { token: Token },
+    Lost {
+        token: Token,
+    },
     /// The expiry of a run timeout on the leader's clock. Planning.
     TimeOut,
-    /// The registration of a worker instance.
-    Register { instance: InstanceId },
-    /// The removal of a worker instance that is gone.
-    Retire { instance: InstanceId },
+    Register {
+        instance: InstanceId,
+    },
+    Retire {
+        instance: InstanceId,
+    },
     /// The pause of this cluster after a restored cluster has replaced it.
     Heir,
-    /// The progress of the history database.
     Stored,
     /// The dropping of changes that history has not stored (P9.5).
     Dropped,
-    /// A node's addresses and feature levels.
     Addresses,
-    /// An increase of the cluster's feature level.
     Raise,
     /// The principal of the commands that follow in the entry.
     By,
@@ -127,7 +136,6 @@ impl Origin {
         }
     }
 
-    /// The worker and the number of slots that are reserved for the command.
     pub fn promised(&self) -> Option<(InstanceId, u32)> {
         match self {
             Self::Submit { open, .. } | Self::Fire { open, .. } | Self::Change { open, .. } => {

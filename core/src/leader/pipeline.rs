@@ -21,7 +21,6 @@ pub(super) struct Pipeline {
     queued: VecDeque<Draft>,
     /// Entries that are proposed but not applied, in log order.
     in_flight: VecDeque<InFlight>,
-    /// The size of all these entries.
     bytes: usize,
     /// How many of their commands are [planning commands](Origin::is_planning).
     planning: u32,
@@ -57,7 +56,6 @@ impl Pipeline {
         self.queued.front().map(|draft| draft.data.clone())
     }
 
-    /// Records that Raft accepted the entry from [`Self::next_proposal`].
     pub(super) fn on_proposed(&mut self, term: u64, index: u64) {
         let Some(Draft { data, origins, at }) = self.queued.pop_front() else { return };
         self.in_flight.push_back(InFlight { term, index, at, origins, bytes: data.len() });

@@ -85,11 +85,8 @@ impl Leader {
         self.plan_fires(at, state, out);
         self.plan_hands(at, state);
         for moved in self.firing.verify(state, at) {
-            self.drafts.push(
-                at,
-                &Command::Reschedule(moved),
-                Origin::Fire { open: None, loose: false },
-            );
+            let origin = Origin::Fire { open: None, loose: false };
+            self.drafts.push(at, &Command::Reschedule(moved), origin);
         }
     }
 
@@ -146,7 +143,6 @@ impl Leader {
         state.due_hands().filter(move |hand| !full && !leaves(hand))
     }
 
-    /// Advances each backfill by one fire time.
     fn plan_hands(&mut self, at: Timestamp, state: &State) {
         let hands: Vec<DueHand<'_>> = self.hands(state).take(FIRES_MAX).collect();
         let mut asked = 0;
@@ -190,15 +186,9 @@ impl Leader {
             }
             self.drafts.speak_for(by);
             let (start, status, due) = self.start(&task, at);
-            let open = match status {
-                TaskStatus::Ready => self.slot_for_new(&task.profile, state),
-                TaskStatus::Waiting
-                | TaskStatus::Running
-                | TaskStatus::Succeeded
-                | TaskStatus::Failed
-                | TaskStatus::Cancelled
-                | TaskStatus::Skipped => None,
-            };
+            let open = (status == TaskStatus::Ready)
+                .then(|| self.slot_for_new(&task.profile, state))
+                .flatten();
             let NewTask { id, name, payload, priority, profile, recalled, trace, schedule: _ } =
                 task;
             let create = Create {

@@ -50,7 +50,6 @@ impl Roster {
         }
     }
 
-    /// Allows another `RaiseLevel` command, once the previous one is applied or lost.
     pub(super) const fn on_raise_settled(&mut self) {
         self.raising = false;
     }

@@ -88,8 +88,7 @@ impl Leader {
                     // updated.
                     Some(other) => {
                         let is = state.revision_of(other);
-                        let reply = Reply::Rejected(Rejection::Revision { is });
-                        out.push(Effect::Answer { ticket, reply });
+                        out.push(Effect::reject(ticket, Rejection::Revision { is }));
                     }
                     None => self.settle_change(ticket, &id, None, answer, state, out),
                 }
@@ -103,15 +102,10 @@ impl Leader {
                 out.push(Effect::Answer { ticket, reply });
             }
             Origin::Claim { ticket } => {
-                let reply = match answer {
-                    Applied::Refused(refusal) => refused("", refusal, None, state),
-                    Applied::Repeated { .. } => Reply::Claimed { before: true },
-                    Applied::Created { .. }
-                    | Applied::Opened { .. }
-                    | Applied::Closed { .. }
-                    | Applied::Fired { .. }
-                    | Applied::Stopping { .. }
-                    | Applied::Done => Reply::Claimed { before: false },
+                let reply = if let Applied::Refused(refusal) = answer {
+                    refused("", refusal, None, state)
+                } else {
+                    Reply::Claimed { before: matches!(answer, Applied::Repeated { .. }) }
                 };
                 out.push(Effect::Answer { ticket, reply });
             }
@@ -255,7 +249,7 @@ impl Leader {
             | Origin::Valve { ticket, .. }
             | Origin::Settings { ticket }
             | Origin::Pass { ticket, .. } => {
-                out.push(Effect::Answer { ticket, reply: Reply::Rejected(why.clone()) });
+                out.push(Effect::reject(ticket, why.clone()));
             }
 
             Origin::Report { session, token } => self.workers.on_report_lost(session, token, out),

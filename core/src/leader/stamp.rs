@@ -11,7 +11,6 @@ use crate::time::{Instant, Now, Timestamp};
 pub struct Stamp {
     /// The latest timestamp that was put on an entry.
     last: Timestamp,
-    /// The monotonic time at which `last` was taken.
     mark: Instant,
 }
 

@@ -34,7 +34,6 @@ impl Announcer {
         }
     }
 
-    /// Lets the next announcement go out immediately.
     pub(super) const fn on_leader_change(&mut self, now: Instant) {
         self.announce_at = now;
     }

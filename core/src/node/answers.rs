@@ -12,20 +12,13 @@ use crate::id::{NodeId, RecordRef, Ticket, Token};
 use crate::leader::callers::intake::is_full_of_history;
 use crate::machine::Outbox;
 use crate::state::view::{TaskStatus, TaskView, WaitCode, WaitView};
-use crate::time::Now;
 
 /// The most slots that one list request scans. This keeps a turn short, and the client continues
 /// from the cursor.
 pub(super) const WALK_SLOTS_MAX: usize = 2_000;
 
 impl Node {
-    pub(super) fn answer(
-        &mut self,
-        now: Now,
-        ticket: Ticket,
-        request: Request,
-        out: &mut Outbox<Effect>,
-    ) {
+    pub(super) fn answer(&mut self, ticket: Ticket, request: Request, out: &mut Outbox<Effect>) {
         let reply = match request {
             Request::Task { id, .. } => self.task(&id),
             Request::Tasks { ids: Some(ids), .. } => {
@@ -56,20 +49,14 @@ impl Node {
                 }
                 None => Reply::Rejected(self.not_leader()),
             },
-            Request::Workers => match &self.leader {
-                Some(leader) => leader.workers.list(now),
-                None => Reply::Rejected(self.not_leader()),
-            },
-            Request::Troubles => match &self.leader {
-                Some(leader) => leader.troubles(now, &self.state, &self.failures),
-                None => Reply::Rejected(self.not_leader()),
-            },
             Request::Queues { .. } => Reply::Queues(self.state.queues()),
             Request::Settings { .. } => Reply::settings(&self.state),
-            // `Node::on_request` routes writes to the leader, so they never arrive here.
+            // `Node::on_request` routes these to the leader, so they never arrive here.
             Request::Submit(_)
             | Request::Resubmit(_)
             | Request::Mutate(_)
+            | Request::Workers
+            | Request::Troubles
             | Request::Dismiss { .. }
             | Request::Members(_)
             | Request::Transfer { .. } => Reply::Rejected(self.not_leader()),
@@ -158,7 +145,6 @@ impl Node {
         Reply::Tasks { tasks, deleted: Vec::new(), next }
     }
 
-    /// The content of the reply to [`Request::Cluster`].
     pub fn cluster_view(&self) -> ClusterView {
         let (clocks, _) = self.fitness.vitals().clocks(self.now);
         let median = clocks::median(&clocks);

@@ -31,7 +31,6 @@ pub struct NodeConfig {
     pub max_level: u32,
     /// The gRPC addresses from `--peer`, used until a node's own announcement is replicated.
     pub peers: Vec<(NodeId, Box<str>)>,
-    /// The interval at which workers renew their leases.
     pub lease_heartbeat: Duration,
     /// The log must grow beyond this size before it is compacted into a snapshot (P10.3).
     pub snapshot_log_bytes_min: u64,
@@ -69,7 +68,6 @@ impl NodeConfig {
         Member { grpc, http, levels: Levels { from, to: to.min(self.max_level.max(level)) } }
     }
 
-    /// A configuration with the defaults from `limits.rs`.
     pub fn new(id: NodeId, voters: Vec<NodeId>, incarnation: Incarnation, seed: u64) -> Self {
         Self {
             group: GroupId(1),

@@ -17,7 +17,6 @@ pub(super) struct Syncs {
     began: Instant,
     slowest: Duration,
     before: Duration,
-    /// The durations of the last 3 syncs.
     last: [Duration; 3],
 }
 
@@ -26,7 +25,6 @@ impl Syncs {
         self.pending.push_back((n, now));
     }
 
-    /// Records that every `Persist` up to `n` is durable.
     pub(super) fn done(&mut self, now: Instant, n: u64) {
         self.turn(now);
         self.last = [self.last[1], self.last[2], self.waits(now)];
@@ -35,7 +33,6 @@ impl Syncs {
         }
     }
 
-    /// How long the oldest pending `Persist` has been waiting.
     pub(super) fn waits(&self, now: Instant) -> Duration {
         self.pending.front().map_or(Duration::ZERO, |(_, since)| now.since(*since))
     }

@@ -28,7 +28,6 @@ pub(super) struct Fitness {
     marks: Marks,
     /// Microseconds to add to this node's wall clock. Zero unless the clock is proven wrong (P6.2).
     clock_error: i64,
-    /// The earliest time for the next automatic leadership transfer.
     hand_on_at: Instant,
 }
 
@@ -109,7 +108,6 @@ impl Fitness {
         true
     }
 
-    /// Removes the vitals from a peer's message and records them.
     pub(super) fn take_vitals(&mut self, now: Now, envelope: &mut Envelope, consensus: &Consensus) {
         if let Some(vitals) = envelope.vitals.take() {
             let hears = consensus.hears(envelope);
@@ -124,7 +122,6 @@ impl Fitness {
         }
     }
 
-    /// Converts a corrected time back to this node's own wall clock.
     pub(super) const fn unstamped(&self, at: Timestamp) -> Timestamp {
         at.plus_micros(-self.clock_error)
     }
@@ -136,7 +133,6 @@ impl Fitness {
         Now { mono: now.mono, wall: now.wall.plus_micros(error) }
     }
 
-    /// Attaches this node's vitals to a Raft message if its receiver is due for them.
     pub(super) fn tell_vitals(&mut self, now: Now, grpc: &str, envelope: &mut Envelope) {
         if matches!(envelope.body, Body::Raft(_)) && self.vitals.is_due(envelope.to) {
             let (marks, sync) = (self.marks.newest(), self.syncs.slowest(now.mono));
@@ -168,7 +164,6 @@ impl Fitness {
         best.map(|peer| peer.id)
     }
 
-    /// Whether voter `id` is an acceptable successor.
     pub(super) fn is_fit(&self, now: Now, id: NodeId, why: Unfit, consensus: &Consensus) -> bool {
         let peers = consensus.progress();
         peers.iter().any(|peer| peer.id == id && self.fits(now, peer, why, consensus))

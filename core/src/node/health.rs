@@ -4,13 +4,11 @@
 use super::Node;
 use super::fitness::sync_max;
 use super::marks::Finding;
-use crate::ask::Reply;
 use crate::effect::{Effect, Note};
 use crate::machine::Outbox;
 use crate::time::Now;
 
 impl Node {
-    /// Checks this node's health before the turn is planned.
     pub(super) fn weigh(&mut self, now: Now, out: &mut Outbox<Effect>) {
         if self.fitness.begin_turn(now, self.config.id, &self.consensus) {
             let (members, heard) = (self.consensus.members(), self.fitness.vitals().heard(now));
@@ -68,8 +66,7 @@ impl Node {
             out.push(Effect::Note(Note::Following { term, leader: None }));
         }
         for ticket in self.waits.leave().into_iter().chain(self.snapshots.leave()) {
-            let reply = Reply::Rejected(self.not_leader());
-            out.push(Effect::Answer { ticket, reply });
+            out.push(Effect::reject(ticket, self.not_leader()));
         }
     }
 }

@@ -19,41 +19,57 @@ pub enum Input {
     /// effects (P1.2).
     Flush,
     /// Every `Persist` up to and including this number is durable (P3.1).
-    Persisted { n: u64 },
-    /// A message from another node.
+    Persisted {
+        n: u64,
+    },
     Peer(Box<Envelope>),
     /// The stream to a peer broke, or could not be opened.
-    PeerUnreachable { to: NodeId },
+    PeerUnreachable {
+        to: NodeId,
+    },
     /// A `SendSnapshot` effect has finished.
     SnapshotSent {
         to: NodeId,
-        /// Every chunk reached the peer.
         delivered: bool,
     },
     /// The total bytes of `SnapshotWrite` effects that are written since the node started,
     /// including those of aborted files. The node may then emit more.
-    SnapshotWritten { bytes: u64 },
+    SnapshotWritten {
+        bytes: u64,
+    },
     /// The file of a `SnapshotFinish` effect is synced and renamed into place (P10.1).
-    SnapshotSaved { index: u64 },
-    /// A request from a client.
+    SnapshotSaved {
+        index: u64,
+    },
     Ask {
-        /// Identifies the request in its reply.
         ticket: Ticket,
         request: Request,
         /// The sender, if the cluster requires authentication (P12.4).
         by: Option<Arc<Asker>>,
     },
     /// The client no longer wants a reply, for example because its wait timed out.
-    Abandon { ticket: Ticket },
+    Abandon {
+        ticket: Ticket,
+    },
     /// An attached reader has consumed all output before `offset` (P7.9).
-    Taken { ticket: Ticket, offset: u64 },
+    Taken {
+        ticket: Ticket,
+        offset: u64,
+    },
     /// A frame from a worker. The first frame of a session is its `Hello`.
-    Worker { session: SessionId, frame: WorkerFrame },
+    Worker {
+        session: SessionId,
+        frame: WorkerFrame,
+    },
     /// The host's send queue for a worker is congested, or has drained again. A worker that is
     /// `behind` is sent no attempts.
-    WorkerBehind { session: SessionId, behind: bool },
-    /// A worker's connection has closed.
-    WorkerGone { session: SessionId },
+    WorkerBehind {
+        session: SessionId,
+        behind: bool,
+    },
+    WorkerGone {
+        session: SessionId,
+    },
     /// The history database is open, and its cursor row has these values (P9.2).
     HistoryReady {
         epoch: u64,
@@ -63,17 +79,18 @@ pub enum Input {
     /// A history transaction has committed and moved the cursor.
     HistoryStored {
         epoch: u64,
-        /// The last change that the database has.
         through: u64,
     },
     /// The history database is unreachable or returned an error. The node offers the batch again
     /// after the next `HistoryReady`.
     HistoryFailed {
-        /// A message with the cause and the remedy.
         why: Box<str>,
     },
     /// The history database belongs to the cluster `owner`.
-    HistoryForeign { owner: ClusterId, epoch: u64 },
+    HistoryForeign {
+        owner: ClusterId,
+        epoch: u64,
+    },
     /// Stop taking work, and transfer leadership if a follower can take it.
     Shutdown,
 }

@@ -35,7 +35,6 @@ impl Lag {
         }
     }
 
-    /// Samples the applied index at the end of a turn.
     pub(super) fn look_at_log(&mut self, now: Instant, state: &State, leads: bool) {
         let applied = state.applied_index();
         self.agreed = match self.agreed {
@@ -46,7 +45,6 @@ impl Lag {
         };
     }
 
-    /// Whether a member with this match index is not keeping up.
     pub(super) fn is_behind(&self, match_index: u64) -> bool {
         self.agreed.is_some_and(|(then, ..)| match_index < then)
     }

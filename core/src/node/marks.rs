@@ -30,7 +30,6 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// The result of comparing digest checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
-    /// No problem is proven.
     Sound,
     /// A majority has a different state than this node at this index.
     Diverged(u64),
@@ -48,7 +47,6 @@ pub(super) struct Marks {
     dispute: Option<Dispute>,
     /// The index of the newest checkpoint, and the last time at which no later entry was applied.
     marked: (u64, Instant),
-    /// The earliest time for the next forced checkpoint.
     ask_at: Instant,
     /// A checkpoint has arrived since the last evaluation, or that evaluation found a problem.
     pending: bool,
@@ -76,7 +74,6 @@ enum Vote {
 }
 
 impl Marks {
-    /// Creates a checker that takes a checkpoint at each index divisible by `every`.
     pub(super) const fn new(every: u64) -> Self {
         let start = Instant::from_micros(0);
         Self {
@@ -113,7 +110,6 @@ impl Marks {
         true
     }
 
-    /// Records a checkpoint of this node's state.
     pub(super) fn note(&mut self, mark: Mark) {
         self.own.push_back(mark);
         if self.own.len() > OWN_MAX {
@@ -139,7 +135,6 @@ impl Marks {
         told
     }
 
-    /// Records the checkpoints that a peer has sent.
     pub(super) fn hear(&mut self, from: NodeId, marks: &[Mark]) {
         self.pending = true;
         let known = self.peers.entry(from).or_default();

@@ -38,7 +38,6 @@ const TRANSFER_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(super) struct Wishes {
     open: Vec<(Ticket, MemberWish, Since)>,
-    /// The log index of the latest proposed membership step.
     under_way: Option<u64>,
     /// The joining nodes whose addresses this leader has proposed.
     placed: BTreeSet<Incarnation>,
@@ -57,7 +56,6 @@ struct Since {
     agreed: u64,
 }
 
-/// The leader's next action for a membership request.
 enum Next {
     Propose(Amendment),
     Refuse(Rejection),
@@ -112,8 +110,7 @@ impl Node {
         }
         let what =
             format!("{WISHES_MAX} membership changes are already pending; try again later").into();
-        let reply = Reply::Rejected(Rejection::Full { what, retry_after_ms: 1_000 });
-        out.push(Effect::Answer { ticket, reply });
+        out.push(Effect::reject(ticket, Rejection::Full { what, retry_after_ms: 1_000 }));
     }
 
     /// Why a request is invalid, if it is. The membership must be confirmed as current.
@@ -197,7 +194,6 @@ impl Node {
         change.or_else(|| self.promotion(now))
     }
 
-    /// The reply to a request that the membership already satisfies.
     fn fulfilled(&mut self, wish: &MemberWish) -> Option<Reply> {
         let table = self.consensus.members();
         match wish {
@@ -368,7 +364,6 @@ impl Node {
         (!rises || steady.next().is_some()).then_some(Amendment::Promote(first))
     }
 
-    /// Starts a leadership transfer that a client requested.
     pub(super) fn hand_over(
         &mut self,
         now: Now,
@@ -394,15 +389,14 @@ impl Node {
                 let next = (ticket, now.mono + TRANSFER_MAX);
                 if let Some((former, _)) = self.wishes.transfer.replace(next) {
                     let reason = "a later leadership transfer request replaced this one".into();
-                    let reply = Reply::Rejected(Rejection::Unavailable { reason });
-                    out.push(Effect::Answer { ticket: former, reply });
+                    out.push(Effect::reject(former, Rejection::Unavailable { reason }));
                 }
                 return;
             }
             Ok(_) => nobody_fit(),
             Err(refused) => refused,
         };
-        out.push(Effect::Answer { ticket, reply: Reply::Rejected(refused) });
+        out.push(Effect::reject(ticket, refused));
     }
 
     /// Replies to the pending transfer request once another node leads, or when it times out.
@@ -414,8 +408,7 @@ impl Node {
         } else if now.mono >= until {
             self.wishes.transfer = None;
             let reason = "the leadership transfer timed out; try again".into();
-            let reply = Reply::Rejected(Rejection::Unavailable { reason });
-            out.push(Effect::Answer { ticket, reply });
+            out.push(Effect::reject(ticket, Rejection::Unavailable { reason }));
         }
     }
 

@@ -72,7 +72,6 @@ pub struct Node {
     failures: RecentFailures,
     sampler: samples::Sampler,
     lag: Lag,
-    /// The time of the latest step.
     now: Now,
     // Scratch buffers, kept for their allocations.
     changes: Changes,
@@ -237,7 +236,6 @@ impl Node {
         }
     }
 
-    /// Queues `confirm` for the next ReadIndex round.
     fn confirm(&mut self, now: Now, confirm: Option<Confirm>) {
         if let Some(confirm) = confirm {
             self.reads.ask(now.mono, Question::Confirm(confirm));
@@ -273,7 +271,6 @@ impl Node {
         out.push(Effect::Halt { reason });
     }
 
-    /// The rejection for a request that needs the leader.
     fn not_leader(&self) -> Rejection {
         match self.leader_elsewhere() {
             Some(leader) => {

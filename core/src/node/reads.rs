@@ -20,7 +20,6 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// Work that must wait for a ReadIndex round, because a deposed or lagging node must not do it.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Question {
-    /// A client's read request.
     Ask(Ticket, Request),
     /// A message from a worker or from the history database.
     Confirm(Confirm),
@@ -57,7 +56,6 @@ impl Reads {
         self.rounds.insert(id, core::mem::take(&mut self.fresh));
     }
 
-    /// Completes a round. Its reads then wait until `index` is applied.
     pub(super) fn ended(&mut self, id: ReadId, index: u64) {
         if let Some(asking) = self.rounds.remove(&id) {
             self.waiting.push_back((index, asking));
@@ -110,7 +108,6 @@ impl Reads {
         tickets
     }
 
-    /// When to call [`Reads::take_expired`] next.
     pub(super) fn next(&self) -> Option<Instant> {
         // Reads within a round are in arrival order, but rounds may complete out of order.
         let rounds = self.rounds.values().chain(self.waiting.iter().map(|(_, asking)| asking));
@@ -120,7 +117,6 @@ impl Reads {
         oldest.map(|asking| asking.since + PATIENCE).min()
     }
 
-    /// Keeps only the reads that `keep` accepts, at every stage.
     fn retain(&mut self, mut keep: impl FnMut(&Asking) -> bool) {
         self.fresh.retain(&mut keep);
         let asked = self.rounds.values_mut().chain(self.waiting.iter_mut().map(|(_, it)| it));

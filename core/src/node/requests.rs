@@ -22,8 +22,7 @@ impl Node {
         out: &mut Outbox<Effect>,
     ) {
         if self.has_diverged() && request != Request::Cluster {
-            let reply = Reply::Rejected(self.not_leader());
-            return out.push(Effect::Answer { ticket, reply });
+            return out.push(Effect::reject(ticket, self.not_leader()));
         }
         match request {
             Request::Cluster => {
@@ -35,7 +34,7 @@ impl Node {
             | Request::Upcoming { stale: true, .. }
             | Request::Attempts { stale: true, .. }
             | Request::Settings { stale: true }
-            | Request::Queues { stale: true } => self.answer(now, ticket, request, out),
+            | Request::Queues { stale: true } => self.answer(ticket, request, out),
             Request::Task { .. }
             | Request::Tasks { .. }
             | Request::Upcoming { .. }
@@ -77,19 +76,17 @@ impl Node {
         }
         if self.is_stopping() {
             let reason = "this node is shutting down".into();
-            let reply = Reply::Rejected(Rejection::Unavailable { reason });
-            return out.push(Effect::Answer { ticket, reply });
+            return out.push(Effect::reject(ticket, Rejection::Unavailable { reason }));
         }
         if request.adds_work()
             && let Some(full) = self.pressure()
         {
-            return out.push(Effect::Answer { ticket, reply: Reply::Rejected(full) });
+            return out.push(Effect::reject(ticket, full));
         }
         // P12.1: a new leader may not have applied the latest token revocations yet.
         let deaf = self.leader.as_ref().is_some_and(|leader| !leader.is_awake());
         if deaf && !self.state.passes().is_empty() {
-            return out
-                .push(Effect::Answer { ticket, reply: Reply::Rejected(Rejection::NoLeader) });
+            return out.push(Effect::reject(ticket, Rejection::NoLeader));
         }
         let request = match request {
             Request::Members(wish) => return self.wish(now, ticket, wish, out),
@@ -109,12 +106,10 @@ impl Node {
                 leader.change(Asked { ticket, mutation, confirmed: false, by }, &self.state, out);
             }
             Request::Dismiss { worker } => {
-                let reply = leader.workers.dismiss(now, &worker);
-                out.push(Effect::Answer { ticket, reply });
+                out.push(Effect::Answer { ticket, reply: leader.workers.dismiss(now, &worker) });
             }
             Request::Workers => {
-                let reply = leader.workers.list(now);
-                out.push(Effect::Answer { ticket, reply });
+                out.push(Effect::Answer { ticket, reply: leader.workers.list(now) });
             }
             Request::Troubles => {
                 let reply = leader.troubles(now, &self.state, &self.failures);

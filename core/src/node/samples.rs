@@ -24,7 +24,6 @@ pub(super) struct Sampler {
 }
 
 impl Sampler {
-    /// Records that this process leads `term`.
     pub(super) fn lead(&mut self, term: u64) {
         if self.terms.len() == TERMS_MAX {
             self.terms.pop_front();

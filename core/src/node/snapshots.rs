@@ -57,12 +57,10 @@ struct Ahead {
     bytes_max: u64,
     /// The total bytes of all `SnapshotWrite` effects.
     handed: u64,
-    /// How many of those bytes are written.
     taken: u64,
 }
 
 impl Ahead {
-    /// How many more bytes may be sent to the disk.
     fn room(&self) -> usize {
         let handed = if Bug::SnapshotOutrunsDisk.is_on() { 0 } else { self.handed };
         self.bytes_max.saturating_sub(handed.saturating_sub(self.taken)) as usize
@@ -79,9 +77,7 @@ impl Ahead {
 struct Own {
     meta: SnapshotMeta,
     bytes: u64,
-    /// Bytes that are encoded but not sent to the disk yet.
     rest: Bytes,
-    /// The whole state is encoded.
     encoded: bool,
     /// All bytes were sent to the disk, and the host is syncing and renaming the file.
     walked: bool,
@@ -127,12 +123,10 @@ impl Snapshots {
         walks || self.replaced.is_some()
     }
 
-    /// Records the total bytes that the host has written.
     pub(super) fn written(&mut self, bytes: u64) {
         self.ahead.taken = self.ahead.taken.max(bytes);
     }
 
-    /// Queues a request for a backup of everything applied so far.
     pub(super) fn want(&mut self, ticket: Ticket) {
         self.wanted.push((ticket, self.applied.0));
     }
@@ -271,7 +265,6 @@ impl Node {
         }
     }
 
-    /// Decodes a chunk of a peer's snapshot and writes it to the file.
     pub(super) fn receive_piece(&mut self, piece: SnapshotPiece, out: &mut Outbox<Effect>) {
         let SnapshotPiece { index, term: _, offset, data, last } = piece;
         if offset == 0 {
@@ -305,7 +298,6 @@ impl Node {
         }
     }
 
-    /// Discards a received snapshot that Raft has rejected.
     pub(super) fn refuse_snapshot(&mut self, index: u64, out: &mut Outbox<Effect>) {
         if self.snapshots.received.take_if(|received| received.index == index).is_some() {
             // The partial file would otherwise precede this node's own snapshot of the same index.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::reads::Question;
 use super::{Node, start};
-use crate::ask::{Rejection, Reply};
+use crate::ask::Rejection;
 use crate::consensus::{LogEntry, Mark, Role, RoleChange, Turn};
 use crate::effect::{Effect, Note};
 use crate::leader::{Leader, Terms};
@@ -36,7 +36,7 @@ impl Node {
         }
         self.end_transfer(now, out);
         for ticket in self.reads.impatient(now.mono) {
-            out.push(Effect::Answer { ticket, reply: Reply::Rejected(Rejection::NoLeader) });
+            out.push(Effect::reject(ticket, Rejection::NoLeader));
         }
         if let Some(leader) = &mut self.leader {
             leader.end_turn(now, &self.state, out);
@@ -54,7 +54,6 @@ impl Node {
         }
     }
 
-    /// Begins a ReadIndex round for the new reads, and returns whether it did.
     fn begin_reads(&mut self) -> bool {
         if !self.reads.wants_round() || !self.may_read() {
             return false;
@@ -258,10 +257,10 @@ impl Node {
             not_done == Rejection::NoLeader && self.wishes.is_under_way(self.state.applied_index());
         let why = if unknown { Rejection::OutcomeUnknown } else { not_done.clone() };
         for ticket in self.wishes.step_down() {
-            out.push(Effect::Answer { ticket, reply: Reply::Rejected(why.clone()) });
+            out.push(Effect::reject(ticket, why.clone()));
         }
         for ticket in self.reads.step_down() {
-            out.push(Effect::Answer { ticket, reply: Reply::Rejected(not_done.clone()) });
+            out.push(Effect::reject(ticket, not_done.clone()));
         }
         leader.step_down(&not_done, &self.not_leader_frame(), out);
     }
@@ -269,10 +268,9 @@ impl Node {
     fn resolve(&mut self, now: Now, question: Question, out: &mut Outbox<Effect>) {
         match question {
             Question::Ask(ticket, _) if self.has_diverged() => {
-                let reply = Reply::Rejected(self.not_leader());
-                out.push(Effect::Answer { ticket, reply });
+                out.push(Effect::reject(ticket, self.not_leader()));
             }
-            Question::Ask(ticket, request) => self.answer(now, ticket, request, out),
+            Question::Ask(ticket, request) => self.answer(ticket, request, out),
             Question::Confirm(confirm) => {
                 if let Some(leader) = &mut self.leader {
                     leader.confirmed(now, confirm, &self.state, out);
@@ -281,8 +279,7 @@ impl Node {
             Question::Unknown(asked) => match &mut self.leader {
                 Some(leader) => leader.change(asked, &self.state, out),
                 None => {
-                    let reply = Reply::Rejected(self.not_leader());
-                    out.push(Effect::Answer { ticket: asked.ticket, reply });
+                    out.push(Effect::reject(asked.ticket, self.not_leader()));
                 }
             },
         }

@@ -19,7 +19,6 @@ impl Node {
         self.leader.as_ref()?.rests_until(&self.state)
     }
 
-    /// One page of tasks after the cursor `after`, from a bounded scan.
     pub(super) fn upcoming(&self, filter: &TaskFilter, after: Option<Moment>, limit: u32) -> Reply {
         let mut schedules = self.state.next_schedules(after).peekable();
         let others =

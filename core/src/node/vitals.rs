@@ -33,14 +33,11 @@ const MARKS: usize = 8;
 /// The latest vitals from each peer, and the schedule for sending this node's own.
 #[derive(Debug)]
 pub(super) struct PeerVitals {
-    /// The sequence number of the latest message sent.
     mark: u64,
     due: Instant,
     /// When the other voters were first known.
     began: Option<Instant>,
-    /// Peers that still need vitals in this turn.
     untold: Vec<NodeId>,
-    /// The voters other than this node.
     voters: Vec<NodeId>,
     peers: BTreeMap<NodeId, Peer>,
 }
@@ -57,7 +54,6 @@ struct Peer {
     clock: Option<(Timestamp, Instant)>,
     /// The peer's slowest recent fsync, and when that report arrived.
     sync: Option<(Duration, Instant)>,
-    /// The gRPC address that the peer reports.
     grpc: Box<str>,
 }
 
@@ -135,12 +131,10 @@ impl PeerVitals {
         Some(Vitals { wall: now.wall, mark: self.mark, echo, marks, sync, grpc })
     }
 
-    /// The next peer that still needs vitals in this turn.
     pub(super) fn next_due_peer(&self) -> Option<NodeId> {
         self.untold.first().copied()
     }
 
-    /// Records the vitals of a node of this cluster.
     pub(super) fn hear(&mut self, now: Now, from: NodeId, vitals: &Vitals) {
         if self.peers.len() >= NODES_MAX && !self.peers.contains_key(&from) {
             return;
@@ -177,7 +171,6 @@ impl PeerVitals {
         heard.is_some_and(|(_, at)| now.mono.since(at) <= ALIVE)
     }
 
-    /// The time since a peer was last heard from, if it ever was.
     pub(super) fn silence(&self, now: Now, peer: NodeId) -> Option<Duration> {
         self.peers.get(&peer)?.heard.map(|(_, at)| now.mono.since(at))
     }
@@ -199,7 +192,6 @@ impl PeerVitals {
             && self.ahead(now, peer).is_some()
     }
 
-    /// The recently heard nodes, each with the address that it reports.
     pub(super) fn heard(&self, now: Now) -> impl Iterator<Item = (NodeId, &str)> {
         let heard = self.peers.iter().filter(move |(_, peer)| peer.is_heard(now));
         heard.map(|(id, peer)| (*id, &*peer.grpc))

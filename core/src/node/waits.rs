@@ -102,7 +102,6 @@ impl Waits {
         tasks.into_iter().flat_map(|task| self.look(task, state)).collect()
     }
 
-    /// Removes all waiters and returns their tickets.
     pub(super) fn leave(&mut self) -> Vec<Ticket> {
         self.by_task.clear();
         core::mem::take(&mut self.tasks).into_keys().collect()

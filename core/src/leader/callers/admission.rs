@@ -26,7 +26,6 @@ pub struct Asked {
     /// A ReadIndex round has confirmed this leader since the mutation arrived, so the leader may reply
     /// that the task does not exist.
     pub confirmed: bool,
-    /// The sender, if the cluster requires authentication.
     pub by: Option<Arc<Asker>>,
 }
 
@@ -37,15 +36,12 @@ pub struct Admission {
     calls: BTreeMap<u64, Call>,
     next_call: u64,
     tasks: VecDeque<Staged>,
-    /// Tasks that were postponed because the effort budget was used up.
     later: Later,
     /// The [`effort`] of the tasks planned since the budget was last reset.
     spent: u32,
-    /// The effort of the mutations planned since then.
     changed: u32,
     /// The size of all queued tasks and mutations.
     bytes: usize,
-    /// Mutations in arrival order.
     changes: Vec<Asked>,
 }
 
@@ -145,14 +141,12 @@ impl Admission {
         Some(Rejection::Full { what: what.into(), retry_after_ms: FULL_RETRY_MS })
     }
 
-    /// Removes all queued mutations, in arrival order.
     pub fn take_changes(&mut self) -> Vec<Asked> {
         let bytes: usize = self.changes.iter().map(weight_of).sum();
         self.bytes = self.bytes.saturating_sub(bytes);
         core::mem::take(&mut self.changes)
     }
 
-    /// Queues a mutation again that cannot be planned in this turn.
     pub fn put_back(&mut self, asked: Asked) {
         self.bytes += weight_of(&asked);
         self.changes.push(asked);
@@ -253,7 +247,6 @@ pub fn recurrence_of(task: &NewTask) -> Option<&Recurrence> {
     }
 }
 
-/// The bytes that a queued task is charged.
 fn weight(task: &NewTask) -> usize {
     const REST: usize = 256;
     REST + task.id.len()
@@ -263,7 +256,6 @@ fn weight(task: &NewTask) -> usize {
         + recalled_bytes(&task.recalled)
 }
 
-/// The bytes that a queued mutation is charged.
 fn weight_of(asked: &Asked) -> usize {
     const REST: usize = 64;
     let past = asked.mutation.archived().map_or(0, |past| past.view.payload.len());

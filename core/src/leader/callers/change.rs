@@ -12,7 +12,7 @@ use super::retry::{inputs_to_keep, original};
 use crate::ask::{Mutation, Rejection, Reply, StoredTask};
 use crate::cursor::Put;
 use crate::effect::Effect;
-use crate::id::{RecordRef, Ticket};
+use crate::id::RecordRef;
 use crate::leader::Leader;
 use crate::leader::origin::Origin;
 use crate::machine::Outbox;
@@ -61,14 +61,14 @@ impl Leader {
                             &Command::Settings(update),
                             Origin::Settings { ticket },
                         ),
-                        Err(why) => reject(ticket, why, out),
+                        Err(why) => out.push(Effect::reject(ticket, why)),
                     }
                 }
                 Mutation::Pass { name, pass } => {
                     if pass.as_ref().is_some_and(|pass| pass.role == Role::Metrics)
                         && let Err(why) = require_level("the metrics role", SECOND, state)
                     {
-                        reject(ticket, why, out);
+                        out.push(Effect::reject(ticket, why));
                         continue;
                     }
                     let pass = pass.map(|pass| Box::new(Pass { made_at: at, ..*pass }));
@@ -182,7 +182,7 @@ impl Leader {
                             );
                         }
                         Ok(None) => {}
-                        Err(why) => return reject(ticket, why, out),
+                        Err(why) => return out.push(Effect::reject(ticket, why)),
                     }
                 }
                 let onward = self.resumed(*missed, target, at, state);
@@ -204,7 +204,7 @@ impl Leader {
                             return out.push(Effect::Answer { ticket, reply });
                         }
                         Ok(hand) => Some(hand),
-                        Err(why) => return reject(ticket, why, out),
+                        Err(why) => return out.push(Effect::reject(ticket, why)),
                     },
                     None => None,
                 };
@@ -218,7 +218,7 @@ impl Leader {
                 let input = retried.as_ref().map(|task| inputs_to_keep(&change, key, task, state));
                 let input = match input.transpose() {
                     Ok(input) => input.flatten(),
-                    Err(why) => return reject(ticket, why, out),
+                    Err(why) => return out.push(Effect::reject(ticket, why)),
                 };
                 let original =
                     input.as_ref().zip(retried.as_ref()).map(|(input, task)| original(input, task));
@@ -278,7 +278,7 @@ impl Leader {
                      not write it; fix or delete the row"
                     .into(),
             );
-            return reject(ticket, Rejection::Invalid { field, detail }, out);
+            return out.push(Effect::reject(ticket, Rejection::Invalid { field, detail }));
         }
         let &StoredTask { ref view, as_of, before_gap } = stored;
         // After a restore, the database may hold a trace context that the cluster's level cannot store.
@@ -287,11 +287,11 @@ impl Leader {
         // only if it matches what the state remembers of the task's end.
         let past = Box::new(Past { id, trace, ..Past::of(view, as_of) });
         if before_gap && !state.remembers_end(id, view.serial, past.ended_at) {
-            return reject(ticket, Rejection::InGap, out);
+            return out.push(Effect::reject(ticket, Rejection::InGap));
         }
         let input = match inputs_to_keep(change, key(id, change), view, state) {
             Ok(input) => input,
-            Err(why) => return reject(ticket, why, out),
+            Err(why) => return out.push(Effect::reject(ticket, why)),
         };
         let original = input.as_ref().map(|input| original(input, view));
         let (mut open, mut told) = (None, Vec::new());
@@ -315,9 +315,10 @@ impl Leader {
             Mutation::Resume { .. } => match self.revival(view, at, state) {
                 Ok(Some(next)) => Command::Revive { past, next },
                 Ok(None) => {
-                    return reject(ticket, Rejection::Terminal { status: view.status }, out);
+                    return out
+                        .push(Effect::reject(ticket, Rejection::Terminal { status: view.status }));
                 }
-                Err(why) => return reject(ticket, why, out),
+                Err(why) => return out.push(Effect::reject(ticket, why)),
             },
             // These mutations never carry an archived task.
             Mutation::Cancel { .. }
@@ -342,10 +343,6 @@ impl Leader {
         };
         self.drafts.past(at, &view.profile, command, origin);
     }
-}
-
-fn reject(ticket: Ticket, why: Rejection, out: &mut Outbox<Effect>) {
-    out.push(Effect::Answer { ticket, reply: Reply::Rejected(why) });
 }
 
 /// The CPU cost of a mutation: the cron expressions to evaluate and the step tables to authorize.

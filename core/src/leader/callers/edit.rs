@@ -30,11 +30,10 @@ impl Leader {
         let is = state.revision_of(target);
         let is_other = seen.serial.is_some_and(|serial| serial != target.serial);
         if is_other || seen.revision.is_some_and(|revision| revision > is) {
-            let reply = Reply::Rejected(Rejection::Revision { is });
-            return out.push(Effect::Answer { ticket, reply });
+            return out.push(Effect::reject(ticket, Rejection::Revision { is }));
         }
         if let Err(why) = check_level(&task.profile, state) {
-            return out.push(Effect::Answer { ticket, reply: Reply::Rejected(why) });
+            return out.push(Effect::reject(ticket, why));
         }
         let held = state.recurrence(target);
         let recurs = matches!(task.schedule, Schedule::Recurring(_));
@@ -73,7 +72,7 @@ impl Leader {
                 return self.admission.put_back(again);
             }
             Due::Refused(why) => {
-                return out.push(Effect::Answer { ticket, reply: Reply::Rejected(why) });
+                return out.push(Effect::reject(ticket, why));
             }
         };
         let NewTask { id, name, payload, priority, profile, schedule: _, recalled: _, trace: _ } =
@@ -113,7 +112,6 @@ impl Leader {
         }
     }
 
-    /// Decides what happens to a fire time that is due under the old schedule.
     fn due_of(
         &mut self,
         target: RecordRef,
@@ -200,7 +198,6 @@ impl Leader {
         }
     }
 
-    /// Plans the pause or resume of a queue, or of the whole cluster.
     pub(super) fn plan_valve(
         &mut self,
         at: Timestamp,

@@ -20,7 +20,6 @@ pub fn is_full_of_history(state: &State, outbox_bytes_max: u64) -> bool {
 }
 
 impl Leader {
-    /// Admits a submit, or replies with a rejection.
     pub fn submit(
         &mut self,
         ticket: Ticket,
@@ -45,8 +44,7 @@ impl Leader {
         if asked.mutation.adds_work()
             && let Some(full) = self.outbox_bound(state)
         {
-            let reply = Reply::Rejected(full);
-            out.push(Effect::Answer { ticket, reply });
+            out.push(Effect::reject(ticket, full));
             return;
         }
         if let Some(reply) = self.admission.change(asked, self.share()) {

@@ -13,12 +13,10 @@ use crate::spec::NewTask;
 pub struct Staged {
     /// The number of the submit in `Admission`.
     pub call: u64,
-    /// The task's position in the submit.
     pub place: u32,
     pub task: NewTask,
     /// The submit is a resend (P8.2).
     pub retry: bool,
-    /// The sender, if the cluster requires authentication.
     pub by: Option<Arc<Asker>>,
 }
 

@@ -20,23 +20,14 @@ pub(in crate::leader) fn not_set(
     (most, there): (usize, &str),
     state: &State,
 ) -> Option<Reply> {
-    match answer {
-        Applied::Refused(Refusal::Full) => {
-            let what = format!("the limit of {most} {there} is reached").into();
-            Some(Reply::Rejected(Rejection::Full { what, retry_after_ms: 10_000 }))
-        }
-        Applied::Refused(refusal) => Some(refused(name, refusal, None, state)),
-        Applied::Created { .. }
-        | Applied::Repeated { .. }
-        | Applied::Opened { .. }
-        | Applied::Closed { .. }
-        | Applied::Fired { .. }
-        | Applied::Stopping { .. }
-        | Applied::Done => None,
+    let Applied::Refused(refusal) = answer else { return None };
+    if refusal != Refusal::Full {
+        return Some(refused(name, refusal, None, state));
     }
+    let what = format!("the limit of {most} {there} is reached").into();
+    Some(Reply::Rejected(Rejection::Full { what, retry_after_ms: 10_000 }))
 }
 
-/// The result for one task of a submit.
 pub(in crate::leader) fn accepted(
     id: &str,
     answer: Applied,
@@ -79,7 +70,6 @@ pub(in crate::leader) fn accepted(
     }
 }
 
-/// The reply to a mutation that `apply` refused.
 pub(in crate::leader) fn refused(
     id: &str,
     refusal: Refusal,
@@ -160,7 +150,6 @@ pub(in crate::leader) fn check_level(profile: &Profile, state: &State) -> Result
     }
 }
 
-/// Refuses `feature` until the cluster has reached the level that introduces it.
 pub(in crate::leader) const fn require_level(
     feature: &'static str,
     needed: u32,
@@ -247,43 +236,28 @@ impl Leader {
         state: &State,
     ) -> Reply {
         let task = state.find(id);
-        match answer {
-            Applied::Refused(refusal) => {
-                if was.is_none()
-                    && let Some(reply) = task.and_then(|task| moved(task, refusal, state))
-                {
-                    return reply;
-                }
-                let status = task.and_then(|task| state.task_glance(task)).map(|task| task.status);
-                moved_on(id, refusal, state).unwrap_or_else(|| refused(id, refusal, status, state))
+        if let Applied::Refused(refusal) = answer {
+            if was.is_none()
+                && let Some(reply) = task.and_then(|task| moved(task, refusal, state))
+            {
+                return reply;
             }
-            Applied::Created { .. }
-            | Applied::Repeated { .. }
-            | Applied::Opened { .. }
-            | Applied::Closed { .. }
-            | Applied::Fired { .. }
-            | Applied::Stopping { .. }
-            | Applied::Done => match task.and_then(|task| self.task_view(task, state)).or(was) {
-                Some(view) => Reply::Task(view),
-                None if state.is_deleted(id) => Reply::missing(id, state),
-                None => Reply::Repeated { stored: state.stored() },
-            },
+            let status = task.and_then(|task| state.task_glance(task)).map(|task| task.status);
+            return moved_on(id, refusal, state)
+                .unwrap_or_else(|| refused(id, refusal, status, state));
+        }
+        match task.and_then(|task| self.task_view(task, state)).or(was) {
+            Some(view) => Reply::Task(view),
+            None if state.is_deleted(id) => Reply::missing(id, state),
+            None => Reply::Repeated { stored: state.stored() },
         }
     }
 
     /// The reply to a delete, which contains the task as it was.
     pub(in crate::leader) fn deleted(was: Box<TaskView>, answer: Applied, state: &State) -> Reply {
-        match answer {
-            Applied::Refused(refusal) => moved_on(&was.id, refusal, state)
-                .unwrap_or_else(|| refused(&was.id, refusal, Some(was.status), state)),
-            Applied::Created { .. }
-            | Applied::Repeated { .. }
-            | Applied::Opened { .. }
-            | Applied::Closed { .. }
-            | Applied::Fired { .. }
-            | Applied::Stopping { .. }
-            | Applied::Done => Reply::Task(was),
-        }
+        let Applied::Refused(refusal) = answer else { return Reply::Task(was) };
+        moved_on(&was.id, refusal, state)
+            .unwrap_or_else(|| refused(&was.id, refusal, Some(was.status), state))
     }
 }
 

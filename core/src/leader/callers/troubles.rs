@@ -70,7 +70,6 @@ impl Group {
     }
 }
 
-/// The summary and advice of a trouble.
 struct Text {
     summary: String,
     advice: String,
@@ -88,7 +87,6 @@ impl Text {
 }
 
 impl Leader {
-    /// Lists all troubles, most severe kinds first.
     pub fn troubles(&self, now: Now, state: &State, recent: &RecentFailures) -> Reply {
         let mut troubles = failing(state);
         troubles.extend(recent.failing(now.wall, state).iter().map(failing_type));

@@ -27,7 +27,6 @@ pub(in crate::leader) struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Brings the free slots up to date at the start of a plan.
     pub(in crate::leader) fn begin_plan(
         &mut self,
         now: Instant,

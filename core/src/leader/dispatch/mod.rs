@@ -37,7 +37,6 @@ const LINES_KEPT_MAX: usize = 20_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pairing {
     pub target: RecordRef,
-    /// The number of the attempt that will start.
     pub attempt: u16,
     pub instance: InstanceId,
     pub slots: u32,
@@ -78,7 +77,6 @@ struct Crew {
     /// The group's workers that have a free slot, sorted by session id.
     members: Vec<Member>,
     free: u32,
-    /// How many ready runs the group has started.
     starts: u32,
     /// The round-robin position in `members`, which spreads runs evenly.
     turn: usize,
@@ -134,7 +132,6 @@ impl Floor {
         }
     }
 
-    /// Marks the slots that runs of this queue and type may need.
     pub fn want(&mut self, queue: &str, kind: &str) {
         let line = self.line(queue, kind);
         self.want_in(line);

@@ -31,7 +31,6 @@ impl Choosy {
 }
 
 impl Floor {
-    /// Updates the eligible workers of a class, and their positions in the pool.
     pub(super) fn know_workers(&mut self, line: usize, sessions: &Sessions) {
         let line = &mut self.lines[line];
         let Some(Choosy { needs, workers, arrivals }) = &mut line.choosy else { return };
@@ -73,12 +72,10 @@ impl Floor {
         None
     }
 
-    /// The number of slots that one run of the class takes.
     pub(super) fn slots(&self, line: usize) -> u32 {
         self.lines[line].choosy.as_ref().map_or(1, |it| it.needs.slots())
     }
 
-    /// Whether any worker meets the requirements of the class.
     pub(super) fn has_anybody(&self, line: usize) -> bool {
         self.lines[line].choosy.as_ref().is_none_or(|it| !it.workers.is_empty())
     }

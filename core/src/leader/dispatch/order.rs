@@ -116,7 +116,6 @@ impl<'a> Order<'a> {
         None
     }
 
-    /// The oldest run among the classes that `could` accepts.
     pub fn oldest(&mut self, could: impl Fn(usize) -> bool) -> Option<Next> {
         if self.by_age.is_none() {
             let age = |line: &Planned| self.state.oldest_of(&line.rest).map(|run| run.sequence);
@@ -141,7 +140,6 @@ impl<'a> Order<'a> {
         None
     }
 
-    /// Records that `next` was assigned a slot.
     pub fn take(&mut self, next: &Next) {
         if let Some(budget) = self.lines[next.line].budget {
             self.left[budget] -= 1;

@@ -14,7 +14,6 @@ use crate::time::Instant;
 const SURE_MAX: Duration = Duration::from_secs(60);
 
 impl Floor {
-    /// Brings the free slots up to date.
     pub fn renew(&mut self, now: Instant, sessions: &mut Sessions) {
         let crews = sessions.crews();
         if self.formed != crews.formed() {

@@ -52,7 +52,6 @@ impl Fit {
         matches!(self, Self::Beyond | Self::Another)
     }
 
-    /// The warning to log for this result, if any.
     pub(super) fn warning(&self, cursor: HistoryCursor, state: &State) -> Option<String> {
         match self {
             Self::GoesOn | Self::Another => None,

@@ -97,7 +97,6 @@ struct Rewrite {
 }
 
 impl Projection {
-    /// Asks the host to open the database.
     pub fn open(cluster: ClusterId, now: Instant, out: &mut Outbox<Effect>) -> Self {
         let phase = Phase::Closed { reopen_at: now };
         let mut projection = Self { cluster, phase, trouble: None, alien: None };
@@ -110,7 +109,6 @@ impl Projection {
         self.phase = Phase::Closed { reopen_at: now + SILENCE_MAX };
     }
 
-    /// Handles a database that is open and at `cursor`.
     pub fn ready(
         &mut self,
         now: Instant,
@@ -207,7 +205,6 @@ impl Projection {
         matches!(self.phase, Phase::Nowhere { .. })
     }
 
-    /// Why nothing is being stored and the remedy, if they are known.
     pub fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }
@@ -333,7 +330,6 @@ impl Projection {
         out.push(Effect::StoreHistory(Box::new(batch)));
     }
 
-    /// When to call [`Projection::poll`] even if no input arrives.
     pub fn next(&self) -> Option<Instant> {
         match self.phase {
             Phase::Idle { lonely_since: Some(since), .. } => Some(since + COMPANY),

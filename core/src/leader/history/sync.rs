@@ -59,7 +59,6 @@ impl HistorySync {
         self.follow_up(heard)
     }
 
-    /// Handles a committed transaction. The result is as for [`Self::on_ready`].
     pub(crate) fn on_stored(
         &mut self,
         now: Instant,
@@ -100,7 +99,6 @@ impl HistorySync {
         }
     }
 
-    /// Handles a `HistoryStored` command that `apply` refused.
     pub(in crate::leader) fn on_refused(
         &mut self,
         now: Instant,

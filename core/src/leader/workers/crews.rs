@@ -18,7 +18,6 @@ pub struct CrewId(pub usize);
 pub struct Offer {
     /// Sorted for binary search, because a worker may list 1,000 types.
     kinds: Vec<Box<str>>,
-    /// The exact queue names, sorted.
     queues: Vec<Box<str>>,
     /// Patterns for whole namespaces. A worker with no names and no patterns serves all queues.
     stems: Vec<Box<str>>,
@@ -27,7 +26,6 @@ pub struct Offer {
 /// The groups of all connected workers.
 #[derive(Debug, Default)]
 pub struct Crews {
-    /// The number of workers in each group.
     members: Vec<u32>,
     /// How many ready runs each group has started. A group that reuses an id continues the count,
     /// so that short-lived workers also reach a start by age.
@@ -86,7 +84,6 @@ impl Crews {
         }
     }
 
-    /// Counts the start of a ready run in the group.
     pub fn started(&mut self, crew: CrewId) {
         self.starts[crew.0] = self.starts[crew.0].wrapping_add(1);
     }
@@ -95,7 +92,6 @@ impl Crews {
         self.starts[crew.0]
     }
 
-    /// Increases whenever an id is given to a new group.
     pub const fn formed(&self) -> u64 {
         self.formed
     }

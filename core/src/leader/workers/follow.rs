@@ -65,7 +65,6 @@ impl Follow {
         self.watched.entry(token).or_default().push(ticket);
     }
 
-    /// Adds a reader of a run that has no open attempt yet.
     pub(super) fn wait(
         &mut self,
         ticket: Ticket,
@@ -170,7 +169,6 @@ impl Follow {
         }
     }
 
-    /// Removes a reader. Returns the frame for its attempt's worker, if one is needed.
     pub(super) fn abandon(&mut self, ticket: Ticket) -> Option<(Token, LeaderFrame)> {
         let reader = self.readers.remove(&ticket)?;
         let Some(token) = reader.token else {

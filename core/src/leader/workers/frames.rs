@@ -10,7 +10,6 @@ const OPENS_PER_FRAME_MAX: usize = 256;
 /// The most payload bytes in one frame of attempts, well below `limits::MESSAGE_BYTES_MAX`.
 const OPEN_BYTES_PER_FRAME_MAX: usize = 2 << 20;
 
-/// Packs attempts into frames of bounded count and bytes.
 pub(super) fn open_frames(opens: Vec<Assignment>) -> Vec<LeaderFrame> {
     let mut frames = Vec::new();
     let mut frame = Vec::new();

@@ -15,7 +15,6 @@ use crate::time::Instant;
 /// The open attempts that have not been sent to their workers yet.
 #[derive(Debug, Default)]
 pub(super) struct Handout {
-    /// The bytes sent in this turn.
     bytes: usize,
     unsent: BTreeSet<Token>,
     /// Attempts that wait because their worker's connection is congested.
@@ -23,7 +22,6 @@ pub(super) struct Handout {
 }
 
 impl Handout {
-    /// Whether attempts wait only for the next turn's budget.
     pub(super) fn is_behind(&self) -> bool {
         !self.unsent.is_empty()
     }
@@ -39,7 +37,6 @@ impl Handout {
 }
 
 impl Workers {
-    /// Sends an open attempt to its worker, if it has a session.
     pub(super) fn send_attempt(
         &mut self,
         now: Instant,
@@ -66,7 +63,6 @@ impl Workers {
         }
     }
 
-    /// Records that a worker's connection is congested, or has drained again.
     pub(crate) fn pace(&mut self, id: SessionId, behind: bool) {
         self.sessions.set_behind(id, behind);
         if let Some(session) = self.sessions.session(id).filter(|_| !behind) {
@@ -113,7 +109,6 @@ impl Workers {
         self.resend_signs(token, true, state);
     }
 
-    /// Whether an attempt for this worker is still unsent.
     pub(super) fn owes(&self, instance: InstanceId) -> bool {
         let mut leases = self.handout.unsent.iter().filter_map(|token| self.leases.lease(*token));
         leases.any(|lease| lease.instance == instance)

@@ -24,7 +24,6 @@ const GAP: Duration = Duration::from_millis(5 * limits::TICK.as_millis() as u64)
 /// A worker's time-limited right to run one open attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// The worker process that holds the lease.
     pub instance: InstanceId,
     pub target: RecordRef,
     /// When the leader enforces the run timeout. `None` once it has, or after a stop.
@@ -35,9 +34,7 @@ pub struct Lease {
     lost: bool,
     /// When the attempt was last sent to its worker.
     pub sent: Instant,
-    /// How long the lease lasts after each renewal.
     ttl: Duration,
-    /// When the lease expires unless it is renewed.
     expires: Instant,
     /// Set by a stop: the time after which the lease is not extended.
     stop_by: Option<Instant>,
@@ -46,9 +43,7 @@ pub struct Lease {
 /// A deadline of an attempt that has passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// The lease expired without a renewal or a report.
     Lost(Token, RecordRef),
-    /// The run timeout expired on the leader's clock.
     TimedOut(Token, RecordRef),
 }
 
@@ -56,11 +51,9 @@ pub enum Due {
 #[derive(Debug, Default)]
 pub struct Leases {
     open: BTreeMap<Token, Lease>,
-    /// The latest progress of the open attempts whose handlers have reported any.
     progress: BTreeMap<Token, ProgressView>,
     /// The next deadline of each lease. An entry may be too early, or belong to a closed attempt.
     heap: BinaryHeap<Reverse<(Instant, Token)>>,
-    /// When the node last handled an input.
     last_turn: Instant,
 }
 
@@ -139,7 +132,6 @@ impl Leases {
         }
     }
 
-    /// Removes the lease of a finished attempt.
     pub fn close(&mut self, token: Token) -> Option<Lease> {
         let lease = self.open.remove(&token);
         self.progress.remove(&token);
@@ -168,7 +160,6 @@ impl Leases {
         self.open.get_mut(&token)
     }
 
-    /// All leases, in ascending order of fencing token.
     pub fn iter(&self) -> impl Iterator<Item = (Token, &Lease)> {
         self.open.iter().map(|(token, lease)| (*token, lease))
     }

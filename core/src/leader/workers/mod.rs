@@ -39,7 +39,6 @@ use sessions::Sessions;
 /// consistent with each other and with the open attempts in the replicated state.
 #[derive(Debug)]
 pub(crate) struct Workers {
-    /// The interval at which workers renew their leases.
     heartbeat: Duration,
     handout_bytes_max: usize,
     sessions: Sessions,
@@ -114,7 +113,7 @@ impl Workers {
         out: &mut Outbox<Effect>,
     ) {
         for ticket in self.follow.into_readers() {
-            out.push(Effect::Answer { ticket, reply: Reply::Rejected(why.clone()) });
+            out.push(Effect::reject(ticket, why.clone()));
         }
         for (session, _) in self.sessions.iter() {
             out.push(Effect::ToWorker { session, frame: not_leader.clone() });
@@ -122,12 +121,10 @@ impl Workers {
         }
     }
 
-    /// Lists the workers that are connected or still have attempts.
     pub(crate) fn list(&self, now: Now) -> Reply {
         Reply::Workers(self.sessions.views(now.mono))
     }
 
-    /// Tells the connected workers with this name to finish their attempts and exit.
     pub(crate) fn dismiss(&mut self, now: Now, name: &str) -> Reply {
         self.sessions.dismiss(name);
         let mut workers = self.sessions.views(now.mono);
@@ -208,7 +205,6 @@ impl Workers {
         }
     }
 
-    /// The latest progress that an open attempt's handler has reported.
     pub(crate) fn progress(&self, token: Token) -> Option<ProgressView> {
         self.leases.progress(token).cloned()
     }
@@ -229,7 +225,6 @@ impl Workers {
         }
     }
 
-    /// Handles the result of a `RegisterInstance` command.
     pub(super) fn registered(
         &mut self,
         now: Now,

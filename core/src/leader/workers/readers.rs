@@ -53,13 +53,11 @@ impl Workers {
         }
     }
 
-    /// Records that an attached reader has consumed all output before `offset`.
     pub(crate) fn taken(&mut self, ticket: Ticket, offset: u64) {
         let news = self.follow.taken(ticket, offset);
         self.tell_worker(news);
     }
 
-    /// Removes the reader with this ticket, if there is one.
     pub(crate) fn abandon(&mut self, ticket: Ticket) {
         let news = self.follow.abandon(ticket);
         self.tell_worker(news);
@@ -73,7 +71,6 @@ impl Workers {
         }
     }
 
-    /// Ends the streams of readers that were waiting for another attempt of `run`.
     pub(in crate::leader) fn on_run_finished(&mut self, run: RecordRef, out: &mut Outbox<Effect>) {
         self.follow.finished(run, out);
     }

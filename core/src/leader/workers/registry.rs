@@ -63,12 +63,10 @@ impl Registry {
         self.look = Some(self.look.map_or(soon, |look| look.min(soon)));
     }
 
-    /// When to scan for instances to retire.
     pub(in crate::leader) const fn next(&self) -> Option<Instant> {
         self.look
     }
 
-    /// Removes and returns the instances that are due to be retired.
     fn retiring(&mut self, now: Instant, sessions: &Sessions) -> Vec<InstanceId> {
         if self.look.is_none_or(|look| look > now) {
             return Vec::new();

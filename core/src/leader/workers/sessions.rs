@@ -41,11 +41,9 @@ pub struct Session {
     pub active: bool,
     /// A ReadIndex round that began after the `Hello` has completed (P7.3).
     pub confirmed: bool,
-    /// When the latest frame arrived.
     pub heard: Instant,
     /// An operator has dismissed the worker. It gets no new attempts, even before it is told.
     pub dismissed: bool,
-    /// The connection is congested, so attempts are withheld.
     pub behind: bool,
     pub crew: CrewId,
     /// The value of `Sessions::arrivals` when this session began, counted from 1.
@@ -60,7 +58,6 @@ pub struct Session {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Load {
     pub running: u32,
-    /// The slots that the running attempts take beyond 1 each.
     more: u32,
     /// The slots reserved for commands in flight (P2.3).
     pub promised: u32,
@@ -73,7 +70,6 @@ impl Load {
         self.running.saturating_add(self.more)
     }
 
-    /// Whether the instance has no attempts and no reserved slots.
     pub const fn is_idle(&self) -> bool {
         self.running == 0 && self.promised == 0
     }
@@ -98,9 +94,7 @@ pub struct Sessions {
     by_arrival: BTreeMap<u64, SessionId>,
     /// The sessions that have queued frames, each listed once.
     talkative: Vec<SessionId>,
-    /// The sessions that have changed or ended since the last plan.
     stirred: BTreeMap<SessionId, CrewId>,
-    /// The instances whose load has changed since the last plan.
     reloaded: Vec<InstanceId>,
     /// How many sessions [`Sessions::scan`] has visited in this turn.
     scanned: Cell<usize>,
@@ -212,12 +206,10 @@ impl Sessions {
         self.stirred.pop_last()
     }
 
-    /// The newest session of an instance.
     pub fn of(&self, instance: InstanceId) -> Option<SessionId> {
         self.by_instance.get(&instance).copied()
     }
 
-    /// All sessions, in ascending order of id.
     pub fn iter(&self) -> impl Iterator<Item = (SessionId, &Session)> {
         self.sessions.iter().map(|(id, session)| (*id, session))
     }
@@ -237,7 +229,6 @@ impl Sessions {
         self.loads.get(&instance).copied().unwrap_or_default()
     }
 
-    /// Increases whenever a session opens.
     pub const fn arrivals(&self) -> u64 {
         self.arrivals
     }
@@ -278,7 +269,6 @@ impl Sessions {
         self.load_mut(instance).promised += slots;
     }
 
-    /// Counts the start of a ready run for the instance's group.
     pub fn started(&mut self, instance: InstanceId) {
         let session = self.of(instance).and_then(|id| self.sessions.get(&id));
         if let Some(crew) = session.map(|session| session.crew) {
@@ -286,7 +276,6 @@ impl Sessions {
         }
     }
 
-    /// Releases the slots of a command that was applied or lost.
     pub fn unpromise(&mut self, instance: InstanceId, slots: u32) {
         self.change(instance, |load| load.promised = load.promised.saturating_sub(slots));
     }
@@ -301,12 +290,10 @@ impl Sessions {
         session.hello.slots.saturating_sub(load.running + load.promised).saturating_sub(load.more)
     }
 
-    /// Queues an attempt for the end of the turn.
     pub fn send_open(&mut self, id: SessionId, assignment: Assignment) {
         self.say(id, |session| session.opens.push(assignment));
     }
 
-    /// Queues the acknowledgement of a report for the end of the turn.
     pub fn send_ack(&mut self, id: SessionId, token: Token) {
         self.say(id, |session| session.acks.push(token));
     }
@@ -332,7 +319,6 @@ impl Sessions {
         }
     }
 
-    /// Queues `Dismiss` if the session was dismissed.
     pub fn send_dismissal(&mut self, id: SessionId) {
         if self.sessions.get(&id).is_some_and(|session| session.dismissed) {
             self.send(id, LeaderFrame::Dismiss);
@@ -426,7 +412,6 @@ impl Session {
         self.heard + SILENCE_MAX
     }
 
-    /// Whether the worker is welcomed, and neither draining nor dismissed.
     pub fn takes_more(&self) -> bool {
         self.active
             && (!self.hello.draining || Bug::DrainingWorkerGetsWork.is_on())
