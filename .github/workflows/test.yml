@@ -53,7 +53,7 @@ jobs:
       - run: cargo build --locked --package dtask-bin --package dtask
       # Most other tests read /proc.
       - run: cargo test --locked --package dtask-core
-      - run: 'cargo test --locked --package dtask-runtime --lib platform::'
+      - run: 'cargo test --locked --package dtask-client --lib platform::'
       - name: Run a task
         timeout-minutes: 2
         run: |

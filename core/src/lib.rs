@@ -9,23 +9,30 @@
 
 extern crate alloc;
 
+#[cfg(feature = "node")]
 pub mod ask;
 pub mod client;
+#[cfg(feature = "node")]
 pub mod consensus;
 pub mod cursor;
+#[cfg(feature = "node")]
 pub mod effect;
 pub mod frame;
 pub mod id;
+#[cfg(feature = "node")]
 pub mod leader;
 pub mod limits;
+#[cfg(feature = "node")]
 pub mod log;
 pub mod machine;
 pub mod member;
 pub mod namespace;
+#[cfg(feature = "node")]
 pub mod node;
 pub mod pass;
 pub mod rng;
 pub mod spec;
+#[cfg(feature = "node")]
 pub mod state;
 pub mod stored_text;
 pub mod tail;

@@ -183,7 +183,7 @@ fn schema(name: &str) -> String {
 
 /// The runtime's sources, one behind the other: what callers name is read and written there.
 fn sources() -> String {
-    ["runtime/src", "runtime/process", "runtime/cli"]
+    ["runtime/client", "runtime/worker", "runtime/server/src", "runtime/cli"]
         .iter()
         .flat_map(|it| files(it, "rs"))
         .map(|path| text(&path).1)

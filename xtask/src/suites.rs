@@ -30,8 +30,8 @@ const SKIP_POSTGRES: &[&str] = &["--skip", "postgres", "--skip", "tls::"];
 /// The worker's tests, which run a second time on the portable implementation of
 /// `runtime/src/platform`: the package, the kind or name of the target, and the test filter.
 const PORTABLE: &[(&str, &str, &[&str])] = &[
-    ("dtask-runtime", "lib", &["platform::"]),
-    ("dtask-process", "lib", &["work::tests::processes", "work::tests::leftovers"]),
+    ("dtask-client", "lib", &["platform::"]),
+    ("dtask-worker", "lib", &["tests::processes", "tests::leftovers"]),
     // These tests mostly wait for a lease to expire, so they can run at the same time.
     ("dtask-tests", "watchdog", &["--test-threads", "8", "--skip", "absence_of_all_schedulers"]),
 ];

@@ -3,12 +3,12 @@
 
 use axum::extract::RawQuery;
 use axum::http::{HeaderMap, HeaderValue};
+use dtask_client::api::json;
 use dtask_core::limits;
 use dtask_core::spec::NewTask;
 use dtask_core::spec::draft::check_id;
-use dtask_process::http::input;
 use dtask_proto::v1;
-use dtask_runtime::api::json;
+use dtask_server::http::input;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

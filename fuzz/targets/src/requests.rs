@@ -2,6 +2,7 @@
 //! back, a spec that is taken keeps to its bounds and is applied as it stands, and a refusal
 //! survives the way over a status.
 
+use dtask_client::api::Fault;
 use dtask_core::id::IndexKey;
 use dtask_core::leader::draft::{Drafts, Origin};
 use dtask_core::limits;
@@ -11,7 +12,7 @@ use dtask_core::state::command::entry::EntryRef;
 use dtask_core::state::{Applied, Changes, Create, Start, State};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
-use dtask_runtime::api::{Fault, spec};
+use dtask_server::convert::spec;
 use prost::Message;
 
 use crate::meter;

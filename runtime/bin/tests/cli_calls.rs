@@ -7,8 +7,8 @@ mod scripted;
 use std::collections::VecDeque;
 use std::process::{Command, Output};
 
+use dtask_client::api::{Fault, Reason};
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
-use dtask_runtime::api::{Fault, Reason};
 use tonic::{Code, Status};
 
 use scripted::{Node, Script};

@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 
 use clap::{Arg, CommandFactory as _};
 use clap_complete::Shell;
+use dtask_client::credentials::identity;
+use dtask_client::credentials::proof::Proof;
 use dtask_core::client::Repeat;
 use dtask_core::spec::text::quoted;
 use dtask_proto::v1;
-use dtask_runtime::door::identity;
-use dtask_runtime::door::proof::Proof;
 use tokio::time::timeout;
 
 use super::args::Line;

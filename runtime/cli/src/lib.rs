@@ -27,18 +27,18 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
-use dtask_process::serve::config::GRPC;
-use dtask_runtime::api::when::now;
-use dtask_runtime::client::{calls, fail};
-use dtask_runtime::door::access::Access;
-use dtask_runtime::door::identity::{self, Identity};
-use dtask_runtime::door::proof::Proof;
-use dtask_runtime::this_thread;
+use client::Calls;
+use dtask_client::api::when::now;
+use dtask_client::credentials::access::Access;
+use dtask_client::credentials::identity::{self, Identity};
+use dtask_client::credentials::proof::Proof;
+use dtask_client::this_thread;
+use dtask_client::{client as calls, error as fail};
+use dtask_server::serve::config::GRPC;
+use fail::{Failure, code};
 
 use args::{Command, ConfigCommand, Line, Shared};
-use calls::Calls;
 use config::File;
-use fail::{Failure, code};
 use found::Found;
 use show::out::Out;
 
@@ -71,7 +71,7 @@ pub fn command() -> clap::Command {
 
 /// Runs the program with the process's arguments. `--version` prints `version` after its name.
 pub fn main(program: Program, version: String) -> ExitCode {
-    if let Some(code) = dtask_process::work::watchdog::intercept() {
+    if let Some(code) = dtask_worker::watchdog::intercept() {
         return code;
     }
     let mut words: Vec<OsString> = std::env::args_os().collect();
@@ -118,8 +118,7 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
     let to = &To { shared, named, proof, socket };
     if matches!(line.command, Command::Work(_) | Command::Dev(_)) {
         // SAFETY: nothing above starts a thread.
-        unsafe { dtask_process::work::watchdog::fork_if_pid_1() }
-            .map_err(process::serve::not_started)?;
+        unsafe { dtask_worker::watchdog::fork_if_pid_1() }.map_err(process::serve::not_started)?;
     }
     match line.command {
         Command::Serve(args) => args.run(to.proof.clone()),
@@ -299,9 +298,16 @@ mod tests {
         // Building adds the `help` subcommand.
         line.build();
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let mut folders = ["runtime/src", "runtime/process", "runtime/cli", "docs", "proto"]
-            .map(|it| root.join(it))
-            .to_vec();
+        let mut folders = [
+            "runtime/client",
+            "runtime/worker",
+            "runtime/server/src",
+            "runtime/cli",
+            "docs",
+            "proto",
+        ]
+        .map(|it| root.join(it))
+        .to_vec();
         let mut texts = vec![root.join("README.md"), root.join("ARCHITECTURE.md")];
         while let Some(folder) = folders.pop() {
             for path in std::fs::read_dir(folder).expect("it is there").flatten() {

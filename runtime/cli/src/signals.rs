@@ -2,7 +2,7 @@
 
 use std::io;
 
-use dtask_runtime::platform;
+use dtask_client::platform;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Waits for the first signal that asks this command to stop, and returns its number.

@@ -3,11 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
+use dtask_client::admin_socket::{self, NAME};
+use dtask_client::net::SOCKET;
+
 use super::args::Shared;
 use super::fail::Failure;
 use crate::config::File;
-use dtask_runtime::door::socket::{self, NAME};
-use dtask_runtime::net::SOCKET;
 
 /// Where the documents put a node's directory, and its key.
 const USUAL: (&str, &str) = ("/var/lib/dtask", "/etc/dtask/cluster.key");
@@ -45,7 +46,8 @@ pub(super) fn within_reach(shared: &Shared, file: &File) -> Option<PathBuf> {
     let set = std::env::var_os("DTASK_DATA").map(PathBuf::from);
     let sockets = [Some(USUAL.0.into()), data, set, shared.socket.clone()];
     let keys = [Some(USUAL.1.into()), shared.cluster_key.clone(), shared.node_key.clone()];
-    let open = sockets.iter().flatten().map(|path| file_of(path)).find(|path| socket::opens(path));
+    let open =
+        sockets.iter().flatten().map(|path| file_of(path)).find(|path| admin_socket::opens(path));
     open.or_else(|| keys.into_iter().flatten().find(|key| std::fs::File::open(key).is_ok()))
 }
 

@@ -9,9 +9,9 @@ mod submit;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use dtask_client::api::when;
 use dtask_core::time::Timestamp;
-use dtask_process::serve::skipping::Calendar;
-use dtask_runtime::api::when;
+use dtask_server::serve::skipping::Calendar;
 
 pub use self::list::Filter;
 pub use self::submit::{Accepted, Submitted};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
 use dtask_core::limits::SAVED_BYTES_MAX;
-use dtask_process::work::TaskHandle;
+use dtask_worker::TaskHandle;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use dtask_client::credentials::access::Access;
+use dtask_client::credentials::identity::{self, Identity};
 use dtask_core::spec::text::parse_duration_ms;
-use dtask_runtime::door::access::Access;
-use dtask_runtime::door::identity::{self, Identity};
 
 use crate::Error;
 

@@ -5,8 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dtask_process::work::TaskError;
-use dtask_runtime::api::{Fault, spec};
+use dtask_client::api::Fault;
+use dtask_server::convert::spec;
+use dtask_worker::TaskError;
 
 use crate::{Accepted, time};
 

@@ -5,8 +5,8 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use dtask_client::api::Fault;
 use dtask_proto::v1;
-use dtask_runtime::api::Fault;
 use serde::de::DeserializeOwned;
 
 use crate::time::{from_micros, from_millis};

@@ -6,10 +6,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use dtask_client::api::Fault;
+use dtask_client::client::{Calls, Services};
+use dtask_client::error::{Failure, code};
 use dtask_core::client::Repeat;
-use dtask_runtime::api::Fault;
-use dtask_runtime::client::calls::{Calls, Services};
-use dtask_runtime::client::fail::{Failure, code};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 use tonic::{Response, Status};

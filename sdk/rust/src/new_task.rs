@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtask_client::api::json;
 use dtask_core::spec::task::defaults;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
-use dtask_runtime::api::json;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 

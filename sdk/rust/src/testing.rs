@@ -7,11 +7,11 @@ use dtask_core::client::Repeat;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
 use dtask_core::spec::text::parse_time;
-use dtask_process::serve::node::{self, Running};
-use dtask_process::serve::skipping::Calendar;
-use dtask_process::serve::{HistoryChoice, Listen, ServeConfig};
-use dtask_process::work::{self, Drained, WorkError};
 use dtask_proto::v1;
+use dtask_server::serve::node::{self, Running};
+use dtask_server::serve::skipping::Calendar;
+use dtask_server::serve::{HistoryChoice, Listen, ServeConfig};
+use dtask_worker::{self, Drained, WorkError};
 use tokio::task::JoinSet;
 
 use crate::time::system_time;
@@ -62,7 +62,7 @@ impl Scheduler {
         let mut kit = Self { client, calendar, worker: JoinSet::new(), home };
         kit.home.node = Some(node);
         let config = worker.servers(servers).config("test".to_owned())?;
-        kit.worker.spawn(work::run(config, std::future::pending()));
+        kit.worker.spawn(dtask_worker::run(config, std::future::pending()));
         while !kit.has_worker().await? {
             if let Some(Ok(Err(error))) = kit.worker.try_join_next() {
                 return Err(Error::setup(error));

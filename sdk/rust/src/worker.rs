@@ -3,9 +3,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dtask_client::platform::{self, KillTimer};
 use dtask_core::limits;
-use dtask_process::work::{self, Handlers, TaskHandle, WorkConfig};
-use dtask_runtime::platform::{self, KillTimer};
+use dtask_worker::{self, Handlers, TaskHandle, WorkConfig};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
@@ -170,7 +170,7 @@ impl Worker {
         config.drain_timeout =
             environment::duration("DTASK_DRAIN_TIMEOUT")?.unwrap_or(DRAIN_TIMEOUT);
         config.handlers = config.handlers.alarm(move |at| timer.set(at));
-        match work::run(config, shutdown).await.map_err(Error::setup)?.unacknowledged {
+        match dtask_worker::run(config, shutdown).await.map_err(Error::setup)?.unacknowledged {
             0 => Ok(()),
             count => Err(Error::new(
                 "OUTCOME_UNKNOWN",
@@ -203,7 +203,7 @@ impl Worker {
         }
         Ok(WorkConfig {
             name,
-            instance: work::random_instance(),
+            instance: dtask_worker::random_instance(),
             servers: self.servers,
             slots: self.slots.unwrap_or(SLOTS),
             queues: self.queues,

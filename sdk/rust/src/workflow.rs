@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use dtask_client::api::Fault;
 use dtask_proto::v1::{self, OnUpstreamFailure};
-use dtask_runtime::api::Fault;
 
 use crate::middleware::NewTask;
 use crate::new_task::read_fields;

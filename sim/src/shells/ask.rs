@@ -1,13 +1,13 @@
 //! A client's question over any surface: the command line's client (which finds a node that
 //! answers), a gRPC stub of one node, an HTTP route of one node.
 
+use dtask_client::api::Fault;
+use dtask_client::client::Calls;
+use dtask_client::net;
 use dtask_core::client::Repeat;
 use dtask_core::rng::Rng;
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
-use dtask_runtime::api::Fault;
-use dtask_runtime::client::calls::Calls;
-use dtask_runtime::net;
 use serde::de::DeserializeOwned;
 
 use super::cluster::Cluster;

@@ -1,8 +1,8 @@
 //! Clocks of scheduler nodes: madsim's one time, seen by each with an offset and a rate of its own.
 
+use dtask_client::clock::Clock;
 use dtask_core::rng::Rng;
 use dtask_core::time::{Instant, Now, Timestamp};
-use dtask_runtime::clock::Clock;
 
 use super::draw::Draw;
 

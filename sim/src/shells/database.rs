@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtask_core::id::ClusterId;
 use dtask_core::rng::Rng;
 use dtask_core::state::outbox::HistoryBatch;
-use dtask_runtime::history::{Cursor, WriteError, Writer};
+use dtask_server::history::{Cursor, WriteError, Writer};
 use madsim::runtime::NodeHandle;
 use tokio::sync::oneshot;
 

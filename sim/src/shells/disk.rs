@@ -14,8 +14,8 @@ use dtask_core::limits;
 use dtask_core::log::{DiskOp, File, Found, Identity, Owner, Persist, Recovered, Writer, recover};
 use dtask_core::node::Input;
 use dtask_core::rng::Rng;
-use dtask_runtime::host::inbox::NodeHandle;
-use dtask_runtime::ports::{Disk, SnapshotRead};
+use dtask_server::host::inbox::NodeHandle;
+use dtask_server::ports::{Disk, SnapshotRead};
 use tokio::sync::{mpsc, watch};
 
 use super::books::Witness;

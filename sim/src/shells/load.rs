@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_core::rng::Rng;
 use dtask_proto::v1;
-use dtask_runtime::api::spec;
+use dtask_server::convert::spec;
 
 use super::ask::{self, Answer, CUT, Question, ask};
 use super::clock::{at, wall};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use dtask_core::id::NodeId;
 use dtask_core::node::{Addresses, Node, NodeConfig};
 use dtask_core::rng::Rng;
-use dtask_process::http::origin::Names;
-use dtask_process::serve::life::{Life, live};
-use dtask_runtime::history::HistoryHandle;
-use dtask_runtime::host::inbox::inbox;
-use dtask_runtime::host::turns::Ended;
+use dtask_server::history::HistoryHandle;
+use dtask_server::host::inbox::inbox;
+use dtask_server::host::turns::Ended;
+use dtask_server::http::origin::Names;
+use dtask_server::serve::life::{Life, live};
 
 use super::clock::Skewed;
 use super::cluster::Cluster;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dtask_core::id::{InstanceId, Token};
 use dtask_core::limits;
 use dtask_core::rng::Rng;
-use dtask_process::work::{self, Handlers, TaskError, TaskHandle, WorkConfig};
+use dtask_worker::{self, Handlers, TaskError, TaskHandle, WorkConfig};
 
 use super::books::Witness;
 use super::cluster::{self, Cluster};
@@ -69,7 +69,7 @@ pub async fn life(cluster: Arc<Cluster>, place: usize) {
         lease: limits::LEASE_TTL_MIN,
         handlers,
     };
-    let ended = work::run(config, async move {
+    let ended = dtask_worker::run(config, async move {
         if stopping.wait_for(|stop| *stop).await.is_err() {
             std::future::pending::<()>().await;
         }

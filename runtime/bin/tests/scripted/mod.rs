@@ -5,9 +5,9 @@ use std::net::TcpListener;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
+use dtask_client::api::Fault;
 use dtask_proto::v1::task_service_server::{TaskService, TaskServiceServer};
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
-use dtask_runtime::api::Fault;
 use futures_util::{Stream, stream};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, Streaming};

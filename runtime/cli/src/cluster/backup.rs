@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dtask_client::api::when::now;
 use dtask_core::client::Repeat;
-use dtask_process::serve::HistoryChoice;
-use dtask_process::serve::backup::{self, Backup, Growing};
-use dtask_process::serve::restore::{self, Restored};
 use dtask_proto::v1;
-use dtask_runtime::api::when::now;
+use dtask_server::serve::HistoryChoice;
+use dtask_server::serve::backup::{self, Backup, Growing};
+use dtask_server::serve::restore::{self, Restored};
 
 use crate::calls::Calls;
 use crate::fail::{Failure, code};

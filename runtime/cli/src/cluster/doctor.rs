@@ -6,7 +6,7 @@ use dtask_core::ask::{Ailment, NodeSigns, Signs};
 use dtask_core::id::NodeId;
 use dtask_core::stored_text;
 use dtask_proto::v1;
-use dtask_runtime::api::{REMEDY, behind};
+use dtask_server::convert::{REMEDY, behind};
 
 use crate::show::out::counted;
 

@@ -10,18 +10,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
+use dtask_client::credentials::identity::Identity;
+use dtask_client::credentials::keys;
 use dtask_core::client::Repeat;
 use dtask_proto::v1;
-use dtask_runtime::door::identity::Identity;
-use dtask_runtime::door::keys;
 use tokio::time::timeout;
+
+use doctor::Finding;
 
 use super::calls::Calls;
 use super::fail::{Failure, code};
 use super::show::out::{self, Out};
 use super::show::tables;
 use super::task::options;
-use doctor::Finding;
 
 /// How long the leader may take to answer: a frozen one leads on, by others' word, until they elect
 /// another.
@@ -299,7 +300,7 @@ fn authority() -> Result<(), Failure> {
 /// The cluster as its leader sees it, if that can be reached: it alone knows who is alive.
 async fn from_leader(calls: &Calls) -> Result<v1::Cluster, Failure> {
     let cluster = status(calls).await?;
-    if calls.answered_by().is_some_and(|at| dtask_runtime::net::socket_of(&at).is_some()) {
+    if calls.answered_by().is_some_and(|at| dtask_client::net::socket_of(&at).is_some()) {
         out::note(
             "note: the admin socket shows only this node's view of the cluster, and only the \
              leader knows which nodes are alive",

@@ -9,13 +9,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Subcommand, ValueEnum};
+use dtask_client::api::when::now;
+use dtask_client::credentials::access::Access;
+use dtask_client::credentials::identity::Identity;
 use dtask_core::client::Repeat;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_proto::json::names::name;
 use dtask_proto::v1;
-use dtask_runtime::api::when::now;
-use dtask_runtime::door::access::Access;
-use dtask_runtime::door::identity::Identity;
 use rustix::fs::{Mode, OFlags, XattrFlags, fgetxattr, fremovexattr, fsetxattr, openat, renameat};
 use tonic::{Code, Response, Status};
 

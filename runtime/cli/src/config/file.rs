@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use dtask_runtime::api::json::nearest;
+use dtask_client::api::json::nearest;
 use toml::de::{DeTable, DeValue};
 
 use crate::files::input;

@@ -5,11 +5,12 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use dtask_client::api::fields;
+use dtask_client::api::{Fault, json};
 use dtask_core::spec::text::{parse_end_time, parse_time};
 use dtask_proto::json::moment;
 use dtask_proto::v1;
-use dtask_runtime::api::spec::wrong_fields;
-use dtask_runtime::api::{Fault, fields, json};
+use dtask_server::convert::spec::wrong_fields;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde::{Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};

@@ -1,9 +1,10 @@
 //! What a file wants otherwise than the cluster has it: both with every default filled in, so that a
 //! default that is written out is no difference.
 
+use dtask_client::api::Fault;
 use dtask_proto::v1;
-use dtask_runtime::api::spec::new_task;
-use dtask_runtime::api::{Fault, views};
+use dtask_server::convert::spec::new_task;
+use dtask_server::convert::views;
 use serde::Serialize;
 use serde_json::{Map, Value};
 

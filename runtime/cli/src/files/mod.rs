@@ -14,8 +14,9 @@ mod yaml;
 use std::path::Path;
 use std::sync::LazyLock;
 
+use dtask_client::api::fields;
+
 use crate::fail::Failure;
-use dtask_runtime::api::fields;
 
 /// The size limit of a task file. It leaves room for an export of about 300,000 typical schedules.
 pub(super) const MAX_BYTES: usize = 64 << 20;

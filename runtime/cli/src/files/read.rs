@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dtask_client::api::Fault;
 use dtask_proto::v1;
-use dtask_runtime::api::Fault;
-use dtask_runtime::api::spec::new_task;
+use dtask_server::convert::spec::new_task;
 use serde::de::IgnoredAny;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_norway::Value as Yaml;

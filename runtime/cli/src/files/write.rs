@@ -1,11 +1,12 @@
 //! A task becomes a YAML document: what is not the default, always in the same order, so that a file
 //! changes only where its task has.
 
+use dtask_client::api::Fault;
 use dtask_core::spec::task::defaults;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
-use dtask_runtime::api::spec::new_task;
-use dtask_runtime::api::{Fault, views};
+use dtask_server::convert::spec::new_task;
+use dtask_server::convert::views;
 use serde_json::{Map, Value, json};
 
 use super::{FIELDS, differ};

@@ -5,10 +5,10 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use dtask_client::api::Fault;
 use dtask_core::client::Repeat;
 use dtask_proto::v1;
-use dtask_runtime::api::Fault;
-use dtask_runtime::api::edit::spec_of;
+use dtask_server::convert::edit::spec_of;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use serde_json::{Map, Value};

@@ -63,7 +63,7 @@ pub(super) async fn resume(calls: &Calls, id: &str) -> Result<v1::Task, Failure>
 mod tests {
     use dtask_core::spec::Schedule;
     use dtask_core::spec::schedule::{Clock, Clockwork};
-    use dtask_runtime::api::spec::new_task;
+    use dtask_server::convert::spec::new_task;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::{fs, io};
 use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
-use dtask_runtime::client::fail::{Failure, code};
+use dtask_client::error::{Failure, code};
 
 /// Writes a page for `dtask` and one for each of its subcommands.
 pub(crate) fn write(directory: &Path) -> Result<(), Failure> {

@@ -3,8 +3,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use dtask_client::api::Fault;
 use dtask_proto::v1;
-use dtask_runtime::api::Fault;
 
 use super::secrets;
 use crate::fail::Failure;

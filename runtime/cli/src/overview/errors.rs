@@ -1,10 +1,10 @@
 //! `dtask errors`: what fails, error by error.
 
 use clap::Args;
+use dtask_client::api::when;
 use dtask_core::client::Repeat;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
-use dtask_runtime::api::when;
 
 use crate::calls::Calls;
 use crate::fail::Failure;

@@ -1,11 +1,11 @@
 //! `dtask fires`: what runs next, on the clocks of each schedule.
 
 use clap::Args;
+use dtask_client::api::when;
 use dtask_core::client::Repeat;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, FireMark};
-use dtask_runtime::api::when;
 
 use crate::calls::Calls;
 use crate::cluster;

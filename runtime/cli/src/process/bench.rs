@@ -1,9 +1,9 @@
-//! `dtask bench`: its options; the load generator is `dtask_runtime::bench`.
+//! `dtask bench`: its options; the load generator is `dtask_server::bench`.
 
 use std::path::PathBuf;
 
 use clap::Args;
-use dtask_runtime::bench::{self, BenchConfig};
+use dtask_server::bench::{self, BenchConfig};
 
 use crate::fail::{Failure, code};
 use crate::show::out::Out;

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use dtask_process::dev;
-use dtask_process::dev::{DevAddress, DevConfig};
-use dtask_runtime::api::when;
+use dtask_client::api::when;
+use dtask_server::dev;
+use dtask_server::dev::{DevAddress, DevConfig};
 
 use super::log;
 use super::log::LogFormat;
@@ -63,7 +63,7 @@ pub(crate) struct DevArgs {
     grpc: String,
     /// Run tasks of type `http` whose URL starts with one of these comma-separated prefixes
     #[arg(long, value_name = "URL-PREFIX", value_delimiter = ',')]
-    allow_http: Vec<dtask_process::work::UrlPrefix>,
+    allow_http: Vec<dtask_worker::UrlPrefix>,
     /// Secrets that tasks may use
     #[command(flatten)]
     secrets: SecretOptions,
@@ -113,7 +113,7 @@ impl DevArgs {
             secrets: self.secrets.parse()?,
             grace: self.grace.parse()?,
             insecure: self.insecure,
-            watchdog: Some(dtask_runtime::platform::own_program().map_err(not_started)?),
+            watchdog: Some(dtask_client::platform::own_program().map_err(not_started)?),
             program: std::env::args().next().unwrap_or_else(|| "dtask".to_owned()),
         };
         until_signalled(|shutdown| dev::run(config, shutdown))

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use dtask_process::work::{SecretPattern, Secrets};
+use dtask_worker::{SecretPattern, Secrets};
 
 use crate::fail::Failure;
 

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
 use clap::Args;
+use dtask_client::address;
+use dtask_client::credentials::proof::Proof;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
-use dtask_process::serve::config::{GRPC, HTTP};
-use dtask_process::serve::{self, HistoryChoice, Listen, LostDirectory, ServeConfig, ServeError};
-use dtask_runtime::address;
-use dtask_runtime::door::proof::Proof;
-use dtask_runtime::history::PostgresUrl;
+use dtask_server::history::PostgresUrl;
+use dtask_server::serve::config::{GRPC, HTTP};
+use dtask_server::serve::{self, HistoryChoice, Listen, LostDirectory, ServeConfig, ServeError};
 use rustix::fs::Mode;
 
 use super::log::{self, LogOptions};
@@ -266,7 +266,7 @@ pub(crate) type Shutdown = Pin<Box<dyn Future<Output = ()>>>;
 pub(crate) fn until_signalled<F: Future<Output = Result<(), ServeError>>>(
     life: impl FnOnce(Shutdown) -> F,
 ) -> Result<(), Failure> {
-    dtask_runtime::this_thread::run(async {
+    dtask_client::this_thread::run(async {
         let mut signals = Signals::new().map_err(not_started)?;
         let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
         let life = life(Box::pin(async {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use dtask_core::spec::text::parse_duration_ms;
-use dtask_process::work::watchdog::Heir;
-use dtask_process::work::{self, Grace, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
+use dtask_worker::watchdog::Heir;
+use dtask_worker::{self, Grace, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
 
 use super::log::{self, LogOptions};
 use super::secrets::SecretOptions;
@@ -164,12 +164,12 @@ impl WorkArgs {
         let config = self.config(servers, access)?;
         // What ends in this process takes no file.
         let commands = if self.starts_commands() { self.slots } else { 0 };
-        check_files(commands, dtask_runtime::files::raise())?;
+        check_files(commands, dtask_client::files::raise())?;
         log::start(&self.log)?;
-        dtask_runtime::this_thread::run(async {
+        dtask_client::this_thread::run(async {
             let mut signals = Signals::new().map_err(not_started)?;
             let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
-            let life = work::run(config, async {
+            let life = dtask_worker::run(config, async {
                 let _asked_or_gone = stopping.await;
             });
             tokio::pin!(life);
@@ -237,7 +237,7 @@ impl WorkArgs {
         let lease = Duration::from_millis(parse_duration_ms("lease", &self.lease)?);
         let heir = Heir {
             name: self.name.clone().unwrap_or_else(host_name),
-            instance: work::random_instance(),
+            instance: dtask_worker::random_instance(),
             lease,
             servers: servers.to_vec(),
             // Its watchdog may stand in another folder.
@@ -248,7 +248,7 @@ impl WorkArgs {
             .pass_env(self.pass_env.iter().cloned())
             .secrets(self.secrets.parse()?);
         if self.starts_commands() {
-            let watched = dtask_runtime::platform::own_program()
+            let watched = dtask_client::platform::own_program()
                 .and_then(|program| handlers.watchdog(program, Some(heir.clone())));
             handlers = watched.map_err(|error| {
                 let why = format!("the worker's watchdog process failed: {error}");
@@ -281,14 +281,14 @@ impl WorkArgs {
     }
 }
 
-fn handler_failure(error: work::HandlerError) -> Failure {
+fn handler_failure(error: dtask_worker::HandlerError) -> Failure {
     Failure::usage(format!("--handler: {error}"))
 }
 
-fn ended_of(ended: Result<work::Drained, WorkError>) -> Result<(), Failure> {
+fn ended_of(ended: Result<dtask_worker::Drained, WorkError>) -> Result<(), Failure> {
     match ended {
-        Ok(work::Drained { unacknowledged: 0 }) => Ok(()),
-        Ok(work::Drained { unacknowledged }) => Err(Failure::new(
+        Ok(dtask_worker::Drained { unacknowledged: 0 }) => Ok(()),
+        Ok(dtask_worker::Drained { unacknowledged }) => Err(Failure::new(
             code::REFUSED,
             format!("no leader acknowledged {unacknowledged} results before the worker exited"),
         )
@@ -302,7 +302,7 @@ fn ended_of(ended: Result<work::Drained, WorkError>) -> Result<(), Failure> {
 
 /// The machine's name.
 fn host_name() -> String {
-    dtask_runtime::platform::host_name().unwrap_or_else(|| "worker".to_owned())
+    dtask_client::platform::host_name().unwrap_or_else(|| "worker".to_owned())
 }
 
 /// What a worker's own connections and logs take.

@@ -1,7 +1,7 @@
 //! The table of attempts, and how lists name the tasks that they mention.
 
 use dtask_proto::v1::{self, ExecutionStatus};
-use dtask_runtime::api::why;
+use dtask_server::convert::why;
 
 use super::out::table;
 use super::tables::{name, took, when};

@@ -1,8 +1,8 @@
 //! What a task says that `task get` has no line of its own for: taken from the schema, so that a new
 //! field is shown before anybody thinks of it.
 
+use dtask_client::api::fields;
 use dtask_proto::v1;
-use dtask_runtime::api::fields;
 use serde_json::Value;
 
 use super::tables::Named;

@@ -1,9 +1,10 @@
 //! Notes on tasks that are valid but may not mean what their author intends: cron expressions from
 //! other dialects, time zones that are ignored or fixed, and secrets that are not resolved.
 
+use dtask_client::api::exec::EXEC;
+use dtask_client::api::http::HTTP;
 use dtask_core::spec::{secret, zone};
 use dtask_proto::v1;
-use dtask_runtime::api::{exec::EXEC, http::HTTP};
 use serde_json::Value;
 
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];

@@ -6,7 +6,7 @@ use dtask_core::spec::text::{format_duration_ms, format_time_in};
 use dtask_core::spec::{Schedule, zone};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
-use dtask_runtime::api::spec::new_task;
+use dtask_server::convert::spec::new_task;
 
 use super::{out, pitfalls, tables, times};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use dtask_core::client::Repeat;
 use dtask_proto::v1::{self, Act};
-use dtask_runtime::calls::fresh_id;
+use dtask_server::service::fresh_id;
 
 use super::filter::FilterArgs;
 use crate::calls::Calls;

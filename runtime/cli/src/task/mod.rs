@@ -22,7 +22,7 @@ use bytes::Bytes;
 use clap::Args;
 use dtask_core::client::Repeat;
 use dtask_proto::v1::{self, Act};
-use dtask_runtime::calls::fresh_id;
+use dtask_server::service::fresh_id;
 
 use super::calls::Calls;
 use super::fail::{Failure, code};

@@ -10,7 +10,7 @@ use dtask_core::spec::text::{parse_duration_ms, parse_end_time, parse_time};
 use dtask_core::time::Timestamp;
 use dtask_proto::json::{Named, names};
 use dtask_proto::v1;
-use dtask_runtime::api;
+use dtask_server::convert;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
@@ -243,7 +243,7 @@ impl TaskOptions {
         let id = self.id.clone().unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
         let spec = v1::TaskSpec { id, r#type: kind.to_owned(), payload, ..self.what.spec(now)? };
         // The node checks again; here a mistake is told without one.
-        api::spec::new_task(spec.clone(), String::new)?;
+        convert::spec::new_task(spec.clone(), String::new)?;
         pitfalls::warn_of_literal_secrets(&spec);
         self.what.warn_of_empty_values(false);
         Ok(spec)
@@ -310,7 +310,7 @@ impl SpecOptions {
             tags: self
                 .tag
                 .iter()
-                .map(|tag| api::spec::tag("tag", tag))
+                .map(|tag| convert::spec::tag("tag", tag))
                 .collect::<Result<_, _>>()?,
             ..self.conditions.spec()?
         })

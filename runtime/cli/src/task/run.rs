@@ -1,11 +1,11 @@
 //! `dtask run`: a command line on a worker as if it ran here.
 
 use clap::Args;
+use dtask_client::api::exec::EXEC;
 use dtask_core::client::Repeat;
 use dtask_core::spec::text::quoted;
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
-use dtask_runtime::api::exec::EXEC;
-use dtask_runtime::api::why;
+use dtask_server::convert::why;
 use serde_json::Value;
 
 use super::logs::{Place, Stop};

@@ -2,10 +2,10 @@
 //! tasks. Newest first, a page at a time.
 
 use clap::Args;
+use dtask_client::api::when;
 use dtask_core::client::Repeat;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, ExecutionStatus};
-use dtask_runtime::api::when;
 
 use super::options;
 use crate::calls::Calls;

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use dtask_client::api::exec::EXEC;
+use dtask_client::api::fields;
 use dtask_core::client::Repeat;
 use dtask_core::spec::text::quoted;
 use dtask_proto::v1::{self, TaskStatus, WaitCode};
-use dtask_runtime::api::exec::EXEC;
-use dtask_runtime::api::{self, fields};
+use dtask_server::convert;
 use serde_json::Value;
 
 use super::options::{TaskOptions, payload, span};
@@ -159,7 +160,12 @@ impl SubmitArgs {
     fn of_file(&self, file: &Path) -> Result<v1::TaskSpec, Failure> {
         if let Some(option) = self.options.what.of_command() {
             let hint = "set it in the payload in the file";
-            return Err(api::Fault::invalid(option, "cannot be used with --file", hint).into());
+            return Err(dtask_client::api::Fault::invalid(
+                option,
+                "cannot be used with --file",
+                hint,
+            )
+            .into());
         }
         let Declared { spec: read, paused, notes } = files::read::one(&files::source(file)?)?;
         if paused == Some(true) {
@@ -171,7 +177,7 @@ impl SubmitArgs {
         let id = self.options.id.clone().or(Some(read.id).filter(|id| !id.is_empty()));
         let id = id.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
         let spec = v1::TaskSpec { id, payload: read.payload, ..fields::spec(&said)? };
-        api::spec::new_task(spec.clone(), String::new)?;
+        convert::spec::new_task(spec.clone(), String::new)?;
         self.options.what.warn_of_empty_values(false);
         notes.iter().for_each(|note| out::note(&schedule::note(&spec.id, note)));
         Ok(spec)
@@ -186,7 +192,7 @@ impl SubmitArgs {
         let task = tokio::time::timeout(NOTE_MAX, ask).await.ok()?.ok()?;
         let wait = task.wait?;
         let hint = match (wait.code(), &self.kind) {
-            (WaitCode::NoWorkerForType, Some(kind)) if kind == dtask_runtime::api::http::HTTP => {
+            (WaitCode::NoWorkerForType, Some(kind)) if kind == dtask_client::api::http::HTTP => {
                 "start a worker with `dtask work --allow-http URL-PREFIX`".to_owned()
             }
             (WaitCode::NoWorkerForType, Some(kind)) => format!(
@@ -225,7 +231,7 @@ pub(crate) async fn submit(
 ) -> Result<v1::SubmitTaskResponse, Failure> {
     let [parent, state] =
         ["TRACEPARENT", "TRACESTATE"].map(|it| std::env::var(it).unwrap_or_default());
-    api::trace::inherit(&parent, &state, std::slice::from_mut(&mut spec));
+    convert::trace::inherit(&parent, &state, std::slice::from_mut(&mut spec));
     let answer = calls
         .call(Repeat::SameId, async |mut to| {
             let retry = to.again;

@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 
 use clap::Args;
+use dtask_client::api::exec::EXEC;
 use dtask_core::client::Repeat;
 use dtask_core::spec::{NewTask, Schedule};
 use dtask_proto::v1;
-use dtask_runtime::api::edit::{edited, spec_of};
-use dtask_runtime::api::exec::EXEC;
-use dtask_runtime::api::{spec, views};
+use dtask_server::convert::edit::{edited, spec_of};
+use dtask_server::convert::{spec, views};
 use serde::Serialize;
 use serde_json::{Map, Value};
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use dtask_core::client::Repeat;
 use dtask_proto::json::{duration, names};
 use dtask_proto::v1::{self, TaskStatus};
-use dtask_runtime::api::why;
+use dtask_server::convert::why;
 use tokio::time::sleep;
 
 use super::{logs, submit};

@@ -15,17 +15,18 @@ const CRATES: &[&str] = &[
     "dtask",
     "dtask-bin",
     "dtask-cli",
+    "dtask-client",
     "dtask-core",
-    "dtask-process",
     "dtask-proto",
-    "dtask-runtime",
+    "dtask-server",
+    "dtask-worker",
 ];
 
 /// Directories that a build reads besides `src`: the crate, its path there, and the original.
 const ASSETS: &[(&str, &str, &str)] = &[
     ("dtask-proto", "dtask", "proto/dtask"),
-    ("dtask-runtime", "migrations", "migrations"),
-    ("dtask-process", "web", "runtime/web"),
+    ("dtask-server", "migrations", "migrations"),
+    ("dtask-server", "web", "runtime/web"),
 ];
 
 /// Shared by the three builds of `check_installed`, and kept for the next run.

@@ -1,8 +1,9 @@
 //! Tests of `dtask apply`.
 
+use dtask_server::convert::spec::new_task;
+use dtask_server::convert::views;
+
 use super::*;
-use dtask_runtime::api::spec::new_task;
-use dtask_runtime::api::views;
 
 fn spec(text: &str) -> v1::TaskSpec {
     serde_json::from_str(text).expect("a task")

@@ -7,8 +7,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use dtask_client::api::exec;
 use dtask_proto::v1;
-use dtask_runtime::api::exec;
 
 use super::Options;
 use super::line::Command;

@@ -9,8 +9,8 @@ mod tests;
 use std::mem::take;
 use std::path::Path;
 
+use dtask_client::api::exec::EXEC;
 use dtask_proto::v1;
-use dtask_runtime::api::exec::EXEC;
 use serde_json::{Map, Value, json};
 
 use self::line::Job;

@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use dtask_client::api::exec::EXEC;
+use dtask_client::api::http::{self, HTTP};
 use dtask_proto::v1;
-use dtask_runtime::api::exec::EXEC;
-use dtask_runtime::api::http::{self, HTTP};
 use serde_json::{Map, Value, json};
 
 use crate::import::fields::Fields;

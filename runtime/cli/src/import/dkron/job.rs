@@ -6,7 +6,7 @@ use dtask_core::limits::STEP_NAME_CHARS_MAX;
 use dtask_core::time::Timestamp;
 use dtask_proto::json::moment;
 use dtask_proto::v1;
-use dtask_runtime::api::spec::new_task;
+use dtask_server::convert::spec::new_task;
 
 use super::{STATUS_FIELDS, executor};
 use crate::import::fields::Fields;

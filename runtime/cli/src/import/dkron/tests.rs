@@ -125,7 +125,7 @@ fn http_executor_becomes_an_http_task() {
         run(&[job("a", "@daily", json!({"executor": "http", "executor_config": config}))]);
     let task = &imported.tasks[0];
     assert_eq!((&task["type"], &task["timeout"]), (&json!("http"), &json!("30s")));
-    let request = dtask_runtime::api::http::parse(task["payload"].to_string().as_bytes());
+    let request = dtask_client::api::http::parse(task["payload"].to_string().as_bytes());
     let request = request.expect("a valid request");
     assert_eq!(task["payload"]["url"], "https://shop.example/a");
     assert_eq!(request.body, "a=1");

@@ -1,8 +1,8 @@
 //! Converts the pod of a CronJob. One container becomes an `exec` task, and several become steps.
 
+use dtask_client::api::exec::EXEC;
 use dtask_core::limits::PAYLOAD_BYTES_MAX;
 use dtask_proto::v1;
-use dtask_runtime::api::exec::EXEC;
 use serde_json::{Value, json};
 
 use super::variables::Variables;

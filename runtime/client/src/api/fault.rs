@@ -1,0 +1,358 @@
+//! The one place where a refusal becomes an answer: the wire's `Error`, gRPC's status with its
+//! details, and HTTP's status number.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dtask_core::id::ClusterId;
+use dtask_proto::v1;
+use prost::Message;
+use tonic::{Code, Status};
+
+use super::Reason;
+
+/// When to try again while nobody leads: an election's length.
+pub const ELECTION_RETRY_MS: i64 = 500;
+
+/// A refused call: the wire's own error, which every surface renders.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Fault(pub v1::Error);
+
+impl Fault {
+    /// A refusal with a reason of the closed list in docs/reference/errors.md.
+    pub fn new(code: Code, reason: Reason, detail: impl Into<String>) -> Self {
+        Self(v1::Error {
+            code: code_name(code).to_owned(),
+            reason: reason.word().to_owned(),
+            detail: detail.into(),
+            errors: Vec::new(),
+            retry_after: None,
+        })
+    }
+
+    /// The same, with a hint when to try again.
+    #[must_use]
+    pub fn retry_after_ms(mut self, millis: i64) -> Self {
+        self.0.retry_after = Some(millis);
+        self
+    }
+
+    /// A wrong field of the request.
+    pub fn invalid(field: &str, detail: impl Into<String>, hint: impl Into<String>) -> Self {
+        let detail = detail.into();
+        let mut fault =
+            Self::new(Code::InvalidArgument, Reason::FieldInvalid, format!("{field}: {detail}"));
+        let hint = hint.into();
+        fault.0.errors.push(v1::FieldError { field: field.to_owned(), detail, hint });
+        fault
+    }
+
+    /// Nothing is known by this id.
+    pub fn not_found(what: &str, id: &str) -> Self {
+        let id = &id[..id.floor_char_boundary(1_000)];
+        Self::new(Code::NotFound, Reason::NotFound, format!("{what} {id:?} not found"))
+    }
+
+    /// Nobody leads; nothing was done.
+    pub fn no_leader() -> Self {
+        Self::new(Code::Unavailable, Reason::NoLeader, "the cluster has no leader")
+            .retry_after_ms(ELECTION_RETRY_MS)
+    }
+
+    /// The leader was lost on the way.
+    pub fn outcome_unknown() -> Self {
+        let detail = "the leader became unavailable before it responded, so the request may or may \
+                      not have been applied; retry with the same id to find out";
+        Self::new(Code::Unknown, Reason::OutcomeUnknown, detail).retry_after_ms(ELECTION_RETRY_MS)
+    }
+
+    /// A re-send whose id may have been forgotten: final, so there is no time to retry after.
+    pub fn forgotten() -> Self {
+        let detail = "this id may have been evicted early from the deduplication window, so the \
+                      task may already have run; it was not submitted again";
+        Self::new(Code::Unknown, Reason::OutcomeUnknown, detail)
+    }
+
+    /// The history database is away (P8.6: never "not found").
+    pub fn history_unavailable() -> Self {
+        let detail = "the history database is unavailable, and the task is not in memory";
+        Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
+    }
+
+    /// `--history none`: there is no database that could be asked.
+    pub fn no_history() -> Self {
+        let detail = "this request needs a history database, but the cluster runs with --history \
+                      none; you can still list the executions of a single task";
+        Self::new(Code::Unimplemented, Reason::HistoryUnavailable, detail)
+    }
+
+    /// The history database is not this cluster's: as good as away (P9.2).
+    pub fn history_foreign(found: ClusterId) -> Self {
+        let detail =
+            format!("the history database belongs to a different cluster ({:016x})", found.0);
+        Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
+    }
+
+    /// The history database is this cluster's, and not the one that is written: as good as away.
+    pub fn history_elsewhere() -> Self {
+        let detail = "the task is not in memory, and this node's history database is not the one \
+                      that the cluster writes to; if this persists, restart the node with the same \
+                      --history as the other nodes";
+        Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
+    }
+
+    /// The node is going down; nothing was done.
+    pub fn stopping() -> Self {
+        Self::new(Code::Unavailable, Reason::Unavailable, "the node is shutting down")
+            .retry_after_ms(ELECTION_RETRY_MS)
+    }
+
+    /// Others were in the way all the time; nothing was done.
+    pub fn busy(why: &str) -> Self {
+        let detail = format!("{why}; try again");
+        Self::new(Code::Unavailable, Reason::Unavailable, detail).retry_after_ms(100)
+    }
+
+    /// The node answered something that the question does not have: a fault of ours.
+    pub fn internal(detail: impl Into<String>) -> Self {
+        Self::new(Code::Internal, Reason::Internal, detail)
+    }
+
+    /// Why; `None` for a reason of a newer node.
+    pub fn reason(&self) -> Option<Reason> {
+        Reason::of(&self.0.reason)
+    }
+
+    /// Whether it is for this reason.
+    pub fn is(&self, reason: Reason) -> bool {
+        self.0.reason == reason.word()
+    }
+
+    /// gRPC's code.
+    pub fn code(&self) -> Code {
+        code_of(&self.0.code)
+    }
+
+    /// HTTP's number.
+    pub fn http_status(&self) -> u16 {
+        match (self.code(), self.reason()) {
+            (_, Some(Reason::PayloadTooLarge | Reason::BatchTooLarge)) => 413,
+            (_, Some(Reason::MediaTypeUnsupported)) => 415,
+            (_, Some(Reason::OutcomeUnknown)) => 503,
+            (_, Some(Reason::IdempotencyKeyReused)) => 422,
+            (_, Some(Reason::Deleted)) => 410,
+            (_, Some(Reason::RevisionMismatch)) => 412,
+            (Code::InvalidArgument | Code::OutOfRange, _) => 400,
+            (Code::Unauthenticated, _) => 401,
+            (Code::PermissionDenied, _) => 403,
+            (Code::NotFound, _) => 404,
+            (Code::AlreadyExists | Code::FailedPrecondition | Code::Aborted, _) => 409,
+            (Code::ResourceExhausted, _) => 429,
+            (Code::Unimplemented, _) => 501,
+            (Code::Unavailable, _) => 503,
+            (Code::DeadlineExceeded, _) => 504,
+            (Code::Ok | Code::Cancelled | Code::Unknown | Code::Internal | Code::DataLoss, _) => {
+                500
+            }
+        }
+    }
+
+    /// As gRPC carries it: in headers. Large ones end a connection, which callers of a follower share.
+    #[must_use]
+    pub fn brief(mut self) -> Self {
+        let cut = |text: &mut String, most: usize| {
+            if text.len() > most {
+                text.truncate(text.floor_char_boundary(most - '…'.len_utf8()));
+                text.push('…');
+            }
+        };
+        cut(&mut self.0.detail, 800);
+        self.0.errors.truncate(8);
+        for it in &mut self.0.errors {
+            cut(&mut it.field, 64);
+            cut(&mut it.detail, 200);
+            cut(&mut it.hint, 250);
+        }
+        self
+    }
+
+    /// gRPC's status with `ErrorInfo`, `BadRequest`, `RetryInfo`, and our own `Error` for clients
+    /// that know it.
+    pub fn into_status(self) -> Status {
+        let code = self.code();
+        let error = self.brief().0;
+        let mut details = vec![any(
+            "google.rpc.ErrorInfo",
+            &ErrorInfo {
+                reason: error.reason.clone(),
+                domain: "dtask".to_owned(),
+                metadata: BTreeMap::new(),
+            },
+        )];
+        if !error.errors.is_empty() {
+            let field_violations = error.errors.iter().map(violation).collect();
+            details.push(any("google.rpc.BadRequest", &BadRequest { field_violations }));
+        }
+        if let Some(millis) = error.retry_after {
+            let nanos = i32::try_from(millis % 1_000 * 1_000_000).unwrap_or(0);
+            let retry_delay = Some(RetryDelay { seconds: millis / 1_000, nanos });
+            details.push(any("google.rpc.RetryInfo", &RetryInfo { retry_delay }));
+        }
+        details.push(any("dtask.v1.Error", &error));
+        let message = error.detail;
+        let rich = RpcStatus { code: code as i32, message: message.clone(), details };
+        Status::with_details(code, message, Bytes::from(rich.encode_to_vec()))
+    }
+
+    /// What another node refused. `None` when the status was not made by [`Fault::into_status`]:
+    /// then the transport failed, not the node.
+    pub fn from_status(status: &Status) -> Option<Self> {
+        let rich = RpcStatus::decode(status.details()).ok()?;
+        let own = rich.details.iter().find(|any| any.type_url.ends_with("/dtask.v1.Error"))?;
+        v1::Error::decode(own.value.as_slice()).ok().map(Self)
+    }
+}
+
+impl From<v1::Error> for Fault {
+    fn from(error: v1::Error) -> Self {
+        Self(error)
+    }
+}
+
+impl From<Fault> for Status {
+    fn from(fault: Fault) -> Self {
+        fault.into_status()
+    }
+}
+
+/// gRPC's codes by their names on the wire.
+const CODES: [(Code, &str); 17] = [
+    (Code::Ok, "OK"),
+    (Code::Cancelled, "CANCELLED"),
+    (Code::Unknown, "UNKNOWN"),
+    (Code::InvalidArgument, "INVALID_ARGUMENT"),
+    (Code::DeadlineExceeded, "DEADLINE_EXCEEDED"),
+    (Code::NotFound, "NOT_FOUND"),
+    (Code::AlreadyExists, "ALREADY_EXISTS"),
+    (Code::PermissionDenied, "PERMISSION_DENIED"),
+    (Code::ResourceExhausted, "RESOURCE_EXHAUSTED"),
+    (Code::FailedPrecondition, "FAILED_PRECONDITION"),
+    (Code::Aborted, "ABORTED"),
+    (Code::OutOfRange, "OUT_OF_RANGE"),
+    (Code::Unimplemented, "UNIMPLEMENTED"),
+    (Code::Internal, "INTERNAL"),
+    (Code::Unavailable, "UNAVAILABLE"),
+    (Code::DataLoss, "DATA_LOSS"),
+    (Code::Unauthenticated, "UNAUTHENTICATED"),
+];
+
+fn code_name(code: Code) -> &'static str {
+    CODES.iter().find(|(known, _)| *known == code).map_or("UNKNOWN", |(_, name)| name)
+}
+
+fn code_of(name: &str) -> Code {
+    CODES.iter().find(|(_, known)| *known == name).map_or(Code::Unknown, |(code, _)| *code)
+}
+
+// google.rpc's messages, as googleapis publishes them: five small ones do not carry a crate.
+
+#[derive(Clone, PartialEq, Message)]
+struct RpcStatus {
+    #[prost(int32, tag = "1")]
+    code: i32,
+    #[prost(string, tag = "2")]
+    message: String,
+    #[prost(message, repeated, tag = "3")]
+    details: Vec<Any>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Any {
+    #[prost(string, tag = "1")]
+    type_url: String,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ErrorInfo {
+    #[prost(string, tag = "1")]
+    reason: String,
+    #[prost(string, tag = "2")]
+    domain: String,
+    #[prost(btree_map = "string, string", tag = "3")]
+    metadata: BTreeMap<String, String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct BadRequest {
+    #[prost(message, repeated, tag = "1")]
+    field_violations: Vec<FieldViolation>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct FieldViolation {
+    #[prost(string, tag = "1")]
+    field: String,
+    #[prost(string, tag = "2")]
+    description: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RetryInfo {
+    #[prost(message, optional, tag = "1")]
+    retry_delay: Option<RetryDelay>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RetryDelay {
+    #[prost(int64, tag = "1")]
+    seconds: i64,
+    #[prost(int32, tag = "2")]
+    nanos: i32,
+}
+
+fn any(name: &str, message: &impl Message) -> Any {
+    Any { type_url: format!("type.googleapis.com/{name}"), value: message.encode_to_vec() }
+}
+
+fn violation(error: &v1::FieldError) -> FieldViolation {
+    let description = if error.hint.is_empty() {
+        error.detail.clone()
+    } else {
+        format!("{} ({})", error.detail, error.hint)
+    };
+    FieldViolation { field: error.field.clone(), description }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fault_survives_the_way_over_a_status() {
+        let fault = Fault::invalid("queue", "is too long", "at most 128 characters");
+        let status = fault.clone().into_status();
+        assert_eq!(status.code(), Code::InvalidArgument);
+        assert_eq!(Fault::from_status(&status), Some(fault));
+    }
+
+    #[test]
+    fn status_fits_into_headers_whatever_was_asked() {
+        let status = Fault::not_found("task", &"é".repeat(20_000)).into_status();
+        assert!(status.message().len() + status.details().len() < 4_000);
+    }
+
+    #[test]
+    fn status_of_a_broken_connection_is_not_a_fault() {
+        assert_eq!(Fault::from_status(&Status::unavailable("broken pipe")), None);
+    }
+
+    #[test]
+    fn every_reason_is_documented_in_the_schema() {
+        let schema = include_str!("../../../../proto/dtask/v1/types.proto");
+        for reason in Reason::ALL.iter().map(|reason| reason.word()) {
+            assert!(schema.contains(&format!("//   {reason} (")), "{reason} is not documented");
+        }
+    }
+}

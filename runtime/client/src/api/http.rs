@@ -1,0 +1,202 @@
+//! The payload of an `http` task: checked where it is submitted, read where it runs.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dtask_core::spec::secret::{NAME_RULE, URL_PREFIX, is_valid_name};
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::{HeaderMap, Method};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use url::Url;
+
+/// The type of tasks that are requests.
+pub const HTTP: &str = "http";
+/// How a payload is written.
+pub const EXAMPLE: &str =
+    r#"{"url":"https://…","method":"POST","headers":{…},"body":…,"expect_status":[200]}"#;
+
+/// No method that opens a tunnel, or that sends the request back with its signature.
+const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+/// Headers by which a caller could reach another place than the allowed one, or hide a second request.
+const FRAMING: [&str; 7] = [
+    "host",
+    "x-original-url",
+    "x-rewrite-url",
+    "content-length",
+    "transfer-encoding",
+    "connection",
+    "upgrade",
+];
+/// Headers that begin so are the worker's word.
+const OWN: [&str; 2] = ["dtask-", "webhook-"];
+/// As many as servers take.
+const HEADERS_MAX: usize = 64;
+
+/// The address of a request.
+#[derive(Clone, Debug)]
+pub enum Target {
+    /// A URL that is part of the payload.
+    Url(Url),
+    /// The name of the secret that contains the URL.
+    Secret(String),
+}
+
+/// A header whose value is a secret.
+#[derive(Debug)]
+pub struct SecretHeader {
+    /// The header's name.
+    pub name: HeaderName,
+    /// Text that precedes the secret's value, such as `Bearer `. Can be empty.
+    pub prefix: String,
+    /// The secret's name.
+    pub secret: String,
+}
+
+/// A request, ready to be sent once its secrets are resolved.
+#[derive(Debug)]
+pub struct Payload {
+    /// The first address. Redirects can lead to others.
+    pub target: Target,
+    /// Headers that the worker adds to `headers`.
+    pub secret_headers: Vec<SecretHeader>,
+    /// How.
+    pub method: Method,
+    /// The caller's, and the body's type.
+    pub headers: HeaderMap,
+    /// With `upstreams`, a JSON object.
+    pub body: Bytes,
+    /// The statuses that are a success; none means 200 to 299.
+    pub expect_status: Vec<u16>,
+    /// The body gets a field `upstreams`.
+    pub upstreams: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written<'a> {
+    url: String,
+    method: Option<String>,
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
+    #[serde(default)]
+    secret_headers: BTreeMap<String, String>,
+    #[serde(borrow)]
+    body: Option<&'a RawValue>,
+    #[serde(default)]
+    expect_status: Vec<u16>,
+    #[serde(default)]
+    upstreams: bool,
+}
+
+/// Reads a payload.
+///
+/// # Errors
+/// What no request could be made of, without the [`EXAMPLE`].
+pub fn parse(payload: &[u8]) -> Result<Payload, String> {
+    if payload.is_empty() {
+        return Err("the payload is empty".to_owned());
+    }
+    let Written { url, method, headers, secret_headers, body, expect_status, upstreams } =
+        serde_json::from_slice(payload)
+            .map_err(|error| format!("malformed JSON payload: {error}"))?;
+    let target = match url.strip_prefix(URL_PREFIX) {
+        Some(name) if is_valid_name(name) => Target::Secret(name.to_owned()),
+        Some(_) => return Err(format!("url must name a secret after {URL_PREFIX}; {NAME_RULE}")),
+        None => Target::Url(address(None, &url).map_err(|wrong| format!("url {wrong}"))?),
+    };
+    let body = body.map(RawValue::get).or(upstreams.then_some("{}"));
+    if upstreams && body.is_some_and(|body| !body.starts_with('{')) {
+        return Err("body must be a JSON object when upstreams is true".to_owned());
+    }
+    let method = method.as_deref().unwrap_or(if body.is_some() { "POST" } else { "GET" });
+    let Some(method) = method.parse().ok().filter(|_| METHODS.contains(&method)) else {
+        return Err(format!("method must be one of {}", METHODS.join(", ")));
+    };
+    if let Some(status) = expect_status.iter().find(|status| !(200..600).contains(*status)) {
+        return Err(format!("expect_status contains {status}, but each status must be 200 to 599"));
+    }
+    let mut headers = header_map(&headers)?;
+    let secret_headers = read_secret_headers(&secret_headers, &headers)?;
+    let body = body.map_or_else(String::new, |json| {
+        let text = serde_json::from_str(json).ok().filter(|_| headers.contains_key(CONTENT_TYPE));
+        headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
+        text.unwrap_or_else(|| json.to_owned())
+    });
+    Ok(Payload {
+        target,
+        secret_headers,
+        method,
+        headers,
+        body: body.into(),
+        expect_status,
+        upstreams,
+    })
+}
+
+/// Reads a URL that a worker could call, perhaps relative to another.
+///
+/// # Errors
+/// The end of a sentence about it.
+pub fn address(base: Option<&Url>, text: &str) -> Result<Url, String> {
+    let url = Url::options().base_url(base).parse(text);
+    let url =
+        url.map_err(|error| format!("is not a valid URL such as https://host/path: {error}"))?;
+    if !matches!(url.scheme(), "http" | "https") {
+        return Err("must start with http:// or https://".to_owned());
+    }
+    if !url.username().is_empty() || url.password().is_some() {
+        return Err(
+            "must not contain a user name or password; use an Authorization header instead"
+                .to_owned(),
+        );
+    }
+    Ok(url)
+}
+
+/// Each value is a secret's name, optionally after a word such as `Bearer`.
+fn read_secret_headers(
+    written: &BTreeMap<String, String>,
+    plain: &HeaderMap,
+) -> Result<Vec<SecretHeader>, String> {
+    let read = |(name, value): (&HeaderName, &HeaderValue)| {
+        if plain.contains_key(name) {
+            return Err(format!("header {name:?} is set in both headers and secret_headers"));
+        }
+        if name == CONTENT_TYPE {
+            return Err("Content-Type cannot be a secret; set it in headers".to_owned());
+        }
+        let value = value.to_str().unwrap_or_default();
+        let (prefix, secret) = value.split_at(value.find(' ').map_or(0, |space| space + 1));
+        if !is_valid_name(secret) {
+            return Err(format!(
+                "secret_headers.{name} must be a secret's name, optionally after one word such as \
+                 Bearer; {NAME_RULE}"
+            ));
+        }
+        Ok(SecretHeader { name: name.clone(), prefix: prefix.into(), secret: secret.into() })
+    };
+    header_map(written)?.iter().map(read).collect()
+}
+
+fn header_map(written: &BTreeMap<String, String>) -> Result<HeaderMap, String> {
+    if written.len() > HEADERS_MAX {
+        return Err(format!(
+            "the payload has {} headers, but the limit is {HEADERS_MAX}",
+            written.len()
+        ));
+    }
+    let mut headers = HeaderMap::new();
+    for (name, value) in written {
+        let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse()) else {
+            return Err(format!("header {name:?} has an invalid character in its name or value"));
+        };
+        // Some servers make no difference between the two.
+        let plain = name.as_str().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        if FRAMING.contains(&&*plain) || OWN.iter().any(|own| plain.starts_with(own)) {
+            return Err(format!("header {name:?} is set by the worker and cannot be overridden"));
+        }
+        headers.insert(name, value);
+    }
+    Ok(headers)
+}

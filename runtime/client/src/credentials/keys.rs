@@ -1,0 +1,201 @@
+//! The cluster's key: one secret file that makes a scheduler (P11.1). Each node derives all certificates
+//! from it, in memory alone: nothing is ordered, copied or renewed by hand.
+//!
+//! The file may hold several keys: the first signs, all are trusted. So a key is changed without a pause:
+//! append the new one everywhere, put it first everywhere, drop the old.
+
+use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::Path;
+
+use jiff::tz::TimeZone;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+};
+use tokio_rustls::rustls::RootCertStore;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::api::when;
+
+/// How a key ends in its file.
+const END: &str = "-----END PRIVATE KEY-----";
+/// Whose certificates they are; the same on every node, so that any verifies any other's.
+const AUTHORITY: &str = "DTask cluster";
+/// The days between which a certificate among the cluster's own programs is said to hold.
+const YEARS: (i32, i32) = (2000, 2100);
+/// A certificate for others holds for as many days: browsers take none that lasts for years.
+const OUTER_DAYS: i64 = 90;
+const DAY_MICROS: i64 = 24 * 60 * 60 * 1_000_000;
+
+/// What the file holds: at least one key.
+pub struct Keys(Vec<KeyPair>);
+
+/// A certificate with its own key.
+pub type Signed = (CertificateDer<'static>, PrivateKeyDer<'static>);
+
+impl std::fmt::Debug for Keys {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} keys", self.0.len())
+    }
+}
+
+/// Makes a file with a new key, which nobody else can read. One that is there is left alone.
+///
+/// # Errors
+/// In words, with the remedy.
+pub fn make(path: &Path) -> Result<(), String> {
+    let key = Keys::fresh().map_err(|error| format!("cannot generate a cluster key: {error}"))?;
+    let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let written = file.and_then(|mut file| {
+        file.write_all(key.as_bytes())?;
+        file.sync_all()
+    });
+    written.map_err(|error| match error.kind() {
+        std::io::ErrorKind::AlreadyExists => {
+            format!("{} already exists and was not overwritten", path.display())
+        }
+        _ => format!("cannot write {}: {error}", path.display()),
+    })
+}
+
+/// On the curve P-256, named here: the library's own choice is P-384, at which a handshake takes many times as long.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
+impl Keys {
+    /// Reads a file of keys.
+    ///
+    /// # Errors
+    /// In words, with the remedy.
+    pub fn read(path: &Path) -> Result<Self, String> {
+        let shown = path.display();
+        let cannot = |error| format!("cannot read {shown}: {error}");
+        secret(path)?;
+        Self::parse(&fs::read_to_string(path).map_err(cannot)?).map_err(|why| {
+            format!("{shown}: {why}; create a cluster key with `dtask cluster key FILE`")
+        })
+    }
+
+    /// A new key, as it stands in a file.
+    pub fn fresh() -> Result<String, rcgen::Error> {
+        new_key().map(|key| key.serialize_pem())
+    }
+
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let keys = text.split_inclusive(END).filter(|part| !part.trim().is_empty());
+        let keys: Result<Vec<KeyPair>, _> = keys.map(|key| KeyPair::from_pem(key.trim())).collect();
+        match keys {
+            Ok(keys) if !keys.is_empty() => Ok(Self(keys)),
+            Ok(_) => Err("the file is empty".to_owned()),
+            Err(error) => Err(format!("the file is not a valid cluster key: {error}")),
+        }
+    }
+
+    /// The authorities whose certificates are trusted, for callers.
+    pub fn authorities(&self) -> Result<String, rcgen::Error> {
+        self.0.iter().map(|key| Ok(authority().self_signed(key)?.pem())).collect()
+    }
+
+    /// What whoever has the key shows, on both sides of a connection.
+    pub fn inner(&self) -> Result<Signed, rcgen::Error> {
+        let mut params = CertificateParams::new([crate::credentials::tls::NODE.to_owned()])?;
+        for_ever(&mut params);
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        self.sign(params)
+    }
+
+    /// What browsers and other programs are shown by a node of these names and addresses.
+    pub fn outer(&self, names: &[String]) -> Result<Signed, rcgen::Error> {
+        let mut params = CertificateParams::new(names)?;
+        let day = |days: i64| {
+            let moment = when::now().plus_micros(days * DAY_MICROS).as_micros();
+            let moment = jiff::Timestamp::from_microsecond(moment).unwrap_or_default();
+            let date = moment.to_zoned_datetime(TimeZone::UTC).date();
+            let (month, day) = (date.month().unsigned_abs(), date.day().unsigned_abs());
+            date_time_ymd(i32::from(date.year()), month, day)
+        };
+        // A caller's clock may be behind.
+        (params.not_before, params.not_after) = (day(-1), day(OUTER_DAYS));
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        self.sign(params)
+    }
+
+    fn sign(&self, mut params: CertificateParams) -> Result<Signed, rcgen::Error> {
+        params.distinguished_name = name("DTask node");
+        params.use_authority_key_identifier_extension = true;
+        let (key, authority) = (new_key()?, authority());
+        let certificate = params.signed_by(&key, &Issuer::from_params(&authority, &self.0[0]))?;
+        let key = PrivateKeyDer::try_from(key.serialize_der());
+        let key = key.map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
+        Ok((certificate.der().clone(), key))
+    }
+}
+
+/// Refuses a file that makes a scheduler and that others can read.
+pub fn secret(path: &Path) -> Result<(), String> {
+    let shown = path.display();
+    let file = fs::metadata(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
+    if !is_private(file.uid(), file.mode()) {
+        return Err(format!(
+            "{shown} is accessible to other users, and this key gives full control of the cluster; \
+             run `chmod 600 {shown}`. A file that root owns may also be readable by its group, as \
+             with `defaultMode: 0440` in a Kubernetes Secret volume"
+        ));
+    }
+    Ok(())
+}
+
+/// Whether only a file's owner has access to it. Root may also let the file's group read it, which is
+/// how Kubernetes gives a Secret to a container that does not run as root.
+pub const fn is_private(owner: u32, mode: u32) -> bool {
+    let forbidden = if owner == 0 { 0o037 } else { 0o077 };
+    mode & forbidden == 0
+}
+
+/// Whether these authorities are derived from a cluster's keys: they are named so, and nothing else.
+pub fn are_derived(authorities: &RootCertStore) -> bool {
+    /// What DER puts before a common name that stands alone.
+    const HEAD: usize = 11;
+    authorities.roots.iter().all(|root| root.subject.get(HEAD..) == Some(AUTHORITY.as_bytes()))
+}
+
+/// Of certificates as PEM.
+pub fn trusted(authorities: &str) -> Result<RootCertStore, String> {
+    let mut store = RootCertStore::empty();
+    for certificate in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
+        let added = certificate.map_err(|error| error.to_string());
+        let added = added.and_then(|it| store.add(it).map_err(|error| error.to_string()));
+        added.map_err(|error| format!("invalid CA certificate: {error}"))?;
+    }
+    if store.is_empty() {
+        Err("no CA certificate in PEM format was found".to_owned())
+    } else {
+        Ok(store)
+    }
+}
+
+fn authority() -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = name(AUTHORITY);
+    for_ever(&mut params);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
+    params
+}
+
+fn name(text: &str) -> DistinguishedName {
+    let mut name = DistinguishedName::new();
+    name.push(DnType::CommonName, text);
+    name
+}
+
+/// For programs that judge certificates at a fixed moment.
+fn for_ever(params: &mut CertificateParams) {
+    params.not_before = date_time_ymd(YEARS.0, 1, 1);
+    params.not_after = date_time_ymd(YEARS.1, 1, 1);
+}

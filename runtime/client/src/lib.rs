@@ -1,0 +1,24 @@
+//! The client side of a DTask cluster, shared by the CLI, the Rust SDK, workers and nodes.
+//!
+//! `client` sends requests and retries them, `net` opens connections, and `credentials` has the keys,
+//! certificates and access tokens that authenticate them. `api` has the errors and payload formats
+//! that both sides of the API use. `platform`, `clock` and `files` wrap the operating system.
+
+pub mod address;
+#[cfg(not(madsim))]
+pub mod admin_socket;
+pub mod api;
+pub mod cause;
+pub mod client;
+pub mod clock;
+#[cfg(not(madsim))]
+pub mod credentials;
+pub mod error;
+#[cfg(not(madsim))]
+pub mod files;
+pub mod net;
+pub mod percent;
+#[cfg(not(madsim))]
+pub mod platform;
+#[cfg(not(madsim))]
+pub mod this_thread;

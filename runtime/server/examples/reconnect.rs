@@ -1,0 +1,251 @@
+//! What ten thousand workers do to the leader of a closed cluster when they reconnect at once. Fails unless
+//! all are welcomed and the leader stays leader.
+//!
+//! `cargo build --release && cargo run --release --example reconnect -- [WORKERS]`
+//!
+//! One process cannot shake hands as fast as ten thousand machines, and would spare the node. So first
+//! all say the same first words of TLS in one instant; then all connect in full, as fast as the node lets
+//! them; then all connections end at once. The few frames of HTTP/2 are written by hand: heartbeats, and no
+//! pings.
+
+#[cfg(not(madsim))]
+fn main() -> anyhow::Result<()> {
+    crowd::main()
+}
+
+#[cfg(madsim)]
+fn main() {}
+
+#[cfg(not(madsim))]
+mod crowd {
+    use std::sync::Arc;
+    use std::time::{Duration, Instant};
+
+    use anyhow::{Context as _, Result, bail, ensure};
+    use dtask_client::credentials::access::Access;
+    use dtask_client::credentials::identity::Identity;
+    use dtask_client::credentials::keys;
+    use dtask_client::credentials::proof::Proof;
+    use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
+    use dtask_proto::v1::{self, leader_to_worker, worker_to_leader::Frame};
+    use dtask_tests::cluster::Cluster;
+    use dtask_tests::process::say;
+    use prost::Message as _;
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
+    use tokio::runtime::Builder;
+    use tokio::sync::Semaphore;
+    use tokio::task::{JoinHandle, JoinSet};
+    use tokio::time::{sleep, timeout};
+    use tokio_rustls::TlsConnector;
+    use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
+    use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
+
+    /// For one part.
+    const PATIENCE: Duration = Duration::from_secs(90);
+    /// After each part: longer than an election takes.
+    const AFTERMATH: Duration = Duration::from_secs(2);
+    const NODE: &str = "node.dtask.internal";
+
+    struct Crowd {
+        workers: u64,
+        leader: String,
+        token: String,
+        tls: Arc<ClientConfig>,
+        /// Connections that are made side by side.
+        dials: Semaphore,
+        /// A permit for each.
+        welcomed: Semaphore,
+    }
+
+    pub(super) fn main() -> Result<()> {
+        let workers: u64 = std::env::args().nth(1).map_or(Ok(10_000), |word| word.parse())?;
+        let files = getrlimit(Resource::Nofile).maximum;
+        ensure!(files.is_none_or(|it| it >= 2 * workers), "`ulimit -Hn` must be {}", 2 * workers);
+        setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files })?;
+        let (cluster, access) = closed_cluster()?;
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_slice(access.authority.as_bytes())?)?;
+        let mut tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        tls.alpn_protocols = vec![b"h2".to_vec()];
+        let watcher = Builder::new_current_thread().enable_all().build()?;
+        let before =
+            watcher.block_on(async { look(&mut connect(&cluster.address(1)).await?).await })?;
+        let crowd = Arc::new(Crowd {
+            leader: cluster.address(before.leader.context("nobody leads")? as usize),
+            token: access.token,
+            tls: Arc::new(tls),
+            workers,
+            dials: Semaphore::new(64),
+            welcomed: Semaphore::new(0),
+        });
+        let mut leader = watcher.block_on(connect(&crowd.leader))?;
+        let theirs = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let mut watch = |what: &str, part| {
+            println!("{workers} {what}");
+            watcher.block_on(watch(&mut leader, before.term, part))
+        };
+        watch("handshakes", theirs.spawn(crowd.clone().knock()))?;
+        let all = watch("sessions", theirs.spawn(crowd.clone().gather()))?;
+        let end = async {
+            drop(all);
+            Ok(JoinSet::new())
+        };
+        watch("ends", theirs.spawn(end))?;
+        println!("the leader has stayed, in at most {} MiB", cluster.memory_peak()? >> 20);
+        Ok(())
+    }
+
+    fn closed_cluster() -> Result<(Cluster, Access)> {
+        let mut cluster = Cluster::new(3)?;
+        let [key, out] =
+            ["key", "access"].map(|it| cluster.folder().join(it).display().to_string());
+        keys::make(key.as_ref()).map_err(anyhow::Error::msg)?;
+        Identity::of_proof(&Proof::Key(key.clone().into())).map_err(anyhow::Error::msg)?.show();
+        for id in cluster.ids() {
+            cluster.place(id).words = vec!["--cluster-key".to_owned(), key.clone()];
+        }
+        cluster.start_all()?;
+        let make =
+            ["token", "create", "w", "--role", "worker", "--out", &out, "--cluster-key", &key];
+        let (code, said) = say(&cluster.servers(), &make)?;
+        ensure!(code == 0, "{said}");
+        Ok((cluster, Access::read(out.as_ref()).map_err(anyhow::Error::msg)?))
+    }
+
+    type Node = ClusterServiceClient<dtask_client::net::Channel>;
+
+    async fn connect(address: &str) -> Result<Node> {
+        Ok(ClusterServiceClient::new(dtask_client::net::connect(address).await?))
+    }
+
+    /// Goes the way of a heartbeat: a connection, the inbox, a turn.
+    async fn look(node: &mut Node) -> Result<v1::Cluster> {
+        Ok(node.get_cluster(v1::GetClusterRequest {}).await?.into_inner())
+    }
+
+    /// Connections; they end when this is dropped.
+    type Lines = JoinSet<Result<()>>;
+
+    async fn watch(leader: &mut Node, term: u64, part: JoinHandle<Result<Lines>>) -> Result<Lines> {
+        let (begin, mut took, mut waits) = (Instant::now(), Duration::ZERO, Vec::new());
+        while begin.elapsed() < took + AFTERMATH {
+            let asked = Instant::now();
+            let told = look(leader).await.context("the leader is silent")?;
+            waits.push(asked.elapsed());
+            let stays = told.term == term && told.leader == Some(told.node_id);
+            ensure!(stays, "the leader is deposed; it answered in up to {:?}", waits.iter().max());
+            ensure!(took < PATIENCE, "it does not end");
+            sleep(Duration::from_millis(10)).await;
+            took = if part.is_finished() { took } else { begin.elapsed() };
+        }
+        waits.sort_unstable();
+        let (median, longest) = (waits[waits.len() / 2], waits[waits.len() - 1]);
+        println!(
+            "  took {took:.1?}; the leader answered in {median:.1?}, at most in {longest:.1?}"
+        );
+        part.await?
+    }
+
+    impl Crowd {
+        /// The first words of TLS, which cost a node nearly all of a handshake, and its answer.
+        async fn knock(self: Arc<Self>) -> Result<Lines> {
+            let mut words = Vec::new();
+            ClientConnection::new(self.tls.clone(), NODE.try_into()?)?.write_tls(&mut words)?;
+            let mut knocks = JoinSet::new();
+            for _ in 0..self.workers {
+                let (leader, words) = (self.leader.clone(), words.clone());
+                knocks.spawn(timeout(Duration::from_secs(10), async move {
+                    let mut line = TcpStream::connect(leader).await?;
+                    line.write_all(&words).await?;
+                    line.read_u8().await
+                }));
+            }
+            let answers = knocks.join_all().await;
+            let answered = answers.iter().filter(|it| matches!(it, Ok(Ok(_)))).count();
+            println!("  {answered} were answered within 10 s");
+            Ok(JoinSet::new())
+        }
+
+        async fn gather(self: Arc<Self>) -> Result<Lines> {
+            let mut all: Lines = (1..=self.workers).map(|it| self.clone().work(it)).collect();
+            tokio::select! {
+                _ = self.welcomed.acquire_many(self.workers as u32) => Ok(all),
+                ended = all.join_next() => bail!("a worker was sent away: {ended:?}"),
+            }
+        }
+
+        /// One connection, until it breaks.
+        async fn work(self: Arc<Self>, instance: u64) -> Result<()> {
+            let dials = self.dials.acquire().await?;
+            let line = TcpStream::connect(&self.leader).await?;
+            line.set_nodelay(true)?;
+            let mut line =
+                TlsConnector::from(self.tls.clone()).connect(NODE.try_into()?, line).await?;
+            let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+            line.write_all(&[preface, frame(SETTINGS, 0, &[]), self.hello(instance)].concat())
+                .await?;
+            drop(dials);
+            let (mut session, mut every, mut seq) = (0, PATIENCE, 0);
+            loop {
+                let mut head = [0; 9];
+                let Ok(first) = timeout(every, line.read_u8()).await else {
+                    seq += 1;
+                    let beat = Frame::Heartbeat(v1::WorkerHeartbeat { seq, ..Default::default() });
+                    line.write_all(&message(session, beat)).await?;
+                    continue;
+                };
+                line.read_exact(&mut head[1..]).await?;
+                let mut body = vec![0; u32::from_be_bytes([0, first?, head[1], head[2]]) as usize];
+                line.read_exact(&mut body).await?;
+                match (head[3], head[4]) {
+                    (DATA, _) if session == 0 => {
+                        let said = v1::LeaderToWorker::decode(body.get(5..).unwrap_or_default())?;
+                        let Some(leader_to_worker::Frame::Welcome(welcome)) = said.frame else {
+                            bail!("{said:?}")
+                        };
+                        (session, every) =
+                            (welcome.session, Duration::from_millis(welcome.heartbeat_ms));
+                        self.welcomed.add_permits(1);
+                    }
+                    (SETTINGS, 0) => line.write_all(&frame(SETTINGS, 1, &[])).await?,
+                    (PING, 0) => line.write_all(&frame(PING, 1, &body)).await?,
+                    (HEADERS, flags) if flags & 1 == 1 => bail!("the session has ended"),
+                    _ => {}
+                }
+            }
+        }
+
+        fn hello(&self, instance: u64) -> Vec<u8> {
+            let headers = [
+                (":method", "POST"),
+                (":scheme", "http"),
+                (":path", "/dtask.v1.WorkerService/Session"),
+                ("content-type", "application/grpc"),
+                ("authorization", &format!("Bearer {}", self.token)),
+            ];
+            let text = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
+            let headers = headers.map(|(name, value)| [vec![0], text(name), text(value)].concat());
+            let (name, kinds) = (format!("w{instance}"), vec!["resize".to_owned()]);
+            let hello = v1::WorkerHello { name, instance, slots: 1, kinds, ..Default::default() };
+            [frame(HEADERS, 4, &headers.concat()), message(0, Frame::Hello(hello))].concat()
+        }
+    }
+
+    const DATA: u8 = 0;
+    const HEADERS: u8 = 1;
+    const SETTINGS: u8 = 4;
+    const PING: u8 = 6;
+
+    /// Of the first stream, or of the connection.
+    fn frame(kind: u8, flags: u8, body: &[u8]) -> Vec<u8> {
+        let head = [kind, flags, 0, 0, 0, u8::from(kind <= HEADERS)];
+        [&(body.len() as u32).to_be_bytes()[1..], &head, body].concat()
+    }
+
+    fn message(session: u64, said: Frame) -> Vec<u8> {
+        let body = v1::WorkerToLeader { session, frame: Some(said) }.encode_to_vec();
+        frame(DATA, 0, &[&[0], &(body.len() as u32).to_be_bytes()[..], &body].concat())
+    }
+}

@@ -1,0 +1,295 @@
+//! An edit laid over the spec that its task has: whatever it does not name stays.
+
+use bytes::Bytes;
+use dtask_client::api::fields::{self, Fields};
+use dtask_client::api::{Fault, json as body};
+use dtask_core::limits;
+use dtask_core::spec::task::defaults;
+use dtask_proto::v1;
+use prost::Message as _;
+use serde_json::json;
+
+/// What says when a task runs: one takes the place of the others.
+const RULES: [&str; 3] = ["at", "every", "cron_expr"];
+/// What only a schedule gives a meaning.
+const OF_SCHEDULES: [&str; 7] =
+    ["misfire", "catch_up", "starts_at", "ends_at", "max_runs", "pause_after_failures", "jitter"];
+/// What means something else to a task that runs once.
+const OF_EITHER: [&str; 2] = ["overlap", "postpone_max"];
+/// What only a calendar does.
+const OF_CALENDARS: [&str; 4] = ["timezone", "dst_gap", "dst_fold", "except"];
+/// More than the lists of any task hold together.
+const ITEMS_MAX: usize = 110_000;
+/// More than any task has beside its payload: steps weigh as much as one.
+const TEXT_BYTES_MAX: usize = 2 * limits::PAYLOAD_BYTES_MAX;
+
+/// The whole spec that an edit gives a task, still to be checked as any submit is.
+///
+/// # Errors
+/// A field to be reset that has no default, or that is none.
+pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSpec, Fault> {
+    edit.task.iter().try_for_each(check_lists)?;
+    let bytes = edit.encoded_len() - edit.task.as_ref().map_or(0, |task| task.payload.len());
+    if bytes > TEXT_BYTES_MAX {
+        let detail = format!(
+            "the update has {bytes} bytes excluding the payload, but the limit is {TEXT_BYTES_MAX}"
+        );
+        return Err(Fault::invalid("task", detail, "shorten the task's names, lists or steps"));
+    }
+    let change = edit.task.clone().unwrap_or_default();
+    if edit.replace {
+        return Ok(v1::TaskSpec { id: task.id, ..change });
+    }
+    let mut payload = task.payload.clone();
+    let mut held = told(&task)?;
+    for field in &edit.reset {
+        reset(&mut held, &mut payload, field)?;
+    }
+    let mut new = fields::given(&change)?;
+    new.remove("id");
+    let recurred = task.every.is_some() || task.cron_expr.is_some();
+    if RULES.iter().any(|rule| new.contains_key(*rule)) {
+        // The origin of a period is no beginning of a calendar.
+        if new.contains_key("every") != held.contains_key("every") {
+            drop_all(&mut held, &["starts_at"]);
+        }
+        drop_all(&mut held, &RULES);
+    }
+    let given = |field: &str| held.contains_key(field) || new.contains_key(field);
+    let (every, calendar) = (given("every"), given("cron_expr"));
+    // What belonged to the old rule goes with it.
+    if !every {
+        drop_all(&mut held, &["every_from"]);
+    }
+    if !calendar {
+        drop_all(&mut held, &OF_CALENDARS);
+    }
+    if !every && !calendar {
+        drop_all(&mut held, &OF_SCHEDULES);
+    }
+    if recurred != (every || calendar) {
+        drop_all(&mut held, &OF_EITHER);
+    }
+    held.extend(new);
+    if !change.payload.is_empty() {
+        payload = change.payload;
+    }
+    Ok(v1::TaskSpec { payload, ..fields::spec(&held)? })
+}
+
+/// An edit goes by way of JSON before it is checked, where an empty step weighs a kilobyte.
+fn check_lists(spec: &v1::TaskSpec) -> Result<(), Fault> {
+    let of_step = |step: &v1::Step| {
+        1 + step.after.len() + step.require.len() + step.prefer.len() + step.no_retry_exit.len()
+    };
+    let maps = [&spec.tags, &spec.require, &spec.prefer, &spec.notify].map(|map| map.len());
+    let lists = [spec.no_retry_exit.len(), spec.except.len(), spec.after_task.len()];
+    let items = spec.steps.iter().map(of_step).chain(maps).chain(lists).sum::<usize>();
+    if spec.steps.len() <= limits::STEPS_MAX && items <= ITEMS_MAX {
+        return Ok(());
+    }
+    let detail = format!(
+        "the task is too large, with {} steps and {items} list items in total",
+        spec.steps.len()
+    );
+    let hint =
+        format!("a task can have at most {} steps and {ITEMS_MAX} list items", limits::STEPS_MAX);
+    Err(Fault::invalid("task", detail, hint))
+}
+
+/// The spec of a task, as a submit would say it.
+///
+/// # Errors
+/// None that a task of ours can cause.
+pub fn spec_of(task: &v1::Task) -> Result<v1::TaskSpec, Fault> {
+    Ok(v1::TaskSpec { payload: task.payload.clone(), ..fields::spec(&told(task)?)? })
+}
+
+/// What a submit would say of a task, without its payload.
+fn told(task: &v1::Task) -> Result<Fields, Fault> {
+    let mut told = fields::held(task)?;
+    if task.name == task.id {
+        told.remove("name");
+    }
+    if task.cron_expr.is_none() {
+        told.remove("timezone");
+    }
+    // This bound's default follows the other one.
+    let default =
+        i64::try_from(defaults::BACKOFF_MAX_MS).unwrap_or(i64::MAX).max(task.backoff_base);
+    if task.backoff_max == default {
+        told.remove("backoff_max");
+    }
+    Ok(told)
+}
+
+fn drop_all(from: &mut Fields, fields: &[&str]) {
+    from.retain(|field, _| !fields.contains(&field.as_str()));
+}
+
+/// Takes a field out, so that its default counts.
+fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), Fault> {
+    match field {
+        "id" | "type" => Err(Fault::invalid(
+            field,
+            "cannot be reset because it has no default",
+            "omit this field",
+        )),
+        "payload" => {
+            payload.clear();
+            Ok(())
+        }
+        known if fields::NAMES.iter().any(|name| name == known) => {
+            spec.remove(known);
+            Ok(())
+        }
+        // Whoever reads specs knows what a wrong one was meant to be.
+        other => {
+            let unknown = json!({ other: null }).to_string();
+            body::read::<v1::TaskSpec>(unknown.as_bytes()).map(drop)
+        }
+    }
+}
+
+/// Checks why something is paused: a line for people, which their terminals can show.
+///
+/// # Errors
+/// It is too long, or holds a control character.
+pub fn check_note(note: &str) -> Result<(), Fault> {
+    let (bytes, max) = (note.len(), limits::NOTE_BYTES_MAX);
+    if bytes > max {
+        return Err(Fault::invalid(
+            "note",
+            format!("has {bytes} bytes, but the limit is {max}"),
+            "shorten it",
+        ));
+    }
+    if note.contains(char::is_control) {
+        let hint = "use a single line of printable characters";
+        return Err(Fault::invalid("note", "contains a control character", hint));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::convert::{spec, views};
+
+    fn nightly() -> v1::TaskSpec {
+        v1::TaskSpec {
+            id: "report".into(),
+            r#type: "render".into(),
+            payload: bytes::Bytes::from_static(b"{\"pages\":3}"),
+            cron_expr: "30 2 * * *".into(),
+            timezone: "Europe/Paris".into(),
+            misfire: v1::Misfire::Skip.into(),
+            no_retry_exit: vec![2],
+            ..v1::TaskSpec::default()
+        }
+    }
+
+    fn task(spec: v1::TaskSpec) -> v1::Task {
+        views::defined(spec::new_task(spec, String::new).expect("it is legal"))
+    }
+
+    #[track_caller]
+    fn after(held: v1::TaskSpec, change: v1::TaskSpec, reset: &[&str]) -> v1::Task {
+        let reset = reset.iter().map(ToString::to_string).collect();
+        let edit = v1::UpdateTaskRequest { task: Some(change), reset, ..Default::default() };
+        task(edited(task(held), &edit).expect("its fields are known"))
+    }
+
+    #[test]
+    fn what_an_edit_does_not_name_stays() {
+        let unchanged = after(nightly(), v1::TaskSpec::default(), &[]);
+        assert_eq!(unchanged, task(nightly()));
+        let change = v1::TaskSpec { cron_expr: "0 4 * * *".into(), ..v1::TaskSpec::default() };
+        let expected = v1::TaskSpec { cron_expr: "0 4 * * *".into(), ..nightly() };
+        assert_eq!(after(nightly(), change, &[]), task(expected));
+    }
+
+    #[test]
+    fn a_rule_replaces_the_other_kind_and_what_belonged_to_it() {
+        let change = v1::TaskSpec { every: Some(3_600_000), ..v1::TaskSpec::default() };
+        let hourly = after(nightly(), change, &[]);
+        assert_eq!(hourly.misfire(), v1::Misfire::Skip, "it means the same to both");
+        assert_eq!((hourly.every, hourly.cron_expr), (Some(3_600_000), None));
+        let origin = v1::TaskSpec { every: Some(60_000), starts_at: Some(0), ..nightly() };
+        let origin = v1::TaskSpec { cron_expr: String::new(), timezone: String::new(), ..origin };
+        let change = v1::TaskSpec { cron_expr: "@daily".into(), ..v1::TaskSpec::default() };
+        let daily = after(origin, change, &[]);
+        assert_eq!((daily.starts_at, daily.timezone.as_str()), (None, "UTC"));
+    }
+
+    #[test]
+    fn a_task_that_runs_once_keeps_its_word_on_others_of_its_key() {
+        let debounced = v1::TaskSpec {
+            cron_expr: String::new(),
+            timezone: String::new(),
+            misfire: 0,
+            key: "customer-7".into(),
+            overlap: v1::Overlap::BufferLatest.into(),
+            postpone_max: Some(300_000),
+            ..nightly()
+        };
+        let change = v1::TaskSpec { timeout: Some(60_000), ..v1::TaskSpec::default() };
+        let changed = after(debounced.clone(), change, &[]);
+        assert_eq!(changed, task(v1::TaskSpec { timeout: Some(60_000), ..debounced.clone() }));
+        assert_eq!(changed.overlap(), v1::Overlap::BufferLatest);
+        let plain = after(debounced, v1::TaskSpec::default(), &["overlap", "postpone_max"]);
+        assert_eq!((plain.overlap, plain.postpone_max), (0, None));
+    }
+
+    #[test]
+    fn a_longer_first_wait_lifts_the_default_of_the_longest_one() {
+        let change = v1::TaskSpec { backoff_base: Some(3_600_000), ..v1::TaskSpec::default() };
+        assert_eq!(after(nightly(), change, &[]).backoff_max, 3_600_000);
+    }
+
+    #[test]
+    fn every_field_but_id_and_type_can_go_back_to_its_default() {
+        let full = v1::TaskSpec {
+            name: "n".into(),
+            queue: "q".into(),
+            priority: Some(9),
+            max_retries: Some(5),
+            timeout: Some(8),
+            owner: "billing".into(),
+            tags: [("team".to_owned(), "mail".to_owned())].into(),
+            ..nightly()
+        };
+        let all: Vec<_> = fields::NAMES.iter().map(String::as_str).collect();
+        let all: Vec<_> = all.into_iter().filter(|name| !matches!(*name, "id" | "type")).collect();
+        let plain = v1::TaskSpec {
+            id: "report".into(),
+            r#type: "render".into(),
+            ..v1::TaskSpec::default()
+        };
+        assert_eq!(after(full.clone(), v1::TaskSpec::default(), &all), task(plain));
+        for (field, hint) in [("type", "omit this field"), ("priorty", "did you mean `priority`?")]
+        {
+            let reset = vec![field.to_owned()];
+            let edit = v1::UpdateTaskRequest { reset, ..Default::default() };
+            let wrong = edited(task(full.clone()), &edit).expect_err(field);
+            assert_eq!(wrong.0.errors[0].hint, hint);
+        }
+    }
+
+    #[test]
+    fn what_a_task_says_is_what_it_was_told() {
+        let spaced = Bytes::from_static(b" {\"pages\": 3}\n");
+        for spec in [nightly(), v1::TaskSpec { payload: spaced, priority: Some(0), ..nightly() }] {
+            let held = task(spec);
+            assert_eq!(task(spec_of(&held).expect("its fields are known")), held);
+            assert_eq!(after(spec_of(&held).expect("known"), v1::TaskSpec::default(), &[]), held);
+        }
+    }
+
+    #[test]
+    fn a_note_is_one_line_that_a_terminal_shows() {
+        assert!(check_note("holidays, back on 7 January").is_ok());
+        assert!(check_note("\u{1b}[2J").is_err());
+        assert!(check_note(&"x".repeat(limits::NOTE_BYTES_MAX + 1)).is_err());
+    }
+}

@@ -1,0 +1,135 @@
+//! Turns the rejections of `dtask-core` into API errors.
+
+use dtask_client::api::fault::ELECTION_RETRY_MS;
+use dtask_client::api::{Fault, Reason};
+use dtask_core::ask::Rejection;
+use tonic::Code;
+
+use super::views;
+
+pub fn rejected(rejection: Rejection) -> Fault {
+    match rejection {
+        Rejection::IdConflict { id } => Fault::new(
+            Code::AlreadyExists,
+            Reason::IdConflict,
+            format!(
+                "task {id:?} already exists with a different definition or due time; update \
+                     or delete that task, or use another id"
+            ),
+        ),
+        Rejection::RequestReused => Fault::new(
+            Code::AlreadyExists,
+            Reason::IdempotencyKeyReused,
+            "this idempotency key (request id) was already used for a different request; use a \
+                 new one",
+        ),
+        Rejection::NotFound { id } => Fault::not_found("task", &id),
+        Rejection::Terminal { status } => Fault::new(
+            Code::FailedPrecondition,
+            Reason::Terminal,
+            format!("the task has already finished with status {}", views::status_word(status)),
+        ),
+        Rejection::Running => {
+            Fault::new(Code::FailedPrecondition, Reason::Running, "the task has an unfinished run")
+        }
+        Rejection::Revision { is } => Fault::new(
+            Code::Aborted,
+            Reason::RevisionMismatch,
+            format!(
+                "the task has changed and is now at revision {is}; read it again, then repeat \
+                     your change"
+            ),
+        ),
+        Rejection::Forbidden => Fault::new(
+            Code::PermissionDenied,
+            Reason::Forbidden,
+            "the access token was revoked, or does not allow the queue or type of the task, a \
+                 step or `notify` (the types `exec` and `http` must be allowed explicitly); an \
+                 administrator can check with `dtask token list`",
+        ),
+        Rejection::UpstreamUnknown => Fault::new(
+            Code::NotFound,
+            Reason::UpstreamUnknown,
+            "after_task refers to a task that does not exist or was deleted; submit that task \
+                 first",
+        ),
+        Rejection::Begun => Fault::new(
+            Code::FailedPrecondition,
+            Reason::Begun,
+            "the task's only run has already started, so the task cannot be changed; cancel it \
+                 and submit a new task",
+        ),
+        Rejection::Backfilling => Fault::new(
+            Code::FailedPrecondition,
+            Reason::BackfillUnderWay,
+            "a backfill of this task is already in progress; wait for it to finish, or stop it",
+        ),
+        Rejection::NeedsLevel { feature, needed, level } => Fault::new(
+            Code::FailedPrecondition,
+            Reason::FeatureLevelTooLow,
+            format!(
+                "{feature} requires feature level {needed}, but the cluster is at level \
+                     {level}; upgrade every node and remove --max-level from any that has it. \
+                     `dtask cluster status` shows which nodes are holding the level back"
+            ),
+        ),
+        Rejection::RunInputUnknown { detail } => {
+            Fault::new(Code::FailedPrecondition, Reason::RunInputUnknown, detail)
+        }
+        Rejection::QuorumAtRisk { detail } => {
+            Fault::new(Code::FailedPrecondition, Reason::QuorumAtRisk, detail)
+        }
+        Rejection::NotLeader { leader: _ } | Rejection::NoLeader => Fault::no_leader(),
+        Rejection::OutcomeUnknown => Fault::outcome_unknown(),
+        Rejection::Forgotten => Fault::forgotten(),
+        Rejection::Deleted { id } => Fault::new(
+            Code::NotFound,
+            Reason::Deleted,
+            format!(
+                "task {id:?} was accepted when this request was first sent and has since been \
+                     deleted; it was not submitted again"
+            ),
+        ),
+        Rejection::InGap => Fault::new(
+            Code::FailedPrecondition,
+            Reason::HistoryGap,
+            "the task's current state is unknown because the history has a gap (the database \
+                 was restored from an older backup, or was unavailable for too long); the task was \
+                 not changed. Submit a new task instead",
+        ),
+        Rejection::Full { what, retry_after_ms } => {
+            Fault::new(Code::ResourceExhausted, Reason::QueueFull, what)
+                .retry_after_ms(i64::try_from(retry_after_ms).unwrap_or(i64::MAX))
+        }
+        Rejection::Unavailable { reason } => {
+            Fault::new(Code::Unavailable, Reason::Unavailable, reason)
+                .retry_after_ms(ELECTION_RETRY_MS)
+        }
+        Rejection::Invalid { field, detail } => Fault::invalid(&field, detail, ""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_outcome_is_503_over_http_and_unknown_over_grpc() {
+        let fault = rejected(Rejection::OutcomeUnknown);
+        assert_eq!((fault.code(), fault.http_status()), (Code::Unknown, 503));
+    }
+
+    #[test]
+    fn taken_id_names_the_ways_out() {
+        let fault = rejected(Rejection::IdConflict { id: "a".into() });
+        let detail = &fault.0.detail;
+        assert!(detail.contains("update or delete") && detail.contains("another id"), "{detail}");
+    }
+
+    #[test]
+    fn full_queue_tells_when_to_try_again() {
+        let full = Rejection::Full { what: "in-flight bytes 64 MiB".into(), retry_after_ms: 1_500 };
+        let fault = rejected(full);
+        assert_eq!((fault.http_status(), fault.0.retry_after), (429, Some(1_500)));
+    }
+}

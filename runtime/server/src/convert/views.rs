@@ -1,0 +1,488 @@
+//! What a node shows, as messages: tasks, runs, attempts, workers, the cluster.
+
+use std::sync::Arc;
+
+use dtask_core::ask::{Accepted, ClusterView, NodeView, QueueView, WorkerView};
+use dtask_core::consensus::Role;
+use dtask_core::limits;
+use dtask_core::spec::Trace;
+use dtask_core::spec::{
+    AttemptOutcome, Backoff, Debounce, DstFold, DstGap, Misfire, NewTask, Overlap, Profile, Rule,
+    Schedule,
+};
+use dtask_core::state::view::{
+    AttemptView, BackfillView, PauseView, RunCause, RunView, TaskStatus, TaskView, WaitCode,
+    WaitView,
+};
+use dtask_core::stored_text;
+use dtask_core::time::Timestamp;
+use dtask_proto::v1::{self, EveryFrom};
+
+use super::{conditions, steps};
+
+/// A task's zone when it has no cron expression.
+const UTC: &str = "UTC";
+
+/// An accepted task.
+pub fn accepted(id: String, accepted: &Accepted) -> v1::SubmitTaskResponse {
+    v1::SubmitTaskResponse {
+        id,
+        created: accepted.new,
+        status: status(accepted.status).into(),
+        created_at: accepted.created_at.as_micros(),
+        next_run_at: micros(accepted.next_run_at),
+    }
+}
+
+/// A task.
+pub fn task(view: TaskView) -> v1::Task {
+    let (failing_since, spec_changed_at) = (view.failing_since(), view.spec_changed_at());
+    let last_run = view.last_run.map(|last| latest_run(&view.id, last, view.finished_at));
+    let schedule = match (view.recurrence, view.at) {
+        (Some(recurrence), _) => Schedule::Recurring(Box::new(recurrence)),
+        (None, Some(at)) => Schedule::At(at),
+        (None, None) => Schedule::Now,
+    };
+    let spec = NewTask {
+        id: view.id,
+        name: view.name,
+        payload: view.payload,
+        priority: view.priority,
+        schedule,
+        profile: Arc::unwrap_or_clone(view.profile),
+        recalled: Vec::new(),
+        trace: Trace::default(),
+    };
+    v1::Task {
+        status: status(view.status).into(),
+        paused: view.paused.map(pause),
+        wait: view.wait.map(wait),
+        last_run,
+        last_success_at: micros(view.last_success_at),
+        last_failure_at: micros(view.last_failure_at),
+        consecutive_failures: view.consecutive_failures,
+        failing_since: micros(failing_since),
+        spec_changed_at: micros(spec_changed_at),
+        runs_count: view.runs_count,
+        revision: view.revision,
+        incarnation: view.serial,
+        created_at: view.created_at.as_micros(),
+        updated_at: view.updated_at.as_micros(),
+        next_run_at: micros(view.next_run_at),
+        finished_at: micros(view.finished_at),
+        backfill: view.backfill.map(backfill),
+        traceparent: view.trace.parent().into(),
+        tracestate: view.trace.state().into(),
+        ..defined(spec)
+    }
+}
+
+/// What a spec says of its task, every default filled in.
+pub fn defined(spec: NewTask) -> v1::Task {
+    let NewTask { id, name, payload, priority, schedule, profile, recalled: _, trace: _ } = spec;
+    let Profile { kind, queue, retry, run_timeout_ms, key, debounce, about, conditions } = profile;
+    let mut task = v1::Task {
+        name: if name.is_empty() { id.clone().into() } else { name.into() },
+        id: id.into(),
+        r#type: kind.into(),
+        timezone: UTC.to_owned(),
+        payload,
+        queue: queue.into(),
+        priority: priority.into(),
+        max_retries: retry.max_retries.into(),
+        backoff: backoff(retry.backoff).into(),
+        backoff_base: millis(retry.backoff_base_ms),
+        backoff_max: millis(retry.backoff_max_ms),
+        no_retry_exit: retry.no_retry_exit,
+        timeout: millis(run_timeout_ms),
+        key: key.into(),
+        overlap: debounce.map_or(0, |it| overlap(it.overlap()).into()),
+        postpone_max: debounce.and_then(Debounce::postpone_max_ms).map(millis),
+        owner: about.owner.into(),
+        tags: about.tags.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
+        ..v1::Task::default()
+    };
+    if let Some(conditions) = conditions {
+        conditions::show(&conditions, &mut task);
+    }
+    steps::show(&mut task);
+    let recurrence = match schedule {
+        Schedule::Now => return task,
+        Schedule::At(at) => return v1::Task { at: Some(at.as_micros()), ..task },
+        Schedule::Recurring(recurrence) => *recurrence,
+    };
+    task.misfire = misfire(recurrence.misfire).into();
+    task.catch_up = Some(millis(recurrence.catch_up_ms));
+    task.overlap = overlap(recurrence.overlap).into();
+    let details = recurrence.details;
+    match recurrence.rule {
+        Rule::Every { period_ms, start } => {
+            task.every = Some(millis(period_ms));
+            task.starts_at = micros(start);
+            let from = if details.from_finish { EveryFrom::Finish } else { EveryFrom::Start };
+            task.every_from = from.into();
+        }
+        Rule::Cron { expr, zone, gap, fold } => {
+            task.cron_expr = Some(expr.into());
+            task.timezone = zone.into();
+            task.dst_gap = dst_gap(gap).into();
+            task.dst_fold = dst_fold(fold).into();
+            task.starts_at = micros(details.starts_at);
+        }
+    }
+    task.ends_at = micros(details.ends_at);
+    task.except = details.except.iter().map(ToString::to_string).collect();
+    (task.max_runs, task.pause_after_failures) = (details.max_runs, details.pause_after_failures);
+    task.jitter = Some(millis(details.jitter_ms)).filter(|jitter| *jitter > 0);
+    task
+}
+
+/// A task's latest run. History stores no end time for a one-off task's only run, which ended with its task.
+fn latest_run(task_id: &str, mut last: RunView, task_ended: Option<Timestamp>) -> v1::Run {
+    if last.cause == RunCause::Submit {
+        last.finished_at = last.finished_at.or(task_ended);
+    }
+    run(task_id, last)
+}
+
+/// How a task stands.
+pub fn task_status(view: TaskView) -> v1::GetStatusResponse {
+    let last_run = view.last_run.map(|last| latest_run(&view.id, last, view.finished_at));
+    v1::GetStatusResponse {
+        id: view.id.into(),
+        status: status(view.status).into(),
+        wait: view.wait.map(wait),
+        last_run,
+        revision: view.revision,
+        next_run_at: micros(view.next_run_at),
+        finished_at: micros(view.finished_at),
+        paused: view.paused.map(pause),
+    }
+}
+
+/// A run of `task_id`.
+pub fn run(task_id: &str, view: RunView) -> v1::Run {
+    v1::Run {
+        task_id: task_id.to_owned(),
+        run: view.run.0,
+        cause: cause(view.cause).into(),
+        scheduled_for: view.scheduled_for.as_micros(),
+        status: status(view.status).into(),
+        reason: shown(view.reason),
+        attempts: view.attempts.into(),
+        retry_of: view.retry_of.map(|run| run.0),
+        execution_id: view.token.map(|token| token.0),
+        started_at: micros(view.started_at),
+        finished_at: micros(view.finished_at),
+        ..v1::Run::default()
+    }
+}
+
+/// An attempt of `task_id`.
+pub fn execution(task_id: &str, view: AttemptView) -> v1::Execution {
+    let untold = matches!(view.outcome, None | Some(AttemptOutcome::Lost));
+    v1::Execution {
+        id: view.token.0,
+        task_id: task_id.to_owned(),
+        run: view.run.0,
+        attempt: view.attempt.into(),
+        worker_id: view.worker.into(),
+        status: execution_status(view.outcome).into(),
+        output: view.output,
+        error: shown(view.error),
+        exit_code: view.exit_code.filter(|code| *code >= 0),
+        signal: view.exit_code.filter(|code| *code < 0).map(i32::saturating_abs),
+        scheduled_for: view.scheduled_for.as_micros(),
+        opened_at: view.opened_at.as_micros(),
+        // The worker's word comes with its result; until then, and when none came, the opening is as near
+        // as matters.
+        started_at: micros(view.started_at.or(untold.then_some(view.opened_at))),
+        finished_at: micros(view.finished_at),
+        ..v1::Execution::default()
+    }
+}
+
+/// A worker.
+pub fn worker(view: WorkerView) -> v1::Worker {
+    v1::Worker {
+        name: view.name.into(),
+        instance: told(view.instance),
+        slots: view.slots,
+        running: view.running,
+        types: view.kinds.into_iter().map(Into::into).collect(),
+        queues: view.queues.into_iter().map(Into::into).collect(),
+        labels: conditions::labels(&view.labels),
+        draining: view.draining,
+        connected: view.connected,
+        silent: millis(view.silent_ms),
+        used_slots: view.used_slots,
+        unresponsive: view.unresponsive,
+    }
+}
+
+/// A queue.
+pub fn queue(view: QueueView) -> v1::Queue {
+    let oldest = view.types.iter().map(|of_type| of_type.since).min();
+    let types = view.types.into_iter().map(|of_type| v1::QueueType {
+        r#type: of_type.kind.into(),
+        ready: of_type.ready,
+        workers: None,
+        free_slots: None,
+    });
+    v1::Queue {
+        oldest_ready_at: micros(oldest),
+        types: types.collect(),
+        name: view.name.into(),
+        paused: view.paused.map(pause),
+        ready: view.ready,
+        behind: view.behind,
+        concurrency: view.concurrency,
+        running: view.running,
+        rate: view.rate.map(|rate| rate.to_string()),
+        per_key: view.per_key,
+        ..v1::Queue::default()
+    }
+}
+
+/// The cluster.
+pub fn cluster(view: ClusterView) -> v1::Cluster {
+    let (spare, trouble) = (view.spare(), view.trouble());
+    let superseded_by = view.paused.as_ref().and_then(|it| stored_text::superseded_by(&it.note));
+    v1::Cluster {
+        superseded_by: superseded_by.map(|id| format!("{:016x}", id.0)),
+        seats: view.members.seats,
+        spare,
+        // The door's affair.
+        closed: false,
+        caller_role: None,
+        cluster_id: view.cluster.map_or_else(String::new, |id| format!("{:016x}", id.0)),
+        node_id: view.node.0,
+        leader: view.leader.map(|id| id.0),
+        term: view.term,
+        commit_index: view.commit_index,
+        applied_index: view.applied_index,
+        digest: Some(v1::Digest {
+            index: view.applied_index,
+            value: format!("{:032x}", view.digest),
+        }),
+        history_lag: view.history_lag,
+        paused: view.paused.map(pause),
+        limits: Some(bounds(view.outbox_bytes_max)),
+        nodes: view.nodes.into_iter().map(node).collect(),
+        live_tasks: view.live_tasks,
+        at: view.at.as_micros(),
+        executions_opened: view.attempts_opened,
+        executions_running: view.attempts_running,
+        unknown_calendars: view.unknown_calendars,
+        level: view.level,
+        history_age: millis(view.history_age_ms),
+        history_trouble: view.history_trouble.into(),
+        history_full: view.history_full,
+        // The node's host knows more.
+        troubles: trouble.into_iter().collect(),
+    }
+}
+
+fn node(view: NodeView) -> v1::Node {
+    v1::Node {
+        id: view.id.0,
+        grpc: view.grpc.into(),
+        http: view.http.into(),
+        role: role(view.role).into(),
+        match_index: view.match_index,
+        alive: view.alive,
+        clock_offset_ms: view.clock_offset_ms,
+        diverged: view.diverged,
+        level_from: view.levels.map(|levels| levels.from),
+        level_to: view.levels.map(|levels| levels.to),
+        silent: view.silent_ms.map(millis),
+    }
+}
+
+/// The bounds in force; only that of the outbox is an option.
+pub fn bounds(outbox_bytes_max: u64) -> v1::Limits {
+    v1::Limits {
+        payload_bytes_max: limits::PAYLOAD_BYTES_MAX as u64,
+        result_bytes_max: limits::RESULT_BYTES_MAX as u64,
+        output_tail_bytes_max: limits::OUTPUT_TAIL_BYTES_MAX as u64,
+        batch_tasks_max: limits::BATCH_TASKS_MAX as u64,
+        batch_bytes_max: limits::BATCH_BYTES_MAX as u64,
+        name_chars_max: limits::NAME_CHARS_MAX as u64,
+        cron_chars_max: limits::CRON_CHARS_MAX as u64,
+        live_tasks_max: limits::LIVE_TASKS_MAX,
+        inflight_bytes_max: limits::INFLIGHT_BYTES_MAX as u64,
+        outbox_bytes_max,
+        dedup_ids_max: limits::DEDUP_IDS_MAX as u64,
+        dedup_window: i64::try_from(limits::DEDUP_WINDOW.as_millis()).unwrap_or(i64::MAX),
+    }
+}
+
+fn backfill(view: BackfillView) -> v1::Backfill {
+    v1::Backfill {
+        next_run_at: view.next.as_micros(),
+        to: view.end.as_micros(),
+        parallel: view.parallel,
+        fires: None,
+        last_run_at: None,
+    }
+}
+
+fn pause(view: PauseView) -> v1::Pause {
+    v1::Pause { since: view.since.as_micros(), note: shown(view.note) }
+}
+
+/// A stored error, reason or note in its display wording.
+fn shown(stored: Box<str>) -> String {
+    stored_text::display(&stored).into_owned()
+}
+
+/// The word for why something waits.
+pub fn wait_word(code: WaitCode) -> &'static str {
+    dtask_proto::json::names::name::<v1::WaitCode>(wait_code(code).into()).unwrap_or_default()
+}
+
+const fn wait_code(code: WaitCode) -> v1::WaitCode {
+    match code {
+        WaitCode::NotDue => v1::WaitCode::NotDue,
+        WaitCode::Backoff => v1::WaitCode::Backoff,
+        WaitCode::NoWorkerForType => v1::WaitCode::NoWorkerForType,
+        WaitCode::NoWorkerForLabels => v1::WaitCode::NoWorkerForLabels,
+        WaitCode::Dependency => v1::WaitCode::Dependency,
+        WaitCode::NoFreeSlot => v1::WaitCode::NoFreeSlot,
+        WaitCode::PausedTask => v1::WaitCode::PausedTask,
+        WaitCode::PausedQueue => v1::WaitCode::PausedQueue,
+        WaitCode::PausedCluster => v1::WaitCode::PausedCluster,
+        WaitCode::QueueLimit => v1::WaitCode::QueueLimit,
+        WaitCode::PreviousRun => v1::WaitCode::PreviousRun,
+        WaitCode::RateLimit => v1::WaitCode::RateLimit,
+        WaitCode::KeyLimit => v1::WaitCode::KeyLimit,
+        WaitCode::NoLeader => v1::WaitCode::NoLeader,
+        WaitCode::UnknownCalendar => v1::WaitCode::UnknownCalendar,
+    }
+}
+
+fn wait(view: WaitView) -> v1::Wait {
+    v1::Wait {
+        code: wait_code(view.code).into(),
+        message: view.message,
+        since: view.since.as_micros(),
+        until: micros(view.until),
+        position: view.position.map(u64::from),
+    }
+}
+
+/// A status on the wire.
+pub const fn status(status: TaskStatus) -> v1::TaskStatus {
+    match status {
+        TaskStatus::Waiting => v1::TaskStatus::Waiting,
+        TaskStatus::Ready => v1::TaskStatus::Ready,
+        TaskStatus::Running => v1::TaskStatus::Running,
+        TaskStatus::Succeeded => v1::TaskStatus::Succeeded,
+        TaskStatus::Failed => v1::TaskStatus::Failed,
+        TaskStatus::Cancelled => v1::TaskStatus::Cancelled,
+        TaskStatus::Skipped => v1::TaskStatus::Skipped,
+    }
+}
+
+/// The word of docs/reference/task.md for a status.
+pub fn status_word(of: TaskStatus) -> &'static str {
+    dtask_proto::json::names::name::<v1::TaskStatus>(status(of).into()).unwrap_or_default()
+}
+
+/// An attempt's status on the wire; `None` is an attempt that has not ended.
+pub const fn execution_status(outcome: Option<AttemptOutcome>) -> v1::ExecutionStatus {
+    match outcome {
+        None => v1::ExecutionStatus::Running,
+        Some(AttemptOutcome::Succeeded) => v1::ExecutionStatus::Succeeded,
+        Some(AttemptOutcome::Failed) => v1::ExecutionStatus::Failed,
+        Some(AttemptOutcome::TimedOut) => v1::ExecutionStatus::TimedOut,
+        Some(AttemptOutcome::Lost) => v1::ExecutionStatus::Lost,
+        Some(AttemptOutcome::Cancelled) => v1::ExecutionStatus::Cancelled,
+        Some(AttemptOutcome::Interrupted) => v1::ExecutionStatus::Interrupted,
+    }
+}
+
+const fn cause(cause: RunCause) -> v1::RunCause {
+    match cause {
+        RunCause::Submit => v1::RunCause::Submit,
+        RunCause::Schedule => v1::RunCause::Schedule,
+        RunCause::Trigger => v1::RunCause::Trigger,
+        RunCause::Retry => v1::RunCause::Retry,
+        RunCause::Backfill => v1::RunCause::Backfill,
+    }
+}
+
+const fn role(role: Role) -> v1::Role {
+    match role {
+        Role::Leader => v1::Role::Leader,
+        Role::Candidate => v1::Role::Candidate,
+        Role::Follower => v1::Role::Follower,
+        Role::Learner => v1::Role::Learner,
+    }
+}
+
+const fn backoff(choice: Backoff) -> v1::Backoff {
+    match choice {
+        Backoff::Fixed => v1::Backoff::Fixed,
+        Backoff::Exponential => v1::Backoff::Exponential,
+    }
+}
+
+const fn misfire(choice: Misfire) -> v1::Misfire {
+    match choice {
+        Misfire::Skip => v1::Misfire::Skip,
+        Misfire::FireOnce => v1::Misfire::FireOnce,
+        Misfire::FireAll => v1::Misfire::FireAll,
+    }
+}
+
+const fn overlap(choice: Overlap) -> v1::Overlap {
+    match choice {
+        Overlap::Allow => v1::Overlap::Allow,
+        Overlap::Skip => v1::Overlap::Skip,
+        Overlap::BufferOne => v1::Overlap::BufferOne,
+        Overlap::BufferLatest => v1::Overlap::BufferLatest,
+        Overlap::BufferAll => v1::Overlap::BufferAll,
+        Overlap::CancelRunning => v1::Overlap::CancelRunning,
+        Overlap::TerminateRunning => v1::Overlap::TerminateRunning,
+    }
+}
+
+const fn dst_gap(choice: DstGap) -> v1::DstGap {
+    match choice {
+        DstGap::Auto => v1::DstGap::Auto,
+        DstGap::Skip => v1::DstGap::Skip,
+        DstGap::Next => v1::DstGap::Next,
+    }
+}
+
+const fn dst_fold(choice: DstFold) -> v1::DstFold {
+    match choice {
+        DstFold::Auto => v1::DstFold::Auto,
+        DstFold::First => v1::DstFold::First,
+        DstFold::Second => v1::DstFold::Second,
+        DstFold::Both => v1::DstFold::Both,
+    }
+}
+
+fn micros(at: Option<Timestamp>) -> Option<i64> {
+    at.map(Timestamp::as_micros)
+}
+
+/// Durations stay below their bounds, far from the edge of the wire's type.
+pub(super) fn millis(ms: u64) -> i64 {
+    i64::try_from(ms).unwrap_or(i64::MAX)
+}
+
+/// An instance as others see it: tells one life of a worker from another, and not the number by which the
+/// worker introduces itself (P12.6).
+#[cfg(not(madsim))]
+fn told(instance: u64) -> String {
+    let hash = dtask_client::credentials::token::sha256(&instance.to_string());
+    hash[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(madsim)]
+fn told(instance: u64) -> String {
+    format!("{instance:016x}")
+}

@@ -1,0 +1,156 @@
+//! The door of a node: who comes in, and as whom (P11, P12).
+//!
+//! Without a cluster key it stands open, to this machine alone. With one, all that is said is encrypted,
+//! and whoever comes shows the key, as nodes do, or a token that the cluster knows. A call is judged where
+//! it arrives, and once more by the leader when another node passes it on: that one may not have heard yet
+//! that a token was taken back.
+
+#![cfg_attr(madsim, allow(dead_code, reason = "simulated nodes stand in the open"))]
+
+#[cfg(not(madsim))]
+mod caller;
+#[cfg(not(madsim))]
+mod gate;
+#[cfg(not(madsim))]
+mod locks;
+#[cfg(not(madsim))]
+mod roles;
+mod share;
+#[cfg(all(test, not(madsim)))]
+mod tests;
+#[cfg(not(madsim))]
+mod visit;
+
+#[cfg(not(madsim))]
+use std::collections::HashMap;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use dtask_core::pass::Passes;
+#[cfg(not(madsim))]
+use dtask_core::pass::{Asker, Pass};
+use tokio::sync::watch;
+
+#[cfg(not(madsim))]
+use caller::Holder;
+#[cfg(not(madsim))]
+pub use caller::for_him;
+#[cfg(not(madsim))]
+pub(crate) use caller::tab;
+#[cfg(not(madsim))]
+pub use caller::{Caller, asker, caller_role, confined, namespace, sign};
+#[cfg(not(madsim))]
+pub use gate::{COOKIE, outside, unauthenticated};
+#[cfg(not(madsim))]
+pub use locks::{Locks, Outer};
+#[cfg(not(madsim))]
+pub use roles::{Needs, needs};
+#[cfg_attr(madsim, allow(unused_imports, reason = "simulated nodes have no room"))]
+pub(crate) use share::{Share, Tab, Weight};
+#[cfg(not(madsim))]
+pub(crate) use visit::Visit;
+
+/// Simulated callers say whole names.
+#[cfg(madsim)]
+pub const fn namespace() -> Option<Arc<str>> {
+    None
+}
+
+/// Nor are they weighed.
+#[cfg(madsim)]
+pub(crate) const fn tab() -> Option<Arc<Tab>> {
+    None
+}
+
+/// Nor has any of them a name.
+#[cfg(madsim)]
+pub const fn for_him<F>(work: F) -> F {
+    work
+}
+
+/// The metadata that marks a call as forwarded by another node.
+pub const FORWARDED: &str = "dtask-forwarded";
+
+/// Who comes in to one node.
+#[derive(Debug)]
+pub struct Door {
+    /// `None`: it stands open.
+    #[cfg(not(madsim))]
+    locks: Option<Locks>,
+    known: RwLock<Known>,
+    /// Told when somebody is turned away, or let in.
+    changed: watch::Sender<()>,
+}
+
+/// The passes that the cluster has agreed on, as this node last heard.
+#[derive(Debug, Default)]
+struct Known {
+    by_name: Passes,
+    /// The same by the hashes of their tokens.
+    #[cfg(not(madsim))]
+    by_hash: HashMap<[u8; 32], Arc<Holder>>,
+    /// Something was heard.
+    learned: bool,
+}
+
+impl Door {
+    /// One that stands open.
+    pub fn open() -> Arc<Self> {
+        Arc::new(Self {
+            #[cfg(not(madsim))]
+            locks: None,
+            known: RwLock::default(),
+            changed: watch::Sender::new(()),
+        })
+    }
+
+    /// One that asks everybody.
+    #[cfg(not(madsim))]
+    pub fn closed(locks: Locks) -> Arc<Self> {
+        let (known, changed) = (RwLock::default(), watch::Sender::new(()));
+        Arc::new(Self { locks: Some(locks), known, changed })
+    }
+
+    #[cfg(not(madsim))]
+    pub const fn locks(&self) -> Option<&Locks> {
+        self.locks.as_ref()
+    }
+
+    /// From now on the holders of these passes come in, and nobody else.
+    pub(crate) fn learn(&self, passes: Passes) {
+        #[cfg(not(madsim))]
+        let holder = |name: &str, pass: &Pass| {
+            let asker = Arc::new(Asker { name: name.into(), hash: Some(pass.hash) });
+            (pass.hash, Arc::new(Holder { asker, pass: pass.clone() }))
+        };
+        let known = Known {
+            #[cfg(not(madsim))]
+            by_hash: passes.iter().map(|(name, pass)| holder(name, pass)).collect(),
+            by_name: passes,
+            learned: true,
+        };
+        *self.known.write().unwrap_or_else(PoisonError::into_inner) = known;
+        self.changed.send_replace(());
+    }
+
+    #[cfg(not(madsim))]
+    fn has_learned(&self) -> bool {
+        self.known.read().unwrap_or_else(PoisonError::into_inner).learned
+    }
+
+    /// Resolves when passes have changed since the receiver looked.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    /// All passes.
+    pub(crate) fn passes(&self) -> Passes {
+        self.known.read().unwrap_or_else(PoisonError::into_inner).by_name.clone()
+    }
+
+    /// Whoever has the token of this hash.
+    #[cfg(not(madsim))]
+    pub(crate) fn holder(&self, hash: &[u8; 32]) -> Option<Arc<Holder>> {
+        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        known.by_hash.get(hash).cloned()
+    }
+}

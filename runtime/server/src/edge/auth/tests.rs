@@ -1,0 +1,114 @@
+//! Both sides of a closed door, over a pipe in memory.
+
+use std::sync::Arc;
+
+use dtask_client::credentials::identity;
+use dtask_client::credentials::keys::Keys;
+use dtask_client::credentials::proof::Papers;
+use dtask_client::credentials::tls::NODE;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::ServerName;
+
+use super::{Locks, Outer};
+
+fn keys(texts: &[&str]) -> Keys {
+    Keys::parse(&texts.concat()).expect("they were made here")
+}
+
+/// Whether both come to terms, and what the node then knows of its caller.
+async fn meets(node: Keys, authority: &str, shown: Option<Keys>) -> Option<bool> {
+    let papers = |keys| Papers::of(keys).expect("the key is good");
+    let locks = Locks::new(papers(node), Outer::default()).expect("the key is good");
+    let shown = shown.map(|keys| papers(keys).inner);
+    let config = identity::config(authority, shown).expect("the authority is one");
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let name = ServerName::try_from(NODE).expect("it is a name");
+    let call = TlsConnector::from(Arc::clone(&config)).connect(name, near);
+    let (heard, said) = tokio::join!(locks.open(far), call);
+    said.ok()?;
+    heard.ok().map(|(_, shows_key)| shows_key)
+}
+
+#[tokio::test]
+async fn nodes_of_one_key_know_each_other_while_it_is_changed() {
+    let [old, new] = [(); 2].map(|()| Keys::fresh().expect("there is randomness"));
+    let authority = |texts: &[&str]| keys(texts).authorities().expect("the keys are good");
+    let (old_first, new_first) = ([&*old, &*new], [&*new, &*old]);
+    for (node, caller) in
+        [(&[&*old][..], &old_first[..]), (&old_first, &new_first), (&new_first, &[&*new])]
+    {
+        for (node, caller) in [(node, caller), (caller, node)] {
+            let shown = keys(caller);
+            let met = meets(keys(node), &authority(caller), Some(shown)).await;
+            assert_eq!(met, Some(true));
+        }
+    }
+    // A caller with a token believes the node, and has proven nothing yet.
+    assert_eq!(meets(keys(&[&old]), &authority(&[&old]), None).await, Some(false));
+    // A node of another cluster is none.
+    assert_eq!(meets(keys(&[&old]), &authority(&[&new]), None).await, None);
+    let foreign = keys(&[&new]);
+    assert_eq!(meets(keys(&[&old]), &authority(&[&old]), Some(foreign)).await, None);
+}
+
+#[test]
+fn file_that_others_can_read_is_no_secret() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let path = folder.path().join("cluster.key");
+    dtask_client::credentials::keys::make(&path).expect("it is made");
+    Keys::read(&path).expect("it is a key");
+    assert!(
+        dtask_client::credentials::keys::make(&path).is_err(),
+        "one that is there is left alone"
+    );
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).expect("it is ours");
+    let why = Keys::read(&path).expect_err("others can read it");
+    assert!(why.contains("chmod 600"), "{why}");
+}
+
+#[test]
+fn only_a_key_file_that_root_owns_may_be_readable_by_its_group() {
+    use dtask_client::credentials::keys::is_private;
+
+    assert!(is_private(0, 0o440) && is_private(0, 0o640) && is_private(1000, 0o600));
+    assert!(!is_private(1000, 0o440));
+    assert!(!is_private(0, 0o444) && !is_private(0, 0o660));
+}
+
+#[test]
+fn what_is_derived_from_the_key_is_judged_without_a_clock() {
+    let key = Keys::fresh().expect("there is randomness");
+    let authority = keys(&[&key]).authorities().expect("the key is good");
+    let clock = dtask_client::credentials::moment::clock(&authority).expect("the authority is one");
+    assert_eq!(clock.current_time().map(|now| now.as_secs()), Some(2_000_000_000));
+}
+
+/// P11.5: however many have said their first words, other tasks go on between two answers.
+#[tokio::test]
+async fn handshakes_let_other_tasks_go_on() {
+    use futures_util::FutureExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let key = Keys::fresh().expect("there is randomness");
+    let papers = Papers::of(keys(&[&key])).expect("the key is good");
+    let config = identity::config(&papers.authorities, None).expect("the authority is one");
+    let locks = Arc::new(Locks::new(papers, Outer::default()).expect("the key is good"));
+    let (name, mut words) = (ServerName::try_from(NODE).expect("it is a name"), Vec::new());
+    let caller = tokio_rustls::rustls::ClientConnection::new(config, name);
+    caller.expect("it begins").write_tls(&mut words).expect("it is memory");
+    let mut waiting = Vec::new();
+    for _ in 0..20 {
+        let ((mut near, far), locks) = (tokio::io::duplex(1 << 16), locks.clone());
+        near.write_all(&words).await.expect("it is memory");
+        tokio::spawn(async move { locks.open(far).await.is_ok() });
+        waiting.push(near);
+    }
+    while !waiting.is_empty() {
+        let before = waiting.len();
+        tokio::task::yield_now().await;
+        waiting.retain_mut(|near| near.read_u8().now_or_never().is_none());
+        assert!(before - waiting.len() <= 2, "{} answers in a row", before - waiting.len());
+    }
+}

@@ -1,0 +1,135 @@
+//! `PeerService`: what other nodes say becomes inputs. Who may speak is the core's decision, by
+//! cluster id and incarnation (P4.1).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dtask_core::consensus::Body;
+use dtask_core::limits;
+use dtask_core::node::Input;
+use dtask_core::wire::peer;
+use dtask_proto::v1;
+use dtask_proto::v1::peer_service_server::PeerService;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::answer;
+use crate::host::inbox::NodeHandle;
+use crate::service::{Call, Calls};
+
+/// `PeerService` of one node.
+#[derive(Clone)]
+pub struct PeerEdge {
+    calls: Arc<Calls>,
+    node: NodeHandle,
+    /// Bytes that pieces of snapshots may still take up on their way to the disk.
+    room: Arc<Semaphore>,
+}
+
+/// A piece of a snapshot. Its room is free again when nobody holds the bytes any more: they are on
+/// the disk, or the node had no use for them.
+struct Held {
+    data: Bytes,
+    _room: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+#[tonic::async_trait]
+impl PeerService for PeerEdge {
+    async fn append_entries(
+        &self,
+        request: Request<Streaming<v1::PeerEnvelope>>,
+    ) -> Result<Response<v1::PeerStreamEnd>, Status> {
+        self.listen(request).await
+    }
+
+    async fn vote(
+        &self,
+        request: Request<Streaming<v1::PeerEnvelope>>,
+    ) -> Result<Response<v1::PeerStreamEnd>, Status> {
+        self.listen(request).await
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<v1::PeerEnvelope>>,
+    ) -> Result<Response<v1::PeerStreamEnd>, Status> {
+        self.listen(request).await
+    }
+
+    async fn join(
+        &self,
+        request: Request<v1::JoinRequest>,
+    ) -> Result<Response<v1::JoinResponse>, Status> {
+        let call = Call::from(request.metadata());
+        answer(self.calls.join(call, request.into_inner()).await)
+    }
+}
+
+impl PeerEdge {
+    /// Speaks for the peers to the node behind `calls`.
+    pub fn new(calls: Arc<Calls>) -> Self {
+        let node = calls.node().clone();
+        Self { calls, node, room: Arc::new(Semaphore::new(limits::SNAPSHOT_AHEAD_BYTES_MAX)) }
+    }
+
+    /// Waits until the disk has taken enough of what came before. The stream waits too, and by it the
+    /// sender, who reads its file no faster.
+    async fn hold(&self, data: Bytes) -> Bytes {
+        let size = data.len().min(limits::SNAPSHOT_AHEAD_BYTES_MAX) as u32;
+        match self.room.clone().acquire_many_owned(size).await {
+            Ok(_room) => Bytes::from_owner(Held { data, _room }),
+            // It is never closed.
+            Err(_) => data,
+        }
+    }
+
+    /// The inbox's bound is the stream's backpressure; for a snapshot the disk's pace is.
+    async fn listen(
+        &self,
+        request: Request<Streaming<v1::PeerEnvelope>>,
+    ) -> Result<Response<v1::PeerStreamEnd>, Status> {
+        let mut envelopes = request.into_inner();
+        while let Some(message) = envelopes.message().await? {
+            let mut envelope = peer::decode_envelope(message)
+                .map_err(|error| Status::invalid_argument(error.to_string()))?;
+            if let Body::Snapshot(piece) = &mut envelope.body {
+                piece.data = self.hold(std::mem::take(&mut piece.data)).await;
+            }
+            let told = self.node.tell(Input::Peer(Box::new(envelope))).await;
+            told.map_err(|_| Status::unavailable("the node is shutting down"))?;
+        }
+        Ok(Response::new(v1::PeerStreamEnd {}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::host::inbox::inbox;
+    use crate::host::status::NodeStatus;
+    use dtask_core::id::NodeId;
+
+    #[test]
+    fn pieces_come_in_only_as_fast_as_they_are_let_go() {
+        let (node, _inbox) = inbox();
+        let calls = Calls::new(node, Arc::new(NodeStatus::new(NodeId(1))), None);
+        let edge = PeerEdge::new(Arc::new(calls));
+        let piece = Bytes::from(vec![7; limits::SNAPSHOT_PIECE_BYTES]);
+        let hold = || edge.hold(piece.clone()).now_or_never();
+        let mut held: Vec<Bytes> = std::iter::from_fn(hold).collect();
+        assert_eq!(held.len(), limits::SNAPSHOT_AHEAD_BYTES_MAX / limits::SNAPSHOT_PIECE_BYTES);
+        // A slice of it is on its way to the disk.
+        let last = held.pop().map(|data| data.slice(1..));
+        assert!(hold().is_none());
+        drop(last);
+        assert_eq!(hold(), Some(piece.clone()));
+    }
+}

@@ -1,0 +1,291 @@
+//! `WorkerService.Session`, the server's half: a worker's connection becomes a numbered session of
+//! the node, its frames inputs, and the node's frames its answers.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use dtask_core::frame::{Hello, LeaderFrame, Report, WorkerFrame};
+use dtask_core::id::SessionId;
+use dtask_core::namespace;
+use dtask_core::node::Input;
+use dtask_core::pass::Pass;
+use dtask_core::wire::worker as codec;
+use dtask_proto::v1;
+use dtask_proto::v1::worker_service_server::WorkerService;
+use futures_util::Stream;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::edge::auth::{self, Tab, Weight};
+use crate::host::inbox::NodeHandle;
+use crate::host::session::Hearing;
+
+/// How long a session keeps its connection without a word.
+const HELLO_MAX: Duration = Duration::from_secs(10);
+
+/// So many reports take one of a token's turns, and so few take none.
+const ITEMS_OF_TURN: usize = 512;
+const ITEMS_FREE: usize = 16;
+
+/// A token's name, and what it allows.
+type Holder = (Box<str>, Pass);
+
+/// As whom a worker came in.
+struct Scope {
+    /// Its namespace.
+    home: Option<Arc<str>>,
+    token: Option<Box<str>>,
+    pass: Option<Pass>,
+    tab: Option<Arc<Tab>>,
+}
+
+/// `WorkerService` of one node.
+#[derive(Clone)]
+pub struct SessionEdge(pub NodeHandle);
+
+#[tonic::async_trait]
+impl WorkerService for SessionEdge {
+    type SessionStream = Pin<Box<dyn Stream<Item = Result<v1::LeaderToWorker, Status>> + Send>>;
+
+    async fn session(
+        &self,
+        request: Request<Streaming<v1::WorkerToLeader>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        let stopping = |_| Status::unavailable("the node is shutting down");
+        let (token, pass) = pass(&request)?.unzip();
+        let scope = Scope { home: auth::namespace(), token, pass, tab: auth::tab() };
+        let (session, frames) = self.0.open_session().await.map_err(stopping)?;
+        let (refuse, refused) = oneshot::channel();
+        tokio::spawn(listen(self.0.clone(), session, request.into_inner(), scope, refuse));
+        Ok(Response::new(Box::pin(Said { frames, refused: Some(refused) })))
+    }
+}
+
+/// Feeds a worker's frames to the node until the stream ends or breaks its rules.
+async fn listen(
+    node: NodeHandle,
+    session: SessionId,
+    mut frames: Streaming<v1::WorkerToLeader>,
+    Scope { home, token, pass, tab }: Scope,
+    refuse: oneshot::Sender<LeaderFrame>,
+) {
+    let mut greeted = false;
+    loop {
+        let next = frames.message();
+        let next =
+            if greeted { next.await } else { timeout(HELLO_MAX, next).await.unwrap_or(Ok(None)) };
+        let message = match next {
+            Ok(Some(message)) => message,
+            Ok(None) => break,
+            Err(status) => {
+                tracing::debug!(
+                    session = session.0,
+                    error = status.message(),
+                    "worker session failed"
+                );
+                break;
+            }
+        };
+        let mut frame = match codec::decode_worker_frame(message) {
+            Ok((named, frame)) if belongs(session, greeted, named, &frame) => frame,
+            Ok((named, _)) => {
+                tracing::warn!(
+                    session = session.0,
+                    ?named,
+                    "closing a worker session: the worker sent a frame out of order or for another \
+                     session"
+                );
+                break;
+            }
+            Err(error) => {
+                tracing::warn!(
+                    session = session.0, %error,
+                    "closing a worker's connection because it sent an invalid message; check that \
+                     the worker uses a supported SDK version"
+                );
+                break;
+            }
+        };
+        greeted = true;
+        if let WorkerFrame::Hello(hello) = &mut frame
+            && let Err(reason) = place(hello, home.as_deref(), pass.as_ref())
+        {
+            let _gone = refuse.send(LeaderFrame::Refused { reason: reason.into() });
+            break;
+        }
+        if let (WorkerFrame::Hello(hello), Some(token)) = (&frame, &token) {
+            // A worker calls itself what it likes: after a theft this tells whose it was.
+            tracing::info!(worker = &*hello.name, token = &**token, "worker authenticated");
+        }
+        if let (Some(tab), items @ 1..) = (&tab, effort(&frame)) {
+            let _read = Weight::on(Some(tab), items * size_of::<Report>());
+            tab.share.pace(items.div_ceil(ITEMS_OF_TURN)).await;
+        }
+        if node.tell(Input::Worker { session, frame }).await.is_err() {
+            return;
+        }
+    }
+    // The host drops the session's frames on this, which ends the other half.
+    let _stopping = node.tell(Input::WorkerGone { session }).await;
+}
+
+/// What a frame costs the node, in items; none for the few that a busy worker says at a time.
+fn effort(frame: &WorkerFrame) -> usize {
+    let many = |items: usize| if items > ITEMS_FREE { items } else { 0 };
+    match frame {
+        // For each of these it looks over lines or leases.
+        WorkerFrame::Hello(Hello { tokens, .. }) | WorkerFrame::Heartbeat { tokens, .. } => {
+            1 + tokens.len() / 8
+        }
+        WorkerFrame::Reports(reports) => many(reports.len()),
+        WorkerFrame::Progress(attempts) => many(attempts.len()),
+        WorkerFrame::Started(attempts) => many(attempts.len() / 8),
+        WorkerFrame::Output { .. } | WorkerFrame::Save { .. } | WorkerFrame::Draining => 0,
+    }
+}
+
+/// The Hello comes first, once, and unnamed; every later frame names its session (P7.2).
+fn belongs(
+    session: SessionId,
+    greeted: bool,
+    named: Option<SessionId>,
+    frame: &WorkerFrame,
+) -> bool {
+    match frame {
+        WorkerFrame::Hello(_) => !greeted && named.is_none(),
+        WorkerFrame::Heartbeat { .. }
+        | WorkerFrame::Started(_)
+        | WorkerFrame::Reports(_)
+        | WorkerFrame::Output { .. }
+        | WorkerFrame::Save { .. }
+        | WorkerFrame::Progress(_)
+        | WorkerFrame::Draining => greeted && named == Some(session),
+    }
+}
+
+/// What the token of whoever has connected allows; `None` when it is not asked for.
+#[cfg(not(madsim))]
+fn pass<T>(request: &Request<T>) -> Result<Option<Holder>, Status> {
+    let call = request.extensions().get::<Arc<crate::edge::connections::Call>>();
+    Ok(call.map(|call| call.pass()).transpose()?.flatten())
+}
+
+#[cfg(madsim)]
+const fn pass<T>(_: &Request<T>) -> Result<Option<Holder>, Status> {
+    Ok(None)
+}
+
+/// A worker in a namespace serves queues that are there: those that it or its token names, or else all.
+fn place(hello: &mut Hello, home: Option<&str>, pass: Option<&Pass>) -> Result<(), String> {
+    if let Some(home) = home {
+        if hello.queues.is_empty() && pass.is_none_or(|pass| pass.queues.is_empty()) {
+            hello.queues.push(namespace::ALL.into());
+        }
+        hello.queues.iter_mut().for_each(|queue| *queue = namespace::whole(home, queue).into());
+    }
+    pass.map_or(Ok(()), |pass| confine(hello, pass))
+}
+
+/// Upholds P12.6: a worker serves what its token names. One that names no queue of its own serves those.
+fn confine(hello: &mut Hello, pass: &Pass) -> Result<(), String> {
+    if let Some(kind) = hello.kinds.iter().find(|kind| !pass.starts(kind)) {
+        return Err(format!(
+            "the worker's access token does not allow task type {kind}; remove that handler, or \
+             use a token that allows the type"
+        ));
+    }
+    if let Some(queue) = hello.queues.iter().find(|queue| !pass.covers_queue(queue)) {
+        return Err(format!(
+            "the worker's access token does not allow queue {queue}; remove that queue, or use a \
+             token that allows it"
+        ));
+    }
+    if hello.queues.is_empty() {
+        hello.queues.clone_from(&pass.queues);
+    }
+    #[cfg(not(madsim))]
+    {
+        // Whoever finds another worker's instance in a backup cannot name it.
+        let hash = dtask_client::credentials::token::sha256(&format!(
+            "{:x?} {}",
+            pass.hash, hello.instance.0
+        ));
+        hello.instance.0 = u64::from_le_bytes(std::array::from_fn(|place| hash[place])) >> 2 | 1;
+    }
+    Ok(())
+}
+
+/// What the node says to a worker.
+struct Said {
+    frames: Hearing,
+    /// What this side says by itself, last.
+    refused: Option<oneshot::Receiver<LeaderFrame>>,
+}
+
+impl Stream for Said {
+    type Item = Result<v1::LeaderToWorker, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if let Some(refused) = &mut self.refused
+            && let Poll::Ready(said) = Pin::new(refused).poll(context)
+        {
+            self.refused = None;
+            if let Ok(frame) = said {
+                return Poll::Ready(Some(Ok(codec::encode_leader_frame(frame))));
+            }
+        }
+        let said = self.frames.poll_recv(context);
+        said.map(|frame| frame.map(|frame| Ok(codec::encode_leader_frame(frame))))
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use dtask_core::id::InstanceId;
+    use dtask_core::pass::Role;
+
+    use super::*;
+
+    fn words(words: &[&str]) -> Vec<Box<str>> {
+        words.iter().map(|&word| word.into()).collect()
+    }
+
+    /// What becomes of a worker in `shop` that names queues, and shows a token for some.
+    fn placed(named: &[&str], token: u8, queues: &[&str]) -> Option<Hello> {
+        let (kinds, made_at, until) = Default::default();
+        let pass = Pass {
+            hash: [token; 32],
+            role: Role::Worker,
+            kinds,
+            queues: words(queues),
+            inside: true,
+            made_at,
+            until,
+        };
+        let (name, slots, kinds, labels, tokens, draining, lease) = Default::default();
+        let (instance, queues) = (InstanceId(7), words(named));
+        let mut hello =
+            Hello { name, instance, slots, kinds, queues, labels, tokens, draining, lease };
+        place(&mut hello, Some("shop"), Some(&pass)).ok().map(|()| hello)
+    }
+
+    #[test]
+    fn an_instance_is_bound_to_its_token() {
+        let instance = |token| placed(&[], token, &[]).expect("it may serve all").instance;
+        assert_eq!(instance(1), instance(1));
+        assert_ne!(instance(1), instance(2));
+    }
+
+    #[test]
+    fn a_worker_serves_nothing_outside_its_namespace_and_its_token() {
+        let served = |named: &[&str], own: &[&str]| placed(named, 1, own).map(|it| it.queues);
+        assert_eq!(served(&[], &[]), Some(words(&["shop/*"])));
+        assert_eq!(served(&[], &["shop/mail"]), Some(words(&["shop/mail"])));
+        assert_eq!(served(&["mail"], &["shop/*"]), Some(words(&["shop/mail"])));
+        assert_eq!(served(&["bank/*"], &["shop/*"]), Some(words(&["shop/bank/*"])));
+        assert_eq!(served(&["*"], &["shop/mail"]), None);
+    }
+}

@@ -1,0 +1,78 @@
+//! What a transaction changes, in one row of `dtask_changes` for whoever follows events: change numbers are
+//! the same on all nodes, so any of them can go on where another one ended.
+
+use dtask_core::state::outbox::{HistoryBatch, RunRow, TaskRow};
+use dtask_proto::v1;
+use prost::Message as _;
+
+use crate::convert::views;
+use crate::ports::Changes;
+
+/// Changes whose events are kept: minutes of a busy cluster, days of a quiet one, some megabytes.
+pub(super) const KEPT: u64 = 100_000;
+
+/// The events of a batch. `None` when it leaves the cursor where it is: rows that are written again are no
+/// news.
+pub(super) fn of(batch: &HistoryBatch) -> Option<Changes> {
+    if batch.after >= batch.through {
+        return None;
+    }
+    let events = match batch.gap {
+        Some(_) => v1::WatchEventsResponse { events: vec![missed(batch.through)] }.encode_to_vec(),
+        None => events(batch),
+    };
+    Some(Changes { first: batch.after + 1, last: batch.through, events: events.into() })
+}
+
+/// Those of its rows, by their numbers. Messages that follow each other are read as one, so a single event
+/// is filled again and again.
+fn events(batch: &HistoryBatch) -> Vec<u8> {
+    let tasks = batch.tasks.iter().map(|row| row.number);
+    let mut order: Vec<_> =
+        tasks.chain(batch.runs.iter().map(|row| row.number)).zip(0_usize..).collect();
+    // A row may be newer than its batch, and comes again later.
+    order.retain(|(number, _)| (batch.after + 1..=batch.through).contains(number));
+    order.sort_unstable();
+    let mut one = v1::WatchEventsResponse { events: vec![v1::Event::default()] };
+    let mut all = Vec::new();
+    for (_, place) in order {
+        let mut id = std::mem::take(&mut one.events[0].task_id);
+        id.clear();
+        one.events[0] = match batch.tasks.get(place) {
+            Some(row) => of_task(row, id),
+            None => of_run(&batch.runs[place - batch.tasks.len()], id),
+        };
+        one.encode(&mut all).expect("a vector grows");
+    }
+    all
+}
+
+/// Whatever happened up to this change is not told.
+fn missed(cursor: u64) -> v1::Event {
+    v1::Event { cursor, missed: true, ..v1::Event::default() }
+}
+
+fn of_task(row: &TaskRow, room: String) -> v1::Event {
+    v1::Event {
+        cursor: row.number,
+        task_id: room + &row.view.id,
+        incarnation: row.view.serial,
+        status: views::status(row.view.status).into(),
+        at: Some(row.view.updated_at.as_micros()),
+        deleted: row.deleted,
+        ..v1::Event::default()
+    }
+}
+
+fn of_run(row: &RunRow, room: String) -> v1::Event {
+    let at = row.view.finished_at.or(row.view.started_at).unwrap_or(row.view.scheduled_for);
+    v1::Event {
+        cursor: row.number,
+        task_id: room + &row.task_id,
+        incarnation: row.incarnation,
+        run: Some(row.view.run.0),
+        status: views::status(row.view.status).into(),
+        at: Some(at.as_micros()),
+        ..v1::Event::default()
+    }
+}

@@ -1,0 +1,94 @@
+//! The files of `migrations/`, as sqlx applies them.
+//!
+//! They are listed here by name: sqlx's macro, which reads the folder, builds sqlx and SQLite a
+//! second time for the compiler, a minute of each first build.
+
+use std::sync::LazyLock;
+
+use sqlx::SqlSafeStr as _;
+use sqlx::migrate::{Migration, MigrationType, Migrator};
+
+/// A file's name and text.
+type File = (&'static str, &'static str);
+
+// `runtime/migrations` is a symbolic link, so that `cargo package` includes the files.
+macro_rules! files {
+    ($folder:literal: $($name:literal)*) => {
+        &[$(($name, include_str!(concat!("../../migrations/", $folder, "/", $name, ".sql")))),*]
+    };
+}
+
+const POSTGRES_FILES: &[File] = files!("postgres":
+    "0001_history"
+    "0002_retries_by_hand"
+    "0003_times_of_runs"
+    "0004_owners_and_more"
+    "0005_changes"
+    "0006_runs_that_ended_badly"
+    "0007_hours"
+    "0008_tags"
+    "0009_audit"
+    "0010_retain"
+    "0011_payloads_of_runs"
+    "0012_rejected_rows"
+    "0013_minutes"
+);
+
+const SQLITE_FILES: &[File] = files!("sqlite":
+    "0001_history"
+    "0002_gaps"
+    "0003_queue_of_executions"
+    "0004_index_of_rare_statuses"
+    "0005_retries_by_hand"
+    "0006_spans"
+    "0007_times_of_runs"
+    "0008_large_columns_last"
+    "0009_owners_and_more"
+    "0010_changes"
+    "0011_runs_that_ended_badly"
+    "0012_hours"
+    "0013_tags"
+    "0014_audit"
+    "0015_retain"
+    "0016_payloads_of_runs"
+    "0017_rejected_rows"
+    "0018_minutes"
+);
+
+/// PostgreSQL's tables.
+pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));
+/// SQLite's tables.
+pub static SQLITE: LazyLock<Migrator> = LazyLock::new(|| migrator(SQLITE_FILES));
+
+fn migrator(files: &'static [File]) -> Migrator {
+    let migrations = (1..).zip(files).map(|(version, (name, text))| {
+        let words = name.split_once('_').map_or(*name, |(_, words)| words);
+        let text = text.into_sql_str();
+        Migration::new(version, words.replace('_', " ").into(), MigrationType::Simple, text, false)
+    });
+    Migrator::with_migrations(migrations.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    /// A file that is not listed would never be applied; a changed name or number would be refused
+    /// by every database that has it.
+    #[tokio::test]
+    async fn each_file_of_the_folder_is_listed_as_sqlx_would_read_it() {
+        for (folder, listed) in [("postgres", &POSTGRES), ("sqlite", &SQLITE)] {
+            let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("migrations").join(folder);
+            let read = Migrator::new(folder).await.expect("a folder of migrations");
+            let facts = |migrator: &Migrator| -> Vec<_> {
+                let facts = |one: &Migration| {
+                    (one.version, one.description.clone(), one.checksum.clone(), one.no_tx)
+                };
+                migrator.iter().map(facts).collect()
+            };
+            assert_eq!(facts(listed), facts(&read));
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! The leader's connection: the cursor's compare-and-set, and the rows behind it (P9.2).
+
+use std::time::Duration;
+
+use dtask_client::api::when;
+use dtask_core::id::ClusterId;
+use dtask_core::state::outbox::HistoryBatch;
+use dtask_core::time::Timestamp;
+use sqlx::{Error, Result, Row as _};
+
+use super::columns::Moment;
+use super::connection::{Connection, in_time, limits};
+use super::connector::{Connector, Purpose};
+use super::url::PostgresUrl;
+use super::{CONNECT_TIMEOUT, encoding, migrate, transaction};
+use crate::history::DefaultSweep;
+use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
+use crate::history::default_sweep::{self, Paged};
+use crate::history::queries::signed;
+use crate::history::rejected::{self, Rejected};
+use crate::history::sweep::{self, Swept};
+use crate::history::writer::{Cursor, WriteError, Writer};
+
+/// How long the server may take for one statement, and wait for one lock.
+const STATEMENT_MAX: Duration = Duration::from_secs(20);
+
+/// Writes history into one PostgreSQL database.
+#[derive(Debug)]
+pub struct PostgresWriter {
+    connector: Connector,
+    /// How long the server may take for one statement.
+    statement_max: Duration,
+    connection: Option<Connection>,
+    /// How far a sweep has come.
+    swept: i64,
+    rejected_at: Option<Timestamp>,
+    /// The warning about the database's encoding has been logged.
+    warned: bool,
+}
+
+/// The cursor row as it stands.
+struct CursorRow {
+    cluster: String,
+    cursor: Cursor,
+}
+
+impl PostgresWriter {
+    /// A writer of the database at `url`, whose tables the first leader makes.
+    pub const fn new(url: PostgresUrl) -> Self {
+        Self {
+            connector: Connector::new(url, Purpose::Write),
+            statement_max: STATEMENT_MAX,
+            connection: None,
+            swept: 0,
+            rejected_at: None,
+            warned: false,
+        }
+    }
+
+    /// The same writer, to be opened, for a server that may take at most `max` for one statement,
+    /// and half as long again for a transaction.
+    #[must_use]
+    pub fn patience(mut self, max: Duration) -> Self {
+        self.statement_max = max;
+        self
+    }
+
+    /// One statement beside the batches; whether it has changed a row.
+    pub(in crate::history) async fn execute(&self, sql: String) -> Result<bool, WriteError> {
+        let mut connection = self.connect().await.map_err(|error| self.away(&error))?;
+        let done = connection.run(connection.alone(&sql));
+        Ok(in_time(self.statement_max, done).await.map_err(|error| self.away(&error))? > 0)
+    }
+
+    fn transaction_max(&self) -> Duration {
+        self.statement_max * 3 / 2
+    }
+
+    async fn connect(&self) -> Result<Connection> {
+        let mut connection = self.connector.connect().await?;
+        // P9.4: what was reported as stored survives a power cut, whatever the server's default.
+        connection.settings = format!(
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; {}",
+            limits(self.statement_max)
+        );
+        Ok(connection)
+    }
+
+    async fn claim(&mut self, cluster: ClusterId) -> Result<(Connection, Option<CursorRow>)> {
+        let mut connection = self.connect().await?;
+        if let Some(warning) = in_time(self.statement_max, encoding::check(&mut connection)).await?
+            && !std::mem::replace(&mut self.warned, true)
+        {
+            tracing::warn!("{warning}");
+        }
+        migrate::run(&mut connection, self.statement_max).await?;
+        let claim = in_time(self.statement_max, async {
+            // Two leaders of one cluster may meet here: the row of the first stays.
+            let insert = format!(
+                "INSERT INTO dtask_cursor (one, cluster_id, epoch, through) \
+                 VALUES (1, '{}', {}, 0) ON CONFLICT (one) DO NOTHING",
+                cluster_text(cluster),
+                signed(fresh_epoch())
+            );
+            connection.run(connection.alone(&insert)).await?;
+            read_claim(&mut connection).await
+        });
+        let claim = claim.await?;
+        let latest = in_time(self.statement_max, async {
+            connection.begin().await?;
+            let rows = connection.fetch(sqlx::query(rejected::LATEST)).await?;
+            connection.run("END").await?;
+            rows.first().map(|row| row.try_get(0)).transpose()
+        });
+        self.rejected_at = latest.await?.map(|Moment(at)| at);
+        Ok((connection, claim))
+    }
+
+    /// Stores a batch and returns the rows that the database rejected. `None`: the cursor was not at
+    /// `after`, and nothing was written.
+    async fn attempt(
+        &self,
+        connection: &mut Connection,
+        batch: &HistoryBatch,
+    ) -> Result<Option<Vec<Rejected>>> {
+        // A server that is stopped in its tracks ends no statement: this side counts as well.
+        let max = self.transaction_max();
+        match in_time(max, transaction::store_all(connection, batch)).await {
+            Err(error) if transaction::is_data_error(&error) => {
+                in_time(max, connection.run("ROLLBACK")).await?;
+                transaction::store_accepted(connection, batch, max).await
+            }
+            stored => Ok(stored?.then(Vec::new)),
+        }
+    }
+
+    /// What the cursor row says about a batch that was not, or not surely, stored.
+    ///
+    /// 1. The server commits and its answer is lost; or it is stopped before or in COMMIT.
+    /// 2. A fresh connection reads the cursor. At or beyond the batch's end: it is stored.
+    /// 3. Still at its beginning: the transaction may be alive and commit yet. The batch is offered
+    ///    again, waits for that transaction's row lock, and finds the cursor moved, or stores.
+    async fn resolve(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.connect().await.map_err(|error| self.away(&error))?,
+        };
+        let claim = in_time(self.statement_max, read_claim(&mut connection)).await;
+        let Some(CursorRow { cluster, cursor }) = claim.map_err(|error| self.away(&error))? else {
+            return Err(self.away_because("the row in table dtask_cursor is missing"));
+        };
+        check_cluster(&cluster, cursor.epoch, batch.cluster)?;
+        if cursor.epoch != batch.epoch {
+            return Err(WriteError::ForeignEpoch { found: cursor.epoch, wanted: batch.epoch });
+        }
+        if cursor.through < batch.through {
+            return Err(WriteError::Moved { found: cursor.through, after: batch.after });
+        }
+        self.connection = Some(connection);
+        Ok(cursor.through)
+    }
+
+    fn away(&self, error: &Error) -> WriteError {
+        self.away_because(&error.to_string())
+    }
+
+    fn away_because(&self, why: &str) -> WriteError {
+        let url = self.connector.url();
+        WriteError::Away(format!("{url}: {}", url.hide(why)))
+    }
+}
+
+impl Swept for Connection {
+    const RETAIN: &'static str = "(more::jsonb #>> '{conditions,retain}')::bigint";
+
+    fn moment(at: Timestamp) -> String {
+        format!("'{at}'::timestamptz")
+    }
+
+    async fn number(&mut self, sql: String) -> Result<Option<i64>, String> {
+        self.one(&sql).await.and_then(|row| row.try_get(0)).map_err(|error| error.to_string())
+    }
+
+    async fn delete(&mut self, sql: String) -> Result<i64, String> {
+        self.run(self.alone(&sql)).await.map(signed).map_err(|error| error.to_string())
+    }
+}
+
+impl Paged for Connection {
+    const CREATOR: &'static str = "split_part(tasks.id, '~', 1)";
+
+    fn literal(text: &str) -> String {
+        format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+    }
+
+    async fn text(&mut self, sql: String) -> Result<Option<String>, String> {
+        self.one(&sql).await.and_then(|row| row.try_get(0)).map_err(|error| error.to_string())
+    }
+}
+
+impl Writer for PostgresWriter {
+    async fn open(&mut self, cluster: ClusterId) -> Result<Cursor, WriteError> {
+        self.connection = None;
+        let (connection, claim) = self.claim(cluster).await.map_err(|error| self.away(&error))?;
+        let Some(claim) = claim else {
+            return Err(self.away_because("the row in table dtask_cursor is missing"));
+        };
+        check_cluster(&claim.cluster, claim.cursor.epoch, cluster)?;
+        self.connection = Some(connection);
+        Ok(claim.cursor)
+    }
+
+    async fn store(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
+        let Some(mut connection) = self.connection.take() else {
+            return Err(self.away_because("no connection is open"));
+        };
+        match self.attempt(&mut connection, batch).await {
+            Ok(Some(rejected)) => {
+                if !rejected.is_empty() {
+                    rejected::log(&rejected);
+                    self.rejected_at = Some(when::now());
+                }
+                self.connection = Some(connection);
+                Ok(batch.through)
+            }
+            Ok(None) => {
+                self.connection = Some(connection);
+                self.resolve(batch).await
+            }
+            Err(error) => {
+                drop(connection);
+                // P9.3: rows written again leave the cursor where it is, so it proves nothing; a
+                // repeat does no harm.
+                if batch.after == batch.through {
+                    return Err(self.away(&error));
+                }
+                match self.resolve(batch).await {
+                    Ok(through) => Ok(through),
+                    Err(WriteError::Moved { found, after }) if found == after => {
+                        Err(self.away(&error))
+                    }
+                    Err(other) => Err(other),
+                }
+            }
+        }
+    }
+
+    async fn look(&mut self) -> Result<(), WriteError> {
+        let Some(mut connection) = self.connection.take() else {
+            return Err(self.away_because("no connection is open"));
+        };
+        match in_time(self.statement_max, read_claim(&mut connection)).await {
+            Ok(Some(_)) => {
+                self.connection = Some(connection);
+                Ok(())
+            }
+            Ok(None) => Err(self.away_because("the row in table dtask_cursor is missing")),
+            Err(error) => Err(self.away(&error)),
+        }
+    }
+
+    async fn sweep(&mut self, now: Timestamp) -> Result<bool, WriteError> {
+        let Some(mut connection) = self.connection.take() else { return Ok(false) };
+        let most = self.transaction_max();
+        let slice = async { Ok(sweep::slice(&mut connection, now, &mut self.swept).await) };
+        let swept = in_time(most, slice).await.map_err(|error| self.away(&error))?;
+        self.connection = Some(connection);
+        swept.map_err(WriteError::Away)
+    }
+
+    async fn sweep_default(
+        &mut self,
+        now: Timestamp,
+        pass: &mut DefaultSweep,
+    ) -> Result<bool, WriteError> {
+        let Some(mut connection) = self.connection.take() else { return Ok(false) };
+        let most = self.transaction_max();
+        let slice = async { Ok(default_sweep::slice(&mut connection, now, pass).await) };
+        let swept = in_time(most, slice).await.map_err(|error| self.away(&error))?;
+        self.connection = Some(connection);
+        swept.map_err(WriteError::Away)
+    }
+
+    fn rejected_at(&self) -> Option<Timestamp> {
+        self.rejected_at
+    }
+
+    async fn close(&mut self) {
+        if let Some(connection) = self.connection.take()
+            && let Err(error) = in_time(CONNECT_TIMEOUT, connection.close()).await
+        {
+            tracing::debug!(
+                error = %self.away(&error),
+                "the history database was not closed cleanly"
+            );
+        }
+    }
+}
+
+async fn read_claim(connection: &mut Connection) -> Result<Option<CursorRow>> {
+    let sql = "SELECT cluster_id, epoch, through FROM dtask_cursor WHERE one = 1";
+    let Some(row) = connection.first(sql).await? else { return Ok(None) };
+    let number = |column| row.try_get(column).map(i64::unsigned_abs);
+    let cursor = Cursor { epoch: number(1)?, through: number(2)? };
+    Ok(Some(CursorRow { cluster: row.try_get(0)?, cursor }))
+}

@@ -1,0 +1,350 @@
+//! Reads of history by any node, on threads of their own, from either database.
+
+use std::fmt;
+use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use dtask_core::id::{ClusterId, RunNumber, Token};
+use dtask_core::state::outbox::{AttemptRow, RunRow};
+use dtask_core::state::view::TaskView;
+use dtask_core::time::Timestamp;
+use futures_util::future::{BoxFuture, OptionFuture};
+use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
+
+use super::hours::MINUTES;
+use super::rows::Columns;
+use super::spans::Words;
+use super::sql::Sql;
+use super::{claim, losses, overviews, queries, rows};
+use crate::edge::auth;
+use crate::ports::{
+    ActQuery, ActedRow, BadRunQuery, Changes, ExecutionQuery, Found, HistoryAway, HistoryRead,
+    HourQuery, HourRow, Loss, LossQuery, Rows, RunQuery, StoredTask, TaskLabel, TaskQuery,
+};
+
+/// Between two looks at the cursor.
+const COVERS_POLL: Duration = Duration::from_millis(10);
+/// The pause grows up to this, so that waiting readers do not load a database that is behind.
+const COVERS_POLL_MAX: Duration = Duration::from_millis(100);
+
+/// How long a question waits for others of its token: while the database is away each of them takes seconds.
+const TURN_MAX: Duration = Duration::from_secs(3);
+
+/// The rows of one query.
+pub(super) type Table = Vec<Box<dyn Columns + Send>>;
+/// The rows that a question found.
+pub(super) type Answer = sqlx::Result<Table>;
+/// The rows of each of several queries.
+pub(super) type Tables = sqlx::Result<Vec<Table>>;
+
+/// What a database must do for a reader.
+pub trait Source: fmt::Debug + Clone + Send + Sync + 'static {
+    /// How it finds the rows with a word.
+    const WORDS: Words;
+
+    /// Answers a question.
+    fn ask(&self, question: Sql) -> impl Future<Output = Answer> + Send;
+
+    /// Runs queries one after the other.
+    fn ask_each(&self, queries: Vec<Sql>) -> impl Future<Output = Tables> + Send {
+        async move {
+            let mut tables = Vec::with_capacity(queries.len());
+            for query in queries {
+                tables.push(self.ask(query).await?);
+            }
+            Ok(tables)
+        }
+    }
+
+    /// Where the writer stands.
+    fn through(&self) -> impl Future<Output = sqlx::Result<i64>> + Send;
+
+    /// An error as people may see it.
+    fn say(&self, error: &sqlx::Error) -> String;
+}
+
+/// Reads one database.
+#[derive(Debug)]
+pub struct Reader<S> {
+    source: S,
+    /// Sleeps and connections live here, whichever runtime asks. Ended without waiting, since a
+    /// runtime may not be dropped inside another.
+    runtime: Option<Runtime>,
+    /// The table `dtask_rejected` is known to exist.
+    has_rejected: AtomicBool,
+    /// The table `dtask_minutes` is known to exist.
+    has_minutes: AtomicBool,
+}
+
+impl<S: Source> Reader<S> {
+    /// A reader of what `source` opens on the reader's own runtime.
+    ///
+    /// # Errors
+    /// The operating system refuses a thread.
+    pub(super) fn of(source: impl FnOnce() -> S) -> std::io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .thread_name("history-read")
+            .enable_all()
+            .build()?;
+        let source = {
+            let _inside = runtime.enter();
+            source()
+        };
+        let (has_rejected, has_minutes) = Default::default();
+        Ok(Self { source, runtime: Some(runtime), has_rejected, has_minutes })
+    }
+
+    /// Runs a read on the reader's own threads.
+    fn on_own_threads(&self, read: BoxFuture<'static, ()>) {
+        if let Some(runtime) = &self.runtime {
+            runtime.spawn(read);
+        }
+    }
+
+    /// Not generic, so that the way to a database is compiled once and not for each question.
+    fn ask(&self, queries: Vec<Sql>, is_wanted: Weak<()>, hear: Box<dyn FnOnce(Tables) + Send>) {
+        let source = self.source.clone();
+        let tab = auth::tab();
+        self.on_own_threads(Box::pin(async move {
+            let turn = OptionFuture::from(tab.as_ref().map(|tab| tab.share.turn_at_history()));
+            match tokio::time::timeout(TURN_MAX, turn).await {
+                Ok(_turn) if is_wanted.strong_count() > 0 => hear(source.ask_each(queries).await),
+                Ok(_) => {}
+                Err(_) => hear(Err(sqlx::Error::PoolTimedOut)),
+            }
+        }));
+    }
+
+    /// Asks and decodes the rows.
+    pub(super) fn all<T: Send + 'static>(
+        &self,
+        question: Sql,
+        decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send + 'static,
+    ) -> Rows<'static, Vec<T>> {
+        self.several(vec![question], move |tables| {
+            tables.iter().flatten().map(|row| decode(&**row)).collect()
+        })
+    }
+
+    /// Runs queries in order and decodes their rows. Handing work to another thread costs more than
+    /// a lookup by key, so the queries are handed over together.
+    fn several<T: Send + 'static>(
+        &self,
+        queries: Vec<Sql>,
+        decode: impl FnOnce(Vec<Table>) -> sqlx::Result<T> + Send + 'static,
+    ) -> Rows<'static, T> {
+        let source = self.source.clone();
+        let (tell, told) = oneshot::channel();
+        let wanted = Arc::new(());
+        self.ask(
+            queries,
+            Arc::downgrade(&wanted),
+            Box::new(move |answer| {
+                let rows = answer.and_then(decode);
+                let _gone = tell.send(rows.map_err(|error| HistoryAway(source.say(&error))));
+            }),
+        );
+        Box::pin(async move {
+            let _until_its_caller_leaves = wanted;
+            told.await.map_err(|_| HistoryAway("the history reader has stopped".into()))?
+        })
+    }
+
+    /// Whether a table exists, which `known` then remembers. A new table does not exist until a leader
+    /// has migrated the database.
+    async fn has_table(&self, name: &'static str, known: &AtomicBool) -> Result<bool, HistoryAway> {
+        if !known.load(Ordering::Relaxed)
+            && self.first(queries::has_table(name, S::WORDS), |_| Ok(())).await?.is_some()
+        {
+            known.store(true, Ordering::Relaxed);
+        }
+        Ok(known.load(Ordering::Relaxed))
+    }
+
+    async fn has_rejected(&self) -> Result<bool, HistoryAway> {
+        self.has_table("dtask_rejected", &self.has_rejected).await
+    }
+
+    fn first<T: Send + 'static>(
+        &self,
+        question: Sql,
+        decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send + 'static,
+    ) -> Rows<'static, Option<T>> {
+        let all = self.all(question, decode);
+        Box::pin(async move { Ok(all.await?.into_iter().next()) })
+    }
+}
+
+impl<S> Drop for Reader<S> {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl<S: Source> HistoryRead for Reader<S> {
+    fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool> {
+        let source = self.source.clone();
+        let (tell, covered) = oneshot::channel();
+        self.on_own_threads(Box::pin(async move {
+            let wait = tokio::time::timeout(within, async {
+                let mut pause = COVERS_POLL;
+                loop {
+                    // A database that is not there yet may come within the time.
+                    let through = source.through().await;
+                    if through.is_ok_and(|through| through.unsigned_abs() >= number) {
+                        return;
+                    }
+                    tokio::time::sleep(pause).await;
+                    pause = (pause + pause / 10).min(COVERS_POLL_MAX);
+                }
+            });
+            let _gone = tell.send(wait.await.is_ok());
+        }));
+        Box::pin(async move { covered.await.unwrap_or(false) })
+    }
+
+    fn claim(&self) -> Rows<'_, Option<(ClusterId, u64)>> {
+        let claim = |row: &dyn Columns| {
+            let cluster = row.text("cluster_id")?.and_then(claim::read_cluster);
+            Ok(cluster.zip(row.number("epoch")?.map(i64::unsigned_abs)))
+        };
+        let claim = self.first(queries::claim(), claim);
+        Box::pin(async move { Ok(claim.await?.flatten()) })
+    }
+
+    fn task<'a>(&'a self, id: &'a str) -> Rows<'a, Option<TaskView>> {
+        self.first(queries::task(id), rows::task)
+    }
+
+    fn stored_task<'a>(&'a self, id: &'a str, with_execution: bool) -> Rows<'a, StoredTask> {
+        Box::pin(async move {
+            let with_losses = self.has_rejected().await?;
+            let of_task = LossQuery::OfTask { id: id.into(), run: None };
+            let wanted = [
+                with_losses.then(|| losses::losses(&of_task)),
+                Some(queries::task(id)),
+                with_execution.then(|| queries::latest_execution(id, None)),
+            ];
+            let decode = move |tables: Vec<Table>| -> sqlx::Result<StoredTask> {
+                let mut tables = tables.into_iter();
+                let mut next = || tables.next().unwrap_or_default();
+                let losses = if with_losses { next() } else { Table::new() };
+                let losses = losses.iter().map(|row| rows::loss(&**row));
+                Ok(StoredTask {
+                    losses: losses.collect::<sqlx::Result<_>>()?,
+                    task: next().first().map(|row| rows::task(&**row)).transpose()?,
+                    execution: next().first().map(|row| rows::attempt(&**row)).transpose()?,
+                })
+            };
+            self.several(wanted.into_iter().flatten().collect(), decode).await
+        })
+    }
+
+    fn is_before_gap<'a>(&'a self, id: &'a str) -> Rows<'a, bool> {
+        Box::pin(async move {
+            let gap = queries::gap_behind(id, self.has_rejected().await?);
+            Ok(self.first(gap, |row| row.number("first")).await?.is_some())
+        })
+    }
+
+    fn losses(&self, query: LossQuery) -> Rows<'_, Vec<Loss>> {
+        Box::pin(async move {
+            if !self.has_rejected().await? {
+                return Ok(Vec::new());
+            }
+            self.all(losses::losses(&query), rows::loss).await
+        })
+    }
+
+    fn tasks(&self, query: TaskQuery) -> Rows<'_, Vec<TaskView>> {
+        self.all(queries::task_page(&query, S::WORDS), rows::task_brief)
+    }
+
+    fn found<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<Found>,
+        limit: u32,
+    ) -> Rows<'a, Vec<(Box<str>, TaskView)>> {
+        self.all(queries::found(prefix, after.as_ref(), limit, S::WORDS), rows::found)
+    }
+
+    fn runs(&self, query: RunQuery) -> Rows<'_, Vec<RunRow>> {
+        self.all(queries::runs(query), rows::run)
+    }
+
+    fn run<'a>(
+        &'a self,
+        task_id: &'a str,
+        incarnation: u64,
+        run: RunNumber,
+    ) -> Rows<'a, Option<RunRow>> {
+        self.first(queries::run(task_id, incarnation, run), rows::run_with_payload)
+    }
+
+    fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> Rows<'_, Vec<RunRow>> {
+        self.all(overviews::latest_runs(&task_ids, latest), rows::run)
+    }
+
+    fn bad_runs(&self, query: BadRunQuery) -> Rows<'_, Vec<RunRow>> {
+        self.all(overviews::bad_runs(&query), rows::run)
+    }
+
+    fn labels(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<TaskLabel>> {
+        if task_ids.is_empty() {
+            return Box::pin(async { Ok(Vec::new()) });
+        }
+        self.all(overviews::labels(&task_ids), rows::label)
+    }
+
+    fn acts(&self, query: ActQuery) -> Rows<'_, Vec<ActedRow>> {
+        self.all(overviews::acts(&query), rows::acted)
+    }
+
+    fn hours(&self, query: HourQuery) -> Rows<'_, Vec<HourRow>> {
+        Box::pin(async move {
+            let is_migrated = self.has_table(MINUTES.name, &self.has_minutes).await?;
+            if query.by_minute && !is_migrated {
+                let why =
+                    "it has no statistics by minute until an upgraded node has been the leader";
+                return Err(HistoryAway(why.into()));
+            }
+            self.all(overviews::hours(&query, is_migrated), move |row| rows::hour(row, &query))
+                .await
+        })
+    }
+
+    fn executions(&self, query: ExecutionQuery) -> Rows<'_, Vec<AttemptRow>> {
+        self.all(queries::execution_page(&query, S::WORDS), rows::attempt_brief)
+    }
+
+    fn page_end(&self, query: ExecutionQuery) -> Rows<'_, Option<Token>> {
+        self.first(queries::page_end(&query, S::WORDS), rows::token)
+    }
+
+    fn opened(&self, from: Token) -> Rows<'_, Option<(Token, Timestamp)>> {
+        self.first(queries::opened(from), rows::opened)
+    }
+
+    fn latest_execution<'a>(
+        &'a self,
+        task_id: &'a str,
+        run: Option<RunNumber>,
+    ) -> Rows<'a, Option<AttemptRow>> {
+        self.first(queries::latest_execution(task_id, run), rows::attempt)
+    }
+
+    fn execution(&self, token: Token) -> Rows<'_, Option<AttemptRow>> {
+        self.first(queries::execution(token), rows::attempt)
+    }
+
+    fn changes(&self, after: u64) -> Rows<'_, Option<Changes>> {
+        self.first(queries::changes(after), rows::changes)
+    }
+}

@@ -1,0 +1,62 @@
+//! Decides when the history thread applies the cluster's default retention.
+
+use std::time::Duration;
+
+use dtask_core::ask::{Reply, Request};
+use dtask_core::state::Retention;
+use tokio::time::{Instant, timeout};
+
+use super::writer::{DefaultSweep, WriteError, Writer};
+use crate::host::inbox::NodeHandle;
+
+/// A pass reads every task, so only this many start in one retention period.
+const PASSES_PER_PERIOD: u64 = 24;
+/// The longest time between the starts of two passes.
+const PASS_EVERY_MAX: Duration = Duration::from_secs(24 * 3_600);
+/// How long history writes may wait for the node to return the settings.
+const ASK_MAX: Duration = Duration::from_secs(1);
+
+/// The passes of one leadership.
+#[derive(Debug, Default)]
+pub(super) struct Passes {
+    /// The latest pass, and when it started.
+    latest: Option<(DefaultSweep, Instant)>,
+    is_running: bool,
+}
+
+impl Passes {
+    /// Runs one slice if a pass is running or due. Returns whether another slice is due.
+    pub(super) async fn step(
+        &mut self,
+        writer: &mut impl Writer,
+        node: &NodeHandle,
+    ) -> Result<bool, WriteError> {
+        let Some(retention) = retention(node, true).await else { return Ok(false) };
+        let every = Duration::from_millis(retention.retain_ms / PASSES_PER_PERIOD);
+        let is_current = self.latest.as_ref().is_some_and(|(pass, start)| {
+            pass.retention == retention
+                && (self.is_running || start.elapsed() < every.min(PASS_EVERY_MAX))
+        });
+        if !is_current {
+            self.latest = Some((DefaultSweep { retention, after: String::new() }, Instant::now()));
+            self.is_running = true;
+        }
+        let Some((pass, _)) = self.latest.as_mut().filter(|_| self.is_running) else {
+            return Ok(false);
+        };
+        // A deposed leader must not delete by a setting that has been changed since.
+        if self::retention(node, false).await != Some(retention) {
+            return Ok(false);
+        }
+        self.is_running = writer.sweep_default(dtask_client::api::when::now(), pass).await?;
+        Ok(self.is_running)
+    }
+}
+
+/// The default retention, or `None` if there is none or the node cannot tell.
+async fn retention(node: &NodeHandle, stale: bool) -> Option<Retention> {
+    match timeout(ASK_MAX, node.ask(Request::Settings { stale })).await {
+        Ok(Ok(Reply::Settings(row))) => row.retention(),
+        _ => None,
+    }
+}

@@ -1,0 +1,383 @@
+//! The leader's connection: the cursor's compare-and-set, and the rows behind it (P9.2).
+
+use std::hint::black_box;
+use std::path::{Path, PathBuf};
+
+use dtask_client::api::when;
+use dtask_core::id::ClusterId;
+use dtask_core::state::outbox::HistoryBatch;
+use dtask_core::time::Timestamp;
+use rusqlite::types::Value as Parameter;
+use rusqlite::{Connection, ErrorCode, OptionalExtension as _, params, params_from_iter};
+use sqlx::{ConnectOptions as _, Connection as _};
+
+use super::file::{Files, prepare};
+use super::{connect, hours, spans, statements, table_options};
+use crate::history::DefaultSweep;
+use crate::history::changes;
+use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
+use crate::history::default_sweep::{self, Paged};
+use crate::history::migrations;
+use crate::history::queries::signed;
+use crate::history::rejected::{self, Rejected, Transaction};
+use crate::history::sql::{Sql, Value};
+use crate::history::sweep::{self, Swept};
+use crate::history::writer::{Cursor, WriteError, Writer};
+
+/// Writes history into one SQLite file.
+///
+/// Rows go through rusqlite, whose prepared statements take them one by one in the calling thread;
+/// sqlx, which reads and migrates, collects every value in a list for a thread of its own, and that
+/// cost a quarter of the leader's time for history. Calls block: the thread has nothing else to do.
+#[derive(Debug)]
+pub struct SqliteWriter {
+    path: PathBuf,
+    open: Option<Open>,
+    /// How far a sweep has come.
+    swept: i64,
+    rejected_at: Option<Timestamp>,
+}
+
+/// A connection, and the files that it has open.
+#[derive(Debug)]
+struct Open {
+    connection: Connection,
+    files: Files,
+}
+
+/// The cursor row as it stands.
+struct CursorRow {
+    cluster: String,
+    cursor: Cursor,
+}
+
+impl SqliteWriter {
+    /// A writer of the file at `path`, which the first leader makes.
+    pub const fn new(path: PathBuf) -> Self {
+        Self { path, open: None, swept: 0, rejected_at: None }
+    }
+
+    /// One statement beside the batches; whether it has changed a row.
+    pub(in crate::history) fn execute(&self, sql: &str) -> Result<bool, WriteError> {
+        Ok(self.connect()?.connection.execute(sql, []).map_err(away)? > 0)
+    }
+
+    /// Stores a batch in one transaction and returns the rows that the database rejected. `None`: the
+    /// cursor was not at `after`, and nothing was written.
+    async fn attempt(
+        connection: &mut Connection,
+        batch: &HistoryBatch,
+    ) -> rusqlite::Result<Option<Vec<Rejected>>> {
+        if !Self::begin(connection, batch)? {
+            return Ok(None);
+        }
+        fetch(batch);
+        let rejected = match write_rows(connection, batch) {
+            Ok(()) => Vec::new(),
+            Err(error) if is_data_error(&error) => {
+                if !connection.is_autocommit() {
+                    connection.execute_batch("ROLLBACK")?;
+                }
+                if !Self::begin(connection, batch)? {
+                    return Ok(None);
+                }
+                rejected::store_accepted(connection, batch, when::now()).await?
+            }
+            Err(error) => return Err(error),
+        };
+        if let Some(changes) = changes::of(batch) {
+            statements::changes(connection, &changes)?;
+        }
+        connection.execute_batch("COMMIT")?;
+        Ok(Some(rejected))
+    }
+
+    /// Begins a transaction and moves the cursor. Returns false, with no transaction open, if the
+    /// cursor was not at `after`. After an error, dropping the connection rolls back.
+    fn begin(connection: &Connection, batch: &HistoryBatch) -> rusqlite::Result<bool> {
+        connection.execute_batch("BEGIN IMMEDIATE")?;
+        // P9.2: the compare-and-set is the first statement.
+        let moved = connection
+            .prepare_cached(
+                "UPDATE dtask_cursor SET through = ?4 \
+                 WHERE one = 1 AND cluster_id = ?1 AND epoch = ?2 AND through = ?3",
+            )?
+            .execute(params![
+                cluster_text(batch.cluster),
+                signed(batch.epoch),
+                signed(batch.after),
+                signed(batch.through)
+            ])?;
+        if moved != 1 {
+            connection.execute_batch("ROLLBACK")?;
+            return Ok(false);
+        }
+        if let Some(gap) = &batch.gap {
+            statements::gap(connection, gap)?;
+        }
+        Ok(true)
+    }
+
+    /// What the cursor row says about a batch that was not, or not surely, stored.
+    fn resolve(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
+        let open = match self.open.take() {
+            Some(open) => open,
+            None => self.connect()?,
+        };
+        let claim = read_claim(&open.connection).map_err(away)?;
+        let Some(CursorRow { cluster, cursor }) = claim else {
+            return Err(WriteError::Away("the row in table dtask_cursor is missing".into()));
+        };
+        check_cluster(&cluster, cursor.epoch, batch.cluster)?;
+        if cursor.epoch != batch.epoch {
+            return Err(WriteError::ForeignEpoch { found: cursor.epoch, wanted: batch.epoch });
+        }
+        if cursor.through < batch.through {
+            return Err(WriteError::Moved { found: cursor.through, after: batch.after });
+        }
+        self.open = Some(open);
+        Ok(cursor.through)
+    }
+
+    /// The files are looked at once the connection has them open: one that is put there in between
+    /// is noticed later.
+    fn connect(&self) -> Result<Open, WriteError> {
+        let files = Files::at(&self.path);
+        let connection = connect(&self.path).map_err(away)?;
+        // Opens the log too.
+        read_claim(&connection).map_err(away)?;
+        if !files.are_at(&self.path) {
+            return Err(gone(&self.path));
+        }
+        Ok(Open { connection, files: Files::at(&self.path) })
+    }
+
+    /// What was written to a file that is not there any more is lost.
+    fn in_place(&self) -> Result<(), WriteError> {
+        match &self.open {
+            Some(open) if !open.files.are_at(&self.path) => Err(gone(&self.path)),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+fn write_rows(connection: &Connection, batch: &HistoryBatch) -> rusqlite::Result<()> {
+    statements::tasks(connection, &batch.tasks)?;
+    statements::runs(connection, &batch.runs)?;
+    statements::attempts(connection, &batch.attempts)?;
+    statements::acts(connection, &batch.acts)?;
+    hours::raise(connection, batch)?;
+    spans::of(connection, batch)
+}
+
+/// Whether a row's data caused the error, so that the row fails on every retry.
+fn is_data_error(error: &rusqlite::Error) -> bool {
+    matches!(error.sqlite_error_code(), Some(ErrorCode::ConstraintViolation | ErrorCode::TooBig))
+}
+
+impl Transaction for Connection {
+    type Error = rusqlite::Error;
+
+    async fn try_rows(&mut self, part: &HistoryBatch) -> rusqlite::Result<Option<String>> {
+        self.execute_batch("SAVEPOINT part")?;
+        match write_rows(self, part) {
+            Ok(()) => self.execute_batch("RELEASE part").map(|()| None),
+            // `RAISE(ROLLBACK)` in a trigger ends the whole transaction.
+            Err(error) if is_data_error(&error) && !self.is_autocommit() => {
+                self.execute_batch("ROLLBACK TO part; RELEASE part")?;
+                Ok(Some(error.to_string()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn run(&mut self, statement: Sql) -> rusqlite::Result<()> {
+        let parameters = statement.values.into_iter().map(|value| match value {
+            Value::Text(text) => Parameter::Text(text.into()),
+            Value::Number(number) => Parameter::Integer(number),
+            Value::Time(at) => Parameter::Integer(at.as_micros()),
+        });
+        self.execute(&statement.text, params_from_iter(parameters)).map(drop)
+    }
+}
+
+impl Swept for Connection {
+    const RETAIN: &'static str = "json_extract(more, '$.conditions.retain')";
+
+    fn moment(at: Timestamp) -> String {
+        at.as_micros().to_string()
+    }
+
+    async fn number(&mut self, sql: String) -> Result<Option<i64>, String> {
+        self.query_row(&sql, [], |row| row.get(0)).map_err(|error| error.to_string())
+    }
+
+    async fn delete(&mut self, sql: String) -> Result<i64, String> {
+        self.execute(&sql, []).map(|rows| rows as i64).map_err(|error| error.to_string())
+    }
+}
+
+impl Paged for Connection {
+    const CREATOR: &'static str = "substr(tasks.id, 1, instr(tasks.id, '~') - 1)";
+
+    fn literal(text: &str) -> String {
+        format!("'{}'", text.replace('\'', "''"))
+    }
+
+    async fn text(&mut self, sql: String) -> Result<Option<String>, String> {
+        self.query_row(&sql, [], |row| row.get(0)).map_err(|error| error.to_string())
+    }
+}
+
+impl Writer for SqliteWriter {
+    async fn open(&mut self, cluster: ClusterId) -> Result<Cursor, WriteError> {
+        let before = self.open.take().map(|open| open.files);
+        prepare(&self.path, before)
+            .map_err(|error| away(format!("{}: {error}", self.path.display())))?;
+        if !is_current(&self.path) {
+            migrate(&self.path).await?;
+        }
+        let open = self.connect()?;
+        // Two leaders of one cluster may meet here: the row of the first stays.
+        open.connection
+            .execute(
+                "INSERT INTO dtask_cursor (one, cluster_id, epoch, through) VALUES (1, ?, ?, 0) \
+                 ON CONFLICT (one) DO NOTHING",
+                params![cluster_text(cluster), signed(fresh_epoch())],
+            )
+            .map_err(away)?;
+        let Some(claim) = read_claim(&open.connection).map_err(away)? else {
+            return Err(WriteError::Away("the row in table dtask_cursor is missing".into()));
+        };
+        check_cluster(&claim.cluster, claim.cursor.epoch, cluster)?;
+        let latest = open.connection.query_row(rejected::LATEST, [], |row| row.get(0));
+        self.rejected_at = latest.optional().map_err(away)?.map(Timestamp::from_micros);
+        self.open = Some(open);
+        Ok(claim.cursor)
+    }
+
+    async fn store(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
+        let Some(mut open) = self.open.take() else {
+            return Err(WriteError::Away("no connection is open".into()));
+        };
+        match Self::attempt(&mut open.connection, batch).await {
+            Ok(Some(rejected)) => {
+                if !rejected.is_empty() {
+                    rejected::log(&rejected);
+                    self.rejected_at = Some(when::now());
+                }
+                self.open = Some(open);
+                self.in_place()?;
+                Ok(batch.through)
+            }
+            Ok(None) => {
+                self.open = Some(open);
+                self.in_place()?;
+                self.resolve(batch)
+            }
+            // The commit may have happened before its answer was lost: a fresh connection's view
+            // of the cursor decides. A batch that is there counts as stored.
+            Err(error) => {
+                drop(open);
+                // P9.3: rows written again leave the cursor where it is, so it proves nothing; a
+                // repeat does no harm.
+                if batch.after == batch.through {
+                    return Err(away(error));
+                }
+                match self.resolve(batch) {
+                    Ok(through) => Ok(through),
+                    Err(WriteError::Moved { found, after }) if found == after => Err(away(error)),
+                    Err(other) => Err(other),
+                }
+            }
+        }
+    }
+
+    async fn look(&mut self) -> Result<(), WriteError> {
+        self.in_place()
+    }
+
+    async fn sweep(&mut self, now: Timestamp) -> Result<bool, WriteError> {
+        let Some(open) = &mut self.open else { return Ok(false) };
+        sweep::slice(&mut open.connection, now, &mut self.swept).await.map_err(WriteError::Away)
+    }
+
+    async fn sweep_default(
+        &mut self,
+        now: Timestamp,
+        pass: &mut DefaultSweep,
+    ) -> Result<bool, WriteError> {
+        let Some(open) = &mut self.open else { return Ok(false) };
+        default_sweep::slice(&mut open.connection, now, pass).await.map_err(WriteError::Away)
+    }
+
+    fn rejected_at(&self) -> Option<Timestamp> {
+        self.rejected_at
+    }
+
+    async fn close(&mut self) {
+        if let Some(open) = self.open.take()
+            && let Err((_, error)) = open.connection.close()
+        {
+            tracing::debug!(%error, "the history database was not closed cleanly");
+        }
+    }
+}
+
+/// Another core has written the rows' texts. Asked for together, many are on their way at once; SQLite would
+/// wait for each.
+fn fetch(batch: &HistoryBatch) {
+    let ends = |text: &[u8]| black_box((text.first().copied(), text.last().copied()));
+    for row in &batch.tasks {
+        ends(row.view.id.as_bytes());
+        ends(row.view.name.as_bytes());
+        ends(&row.view.payload);
+    }
+    for row in &batch.attempts {
+        ends(row.task_id.as_bytes());
+        ends(row.queue.as_bytes());
+        ends(row.view.worker.as_bytes());
+    }
+}
+
+/// Whether the tables are those of this program, or of a newer one: it only adds.
+fn is_current(path: &Path) -> bool {
+    let done = connect(path).and_then(|connection| {
+        let sql = "SELECT count(*) FROM _sqlx_migrations WHERE success";
+        connection.query_row(sql, [], |row| row.get::<_, i64>(0))
+    });
+    // What cannot be read is told by the migration.
+    done.is_ok_and(|done| done >= migrations::SQLITE.iter().count() as i64)
+}
+
+/// Makes the tables, or brings them up to date.
+async fn migrate(path: &Path) -> Result<(), WriteError> {
+    let mut connection = table_options(path).connect().await.map_err(away)?;
+    migrations::SQLITE
+        // `run` asks for a bound that a future across threads cannot meet (rust-lang 100013).
+        .run_direct(None, &mut connection, false)
+        .await
+        .map_err(|error| {
+            WriteError::Away(format!("cannot create or migrate the tables: {error}"))
+        })?;
+    connection.close().await.map_err(away)
+}
+
+fn read_claim(connection: &Connection) -> rusqlite::Result<Option<CursorRow>> {
+    connection
+        .query_row("SELECT cluster_id, epoch, through FROM dtask_cursor WHERE one = 1", [], |row| {
+            let (epoch, through): (i64, i64) = (row.get(1)?, row.get(2)?);
+            let cursor = Cursor { epoch: epoch.unsigned_abs(), through: through.unsigned_abs() };
+            Ok(CursorRow { cluster: row.get(0)?, cursor })
+        })
+        .optional()
+}
+
+fn gone(path: &Path) -> WriteError {
+    let path = path.display();
+    WriteError::Away(format!("{path} was deleted or replaced; reopening it"))
+}
+
+fn away(error: impl std::fmt::Display) -> WriteError {
+    WriteError::Away(error.to_string())
+}

@@ -1,0 +1,372 @@
+//! The tables that the writers fill, once for both databases: their columns, and what a row puts
+//! into them. `rows` reads them back, by name.
+
+use std::fmt;
+
+use Kind::{Bytes, Flag, Number, Text, Time};
+use dtask_core::spec::draft::words;
+use dtask_core::spec::{Recurrence, Rule};
+use dtask_core::state::OwnPayload;
+use dtask_core::state::outbox::{ActRow, AttemptRow, RunRow, TaskRow};
+use dtask_core::time::Timestamp;
+
+use super::more;
+use super::queries::signed;
+use super::words::{CAUSES, OUTCOMES, STATUSES, WAITS, actor, word};
+
+/// A table. It is shown as the list of its columns.
+pub(super) struct Table {
+    pub name: &'static str,
+    pub key: &'static str,
+    /// In the order in which a row gives its values.
+    pub columns: &'static [Column],
+    /// When an existing row gives way.
+    pub newer: &'static str,
+}
+
+pub(super) struct Column {
+    pub name: &'static str,
+    pub kind: Kind,
+    /// It stays NULL in a one-shot task that runs at once and was never delayed, or in a scheduled run.
+    pub rare: bool,
+}
+
+/// What a column holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Text,
+    Number,
+    Flag,
+    /// Up to a megabyte.
+    Bytes,
+    Time,
+}
+
+const fn column(name: &'static str, kind: Kind) -> Column {
+    Column { name, kind, rare: false }
+}
+
+const fn rare(name: &'static str, kind: Kind) -> Column {
+    Column { name, kind, rare: true }
+}
+
+pub(super) static TASKS: Table = Table {
+    name: "tasks",
+    key: "id",
+    columns: &[
+        column("id", Text),
+        column("incarnation", Number),
+        column("change", Number),
+        column("deleted", Flag),
+        column("name", Text),
+        column("type", Text),
+        column("queue", Text),
+        column("status", Text),
+        column("priority", Number),
+        column("payload", Bytes),
+        rare("at", Time),
+        rare("every", Number),
+        rare("starts_at", Time),
+        rare("cron_expr", Text),
+        rare("timezone", Text),
+        rare("dst_gap", Text),
+        rare("dst_fold", Text),
+        rare("misfire", Text),
+        rare("catch_up", Number),
+        rare("overlap", Text),
+        column("max_retries", Number),
+        column("backoff", Text),
+        column("backoff_base", Number),
+        column("backoff_max", Number),
+        column("no_retry_exit", Text),
+        column("timeout", Number),
+        rare("wait", Text),
+        rare("wait_message", Text),
+        rare("wait_since", Time),
+        rare("wait_until", Time),
+        column("last_run", Number),
+        column("last_run_cause", Text),
+        column("last_run_scheduled_for", Time),
+        column("last_run_status", Text),
+        column("last_run_reason", Text),
+        column("last_run_attempts", Number),
+        column("last_run_retry_of", Number),
+        column("last_success_at", Time),
+        rare("last_failure_at", Time),
+        column("consecutive_failures", Number),
+        column("runs_count", Number),
+        column("revision", Number),
+        column("created_at", Time),
+        column("updated_at", Time),
+        rare("next_run_at", Time),
+        column("finished_at", Time),
+        rare("owner", Text),
+        rare("more", Text),
+    ],
+    newer: "excluded.incarnation > tasks.incarnation \
+            OR excluded.incarnation = tasks.incarnation AND excluded.change >= tasks.change",
+};
+
+pub(super) static RUNS: Table = Table {
+    name: "runs",
+    key: "task_id, incarnation, run",
+    columns: &[
+        column("task_id", Text),
+        column("incarnation", Number),
+        column("run", Number),
+        column("change", Number),
+        column("cause", Text),
+        column("scheduled_for", Time),
+        column("status", Text),
+        column("reason", Text),
+        column("attempts", Number),
+        column("retry_of", Number),
+        column("execution_id", Number),
+        column("started_at", Time),
+        column("finished_at", Time),
+        rare("payload_type", Text),
+        rare("payload_queue", Text),
+        rare("payload", Bytes),
+    ],
+    newer: "excluded.change >= runs.change",
+};
+
+pub(super) static ATTEMPTS: Table = Table {
+    name: "execution_logs",
+    key: "id",
+    columns: &[
+        column("id", Number),
+        column("change", Number),
+        column("task_id", Text),
+        column("incarnation", Number),
+        column("run", Number),
+        column("attempt", Number),
+        column("queue", Text),
+        column("worker_id", Text),
+        column("status", Text),
+        column("stop_requested", Flag),
+        column("output", Bytes),
+        column("log_tail", Bytes),
+        column("error", Text),
+        column("exit_code", Number),
+        column("scheduled_for", Time),
+        column("opened_at", Time),
+        column("started_at", Time),
+        column("finished_at", Time),
+    ],
+    newer: "excluded.change >= execution_logs.change",
+};
+
+pub(super) static ACTS: Table = Table {
+    name: "dtask_audit",
+    key: "at, change",
+    columns: &[
+        column("at", Time),
+        column("change", Number),
+        column("actor", Text),
+        column("act", Text),
+        column("target", Text),
+        column("detail", Text),
+    ],
+    // It is there already.
+    newer: "false",
+};
+
+impl Table {
+    /// Some of its columns, as a list.
+    pub(super) fn names(&self, wanted: impl Fn(&Column) -> bool) -> String {
+        let names: Vec<_> = self.columns.iter().filter(|it| wanted(it)).map(|it| it.name).collect();
+        names.join(", ")
+    }
+
+    /// Lists leave the large columns out, so that the databases do not even read them.
+    pub(super) fn brief(&self) -> String {
+        self.names(|column| column.kind != Bytes)
+    }
+
+    /// The columns that are not rare. Lists of runs select these, so they also work before the leader has
+    /// migrated the database.
+    pub(super) fn common(&self) -> String {
+        self.names(|column| !column.rare)
+    }
+
+    /// How an insert ends that meets a row which is there.
+    pub(super) fn on_conflict(&self) -> String {
+        let is_key = |name: &str| self.key.split(", ").any(|key| key == name);
+        let others = self.columns.iter().map(|column| column.name).filter(|name| !is_key(name));
+        let set: Vec<_> = others.map(|name| format!("{name} = excluded.{name}")).collect();
+        format!("ON CONFLICT ({}) DO UPDATE SET {} WHERE {}", self.key, set.join(", "), self.newer)
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.names(|_| true))
+    }
+}
+
+/// A statement that takes a row's values, column by column.
+pub(super) trait Values<'r> {
+    /// A text that rows share.
+    fn text(&mut self, value: &'r str) -> &mut Self;
+    /// A text that was made for this row.
+    fn made_text(&mut self, value: String) -> &mut Self;
+    fn signed(&mut self, value: i64) -> &mut Self;
+    fn flag(&mut self, value: bool) -> &mut Self;
+    fn bytes(&mut self, value: &'r [u8]) -> &mut Self;
+    fn time(&mut self, at: Timestamp) -> &mut Self;
+    fn nulls(&mut self, count: usize) -> &mut Self;
+
+    /// A text that each row has for itself.
+    fn own_text(&mut self, value: &'r str) -> &mut Self {
+        self.text(value)
+    }
+
+    /// Numbers stay below 2^63 (tokens below 2^53, P7.1); one beyond is stored as the largest.
+    fn number(&mut self, value: impl Into<u64>) -> &mut Self {
+        self.signed(signed(value.into()))
+    }
+
+    fn maybe(&mut self, value: Option<i64>) -> &mut Self {
+        match value {
+            Some(value) => self.signed(value),
+            None => self.nulls(1),
+        }
+    }
+
+    fn maybe_time(&mut self, at: Option<Timestamp>) -> &mut Self {
+        match at {
+            Some(at) => self.time(at),
+            None => self.nulls(1),
+        }
+    }
+}
+
+/// Whether all of its rare columns are NULL.
+pub(super) fn is_plain(task: &TaskRow) -> bool {
+    let view = &task.view;
+    view.at.is_none()
+        && view.recurrence.is_none()
+        && view.wait.is_none()
+        && view.last_failure_at.is_none()
+        && view.next_run_at.is_none()
+        && view.profile.about.owner.is_empty()
+        && more::is_plain(view)
+}
+
+/// A row of [`TASKS`]; without the rare columns for who has seen that it is `plain`.
+pub(super) fn task<'r>(row: &mut impl Values<'r>, task: &'r TaskRow, plain: bool) {
+    let view = &task.view;
+    let profile = &view.profile;
+    row.own_text(&view.id).number(view.serial).number(task.number).flag(task.deleted);
+    row.own_text(&view.name).text(&profile.kind).text(&profile.queue);
+    row.text(word(&STATUSES, &view.status)).number(view.priority).bytes(&view.payload);
+    if !plain {
+        row.maybe_time(view.at);
+        match &view.recurrence {
+            None => row.nulls(9),
+            Some(recurrence) => schedule(row, recurrence),
+        };
+    }
+    let retry = &profile.retry;
+    row.number(retry.max_retries).text(word(&words::BACKOFF, &retry.backoff));
+    row.number(retry.backoff_base_ms).number(retry.backoff_max_ms);
+    match retry.no_retry_exit.as_slice() {
+        [] => row.text("[]"),
+        // JSON: [1,2].
+        codes => row.made_text(format!("{codes:?}")),
+    };
+    row.number(profile.run_timeout_ms);
+    if !plain {
+        match &view.wait {
+            None => row.nulls(4),
+            Some(wait) => row
+                .text(word(&WAITS, &wait.code))
+                .text(wait.message.as_str())
+                .time(wait.since)
+                .maybe_time(wait.until),
+        };
+    }
+    match &view.last_run {
+        None => row.nulls(7),
+        Some(run) => row
+            .number(run.run.0)
+            .text(word(&CAUSES, &run.cause))
+            .time(run.scheduled_for)
+            .text(word(&STATUSES, &run.status))
+            .text(&run.reason)
+            .number(run.attempts)
+            .maybe(run.retry_of.map(|run| run.0.into())),
+    };
+    row.maybe_time(view.last_success_at);
+    if !plain {
+        row.maybe_time(view.last_failure_at);
+    }
+    row.number(view.consecutive_failures).number(view.runs_count).number(view.revision);
+    row.time(view.created_at).time(view.updated_at);
+    if !plain {
+        row.maybe_time(view.next_run_at);
+    }
+    row.maybe_time(view.finished_at);
+    if !plain {
+        match &*profile.about.owner {
+            "" => row.nulls(1),
+            owner => row.text(owner),
+        };
+        match more::write(view) {
+            Some(more) => row.made_text(more),
+            None => row.nulls(1),
+        };
+    }
+}
+
+/// `every` to `overlap`.
+fn schedule<'v, 'r, V: Values<'r>>(row: &'v mut V, recurrence: &'r Recurrence) -> &'v mut V {
+    match &recurrence.rule {
+        Rule::Every { period_ms, start } => {
+            row.number(*period_ms).maybe_time(*start).nulls(4);
+        }
+        Rule::Cron { expr, zone, gap, fold } => {
+            row.nulls(2).text(expr).text(zone);
+            row.text(word(&words::DST_GAP, gap)).text(word(&words::DST_FOLD, fold));
+        }
+    }
+    row.text(word(&words::MISFIRE, &recurrence.misfire))
+        .number(recurrence.catch_up_ms)
+        .text(word(&words::OVERLAP, &recurrence.overlap))
+}
+
+/// A row of [`RUNS`].
+pub(super) fn run<'r>(row: &mut impl Values<'r>, run: &'r RunRow) {
+    let view = &run.view;
+    row.text(&run.task_id).number(run.incarnation).number(view.run.0).number(run.number);
+    row.text(word(&CAUSES, &view.cause)).time(view.scheduled_for);
+    row.text(word(&STATUSES, &view.status)).text(&view.reason).number(view.attempts);
+    row.maybe(view.retry_of.map(|run| run.0.into()));
+    row.maybe(view.token.map(|token| signed(token.0)));
+    row.maybe_time(view.started_at).maybe_time(view.finished_at);
+    match &run.payload {
+        OwnPayload::Unrecorded => row.nulls(3),
+        OwnPayload::Absent => row.nulls(2).bytes(&[]),
+        OwnPayload::Given { bytes, kind, queue } => row.text(kind).text(queue).bytes(bytes),
+    };
+}
+
+/// A row of [`ATTEMPTS`].
+pub(super) fn attempt<'r>(row: &mut impl Values<'r>, attempt: &'r AttemptRow) {
+    let view = &attempt.view;
+    row.number(view.token.0).number(attempt.number).own_text(&attempt.task_id);
+    row.number(attempt.incarnation).number(attempt.run.0).number(view.attempt);
+    row.text(&attempt.queue).text(&view.worker);
+    row.text(word(&OUTCOMES, &view.outcome)).flag(view.stop_requested);
+    row.bytes(&view.output).bytes(&view.tail).text(&view.error);
+    row.maybe(view.exit_code.map(i64::from));
+    row.time(view.scheduled_for).time(view.opened_at);
+    row.maybe_time(view.started_at).maybe_time(view.finished_at);
+}
+
+/// A row of [`ACTS`].
+pub(super) fn act<'r>(row: &mut impl Values<'r>, ActRow { number, act }: &'r ActRow) {
+    row.time(act.at).number(*number).text(actor(act)).text(act.verb.name());
+    row.text(&act.target).text(&act.detail);
+}

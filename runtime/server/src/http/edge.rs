@@ -1,0 +1,199 @@
+//! What every answer has: the node's headers, a request id, and refusals as
+//! `application/problem+json` (RFC 9457).
+
+use axum::extract::{Request, State};
+use axum::http::header::{
+    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, IF_MATCH, RETRY_AFTER,
+    WWW_AUTHENTICATE,
+};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use dtask_client::api::{Fault, Reason, json};
+use serde::Serialize;
+use tonic::Code;
+
+use super::Surface;
+use crate::edge::auth;
+use crate::service::shortened;
+
+/// The longest request id that is taken over from a caller.
+const REQUEST_ID_MAX: usize = 128;
+/// The content types of responses that are sent while they are produced.
+const STREAMED: [&str; 2] = ["text/event-stream", "application/octet-stream"];
+/// The values of `Content-Encoding` that mean compression.
+const COMPRESSED: [&str; 6] = ["gzip", "x-gzip", "deflate", "br", "zstd", "compress"];
+
+/// A refused request. It becomes a body in [`dress`], which knows the request's id.
+#[derive(Clone, Debug)]
+pub(super) struct Problem(pub(super) Fault);
+
+impl From<Fault> for Problem {
+    fn from(fault: Fault) -> Self {
+        Self(fault)
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let status = self.0.http_status();
+        let mut response = StatusCode::from_u16(status)
+            .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+            .into_response();
+        response.extensions_mut().insert(self);
+        response
+    }
+}
+
+/// What a route answers.
+pub(super) type Answer = Result<Response, Problem>;
+
+/// A message as JSON.
+pub(super) fn answer(message: &(impl Serialize + Clone + 'static)) -> Answer {
+    answer_with(StatusCode::OK, message)
+}
+
+/// A message as JSON under another status.
+pub(super) fn answer_with(
+    status: StatusCode,
+    message: &(impl Serialize + Clone + 'static),
+) -> Answer {
+    let short = auth::namespace().map(|_| shortened(message.clone()));
+    let body = serde_json::to_vec(short.as_ref().unwrap_or(message))
+        .map_err(|error| Fault::internal(format!("cannot serialize the response: {error}")))?;
+    Ok((status, [(CONTENT_TYPE, "application/json")], body).into_response())
+}
+
+pub(super) async fn no_such_path(uri: Uri) -> Problem {
+    let detail = format!("no route matches {}", uri.path());
+    Problem(Fault::new(Code::NotFound, Reason::NotFound, detail))
+}
+
+pub(super) async fn no_such_method(method: Method, uri: Uri) -> Response {
+    let detail = format!("{} does not support the {method} method", uri.path());
+    let problem = Problem(Fault::new(Code::Unimplemented, Reason::MethodNotAllowed, detail));
+    let mut response = problem.into_response();
+    *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
+    response
+}
+
+/// Whoever sets a condition relies on it: one that would be passed over is refused.
+fn check_condition(request: &Request) -> Result<(), Fault> {
+    let heeded = [Method::GET, Method::HEAD, Method::PUT, Method::PATCH];
+    if request.headers().contains_key(IF_MATCH) && !heeded.contains(request.method()) {
+        let hint = "remove the header; the only writes that support it are PATCH and PUT";
+        return Err(Fault::invalid(
+            "If-Match",
+            "this route does not support conditional requests",
+            hint,
+        ));
+    }
+    Ok(())
+}
+
+/// Puts the node's headers on every answer and renders refusals.
+pub(super) async fn dress(
+    State(surface): State<Surface>,
+    request: Request,
+    next: Next,
+) -> Response {
+    #[cfg(not(madsim))]
+    if is_grpc(request.headers()) {
+        return misdirected(&surface).await;
+    }
+    let request_id = request_id(request.headers());
+    let compression = compression(request.headers());
+    let mut response = match check_condition(&request) {
+        Ok(()) => next.run(request).await,
+        Err(fault) => Problem(fault).into_response(),
+    };
+    if let Some(Problem(mut fault)) = response.extensions_mut().remove::<Problem>() {
+        // Plain JSON that is wrongly labelled as compressed is still accepted.
+        if let Some(name) = compression.filter(|_| fault.0.reason == Reason::JsonInvalid.word()) {
+            let detail = format!(
+                "Content-Encoding: {name} is not supported in requests; send uncompressed JSON"
+            );
+            fault = Fault::new(Code::InvalidArgument, Reason::MediaTypeUnsupported, detail);
+            *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+            response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        }
+        render(&mut response, &fault, &request_id);
+    }
+    let status = surface.calls.status();
+    let leader = status.leader().map_or_else(String::new, |id| id.to_string());
+    let headers = response.headers_mut();
+    for (name, value) in [
+        ("dtask-node", status.id.to_string()),
+        ("dtask-leader", leader),
+        ("dtask-applied-index", status.applied().to_string()),
+        ("x-request-id", request_id),
+        // A page elsewhere can neither run a log as its script nor show an answer as its picture.
+        ("x-content-type-options", "nosniff".to_owned()),
+        ("cross-origin-resource-policy", "same-origin".to_owned()),
+    ] {
+        if let Ok(value) = HeaderValue::from_str(&value) {
+            headers.insert(HeaderName::from_static(name), value);
+        }
+    }
+    // Else a browser writes what it has preloaded to its disk, and shows that on the way back.
+    headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    // By default, nginx holds a response back until a buffer is full.
+    if headers.get(CONTENT_TYPE).is_some_and(|kind| STREAMED.iter().any(|name| kind == name)) {
+        headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    }
+    response
+}
+
+/// The compression that a request declares for its body.
+fn compression(headers: &HeaderMap) -> Option<&'static str> {
+    let mut declared = headers.get(CONTENT_ENCODING)?.to_str().ok()?.split(',');
+    declared.find_map(|name| {
+        COMPRESSED.into_iter().find(|known| name.trim().eq_ignore_ascii_case(known))
+    })
+}
+
+#[cfg(not(madsim))]
+fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// A gRPC client (a command, a worker, another node) that was given this port is told where it
+/// should go, in its own way.
+#[cfg(not(madsim))]
+async fn misdirected(surface: &Surface) -> Response {
+    let at = surface.calls.other_port(|node| node.grpc).await;
+    Fault::new(
+        Code::FailedPrecondition,
+        Reason::WrongPort,
+        format!("this is the node's HTTP port; its gRPC address is {at}"),
+    )
+    .into_status()
+    .into_http()
+}
+
+fn render(response: &mut Response, fault: &Fault, request_id: &str) {
+    let mut problem = json::problem(fault, request_id);
+    problem["status"] = response.status().as_u16().into();
+    *response.body_mut() = problem.to_string().into();
+    if response.status() == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static("Bearer realm=\"dtask\"");
+        response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+    }
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+    headers.remove(axum::http::header::CONTENT_LENGTH);
+    if let Some(millis) = fault.0.retry_after {
+        // Whole seconds, and never "at once".
+        let seconds = u64::try_from(millis).unwrap_or(0).div_ceil(1_000).max(1);
+        headers.insert(RETRY_AFTER, HeaderValue::from(seconds));
+    }
+}
+
+/// The caller's own id, or a fresh one.
+fn request_id(headers: &HeaderMap) -> String {
+    let given = headers.get("x-request-id").and_then(|value| value.to_str().ok());
+    match given {
+        Some(id) if !id.is_empty() && id.len() <= REQUEST_ID_MAX => id.to_owned(),
+        _ => crate::service::fresh_id(),
+    }
+}

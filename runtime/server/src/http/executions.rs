@@ -1,0 +1,206 @@
+//! Runs, executions and their logs.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse, Response};
+use dtask_client::api::Fault;
+use dtask_core::tail;
+use dtask_proto::v1;
+use futures_util::{Stream, StreamExt as _, stream};
+use serde_json::Value;
+
+use super::edge::{Answer, Problem, answer};
+use super::input::{Pairs, Path};
+use super::tasks::run_number;
+use super::{Surface, input};
+use crate::edge::auth;
+use crate::service::{Call, LogReader};
+
+/// A silent stream says this often that it lives, or proxies cut it.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// What has ended says so within this; what says nothing is running.
+const FIRST_WORD: Duration = Duration::from_millis(100);
+/// A client that accepts server-sent events gets its response after this time even if the attempt
+/// has printed nothing. A proxy would otherwise give up waiting for the headers.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// A piece of a log, or why there is no further one.
+type Piece = Result<v1::LogChunk, Fault>;
+
+pub(super) async fn graph(
+    State(surface): State<Surface>,
+    Path(id): Path<String>,
+    pairs: Pairs,
+) -> Answer {
+    let request: v1::GetGraphRequest = input::query(&pairs, &[("id", id.into())])?;
+    answer(&surface.calls.graph(request).await.map_err(Problem)?)
+}
+
+pub(super) async fn runs(
+    State(surface): State<Surface>,
+    Path(id): Path<String>,
+    pairs: Pairs,
+) -> Answer {
+    let request: v1::ListRunsRequest = input::query(&pairs, &[("task_id", id.into())])?;
+    answer(&surface.calls.runs(request).await.map_err(Problem)?)
+}
+
+pub(super) async fn run(
+    State(surface): State<Surface>,
+    Path((id, run)): Path<(String, String)>,
+    pairs: Pairs,
+) -> Answer {
+    let number = run_number(&run)?;
+    let request: v1::ListRunsRequest = input::query(&pairs, &[("task_id", id.into())])?;
+    let run = surface.calls.run(&request.task_id, number, request.stale).await;
+    answer(&run.map_err(Problem)?)
+}
+
+pub(super) async fn of_task(
+    State(surface): State<Surface>,
+    Path(id): Path<String>,
+    pairs: Pairs,
+) -> Answer {
+    let request: v1::ListExecutionsRequest = input::query(&pairs, &[("task_id", id.into())])?;
+    answer(&surface.calls.executions(request).await.map_err(Problem)?)
+}
+
+pub(super) async fn list(State(surface): State<Surface>, pairs: Pairs) -> Answer {
+    let request: v1::ListExecutionsRequest = input::query(&pairs, &[])?;
+    answer(&surface.calls.executions(request).await.map_err(Problem)?)
+}
+
+pub(super) async fn look(
+    State(surface): State<Surface>,
+    Path(id): Path<String>,
+    pairs: Pairs,
+) -> Answer {
+    let id = execution_id(&id)?;
+    let request: v1::GetExecutionRequest = input::query(&pairs, &[("id", id.into())])?;
+    answer(&surface.calls.execution(request).await.map_err(Problem)?)
+}
+
+pub(super) async fn logs(
+    State(surface): State<Surface>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    pairs: Pairs,
+) -> Answer {
+    let id = execution_id(&id)?;
+    read_logs(&surface, &headers, &pairs, &[("execution_id", id.into())]).await
+}
+
+pub(super) async fn task_logs(
+    State(surface): State<Surface>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    pairs: Pairs,
+) -> Answer {
+    read_logs(&surface, &headers, &pairs, &[("task_id", id.into())]).await
+}
+
+/// Plain text when the attempt has ended (or with `follow=false`), server-sent events while it
+/// runs. `Last-Event-ID` resumes.
+async fn read_logs(
+    surface: &Surface,
+    headers: &HeaderMap,
+    pairs: &Pairs,
+    path: &[(&str, Value)],
+) -> Answer {
+    let mut path = path.to_vec();
+    if !pairs.0.as_deref().unwrap_or("").contains("follow") {
+        path.push(("follow", true.into()));
+    }
+    let mut request: v1::StreamLogsRequest = input::query(pairs, &path)?;
+    let last = headers.get("last-event-id").and_then(|id| id.to_str().ok());
+    if let Some(offset) = last.and_then(|id| id.parse().ok()) {
+        request.offset = offset;
+    }
+    let may_start_early = request.follow && accepts_events(headers);
+    let calls = surface.calls.clone();
+    let open = async move { calls.logs(Call::default(), request).await };
+    let mut open = Box::pin(auth::for_him(open));
+    let mut reader = tokio::select! {
+        biased;
+        reader = &mut open => reader.map_err(Problem)?,
+        () = tokio::time::sleep(SILENCE_MAX), if may_start_early => {
+            return Ok(event_stream(stream::once(open).flat_map(|reader| match reader {
+                Ok(reader) => events(None, reader).left_stream(),
+                Err(fault) => stream::iter([Ok(error_event(&fault))]).right_stream(),
+            })));
+        }
+    };
+    let mut text = Vec::new();
+    if reader.is_live() {
+        // An attempt that has ended says everything at once.
+        let first = tokio::time::timeout(FIRST_WORD, reader.next()).await.ok().flatten();
+        match first {
+            Some(Ok(chunk)) if chunk.end => print(&mut text, &chunk),
+            first => return Ok(event_stream(events(first, reader))),
+        }
+    }
+    while let Some(chunk) = reader.next().await {
+        print(&mut text, &chunk.map_err(Problem)?);
+    }
+    Ok(plain(text))
+}
+
+fn accepts_events(headers: &HeaderMap) -> bool {
+    let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    accepted.any(|types| types.contains("text/event-stream"))
+}
+
+fn event_stream(
+    events: impl Stream<Item = Result<Event, Infallible>> + Send + 'static,
+) -> Response {
+    Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response()
+}
+
+fn error_event(fault: &Fault) -> Event {
+    Event::default().event("error").json_data(&fault.0).unwrap_or_default()
+}
+
+/// A text that is not whole says so where something is missing.
+fn print(text: &mut Vec<u8>, chunk: &v1::LogChunk) {
+    if chunk.missing > 0 {
+        text.extend_from_slice(tail::notice(chunk.missing).as_bytes());
+    }
+    text.extend_from_slice(&chunk.data);
+}
+
+fn plain(text: Vec<u8>) -> Response {
+    ([(CONTENT_TYPE, "text/plain; charset=utf-8")], text).into_response()
+}
+
+/// One event a piece, its id the offset that follows it; `end` closes, `error` breaks off.
+fn events(
+    first: Option<Piece>,
+    reader: LogReader,
+) -> impl Stream<Item = Result<Event, Infallible>> {
+    stream::unfold((first, Some(reader)), |(first, reader)| async move {
+        let mut reader = reader?;
+        let piece = match first {
+            Some(piece) => piece,
+            None => reader.next().await?,
+        };
+        let (event, more) = match piece {
+            Ok(chunk) => {
+                let next = chunk.offset + chunk.data.len() as u64;
+                let event = Event::default().id(next.to_string());
+                let event = if chunk.end { event.event("end") } else { event.event("output") };
+                (event.json_data(&chunk).unwrap_or_default(), !chunk.end)
+            }
+            Err(fault) => (error_event(&fault), false),
+        };
+        Some((Ok(event), (None, more.then_some(reader))))
+    })
+}
+
+fn execution_id(text: &str) -> Result<u64, Fault> {
+    text.parse().map_err(|_| Fault::not_found("execution", text))
+}

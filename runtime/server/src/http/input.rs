@@ -1,0 +1,267 @@
+//! What a request says: its body as a message of the schema, its path, and its headers.
+
+use axum::body::Body;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue};
+use dtask_client::api::{Fault, Reason, json};
+use dtask_client::cause::cause;
+use dtask_core::spec;
+use futures_util::StreamExt as _;
+use serde::de::DeserializeOwned;
+use tonic::Code;
+
+use super::edge::Problem;
+pub use super::query::{Pairs, query};
+
+/// What a route takes for its body.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wanted {
+    /// At most so many bytes.
+    pub(super) max: usize,
+    /// The reason that a larger one is refused for.
+    pub(super) too_large: Reason,
+    /// What to do for whoever sends a list: read as a message it would give its fields by their places.
+    pub(super) for_a_list: &'static str,
+}
+
+/// Reads a JSON body; an empty one is the empty message.
+///
+/// # Errors
+/// A body that is too large, not whole, or no such message.
+pub(super) async fn message<T: DeserializeOwned>(body: Body, wanted: Wanted) -> Result<T, Fault> {
+    json::read(&text(body, wanted).await?)
+}
+
+/// The text of a JSON body that is no list; an empty one is the empty object.
+///
+/// # Errors
+/// A body that is too large or not whole.
+pub(super) async fn text(body: Body, wanted: Wanted) -> Result<Vec<u8>, Fault> {
+    let body = bytes(body, wanted).await?;
+    match body.trim_ascii_start().first() {
+        None => Ok(b"{}".to_vec()),
+        Some(b'[') => Err(Fault::invalid(
+            "body",
+            "expected a JSON object, but found an array",
+            wanted.for_a_list,
+        )),
+        Some(_) => Ok(body),
+    }
+}
+
+async fn bytes(body: Body, wanted: Wanted) -> Result<Vec<u8>, Fault> {
+    let (mut pieces, mut whole) = (body.into_data_stream(), Vec::new());
+    while let Some(piece) = pieces.next().await {
+        let piece = piece.map_err(|error| {
+            let detail = format!("cannot read the complete request body: {}", cause(&error));
+            Fault::new(Code::InvalidArgument, Reason::JsonInvalid, detail)
+        })?;
+        if whole.len() + piece.len() > wanted.max {
+            let detail = format!("the request body exceeds the limit of {} bytes", wanted.max);
+            return Err(Fault::new(Code::InvalidArgument, wanted.too_large, detail));
+        }
+        whole.extend_from_slice(&piece);
+    }
+    Ok(whole)
+}
+
+/// The words of a request's path; what is no text is refused as everything else is.
+pub(super) struct Path<T>(pub(super) T);
+
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        match axum::extract::Path::from_request_parts(parts, state).await {
+            Ok(axum::extract::Path(words)) => Ok(Self(words)),
+            Err(wrong) => Err(Problem(Fault::invalid("path", wrong.body_text(), ""))),
+        }
+    }
+}
+
+/// Puts the path's word where a body may repeat it.
+///
+/// # Errors
+/// The body names another.
+pub(super) fn of_path(field: &str, said: &mut String, word: String) -> Result<(), Fault> {
+    if said.is_empty() || *said == word {
+        *said = word;
+        return Ok(());
+    }
+    let detail = format!("the URL path has {word:?}, but the body has {said:?}");
+    Err(Fault::invalid(field, detail, "omit this field from the body"))
+}
+
+/// What the headers of a request that changes something say of its sending.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Sending {
+    /// The id of `Idempotency-Key`.
+    pub(super) key: Option<String>,
+    /// `Idempotency-Retry: true`: it was sent before, and what became of it is not known (P8.2).
+    pub(super) retry: bool,
+}
+
+impl Sending {
+    /// Reads the headers; the key's id has at most `max` characters.
+    ///
+    /// # Errors
+    /// A key that cannot be an id of that length; a mark that is neither true nor false.
+    pub(super) fn read(headers: &HeaderMap, max: usize) -> Result<Self, Fault> {
+        let retry = match headers.get("idempotency-retry").map(HeaderValue::as_bytes) {
+            None | Some(b"false") => false,
+            Some(b"true") => true,
+            Some(_) => {
+                return Err(Fault::invalid("Idempotency-Retry", "must be true or false", ""));
+            }
+        };
+        Ok(Self { key: idempotency_id(headers, max)?, retry })
+    }
+
+    /// Puts what the headers say over what the message says.
+    pub(super) fn mark(self, request_id: &mut String, retry: &mut bool) {
+        if let Some(key) = self.key {
+            *request_id = key;
+        }
+        *retry |= self.retry;
+    }
+}
+
+/// The id of at most `max` characters that an `Idempotency-Key` stands for (P8.3): the key itself if
+/// it is a valid id, else its bytes in hexadecimal, or a 128-bit hash if these do not fit. `None` without
+/// a key.
+///
+/// # Errors
+/// An empty key, or one of more than 1,024 bytes.
+pub fn idempotency_id(headers: &HeaderMap, max: usize) -> Result<Option<String>, Fault> {
+    let Some(value) = headers.get("idempotency-key") else { return Ok(None) };
+    let unquoted = unquote(value.as_bytes());
+    let key = unquoted.as_deref().unwrap_or(value.as_bytes());
+    if key.is_empty() || key.len() > KEY_BYTES_MAX {
+        let detail = format!("the key has {} bytes", key.len());
+        return Err(Fault::invalid(
+            "Idempotency-Key",
+            detail,
+            format!("use 1 to {KEY_BYTES_MAX} bytes"),
+        ));
+    }
+    if let Ok(text) = std::str::from_utf8(key)
+        && spec::draft::check_id("Idempotency-Key", text).is_ok()
+        && text.len() <= max
+        && !is_derived(text)
+    {
+        return Ok(Some(text.to_owned()));
+    }
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    if KEY_PREFIX.len() + 2 * key.len() <= max {
+        return Ok(Some(format!("{KEY_PREFIX}{}", hex(key))));
+    }
+    // A caller who could forge a collision could as well send the other key, so the hash need not be cryptographic.
+    Ok(Some(format!("{HASH_PREFIX}{:032x}", xxhash_rust::xxh3::xxh3_128(key))))
+}
+
+/// Far more than any UUID, hash or signature that clients use as a key.
+const KEY_BYTES_MAX: usize = 1_024;
+const KEY_PREFIX: &str = "key-";
+const HASH_PREFIX: &str = "key-hash-";
+
+/// The content of a quoted string (RFC 8941), which is how the IETF draft writes the header's value.
+/// `None` for any other value.
+fn unquote(value: &[u8]) -> Option<Vec<u8>> {
+    let mut rest = value.strip_prefix(b"\"")?.strip_suffix(b"\"")?.iter().copied();
+    let mut content = Vec::new();
+    while let Some(byte) = rest.next() {
+        content.push(match byte {
+            b'\\' => rest.next().filter(|escaped| matches!(escaped, b'"' | b'\\'))?,
+            b'"' => return None,
+            other => other,
+        });
+    }
+    Some(content)
+}
+
+/// Whether `text` has the form of an id derived from another key. Such a key is encoded too, so that
+/// two keys never have the same id.
+fn is_derived(text: &str) -> bool {
+    let is_hex = |rest: &str| rest.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    text.strip_prefix(KEY_PREFIX).is_some_and(|rest| rest.len().is_multiple_of(2) && is_hex(rest))
+        || text.strip_prefix(HASH_PREFIX).is_some_and(|rest| rest.len() == 32 && is_hex(rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_that_can_be_an_id_is_the_id() {
+        let mut headers = HeaderMap::new();
+        headers.insert("idempotency-key", "order-17".parse().expect("a header"));
+        assert_eq!(idempotency_id(&headers, 128), Ok(Some("order-17".to_owned())));
+        headers.insert("idempotency-key", "a b".parse().expect("a header"));
+        assert_eq!(idempotency_id(&headers, 128), Ok(Some("key-612062".to_owned())));
+    }
+
+    #[test]
+    fn two_keys_are_never_one_id() {
+        let ids: std::collections::BTreeSet<_> =
+            ["a b", "key-612062", "key-6b65792d363132303632", "key-61206", "key-61206Z", "key-"]
+                .map(|key| {
+                    let mut headers = HeaderMap::new();
+                    headers.insert("idempotency-key", key.parse().expect("a header"));
+                    idempotency_id(&headers, 128).expect("short enough")
+                })
+                .into();
+        assert_eq!(ids.len(), 6, "{ids:?}");
+    }
+
+    fn id_of(key: &str, max: usize) -> Result<String, Fault> {
+        let mut headers = HeaderMap::new();
+        headers.insert("idempotency-key", key.parse().expect("a header"));
+        idempotency_id(&headers, max).map(|id| id.expect("there is a key"))
+    }
+
+    #[test]
+    fn quoted_key_equals_the_unquoted_key() {
+        let hash = "9f".repeat(32);
+        let base64 = format!("{}==", "a+/B".repeat(22));
+        for key in ["abc-123", "a b", &hash, &base64] {
+            let id = id_of(key, 128).expect(key);
+            assert_eq!(id_of(&format!("\"{key}\""), 128), Ok(id));
+        }
+        assert_eq!(id_of(r#""a\"b\\""#, 128), id_of(r#"a"b\"#, 128));
+        assert_ne!(id_of(r#""a"b""#, 128), id_of(r#"a"b"#, 128), "it is not a quoted string");
+    }
+
+    #[test]
+    fn long_key_is_hashed_to_an_id_of_its_own() {
+        let long = "k".repeat(123);
+        assert_eq!(id_of(&long, 128).as_ref(), Ok(&long));
+        let id = id_of(&long, 122).expect("it is hashed");
+        assert!(id.len() <= 122 && spec::draft::check_id("id", &id).is_ok(), "{id}");
+        for other in [format!("{long}k"), id.clone()] {
+            assert_ne!(id_of(&other, 122).expect("it is hashed"), id);
+        }
+    }
+
+    #[test]
+    fn empty_or_oversized_key_is_refused_by_the_headers_name() {
+        for key in ["", "\"\"", &"k".repeat(KEY_BYTES_MAX + 1)] {
+            let fault = id_of(key, 128).expect_err("it is no key");
+            assert_eq!(fault.0.errors[0].field, "Idempotency-Key");
+        }
+    }
+
+    #[test]
+    fn mark_of_a_repeat_is_true_or_false() {
+        let mut headers = HeaderMap::new();
+        let marks = |headers: &HeaderMap| Sending::read(headers, 128).map(|sending| sending.retry);
+        assert_eq!(marks(&headers), Ok(false));
+        for (word, mark) in [("true", true), ("false", false)] {
+            headers.insert("idempotency-retry", word.parse().expect("a header"));
+            assert_eq!(marks(&headers), Ok(mark));
+        }
+        headers.insert("idempotency-retry", "yes".parse().expect("a header"));
+        let fault = marks(&headers).expect_err("neither");
+        assert_eq!(fault.0.errors[0].field, "Idempotency-Retry");
+    }
+}

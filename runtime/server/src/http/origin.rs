@@ -1,0 +1,267 @@
+//! Who may ask: what a web page in somebody's browser cannot do (P11.8).
+//!
+//! A browser lets any page send requests to any address, this machine's own too; it only keeps the
+//! answers from the page. Two ways lead from there to a command on a worker, and both end here,
+//! before a body is read:
+//!
+//! 1. A page posts to `127.0.0.1`. The browser says where the page comes from, and asks first (which
+//!    is refused) unless the body pretends to be a form or plain text.
+//! 2. A page of `evil.example` has that name point at `127.0.0.1` after it was loaded, and then
+//!    speaks to its own origin. What gives it away is the name in `Host`.
+//!
+//! Programs that are no browsers send neither `Sec-Fetch-Site` nor `Origin`, and pass.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::body::HttpBody as _;
+use axum::extract::{Request, State};
+use axum::http::header::{CONTENT_TYPE, HOST, ORIGIN};
+use axum::http::{HeaderMap, HeaderValue, Method};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use dtask_client::api::{Fault, Reason};
+use tonic::Code;
+
+use super::Surface;
+use super::edge::Problem;
+
+/// The name of every machine for itself.
+const LOCALHOST: &str = "localhost";
+/// What monitors ask by whatever name they know, and no page can use.
+const TELLS_OF_ITSELF: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+/// How much of a foreign word an answer repeats.
+const SHOWN_CHARS_MAX: usize = 80;
+
+/// The names by which callers reach a node's HTTP, beside `localhost` and any IP address: those are
+/// nobody's to point elsewhere.
+#[derive(Clone, Debug, Default)]
+pub struct Names(Arc<[String]>);
+
+impl Names {
+    /// Of names and addresses, with or without a port.
+    pub fn new<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Self {
+        Self(addresses.into_iter().map(|address| host_of(address).to_ascii_lowercase()).collect())
+    }
+
+    /// All of them.
+    #[cfg(not(madsim))]
+    pub(crate) fn list(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str)
+    }
+
+    fn has(&self, authority: &str) -> bool {
+        let host = host_of(authority);
+        host.parse::<IpAddr>().is_ok()
+            || host.eq_ignore_ascii_case(LOCALHOST)
+            || self.0.iter().any(|name| host.eq_ignore_ascii_case(name))
+    }
+}
+
+/// Refuses what a foreign page may have sent.
+pub(super) async fn guard(
+    State(surface): State<Surface>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match check(&surface.names, &request) {
+        Ok(()) => next.run(request).await,
+        Err(fault) => Problem(fault).into_response(),
+    }
+}
+
+fn check(names: &Names, request: &Request) -> Result<(), Fault> {
+    if TELLS_OF_ITSELF.contains(&request.uri().path()) {
+        return Ok(());
+    }
+    let headers = request.headers();
+    // HTTP/2 and proxies name the host in the request's line.
+    let line = request.uri().authority().map(|authority| authority.as_str().as_bytes());
+    let hosts: Vec<&[u8]> =
+        line.into_iter().chain(headers.get_all(HOST).iter().map(HeaderValue::as_bytes)).collect();
+    if let Some(foreign) = hosts.iter().find(|host| !text(host).is_some_and(|host| names.has(host)))
+    {
+        return Err(foreign_host(&String::from_utf8_lossy(foreign)));
+    }
+    if [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
+        return Ok(());
+    }
+    check_site(headers, &hosts)?;
+    if request.body().is_end_stream() || is_json(headers) { Ok(()) } else { Err(no_json(headers)) }
+}
+
+/// Browsers say in `Sec-Fetch-Site` how the page stands to this node, if they reach it by `https` or
+/// as `localhost`; else `Origin` names the page's own host and port.
+fn check_site(headers: &HeaderMap, hosts: &[&[u8]]) -> Result<(), Fault> {
+    let foreign = match (headers.get("sec-fetch-site"), headers.get(ORIGIN)) {
+        (Some(site), _) if site == "same-origin" || site == "none" => return Ok(()),
+        (None, None) => return Ok(()),
+        (None, Some(origin)) => {
+            let own = text(origin.as_bytes()).and_then(|origin| origin.split_once("://"));
+            let is_own = |page: &str| hosts.iter().any(|h| h.eq_ignore_ascii_case(page.as_bytes()));
+            if own.is_some_and(|(_, page)| is_own(page)) {
+                return Ok(());
+            }
+            origin
+        }
+        (Some(_), Some(origin)) => origin,
+        (Some(site), None) => site,
+    };
+    let page = shown(&String::from_utf8_lossy(foreign.as_bytes()));
+    Err(refusal(
+        Code::PermissionDenied,
+        Reason::CrossSite,
+        "Origin",
+        format!("cross-site write requests are not allowed (this one came from {page})"),
+        "use this node's web UI, or a client that is not a browser",
+    ))
+}
+
+fn foreign_host(host: &str) -> Fault {
+    let name = shown(host_of(host));
+    refusal(
+        Code::PermissionDenied,
+        Reason::CrossSite,
+        "Host",
+        format!("`{name}` is not an allowed host name for this node"),
+        &format!("use an IP address or localhost, or start the node with --http-name {name}"),
+    )
+}
+
+fn is_json(headers: &HeaderMap) -> bool {
+    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    let essence = kind.split(';').next().unwrap_or_default().trim();
+    essence.eq_ignore_ascii_case("application/json")
+}
+
+fn no_json(headers: &HeaderMap) -> Fault {
+    let detail = match headers.get(CONTENT_TYPE) {
+        Some(kind) => {
+            let kind = shown(&String::from_utf8_lossy(kind.as_bytes()));
+            format!("the media type {kind} is not supported")
+        }
+        None => "the header is missing".to_owned(),
+    };
+    let hint = "send JSON with the header `Content-Type: application/json`";
+    refusal(Code::InvalidArgument, Reason::MediaTypeUnsupported, "Content-Type", detail, hint)
+}
+
+fn refusal(code: Code, reason: Reason, header: &str, detail: String, hint: &str) -> Fault {
+    let mut fault = Fault::new(code, reason, format!("{header}: {detail}; {hint}"));
+    fault.0.errors = Fault::invalid(header, detail, hint).0.errors;
+    fault
+}
+
+/// The host of `host`, `host:port` or `[address]:port`.
+fn host_of(authority: &str) -> &str {
+    let host = match authority.strip_prefix('[') {
+        Some(address) => address.split(']').next().unwrap_or_default(),
+        // An IPv6 address without brackets has no port.
+        None => match authority.split_once(':') {
+            Some((host, port)) if !port.contains(':') => host,
+            Some(_) | None => authority,
+        },
+    };
+    // A name may end in the root's dot.
+    host.strip_suffix('.').unwrap_or(host)
+}
+
+fn text(bytes: &[u8]) -> Option<&str> {
+    std::str::from_utf8(bytes).ok()
+}
+
+fn shown(word: &str) -> String {
+    word.chars().take(SHOWN_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+
+    use super::*;
+
+    const POST: &str = "POST";
+    const JSON: (&str, &str) = ("content-type", "application/json");
+
+    #[track_caller]
+    fn asked(method: &str, headers: &[(&str, &str)]) -> Result<(), Fault> {
+        let mut request = axum::http::Request::builder().method(method).uri("/v1/tasks");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let body = if method == POST { Body::from("{}") } else { Body::empty() };
+        let names = Names::new(["Node1.example:7180", "10.0.0.1:7180", "[::1]:7180"]);
+        check(&names, &request.body(body).expect("it is well formed"))
+    }
+
+    #[track_caller]
+    fn refused(method: &str, headers: &[(&str, &str)], reason: &str, status: u16, remedy: &str) {
+        let fault = asked(method, headers).expect_err("a page must not do this");
+        assert_eq!((&*fault.0.reason, fault.http_status()), (reason, status), "{fault:?}");
+        assert!(fault.0.detail.contains(remedy), "{fault:?}");
+        assert!(fault.0.errors[0].hint.contains(remedy), "{fault:?}");
+    }
+
+    #[test]
+    fn node_answers_to_addresses_and_its_own_names_only() {
+        for host in [
+            "localhost:7180",
+            "LocalHost",
+            "127.0.0.1:7180",
+            "192.168.7.9",
+            "[::1]:7180",
+            "node1.example:80",
+            "node1.example.",
+        ] {
+            assert_eq!(asked("GET", &[("host", host)]), Ok(()), "{host}");
+        }
+        // Programs of HTTP/1.0 need not say whom they ask.
+        assert_eq!(asked("GET", &[]), Ok(()));
+        for host in ["evil.example:7180", "localhost.evil.example", "", "127.0.0.1.evil.example"] {
+            refused("GET", &[("host", host)], "CROSS_SITE", 403, "--http-name");
+        }
+        let both = [("host", "localhost"), ("host", "evil.example")];
+        refused("GET", &both, "CROSS_SITE", 403, "--http-name evil.example");
+    }
+
+    #[test]
+    fn change_comes_from_no_page_or_from_the_nodes_own() {
+        let host = ("host", "localhost:7180");
+        let passes = |more: &[(&str, &str)]| asked(POST, &[&[host, JSON], more].concat());
+        assert_eq!(passes(&[]), Ok(()));
+        assert_eq!(passes(&[("origin", "http://localhost:7180")]), Ok(()));
+        // A proxy in front may speak TLS and have changed the host.
+        let proxied = [("sec-fetch-site", "same-origin"), ("origin", "https://dtask.example")];
+        assert_eq!(passes(&proxied), Ok(()));
+        for page in [
+            &[("origin", "https://evil.example")][..],
+            &[("origin", "null")],
+            &[("origin", "http://localhost:8080")],
+            &[("sec-fetch-site", "cross-site")],
+            &[("sec-fetch-site", "same-site"), ("origin", "http://localhost:7180")],
+        ] {
+            let headers = [&[host, JSON], page].concat();
+            refused(POST, &headers, "CROSS_SITE", 403, "not a browser");
+            refused("DELETE", &headers, "CROSS_SITE", 403, "not a browser");
+        }
+        // A link in a chat leads here: what only looks passes.
+        assert_eq!(asked("GET", &[host, ("sec-fetch-site", "cross-site")]), Ok(()));
+    }
+
+    #[test]
+    fn body_is_json_and_says_so() {
+        let host = ("host", "localhost");
+        for kind in ["application/json", "Application/JSON; charset=utf-8"] {
+            assert_eq!(asked(POST, &[host, ("content-type", kind)]), Ok(()), "{kind}");
+        }
+        let forms =
+            ["text/plain", "application/x-www-form-urlencoded", "text/plain;application/json"];
+        for kind in forms {
+            let headers = [host, ("content-type", kind)];
+            refused(POST, &headers, "MEDIA_TYPE_UNSUPPORTED", 415, "application/json");
+        }
+        refused(POST, &[host], "MEDIA_TYPE_UNSUPPORTED", 415, "application/json");
+        // What has no body need not say what it is.
+        assert_eq!(asked("DELETE", &[host]), Ok(()));
+    }
+}

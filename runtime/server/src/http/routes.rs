@@ -1,0 +1,183 @@
+//! What there is over HTTP, in one table: the router is built of it, and `/openapi.json` written.
+
+use axum::Router;
+#[cfg(not(madsim))]
+use axum::extract::{MatchedPath, Request};
+#[cfg(not(madsim))]
+use axum::http::Method;
+use axum::routing::{MethodRouter, delete, get, patch, post, put};
+#[cfg(not(madsim))]
+use dtask_core::pass::Role;
+#[cfg(not(madsim))]
+use dtask_proto::Rpc;
+
+#[cfg(not(madsim))]
+use super::tokens;
+use super::{Surface, cluster, events, executions, openapi, overview, settings, tasks};
+#[cfg(not(madsim))]
+use crate::edge::auth::{self, Needs};
+
+/// A method of a path.
+pub(super) struct Route {
+    /// `GET /v1/tasks`.
+    pub(super) line: &'static str,
+    /// The call of gRPC that does the same, whose comment says what; empty when there is none.
+    pub(super) call: &'static str,
+    /// What it answers, if that is not what the call does.
+    pub(super) answers: Option<&'static str>,
+    /// Where the request stands.
+    pub(super) asks: Asks,
+    /// `None`: another route serves it.
+    serve: Option<fn() -> MethodRouter<Surface>>,
+}
+
+/// Where a request stands, beside its path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Asks {
+    /// In the query, field by field of the call's message.
+    Query,
+    /// In the body, as the call's message.
+    Body,
+    /// In the body, as a task.
+    Task,
+}
+
+impl Route {
+    const fn new(
+        line: &'static str,
+        call: &'static str,
+        serve: fn() -> MethodRouter<Surface>,
+    ) -> Self {
+        Self { line, call, answers: None, asks: Asks::Query, serve: Some(serve) }
+    }
+
+    /// What is done to many tasks stands in the place of an id: it hides no task that has the word
+    /// for its id, since one task takes no POST.
+    const fn many(line: &'static str, call: &'static str) -> Self {
+        Self { line, call, answers: None, asks: Asks::Body, serve: None }
+    }
+
+    const fn body(self) -> Self {
+        Self { asks: Asks::Body, ..self }
+    }
+
+    const fn task(self) -> Self {
+        Self { asks: Asks::Task, answers: Some("Task"), ..self }
+    }
+
+    const fn answers(self, noun: &'static str) -> Self {
+        Self { answers: Some(noun), ..self }
+    }
+}
+
+/// What a request takes, and the call that it makes; `None` when everybody may ask.
+#[cfg(not(madsim))]
+pub(super) fn needs(request: &Request) -> Option<(Needs, Option<Rpc>)> {
+    let (mut method, path) = (request.method(), request.uri().path());
+    if method == Method::HEAD {
+        method = &Method::GET;
+    }
+    // What matches nothing gets nothing.
+    let matched = request.extensions().get::<MatchedPath>()?.as_str();
+    // What is done to many tasks stands in the place of an id.
+    let [literal, matched] = [path, matched].map(|path| format!("{method} {path}"));
+    let of = |line: &str| ROUTES.iter().find(|route| route.line == line);
+    let route = of(&literal).or_else(|| of(&matched));
+    let call = route.and_then(|route| Rpc::named(route.call));
+    let needs = match &*matched {
+        // The page looks at everything.
+        "POST /v1/login" => Some(Needs::Everything(Role::Read)),
+        "GET /metrics" => Some(Needs::Everything(Role::Metrics)),
+        "POST /v1/logout" => None,
+        // Upholds P12.7: whatever was forgotten here, or is written in an odd way, is not for everybody.
+        line if call.is_none() && line.contains(" /v1/") => Some(Needs::Everything(Role::Admin)),
+        _ => call.map(auth::needs),
+    };
+    Some((needs?, call))
+}
+
+/// All of them.
+pub(super) const ROUTES: &[Route] = &[
+    Route::new("POST /v1/tasks", "SubmitTask", || post(tasks::submit)).task(),
+    Route::new("GET /v1/tasks", "ListTasks", || get(tasks::list)),
+    Route::many("POST /v1/tasks/batch", "SubmitTasks"),
+    Route::many("POST /v1/tasks/cancel", "ActOnTasks"),
+    Route::many("POST /v1/tasks/retry", "ActOnTasks"),
+    Route::many("POST /v1/tasks/delete", "ActOnTasks"),
+    Route::many("POST /v1/tasks/pause", "ActOnTasks"),
+    Route::many("POST /v1/tasks/resume", "ActOnTasks"),
+    Route::new("GET /v1/tasks/{id}", "GetTask", || get(tasks::look)),
+    Route::new("PATCH /v1/tasks/{id}", "UpdateTask", || patch(tasks::change)).task(),
+    Route::new("PUT /v1/tasks/{id}", "UpdateTask", || put(tasks::replace)).task(),
+    Route::new("DELETE /v1/tasks/{id}", "DeleteTask", || delete(tasks::delete)),
+    Route::new("GET /v1/tasks/{id}/status", "GetStatus", || get(tasks::status)),
+    Route::new("POST /v1/tasks/{id}/pause", "PauseTask", || post(tasks::pause)).body(),
+    Route::new("POST /v1/tasks/{id}/resume", "ResumeTask", || post(tasks::resume)).body(),
+    Route::new("POST /v1/tasks/{id}/cancel", "CancelTask", || post(tasks::cancel)),
+    Route::new("POST /v1/tasks/{id}/trigger", "TriggerTask", || post(tasks::trigger)).body(),
+    Route::new("POST /v1/tasks/{id}/retry", "RetryTask", || post(tasks::retry)).body(),
+    Route::new("POST /v1/tasks/{id}/backfill", "BackfillTask", || post(tasks::backfill)).body(),
+    Route::new("GET /v1/tasks/{id}/wait", "WaitTask", || get(tasks::wait)),
+    Route::new("GET /v1/tasks/{id}/graph", "GetGraph", || get(executions::graph)),
+    Route::new("GET /v1/tasks/{id}/runs", "ListRuns", || get(executions::runs)),
+    Route::new("GET /v1/tasks/{id}/runs/{run}", "ListRuns", || get(executions::run)).answers("Run"),
+    Route::new("POST /v1/tasks/{id}/runs/{run}/cancel", "CancelTask", || post(tasks::cancel_run)),
+    Route::new("POST /v1/tasks/{id}/runs/{run}/retry", "RetryTask", || post(tasks::retry_run))
+        .body(),
+    Route::new("GET /v1/tasks/{id}/executions", "ListExecutions", || get(executions::of_task)),
+    Route::new("GET /v1/tasks/{id}/logs", "StreamLogs", || get(executions::task_logs)).answers(""),
+    Route::new("GET /v1/executions", "ListExecutions", || get(executions::list)),
+    Route::new("GET /v1/executions/{id}", "GetExecution", || get(executions::look)),
+    Route::new("GET /v1/executions/{id}/logs", "StreamLogs", || get(executions::logs)).answers(""),
+    Route::new("GET /v1/events", "WatchEvents", || get(events::follow)).answers(""),
+    Route::new("GET /v1/troubles", "ListTroubles", || get(overview::troubles)),
+    Route::new("GET /v1/fires", "ListFires", || get(overview::fires)),
+    Route::new("GET /v1/cron", "ExplainCron", || get(overview::cron)),
+    Route::new("GET /v1/runs", "ListBadRuns", || get(overview::runs)),
+    Route::new("GET /v1/errors", "ListErrors", || get(overview::errors)),
+    Route::new("GET /v1/audit", "ListAudit", || get(overview::acts)),
+    Route::new("GET /v1/stats", "GetStats", || get(overview::stats)),
+    Route::new("GET /v1/queues", "ListQueues", || get(cluster::queues)),
+    Route::new("POST /v1/queues/{name}/pause", "PauseQueue", || post(cluster::pause_queue)).body(),
+    Route::new("POST /v1/queues/{name}/resume", "ResumeQueue", || post(cluster::resume_queue))
+        .body(),
+    Route::new("POST /v1/queues/{name}/limit", "LimitQueue", || post(cluster::limit_queue)).body(),
+    Route::new("GET /v1/workers", "ListWorkers", || get(cluster::workers)),
+    Route::new("POST /v1/workers/{name}/drain", "DrainWorker", || post(cluster::drain_worker))
+        .body(),
+    #[cfg(not(madsim))]
+    Route::new("GET /v1/tokens", "ListTokens", || get(tokens::list)),
+    #[cfg(not(madsim))]
+    Route::new("POST /v1/tokens", "CreateToken", || post(tokens::create)).body(),
+    #[cfg(not(madsim))]
+    Route::new("DELETE /v1/tokens/{name}", "RevokeToken", || delete(tokens::revoke)),
+    #[cfg(not(madsim))]
+    Route::new("POST /v1/login", "", || post(tokens::log_in)),
+    #[cfg(not(madsim))]
+    Route::new("POST /v1/logout", "", || post(tokens::log_out)),
+    Route::new("GET /v1/cluster", "GetCluster", || get(cluster::cluster)),
+    Route::new("POST /v1/cluster/pause", "PauseCluster", || post(cluster::pause)).body(),
+    Route::new("POST /v1/cluster/resume", "ResumeCluster", || post(cluster::resume)).body(),
+    Route::new("GET /v1/cluster/backup", "Backup", || get(cluster::backup)).answers(""),
+    Route::new("POST /v1/cluster/remove", "RemoveNode", || post(cluster::remove)).body(),
+    Route::new("POST /v1/cluster/transfer", "TransferLeader", || post(cluster::transfer)).body(),
+    Route::new("POST /v1/cluster/seats", "SetSeats", || post(cluster::seats)).body(),
+    Route::new("GET /v1/cluster/settings", "GetSettings", || get(settings::read)),
+    Route::new("PATCH /v1/cluster/settings", "UpdateSettings", || patch(settings::update)).body(),
+    Route::new("GET /healthz", "", || get(cluster::healthz)),
+    Route::new("GET /readyz", "", || get(cluster::readyz)),
+    Route::new("GET /metrics", "", || get(cluster::metrics)),
+    Route::new("GET /openapi.json", "", || get(openapi::page)),
+];
+
+/// The routes, and further methods that are served in another one's place.
+pub(super) fn router() -> Router<Surface> {
+    let mut router = Router::new().route("/v1/tasks/{id}", post(tasks::many));
+    for route in ROUTES {
+        let path = route.line.split(' ').next_back().unwrap_or_default();
+        if let Some(serve) = route.serve {
+            router = router.route(path, serve());
+        }
+    }
+    router
+}

@@ -1,0 +1,149 @@
+//! What the routes ask of a node for what their callers send.
+
+use std::io;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::Request as HttpRequest;
+use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::id::NodeId;
+use dtask_core::limits;
+use futures_util::stream;
+use serde_json::Value;
+use tower::ServiceExt;
+
+use crate::host::inbox::{Answer, Arrival, Inbox, inbox};
+use crate::host::status::NodeStatus;
+use crate::service::Calls;
+
+/// A node that refuses what is marked as sent before as forgotten, and all else as too much.
+async fn node(mut inbox: Inbox) {
+    let why = |retry| match retry {
+        true => Rejection::Forgotten,
+        false => Rejection::Full { what: "enough".into(), retry_after_ms: 1 },
+    };
+    while let Some(arrival) = inbox.arrivals.recv().await {
+        let Arrival::Ask { request, answer: Answer::Once(answer), .. } = arrival else { continue };
+        let reply = match request {
+            Request::Claim { .. } => Reply::Claimed { before: false },
+            Request::Submit(_) => Reply::Submitted(vec![Err(why(false))]),
+            Request::Resubmit(_) => Reply::Submitted(vec![Err(why(true))]),
+            Request::Cancel { retry, .. } | Request::Trigger { retry, .. } => {
+                Reply::Rejected(why(retry))
+            }
+            Request::Task { id, .. } => Reply::Rejected(Rejection::NotFound { id }),
+            other => panic!("nobody asks for {other:?}"),
+        };
+        answer.send(reply).expect("the caller waits");
+    }
+}
+
+/// What a POST is answered.
+async fn post(path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Value {
+    let (handle, inbox) = inbox();
+    tokio::spawn(node(inbox));
+    let calls = Calls::new(handle, Arc::new(NodeStatus::new(NodeId(1))), None);
+    let mut request = HttpRequest::post(path).header("content-type", "application/json");
+    for (name, value) in headers {
+        request = request.header(*name, *value);
+    }
+    let request = request.body(body.into()).expect("it is well formed");
+    let answer = super::router(Arc::new(calls), super::origin::Names::default())
+        .oneshot(request)
+        .await
+        .expect("it answers");
+    let body = axum::body::to_bytes(answer.into_body(), 1 << 20).await.expect("it is whole");
+    serde_json::from_slice(&body).expect("it is JSON")
+}
+
+/// The reason that a POST is refused for.
+async fn refused(path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> String {
+    let body = post(path, headers, body).await;
+    let own = body["reason"].as_str().or(body["results"][0]["error"]["reason"].as_str());
+    own.unwrap_or_default().to_owned()
+}
+
+/// P8.2: what is marked may be answered unknown, and is not done.
+#[tokio::test]
+async fn every_post_that_carries_a_key_can_be_marked_as_sent_before() {
+    let (key, mark) = (("idempotency-key", "k1"), ("idempotency-retry", "true"));
+    for (path, body) in [
+        ("/v1/tasks", r#"{"type":"noop"}"#),
+        ("/v1/tasks/batch", r#"{"tasks":[{"type":"noop"}]}"#),
+        ("/v1/tasks/a/cancel", ""),
+        ("/v1/tasks/a/runs/1/cancel", ""),
+        ("/v1/tasks/a/trigger", ""),
+        ("/v1/tasks/a/retry", ""),
+        ("/v1/tasks/a/runs/1/retry", ""),
+    ] {
+        assert_eq!(refused(path, &[key], body).await, "QUEUE_FULL", "{path}");
+        assert_eq!(refused(path, &[key, mark], body).await, "OUTCOME_UNKNOWN", "{path}");
+    }
+}
+
+#[tokio::test]
+async fn body_is_refused_for_what_is_wrong_with_it() {
+    let broken = io::Error::from(io::ErrorKind::TimedOut);
+    let half = Body::from_stream(stream::iter([Ok(r#"{"type":"noop""#), Err(broken)]));
+    let told = post("/v1/tasks", &[], half).await;
+    assert_eq!(told["reason"], "JSON_INVALID", "{told}");
+    assert!(told["detail"].as_str().is_some_and(|it| it.contains("timed out")), "{told}");
+    let large = " ".repeat(limits::BATCH_BYTES_MAX + 1);
+    assert_eq!(refused("/v1/tasks/batch", &[], large).await, "BATCH_TOO_LARGE");
+    let large = " ".repeat(limits::MESSAGE_BYTES_MAX + 1);
+    assert_eq!(refused("/v1/tasks", &[], large).await, "PAYLOAD_TOO_LARGE");
+}
+
+/// Read as a task it would give the fields by their places.
+#[tokio::test]
+async fn list_in_place_of_a_task_is_shown_where_many_go() {
+    for (path, hint) in [("/v1/tasks", "POST /v1/tasks/batch"), ("/v1/tasks/batch", r#"{"tasks":"#)]
+    {
+        let told = post(path, &[], r#" ["a", "", "noop"]"#).await;
+        let wrong = &told["errors"][0];
+        assert_eq!(wrong["field"], "body", "{told}");
+        assert!(wrong["hint"].as_str().is_some_and(|it| it.contains(hint)), "{told}");
+    }
+}
+
+/// The table of routes is what the router is built of; what it says of others' places must hold, too.
+#[tokio::test]
+async fn whatever_the_document_names_is_served() {
+    let document = super::openapi::document();
+    let (handle, _) = inbox();
+    let calls = Arc::new(Calls::new(handle, Arc::new(NodeStatus::new(NodeId(1))), None));
+    let router = super::router(calls, super::origin::Names::default());
+    let mut seen = 0;
+    for (path, methods) in document["paths"].as_object().expect("paths") {
+        for method in methods.as_object().expect("methods").keys() {
+            let request = HttpRequest::builder()
+                .method(method.to_ascii_uppercase().as_str())
+                .uri(path.replace("{id}", "1").replace("{run}", "1").replace("{name}", "a"))
+                .header("content-type", "application/json")
+                .body(Body::from("{}"))
+                .expect("it is well formed");
+            let answer = router.clone().oneshot(request).await.expect("it answers");
+            let status = answer.status().as_u16();
+            // The node is gone: whoever gets as far as to ask it is told so.
+            assert!(status != 404 && status != 405, "{method} {path}: {status}");
+            seen += 1;
+        }
+    }
+    assert!(seen > 40, "{seen} calls");
+    for reference in document.to_string().split(r##""$ref":"#"##).skip(1) {
+        let pointer = reference.split('"').next().expect("it ends");
+        assert!(document.pointer(pointer).is_some_and(Value::is_object), "{pointer}");
+    }
+    let cookie = &document["components"]["securitySchemes"]["cookie"]["name"];
+    assert_eq!(cookie, crate::edge::auth::COOKIE);
+}
+
+#[tokio::test]
+async fn path_that_is_no_text_is_refused_as_everything_else_is() {
+    let told = post("/v1/tasks/%ff/cancel", &[], "").await;
+    assert_eq!(
+        (&told["reason"], &told["status"]),
+        (&"FIELD_INVALID".into(), &400.into()),
+        "{told}"
+    );
+}

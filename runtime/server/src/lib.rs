@@ -1,0 +1,23 @@
+//! The DTask scheduler node: everything around the state machine in `dtask-core`.
+//!
+//! `host` runs the node's event loop, and `storage` and `history` write the Raft log and the history
+//! database. `edge` accepts and authenticates connections. `service` implements each API operation
+//! once, `grpc` and `http` expose it, and `convert` maps its messages to the types of `dtask-core`.
+//! `serve` and `dev` assemble these parts into a process, and `bench` generates load.
+//!
+//! Modules that also run under madsim must not use processes, SQL or real sockets.
+
+#[cfg(not(madsim))]
+pub mod bench;
+pub mod convert;
+#[cfg(not(madsim))]
+pub mod dev;
+pub mod edge;
+pub mod grpc;
+pub mod history;
+pub mod host;
+pub mod http;
+pub mod ports;
+pub mod serve;
+pub mod service;
+pub mod storage;

@@ -1,0 +1,219 @@
+//! What is done with backups where no node runs: look into one, take one of a stopped node's directory
+//! (P14).
+
+use std::fs;
+use std::io::{BufReader, Read as _, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use crate::storage;
+use bytes::Bytes;
+use dtask_core::id::NodeId;
+use dtask_core::limits::SNAPSHOT_PIECE_BYTES;
+use dtask_core::log::{BackupError, BackupHead, Recovered};
+use dtask_core::member::Levels;
+pub use dtask_core::node::Backup;
+use dtask_core::state::snapshot::Loader;
+use dtask_core::state::{State, Tail};
+
+/// Reads a backup, and checks all of it.
+///
+/// # Errors
+/// In words: what is wrong with it.
+pub fn read(path: &Path) -> Result<Backup, String> {
+    let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+    let spoilt = |error: &dyn std::fmt::Display| {
+        format!("{}: this backup is unusable ({error}); use another backup", path.display())
+    };
+    let mut file = BufReader::new(fs::File::open(path).map_err(|error| wrong(&error))?);
+    let mut begin = Vec::new();
+    let most = BackupHead::BYTES_MAX as u64;
+    file.by_ref().take(most).read_to_end(&mut begin).map_err(|error| wrong(&error))?;
+    let (head, from) = BackupHead::decode(&begin).map_err(|error| wrong(&error))?;
+    let mut loader = Loader::new();
+    loader.push(&begin[from..]).map_err(|error| spoilt(&error))?;
+    loop {
+        let mut piece = Vec::with_capacity(SNAPSHOT_PIECE_BYTES);
+        let read = file.by_ref().take(SNAPSHOT_PIECE_BYTES as u64).read_to_end(&mut piece);
+        if read.map_err(|error| wrong(&error))? == 0 {
+            break;
+        }
+        loader.push(&piece).map_err(|error| spoilt(&error))?;
+    }
+    let state = loader.finish().map_err(|error| spoilt(&error))?;
+    state.audit().map_err(|error| spoilt(&error))?;
+    if state.applied_index() != head.meta.index {
+        return Err(spoilt(&"its header does not match its contents"));
+    }
+    Ok(Backup { head, state })
+}
+
+/// Takes a backup of the directory of a node that does not run: its newest snapshot and its whole log. Tells
+/// whose directory it is, and what that node did not know to be agreed.
+///
+/// # Errors
+/// In words: the directory cannot be read, or the file not written.
+pub fn take(data: &Path, file: &Path) -> Result<(NodeId, Backup, Tail), String> {
+    let (found, mut backup) = agreed(data)?;
+    let tail = backup.take_tail(&found)?;
+    if backup.head.meta.index == 0 || backup.head.meta.term == 0 {
+        return Err(format!(
+            "{}: the Raft log has no committed entries to back up",
+            data.display()
+        ));
+    }
+    let mut growing = Growing::new(file)?;
+    growing.push(&backup.head.encode())?;
+    walk(&mut backup.state).try_for_each(|piece| growing.push(&piece))?;
+    Ok((found.node, growing.finish()?, tail))
+}
+
+/// All that a directory holds, and what its node knew to be agreed.
+pub(super) fn agreed(data: &Path) -> Result<(Recovered, Backup), String> {
+    let found = storage::look(data).map_err(|error| error.to_string())?;
+    let mut found = found.ok_or_else(|| {
+        format!("{} is not the data directory of a cluster member", data.display())
+    })?;
+    let backup = Backup::agreed(&found, Levels::OWN, &State::new)?;
+    found.snapshot.clear();
+    Ok((found, backup))
+}
+
+/// A state's snapshot, in pieces.
+pub(super) fn walk(state: &mut State) -> impl Iterator<Item = Bytes> + '_ {
+    state.begin_snapshot();
+    let mut done = false;
+    std::iter::from_fn(move || {
+        if done {
+            return None;
+        }
+        let step =
+            state.step_snapshot(SNAPSHOT_PIECE_BYTES).expect("nothing else changes this state");
+        done = step.done;
+        Some(step.data)
+    })
+}
+
+/// A backup that grows beside its place, and takes it when it is whole. Until then another one may stand there.
+#[derive(Debug)]
+pub struct Growing {
+    file: fs::File,
+    temp: std::path::PathBuf,
+    place: std::path::PathBuf,
+    /// It has its own name.
+    placed: bool,
+}
+
+impl Growing {
+    /// Begins it.
+    ///
+    /// # Errors
+    /// In words.
+    pub fn new(place: &Path) -> Result<Self, String> {
+        // A link's own file is written anew, and the link stays. Another user's could lead anywhere.
+        let own = [0, rustix::process::geteuid().as_raw()];
+        // So could one's own in his folder, where he can swap it after this look.
+        let folder = place.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
+        let is_safe = |folder: fs::Metadata| {
+            own.contains(&folder.uid())
+                && (folder.mode() & 0o022 == 0 || folder.mode() & 0o1000 != 0)
+        };
+        let place = match fs::symlink_metadata(place).ok().filter(fs::Metadata::is_symlink) {
+            None => place.to_owned(),
+            Some(link) if own.contains(&link.uid()) && fs::metadata(folder).is_ok_and(is_safe) => {
+                fs::canonicalize(place).unwrap_or_else(|_| place.to_owned())
+            }
+            Some(_) => {
+                let whose = "a symbolic link that another user owns or could change";
+                return Err(format!(
+                    "{} is {whose}; give the path of a regular file",
+                    place.display()
+                ));
+            }
+        };
+        let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", place.display());
+        if fs::metadata(&place).is_ok_and(|there| !there.is_file()) || place.as_os_str() == "-" {
+            return Err(wrong(
+                &"not a regular file; give the path of a new file or of an earlier backup",
+            ));
+        }
+        let mut begins = [0; 8];
+        let read = fs::File::open(&place).and_then(|mut there| there.read_exact(&mut begins));
+        let is_short = fs::metadata(&place).is_ok_and(|there| (1..8).contains(&there.len()));
+        if is_short || read.is_ok() && BackupHead::decode(&begins) == Err(BackupError::NotOne) {
+            return Err(wrong(
+                &"the file exists and is not a backup, so it was not overwritten; use another path",
+            ));
+        }
+        let mut temp = place.as_os_str().to_owned();
+        temp.push(".part");
+        let temp = std::path::PathBuf::from(temp);
+        loop {
+            let fresh = open_private(&temp, true);
+            let was_there = fresh.is_err();
+            let file =
+                fresh.or_else(|_| open_private(&temp, false)).map_err(|error| wrong(&error))?;
+            // File systems without locks have others by their own names.
+            if matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+                return Err(wrong(&"another backup is being written to this file"));
+            }
+            // Another one may have given its own file the name since it was opened.
+            if is_at(&file, &temp) {
+                if !was_there {
+                    return Ok(Self { file, temp, place, placed: false });
+                }
+                // A killed backup has left it, or somebody who wants to read this one.
+                fs::remove_file(&temp).map_err(|error| wrong(&error))?;
+            }
+        }
+    }
+
+    /// Appends.
+    ///
+    /// # Errors
+    /// In words.
+    pub fn push(&mut self, piece: &[u8]) -> Result<(), String> {
+        self.file.write_all(piece).map_err(|error| format!("{}: {error}", self.place.display()))
+    }
+
+    /// Reads it back, and gives it its name.
+    ///
+    /// # Errors
+    /// In words: it is no sound backup, or the disk failed. What had the name before still has it.
+    pub fn finish(mut self) -> Result<Backup, String> {
+        let wrong = |error: std::io::Error| format!("{}: {error}", self.place.display());
+        self.file.sync_all().map_err(wrong)?;
+        let backup = read(&self.temp)?;
+        fs::rename(&self.temp, &self.place).map_err(wrong)?;
+        self.placed = true;
+        let folder = self.place.parent().filter(|folder| !folder.as_os_str().is_empty());
+        let folder = fs::File::open(folder.unwrap_or(Path::new(".")));
+        folder.and_then(|folder| folder.sync_all()).map_err(wrong)?;
+        Ok(backup)
+    }
+}
+
+impl Drop for Growing {
+    fn drop(&mut self) {
+        if !self.placed {
+            // Nothing is lost if it stays.
+            let _gone = fs::remove_file(&self.temp);
+        }
+    }
+}
+
+/// Whether this file lies there.
+fn is_at(file: &fs::File, path: &Path) -> bool {
+    let name = |it: std::io::Result<fs::Metadata>| it.ok().map(|it| (it.dev(), it.ino()));
+    name(file.metadata()) == name(fs::symlink_metadata(path))
+}
+
+/// Payloads are in it: nobody else may read it.
+fn open_private(path: &Path, new: bool) -> std::io::Result<fs::File> {
+    use std::os::unix::fs::OpenOptionsExt as _;
+    let mut options = fs::OpenOptions::new();
+    options.write(true).create(true).create_new(new).truncate(false).mode(0o600);
+    // Nor does it wait for a reader, should that be a pipe.
+    let flags = rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::NONBLOCK;
+    options.custom_flags(flags.bits().cast_signed()).open(path)
+}

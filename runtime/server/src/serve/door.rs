@@ -1,0 +1,65 @@
+//! A node's door, by its options. A directory that was behind a closed one is never opened without: whoever
+//! forgets the key in a new unit file would lay open all that it holds (P11.9).
+
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+use std::sync::Arc;
+
+use dtask_client::admin_socket;
+use dtask_client::credentials::identity::Identity;
+use dtask_client::credentials::proof::Proof;
+
+use super::config::{ServeConfig, ServeError};
+use crate::edge::auth::{Door, Locks, Outer};
+
+/// Stands in the directory of a node whose door is closed.
+pub(super) const MARK: &str = "closed";
+
+/// Makes it, and lets this process show the key wherever it connects.
+pub(super) fn of(config: &ServeConfig) -> Result<Arc<Door>, ServeError> {
+    let option = config.proof.as_ref().map_or("--cluster-key", Proof::option);
+    let wrong = |detail| ServeError::Option { option, detail };
+    let mark = config.data.join(MARK);
+    let Some(proof) = &config.proof else {
+        if mark.exists() {
+            let data = config.data.display();
+            return Err(wrong(format!(
+                "{data} belongs to a secured cluster, but this node has no credentials; pass \
+                 --cluster-key FILE or --node-cert FILE (to turn off TLS and authentication \
+                 permanently, remove {} on every node)",
+                mark.display()
+            )));
+        }
+        return Ok(Door::open());
+    };
+    let papers = proof.read().map_err(wrong)?;
+    Identity::of(&papers).map_err(wrong)?.show();
+    let outer = Outer { names: names(config), own: config.own_certificate.clone() };
+    let locks = Locks::new(papers, outer).map_err(|detail| match config.own_certificate {
+        Some(_) => ServeError::Option { option: "--tls-cert", detail },
+        None => wrong(detail),
+    })?;
+    set(&mark).map_err(|error| ServeError::Data(format!("{}: {error}", mark.display())))?;
+    Ok(Door::closed(locks))
+}
+
+/// Not every file system has sockets, and a node serves without one: the key opens the same.
+pub(super) fn admin_socket(data: &Path) -> Option<UnixListener> {
+    admin_socket::bind(data).inspect_err(|error| tracing::warn!(
+        %error,
+        "cannot create the admin socket; use --cluster-key or --access to administer this node"
+    )).ok()
+}
+
+fn set(mark: &Path) -> std::io::Result<()> {
+    if mark.exists() { Ok(()) } else { std::fs::write(mark, "") }
+}
+
+/// By which others reach the node: a certificate names them.
+fn names(config: &ServeConfig) -> Vec<String> {
+    let mut names: Vec<String> = config.names().list().map(str::to_owned).collect();
+    names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
+    names.sort_unstable();
+    names.dedup();
+    names
+}

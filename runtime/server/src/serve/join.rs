@@ -1,0 +1,209 @@
+//! How a machine with an empty directory becomes a node: it forms a cluster with its peers, or, where that
+//! cluster is there already or `--join` names one, it asks to be let in (P13.5).
+//!
+//! Its incarnation is synced before it asks, so whoever is interrupted asks for the same place again.
+
+use std::time::Duration;
+
+use dtask_client::api::Fault;
+use dtask_client::cause::cause;
+use dtask_client::credentials::identity::Identity;
+use dtask_client::net;
+use dtask_core::id::{ClusterId, Incarnation, NodeId};
+use dtask_core::member::Levels;
+use dtask_proto::v1;
+use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
+use dtask_proto::v1::peer_service_client::PeerServiceClient;
+use futures_util::future;
+use tokio::time::{sleep, timeout};
+
+use super::config::{ServeConfig, ServeError};
+use super::node::opened;
+use super::replace;
+use crate::storage;
+
+/// How long a node may take to say whether its cluster is there. One that does not run refuses at once.
+pub(super) const LOOK_MAX: Duration = Duration::from_secs(1);
+/// How long a cluster may take to let somebody in.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// How often a node looks for a cluster that was formed without it.
+const LOOK_AGAIN: Duration = Duration::from_secs(2);
+/// Between two tries.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// What a directory makes of its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Entered {
+    /// It belongs to a cluster.
+    Member,
+    /// It is to form one, with its peers.
+    Founder,
+}
+
+/// What a node does if its data directory is empty and the cluster still lists the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LostDirectory {
+    /// It exits until an operator has removed the old member.
+    Refuse,
+    /// It joins under a new id and removes the old member itself (`--auto-replace`).
+    Replace,
+}
+
+impl LostDirectory {
+    /// The options for opening the node's log.
+    ///
+    /// # Errors
+    /// The directory was created for a node with another `--id`.
+    pub(super) fn log(self, config: &ServeConfig) -> Result<storage::Options, ServeError> {
+        let mut options = config.log();
+        if self == Self::Replace && replace::is_own_directory(&config.data, config.id)? {
+            // A replacement's id may be one that `--peer` later gives to an added node.
+            options.others.clear();
+        }
+        Ok(options)
+    }
+}
+
+/// Joins, if this node is to, and adds to its configuration whom it has met.
+///
+/// # Errors
+/// The directory cannot be used, or the cluster refuses this node.
+pub(super) async fn enter(
+    config: &mut ServeConfig,
+    lost: LostDirectory,
+) -> Result<Entered, ServeError> {
+    let options = lost.log(config)?;
+    let begun = opened(storage::begin(&config.data, &options))?;
+    if let Some(proof) = &config.proof {
+        let wrong = |detail| ServeError::Option { option: proof.option(), detail };
+        Identity::of_proof(proof).map_err(wrong)?.show();
+    }
+    let Some(incarnation) = begun else {
+        // It may have been stopped before it heard who else belongs to its cluster.
+        if config.peers.iter().all(|(peer, _)| *peer == config.id) {
+            let met = look(&config.join).await.into_iter();
+            let met = met.map(|(address, found)| (NodeId(found.node_id), address));
+            config.peers.extend(met.filter(|(peer, _)| *peer != config.id));
+        }
+        return Ok(Entered::Member);
+    };
+    if config.join.is_empty() {
+        config.join = formed(&others(config)).await;
+    }
+    if config.join.is_empty() {
+        // A directory without a cluster does not say who it is.
+        return config.check_founder().map(|()| Entered::Founder);
+    }
+    // Once let in it could not serve.
+    config.grpc.is_free("--grpc")?;
+    config.http.is_free("--http")?;
+    let request = v1::JoinRequest {
+        incarnation: incarnation.0,
+        grpc: config.reached_at(),
+        http: config.http_at(),
+        level_from: Levels::OWN.from,
+        level_to: Levels::OWN.to,
+        was: match lost {
+            LostDirectory::Refuse => config.id.0,
+            LostDirectory::Replace => 0,
+        },
+    };
+    if lost == LostDirectory::Replace {
+        replace::claim_directory(&config.data, config.id)?;
+    }
+    let options = lost.log(config)?;
+    let joined = ask(&config.join, &request).await?;
+    let founder = |it: v1::PeerFounder| (NodeId(it.id), Incarnation(it.incarnation));
+    let founders = joined.founders.into_iter().map(founder).collect();
+    let (id, cluster) = (NodeId(joined.id), ClusterId(joined.cluster_id));
+    opened(storage::join(&config.data, &options, id, (cluster, founders)))?;
+    tracing::info!(node = id.0, "joined the cluster");
+    let met = joined.nodes.into_iter().map(|node| (NodeId(node.id), node.grpc));
+    config.peers.retain(|(peer, _)| *peer == config.id);
+    config.peers.extend(met.filter(|(peer, _)| *peer != config.id));
+    Ok(Entered::Member)
+}
+
+/// Where the cluster answers that this node was to form.
+pub(super) async fn formed(others: &[String]) -> Vec<String> {
+    let found = look(others).await.into_iter();
+    found.filter(|(_, it)| !it.cluster_id.is_empty()).map(|(address, _)| address).collect()
+}
+
+/// Where the others are that this node is to form a cluster with.
+pub(super) fn others(config: &ServeConfig) -> Vec<String> {
+    let others = config.peers.iter().filter(|(peer, _)| *peer != config.id);
+    others.map(|(_, address)| address.clone()).collect()
+}
+
+/// What those say who answer soon.
+pub(super) async fn look(addresses: &[String]) -> Vec<(String, v1::Cluster)> {
+    let looks = addresses.iter().map(async |address| {
+        let channel = net::connect(address).await.ok()?;
+        let mut node = ClusterServiceClient::new(channel);
+        let cluster = node.get_cluster(v1::GetClusterRequest {}).await.ok()?.into_inner();
+        Some((address.clone(), cluster))
+    });
+    let found = future::join_all(looks.map(|look| timeout(LOOK_MAX, look))).await;
+    found.into_iter().filter_map(|answer| answer.ok().flatten()).collect()
+}
+
+/// Resolves when the cluster is there without this node that was to form it: the others did not answer when it
+/// started. Once it is a member, never.
+pub(super) async fn left_out(id: NodeId, own: String, others: &[String], lost: LostDirectory) {
+    let own = [own];
+    loop {
+        sleep(LOOK_AGAIN).await;
+        let lacks_it = |(_, found): &(String, v1::Cluster)| {
+            // Peers that were replaced themselves ignore this node's introduction, so a node that
+            // is to replace a listed member cannot wait for their rejection.
+            let is_listed = found.nodes.iter().any(|node| node.id == id.0);
+            !found.cluster_id.is_empty() && (!is_listed || lost == LostDirectory::Replace)
+        };
+        let is_left_out = look(others).await.iter().any(lacks_it);
+        // Checked last, because this node may have formed the cluster with the others meanwhile.
+        let is_formed = |(_, found): &(String, v1::Cluster)| !found.cluster_id.is_empty();
+        if look(&own).await.iter().any(is_formed) {
+            return future::pending().await;
+        }
+        if is_left_out {
+            return;
+        }
+    }
+}
+
+/// Asks each of them in turn until one lets this node in.
+async fn ask(
+    addresses: &[String],
+    request: &v1::JoinRequest,
+) -> Result<v1::JoinResponse, ServeError> {
+    let mut said = String::new();
+    loop {
+        for address in addresses {
+            let asked = async {
+                let channel = net::connect(address).await?;
+                PeerServiceClient::new(channel).join(request.clone()).await
+            };
+            let why = match timeout(ANSWER_MAX, asked).await {
+                Ok(Ok(joined)) => return Ok(joined.into_inner()),
+                Ok(Err(status)) => match Fault::from_status(&status) {
+                    Some(fault) if fault.code() == tonic::Code::InvalidArgument => {
+                        return Err(ServeError::Halted(fault.0.detail));
+                    }
+                    Some(fault) => fault.0.detail,
+                    None => match net::said(&status) {
+                        "" => cause(&status),
+                        said => said.to_owned(),
+                    },
+                },
+                Err(_) => "the request timed out".to_owned(),
+            };
+            let line = format!("{address}: {why}");
+            if line != said {
+                tracing::info!(%address, why, "waiting to join the cluster");
+                said = line;
+            }
+        }
+        sleep(AGAIN).await;
+    }
+}

@@ -1,0 +1,44 @@
+//! `dtask serve`: one scheduler node as a process, and several of them as `dtask dev`.
+//!
+//! A thin shell: it waits, performs and answers. What a task may do is decided in `dtask_core`.
+
+#[cfg(not(madsim))]
+pub mod backup;
+#[cfg(not(madsim))]
+mod cgroup;
+#[cfg(not(madsim))]
+pub mod config;
+#[cfg(not(madsim))]
+mod door;
+#[cfg(not(madsim))]
+mod history;
+#[cfg(not(madsim))]
+mod join;
+pub mod life;
+#[cfg(not(madsim))]
+mod listen;
+#[cfg(not(madsim))]
+mod memory;
+#[cfg(not(madsim))]
+pub mod node;
+#[cfg(not(madsim))]
+mod replace;
+#[cfg(not(madsim))]
+pub mod restore;
+#[cfg(not(madsim))]
+pub mod skipping;
+#[cfg(all(test, not(madsim)))]
+mod tests;
+#[cfg(not(madsim))]
+mod upgrade;
+#[cfg(not(madsim))]
+mod watch;
+
+#[cfg(not(madsim))]
+pub use crate::storage::is_taken as is_known;
+#[cfg(not(madsim))]
+pub use config::{HistoryChoice, Listen, ServeConfig, ServeError};
+#[cfg(not(madsim))]
+pub use join::LostDirectory;
+#[cfg(not(madsim))]
+pub use node::run;

@@ -1,0 +1,326 @@
+//! One scheduler node on a thread of its own, with its options checked, its disk opened and its
+//! ports bound; what it then does is `life`.
+
+use std::net::SocketAddr;
+use std::thread::JoinHandle;
+
+use dtask_client::clock::SystemClock;
+use dtask_core::effect::Effect;
+use dtask_core::id::{Incarnation, NodeId};
+use dtask_core::machine::Machine;
+use dtask_core::node::{Addresses, Input, Node, NodeConfig};
+use dtask_core::time::Timestamp;
+use tokio::sync::watch;
+
+use super::config::{HistoryChoice, ServeConfig, ServeError};
+use super::join::{Entered, LostDirectory};
+use super::life::{LAST_WORDS, Life};
+use super::skipping::{Calendar, Hands, Skipping};
+use super::{history, join, life, memory, replace, upgrade};
+use crate::edge::connections::Room;
+use crate::edge::listener::Socket;
+use crate::host::inbox::{Inbox, NodeHandle, inbox};
+use crate::host::turns::Ended;
+use crate::http::origin::Names;
+use crate::storage;
+use crate::storage::{OpenError, OpenedLog, Options};
+
+/// A node that runs.
+#[derive(Debug)]
+pub struct Running {
+    /// Its id.
+    pub id: NodeId,
+    /// Where its gRPC listens.
+    pub grpc: SocketAddr,
+    /// Where its HTTP listens.
+    pub http: SocketAddr,
+    stop: watch::Sender<bool>,
+    /// Its sender lives as long as the thread.
+    life: watch::Receiver<()>,
+    thread: JoinHandle<Result<(), ServeError>>,
+}
+
+/// Runs a node until `shutdown` resolves, then lets it hand leadership on and answer what it has
+/// begun, within seconds.
+///
+/// # Errors
+/// Why it did not start, or ended by itself.
+pub async fn run(
+    mut config: ServeConfig,
+    lost: LostDirectory,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
+    config.check()?;
+    upgrade::check_peers(&config).await?;
+    tokio::pin!(shutdown);
+    let entered = tokio::select! {
+        biased;
+        () = &mut shutdown => return Ok(()),
+        entered = join::enter(&mut config, lost) => entered?,
+    };
+    memory::fit_defaults(&mut config);
+    let (others, configured, log) = (join::others(&config), config.id, lost.log(&config)?);
+    let data = config.data.clone();
+    let (handle, inbox) = inbox();
+    let mut node = start_with(config, &log, (handle.clone(), inbox), None)?;
+    let (id, own) = (node.id, node.grpc.to_string());
+    let left_out = async {
+        match entered {
+            Entered::Founder => join::left_out(id, own, &others, lost).await,
+            Entered::Member => std::future::pending().await,
+        }
+    };
+    let replace = async {
+        match lost {
+            LostDirectory::Replace => {
+                replace::remove_predecessors(handle.clone(), configured).await
+            }
+            LostDirectory::Refuse => std::future::pending().await,
+        }
+    };
+    tracing::info!(node = node.id.0, grpc = %node.grpc, http = %node.http, "node started");
+    let stopped = tokio::select! {
+        biased;
+        () = node.ended() => None,
+        () = left_out => Some(Err(ServeError::LeftOut)),
+        () = shutdown => Some(Ok(())),
+        never = memory::watch(handle.clone()) => match never {},
+        never = replace => match never {},
+    };
+    node.stop();
+    node.ended().await;
+    let may_replace = || {
+        (entered, lost) == (Entered::Founder, LostDirectory::Replace)
+            && matches!(crate::storage::begin(&data, &log), Ok(Some(_)))
+    };
+    let is_signalled = matches!(stopped, Some(Ok(())));
+    let ended = match node.join() {
+        // The peers were unreachable at the start, and have now rejected the empty directory.
+        Err(ServeError::Halted(_))
+            if !is_signalled && may_replace() && !join::formed(&others).await.is_empty() =>
+        {
+            Err(ServeError::LeftOut)
+        }
+        ended => ended.and(stopped.unwrap_or(Ok(()))),
+    };
+    if matches!(ended, Err(ServeError::LeftOut)) {
+        tracing::info!("the cluster was formed without this node; joining it as a new member");
+    }
+    ended
+}
+
+/// Starts a node: checks its options, opens its disk, binds its ports, in this order, so that a
+/// directory in use is told before a port in use.
+///
+/// # Errors
+/// Which of these failed.
+pub fn start(config: ServeConfig) -> Result<Running, ServeError> {
+    let log = config.log();
+    start_with(config, &log, inbox(), None)
+}
+
+/// Starts a sole node in a new directory, with a calendar that stands at `moment` until it is moved.
+///
+/// # Errors
+/// As [`start`].
+pub fn start_skipping(
+    config: ServeConfig,
+    moment: Timestamp,
+) -> Result<(Running, Calendar), ServeError> {
+    let (handle, inbox) = inbox();
+    let (calendar, hands) = Calendar::new(moment, handle.clone());
+    let log = config.log();
+    Ok((start_with(config, &log, (handle, inbox), Some(hands))?, calendar))
+}
+
+fn start_with(
+    config: ServeConfig,
+    log: &Options,
+    (handle, inbox): (NodeHandle, Inbox),
+    hands: Option<Hands>,
+) -> Result<Running, ServeError> {
+    config.check()?;
+    let opened = open(&config, log, handle.clone())?;
+    let id = opened.recovered.node;
+    let door = super::door::of(&config)?;
+    let (names, reached_at) = (config.names(), config.reached_at());
+    let ServeConfig { grpc, http, .. } = config;
+    let (grpc_socket, grpc) = grpc.bind("--grpc")?;
+    let (http_socket, http) = http.bind("--http")?;
+    let history = history::choose(&config.history, handle.clone())?;
+    let (stop, stopping) = watch::channel(false);
+    let (alive, life) = watch::channel(());
+    let own_grpc = Some(reached_at).filter(|address| !address.ends_with(":0"));
+    let own_grpc = own_grpc.unwrap_or_else(|| grpc.to_string());
+    let own_http = config.advertise_http.unwrap_or_else(|| http.to_string());
+    let admin = door.locks().and_then(|_| super::door::admin_socket(&config.data));
+    let room = Room::new(config.connections_max, door);
+    let parts = Parts {
+        id,
+        data: config.data,
+        addresses: Addresses { grpc: own_grpc.into(), http: own_http.into() },
+        peers: config.peers,
+        outbox_bytes_max: config.outbox_bytes_max,
+        max_level: config.max_level,
+        snapshot_log_bytes_min: config.snapshot_log_bytes_min,
+        opened,
+        handle,
+        inbox,
+        history,
+        history_unsaid: matches!(config.history, HistoryChoice::Unsaid),
+        grpc: Socket { listener: grpc_socket, admin, room: room.clone() },
+        http: Socket { listener: http_socket, admin: None, room },
+        names,
+    };
+    let thread = std::thread::Builder::new().name(format!("node-{id}")).spawn(move || {
+        let _alive = alive;
+        live(parts, hands, stopping)
+    })?;
+    Ok(Running { id, grpc, http, stop, life, thread })
+}
+
+impl Running {
+    /// Asks the node to stop: it hands leadership on and answers what it has begun.
+    pub fn stop(&self) {
+        self.stop.send_replace(true);
+    }
+
+    /// Resolves when it has ended.
+    pub async fn ended(&mut self) {
+        let _sender_dropped = self.life.changed().await;
+    }
+
+    /// Waits for the node's end.
+    ///
+    /// # Errors
+    /// Why it ended by itself.
+    pub fn join(self) -> Result<(), ServeError> {
+        match self.thread.join() {
+            Ok(result) => result,
+            Err(_) => Err(ServeError::Broken(self.id)),
+        }
+    }
+}
+
+fn open(config: &ServeConfig, log: &Options, node: NodeHandle) -> Result<OpenedLog, ServeError> {
+    let tell = move |input| {
+        let _stopping = node.tell_blocking(input);
+    };
+    opened(storage::open(&config.data, log, tell))
+}
+
+/// What came of opening a data directory.
+pub(super) fn opened<T>(result: Result<T, OpenError>) -> Result<T, ServeError> {
+    result.map_err(|error| match error {
+        OpenError::Disk(said) => ServeError::DiskAtStart(said),
+        OpenError::InUse(_)
+        | OpenError::Taken(_)
+        | OpenError::HalfRestored(_)
+        | OpenError::Denied(_)
+        | OpenError::LegacySnapshot { .. }
+        | OpenError::Log { .. } => ServeError::Data(error.to_string()),
+    })
+}
+
+/// What a node's thread is given.
+struct Parts {
+    id: NodeId,
+    data: std::path::PathBuf,
+    addresses: Addresses,
+    peers: Vec<(NodeId, String)>,
+    outbox_bytes_max: u64,
+    max_level: Option<u32>,
+    snapshot_log_bytes_min: Option<u64>,
+    opened: OpenedLog,
+    handle: NodeHandle,
+    inbox: Inbox,
+    history: history::Ports,
+    history_unsaid: bool,
+    grpc: Socket,
+    http: Socket,
+    names: Names,
+}
+
+/// The life of a node's thread.
+fn live(
+    parts: Parts,
+    hands: Option<Hands>,
+    stopping: watch::Receiver<bool>,
+) -> Result<(), ServeError> {
+    let data = parts.data.clone();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let ended = match hands {
+        None => runtime.block_on(drive(parts, |node| node, stopping)),
+        Some(hands) => runtime.block_on(drive(parts, |node| Skipping::new(node, hands), stopping)),
+    };
+    runtime.shutdown_timeout(LAST_WORDS);
+    match ended? {
+        Ended::ShutDown => Ok(()),
+        Ended::Halted(reason) => Err(ServeError::Halted(reason)),
+        Ended::DiskFailed => Err(ServeError::Disk { data }),
+    }
+}
+
+async fn drive<M: Machine<Input = Input, Effect = Effect>>(
+    parts: Parts,
+    machine: impl FnOnce(Node) -> M,
+    shutdown: watch::Receiver<bool>,
+) -> Result<Ended, ServeError> {
+    let node = node_config(&parts, parts.opened.incarnation);
+    let Parts { id, opened, handle, inbox, history, names, .. } = parts;
+    let ended = life::live(
+        Life {
+            id,
+            machine: machine(Node::new(node, opened.recovered)),
+            clock: SystemClock,
+            disk: opened.store,
+            durable: opened.durable,
+            history: history.write,
+            read: history.read,
+            history_unsaid: parts.history_unsaid,
+            handle,
+            inbox,
+            grpc: parts.grpc,
+            http: parts.http,
+            names,
+        },
+        shutdown,
+    );
+    Ok(ended.await?)
+}
+
+fn node_config(parts: &Parts, incarnation: Incarnation) -> NodeConfig {
+    let mut voters: Vec<NodeId> = parts.peers.iter().map(|(id, _)| *id).collect();
+    voters.sort_unstable();
+    // The seed chooses election timeouts: two nodes, or two lives of one, must not share it.
+    let (seed, _) = uuid::Uuid::new_v4().as_u64_pair();
+    let mut node = NodeConfig::new(parts.id, voters, incarnation, seed);
+    node.addresses = parts.addresses.clone();
+    node.peers = parts.peers.iter().map(|(id, at)| (*id, at.as_str().into())).collect();
+    node.outbox_bytes_max = parts.outbox_bytes_max;
+    node.max_level = parts.max_level.unwrap_or(node.max_level);
+    if let Some(bytes) = parts.snapshot_log_bytes_min {
+        node.snapshot_log_bytes_min = bytes;
+    }
+    node
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn panic_of_a_node_is_told_as_one_and_a_restart_may_help() {
+        let (alive, life) = watch::channel(());
+        let (stop, _) = watch::channel(false);
+        let thread = std::thread::spawn(move || {
+            let _alive = alive;
+            panic!("two open attempts for one run");
+        });
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let node = Running { id: NodeId(7), grpc: address, http: address, stop, life, thread };
+        let error = node.join().expect_err("it has panicked");
+        assert!(error.to_string().contains("node 7"), "{error}");
+        assert_eq!(error.exit_code(), 1);
+    }
+}

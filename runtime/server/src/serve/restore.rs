@@ -1,0 +1,197 @@
+//! A cluster begins again: with a backup, or with what the last node of a lost majority holds, and with
+//! all that the history database knows beyond that (P14).
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use dtask_core::consensus::SnapshotMeta;
+use dtask_core::id::{ClusterId, NodeId};
+use dtask_core::state::{Recalled, State, Tail};
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::backup::{self, Backup};
+use super::{HistoryChoice, door, join};
+use crate::history::survivor::Survivor;
+use crate::storage;
+
+/// What a directory held before it was recovered: a backup in it.
+const BEFORE: &str = "before-recovery.dtask";
+/// How long nobody must have written to a database before it is taken over.
+const WATCH: Duration = Duration::from_secs(3);
+
+/// A directory that is ready.
+#[derive(Debug)]
+pub struct Restored {
+    /// Whose it is.
+    pub node: NodeId,
+    /// What history has added, if it was asked.
+    pub recalled: Option<Recalled>,
+}
+
+/// Makes `data` the directory of a node that begins a cluster with the state of a backup.
+///
+/// # Errors
+/// In words, with the remedy.
+pub async fn restore(
+    backup: Backup,
+    data: &Path,
+    history: &HistoryChoice,
+    now: Timestamp,
+) -> Result<Restored, String> {
+    if !storage::is_empty(data) {
+        return Err(format!(
+            "--data: {} is not empty; use an empty directory. If it contains {BEFORE}, move that \
+             backup elsewhere before you empty it",
+            data.display()
+        ));
+    }
+    check_owner(data)?;
+    begin(backup, data, history, now, None).await
+}
+
+/// Root would leave files there that the node cannot open, and follow the links of whoever owns it.
+fn check_owner(data: &Path) -> Result<(), String> {
+    match std::fs::metadata(data).map(|about| about.uid()) {
+        Ok(owner) if owner != 0 && owner != rustix::process::geteuid().as_raw() => Err(format!(
+            "--data: {} is owned by uid {owner}; run this command as that user, which should be \
+             the user that runs the scheduler node",
+            data.display()
+        )),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// P14.6: the same in the directory of a stopped node, with all that it holds. `lost` are the other
+/// members.
+///
+/// # Errors
+/// In words, with the remedy.
+pub async fn recover(
+    data: &Path,
+    lost: &[u64],
+    history: &HistoryChoice,
+    now: Timestamp,
+) -> Result<Restored, String> {
+    check_owner(data)?;
+    let file = data.join(BEFORE);
+    if let Ok(earlier) = backup::read(&file)
+        && earlier.head.cluster != backup::agreed(data)?.1.head.cluster
+    {
+        let remedy = "restore that backup to repeat the earlier recovery, or move it elsewhere";
+        return Err(format!("{} was left by an earlier recovery; {remedy}", file.display()));
+    }
+    let (own, backup, tail) = backup::take(data, &file)?;
+    if let Some((address, found)) = living(&backup.state, backup.head.cluster).await?.pop() {
+        let remedy = match found.leader {
+            Some(_) => "it has a leader, so no recovery is needed. Restart this node instead",
+            None => "restart this node if that restores a quorum, or else stop that node too",
+        };
+        return Err(format!("node {} is still running at {address}; {remedy}", found.node_id));
+    }
+    let others: Vec<NodeId> = backup.head.meta.members.ids().filter(|id| *id != own).collect();
+    if others.is_empty() {
+        return Err(format!(
+            "node {own} is the only member of its cluster, so no recovery is needed; restart it \
+             instead"
+        ));
+    }
+    if others.iter().any(|id| !lost.contains(&id.0)) {
+        let others: Vec<String> = others.iter().map(ToString::to_string).collect();
+        let SnapshotMeta { index, term, .. } = backup.head.meta;
+        return Err(format!(
+            "--lost: the log of node {own} ends with entry {index} of term {term}. If several \
+             nodes survive, recover from the one with the highest term, then the highest entry. \
+             Recovery loses any data that only the other nodes have, and tasks run twice if those \
+             nodes come back. Shut them down permanently, then pass --lost {}",
+            others.join(",")
+        ));
+    }
+    let begun = begin(backup, data, history, now, Some(tail)).await;
+    begun
+        .map_err(|why| format!("{why} (the node's data is saved in the backup {})", file.display()))
+}
+
+/// The database is handed over last, and no node starts with the directory before that: whatever fails
+/// leaves the database as it was. With a tail, the backup is of that very directory.
+async fn begin(
+    Backup { head, mut state }: Backup,
+    data: &Path,
+    history: &HistoryChoice,
+    now: Timestamp,
+    tail: Option<Tail>,
+) -> Result<Restored, String> {
+    let wrong = |error: Box<dyn std::error::Error>| format!("--history: {error}");
+    let was_closed = !state.passes().is_empty();
+    let note = format!("restored from a backup of {}", state.at());
+    let survivor = match history {
+        HistoryChoice::Unsaid if state.history_epoch() != 0 => {
+            return Err(
+                "--history: pass the old cluster's history database to recover changes made after \
+                 the backup, or pass --history none if the database is lost or this is a test \
+                 restore"
+                    .to_owned(),
+            );
+        }
+        HistoryChoice::None | HistoryChoice::Unsaid => None,
+        HistoryChoice::Sqlite(path) => Some(Survivor::sqlite(path)),
+        HistoryChoice::Postgres(url) => Some(Survivor::postgres(url)),
+    };
+    let (mut recalled, mut read) = (None, None);
+    match survivor.transpose().map_err(|error| wrong(error.into()))? {
+        Some(mut survivor) => {
+            let seen = survivor.open(head.cluster, state.history_epoch()).await.map_err(wrong)?;
+            if let Some((address, _)) = living(&state, seen.cluster).await?.pop() {
+                return Err(format!(
+                    "--history: the cluster that uses this database is still running at {address}; \
+                     stop it, or pass --history none for a test restore"
+                ));
+            }
+            if let Some(tail) = &tail
+                && survivor.belies(tail, &state).await.map_err(wrong)?
+            {
+                state = backup::agreed(data)?.1.state;
+            }
+            let recall = survivor.recall(seen, state, now).await.map_err(wrong)?;
+            let (whole, told) = recall.finish(&note).map_err(|error| wrong(error.into()))?;
+            (state, recalled, read) = (whole, Some(told), Some((survivor, seen)));
+        }
+        None => state.begin_again(now, &note).map_err(|error| error.to_string())?,
+    }
+    let node = head.meta.heir();
+    let before = SnapshotMeta { index: state.applied_index(), ..head.meta };
+    let half = storage::restore(data, tail.is_some(), node, &before, backup::walk(&mut state));
+    let half = half.map_err(|error| error.to_string())?;
+    if was_closed {
+        let mark = data.join(door::MARK);
+        std::fs::write(&mark, "").map_err(|error| format!("{}: {error}", mark.display()))?;
+    }
+    if let Some((mut survivor, seen)) = read {
+        tokio::time::sleep(WATCH).await;
+        survivor.hand_over(seen, half.cluster).await.map_err(wrong)?;
+    }
+    half.finish().map_err(|error| error.to_string())?;
+    Ok(Restored { node, recalled })
+}
+
+/// Nodes of `cluster` that answer where the members of a state were. One that is frozen, or does not let
+/// this program in, is not dead.
+async fn living(state: &State, cluster: ClusterId) -> Result<Vec<(String, v1::Cluster)>, String> {
+    let addresses = state.members().filter_map(|node| Some(state.addresses(node)?.0.to_owned()));
+    let addresses: Vec<String> = addresses.collect();
+    let mut found = join::look(&addresses).await;
+    for address in addresses.iter().filter(|it| found.iter().all(|(told, _)| told != *it)) {
+        if let Ok(Ok(_)) = timeout(join::LOOK_MAX, TcpStream::connect(address)).await {
+            return Err(format!(
+                "cannot identify the process listening at {address}, the address of a member of \
+                 the old cluster; stop that process, or pass --cluster-key FILE if the cluster is \
+                 secured"
+            ));
+        }
+    }
+    found.retain(|(_, it)| it.cluster_id == format!("{:016x}", cluster.0));
+    Ok(found)
+}

@@ -1,0 +1,118 @@
+//! A sole node whose calendar stands still until it is told to move: for the tests of those who
+//! write tasks.
+//!
+//! It then goes from one due moment to the next, and stays at each until nothing runs, so no fire
+//! time is missed. The monotonic clock is real: leases and run timeouts last as long as ever.
+
+use dtask_core::effect::Effect;
+use dtask_core::machine::{Deadline, Machine, Outbox, When};
+use dtask_core::node::{Input, Node};
+use dtask_core::time::{Now, Timestamp};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::host::inbox::{Gone, NodeHandle};
+
+/// Reads and moves the calendar of such a node.
+#[derive(Clone, Debug)]
+pub struct Calendar {
+    node: NodeHandle,
+    wall: watch::Receiver<Timestamp>,
+    /// Whoever finds it full waits.
+    goals: mpsc::Sender<Goal>,
+}
+
+/// The node's end of a [`Calendar`].
+pub(super) struct Hands {
+    wall: watch::Sender<Timestamp>,
+    goals: mpsc::Receiver<Goal>,
+}
+
+#[derive(Debug)]
+struct Goal {
+    moment: Timestamp,
+    reached: oneshot::Sender<()>,
+}
+
+impl Calendar {
+    pub(super) fn new(start: Timestamp, node: NodeHandle) -> (Self, Hands) {
+        let (shows, wall) = watch::channel(start);
+        let (goals, wanted) = mpsc::channel(1);
+        (Self { node, wall, goals }, Hands { wall: shows, goals: wanted })
+    }
+
+    /// Where it stands.
+    pub fn now(&self) -> Timestamp {
+        *self.wall.borrow()
+    }
+
+    /// Returns when everything has run that is due by `moment` and has a worker. It never goes back.
+    ///
+    /// # Errors
+    /// The node has ended.
+    pub async fn go_to(&self, moment: Timestamp) -> Result<(), Gone> {
+        let (reached, there) = oneshot::channel();
+        self.goals.send(Goal { moment: moment.in_calendar(), reached }).await.map_err(|_| Gone)?;
+        self.node.tell(Input::Wake).await?;
+        there.await.map_err(|_| Gone)
+    }
+}
+
+/// A node that is shown the [`Calendar`] in the place of the wall clock.
+pub(super) struct Skipping {
+    node: Node,
+    hands: Hands,
+    goal: Option<Goal>,
+    /// What the node was shown last.
+    shown: Now,
+}
+
+impl Skipping {
+    pub(super) fn new(node: Node, hands: Hands) -> Self {
+        Self { node, hands, goal: None, shown: Now::default() }
+    }
+
+    fn move_on(&mut self) {
+        let wall = self.shown.wall;
+        let Some(next) = self.node.rests_until().filter(|next| *next > wall) else { return };
+        let Some(goal) = self.goal.take().or_else(|| self.hands.goals.try_recv().ok()) else {
+            return;
+        };
+        if goal.moment <= wall {
+            let _has_left = goal.reached.send(());
+        } else if !goal.reached.is_closed() {
+            self.hands.wall.send_replace(next.min(goal.moment));
+            self.goal = Some(goal);
+        }
+    }
+}
+
+impl Machine for Skipping {
+    type Input = Input;
+    type Effect = Effect;
+
+    fn step(&mut self, now: Now, input: Input, out: &mut Outbox<Effect>) {
+        self.shown = Now { wall: *self.hands.wall.borrow(), ..now };
+        let ends_turn = matches!(input, Input::Flush);
+        self.node.step(self.shown, input, out);
+        if ends_turn {
+            self.move_on();
+        }
+    }
+
+    /// Always on the monotonic clock, since the host's wall clock is another than the node's.
+    fn next_deadline(&self) -> Option<Deadline> {
+        if *self.hands.wall.borrow() != self.shown.wall {
+            return Some(Deadline { at: When::Mono(self.shown.mono), why: "time has skipped" });
+        }
+        let wish = self.node.next_deadline()?;
+        Some(Deadline { at: When::Mono(self.shown.mono + wish.sleep_from(self.shown)), ..wish })
+    }
+
+    fn wake() -> Input {
+        Input::Wake
+    }
+
+    fn flush() -> Input {
+        Input::Flush
+    }
+}

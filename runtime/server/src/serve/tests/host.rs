@@ -1,0 +1,247 @@
+//! The host loop, driving a machine that writes down what it is fed.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_client::clock::SystemClock;
+use dtask_core::ask::{Reply, Request};
+use dtask_core::effect::Effect;
+use dtask_core::id::NodeId;
+use dtask_core::log::Persist;
+use dtask_core::machine::{Deadline, Machine, Outbox, When};
+use dtask_core::node::Input;
+use dtask_core::time::{Instant, Now};
+use futures_util::FutureExt as _;
+use tokio::sync::watch;
+
+use crate::history::none::NoHistory;
+use crate::host::inbox::{NodeHandle, inbox};
+use crate::host::peers::Peers;
+use crate::host::status::NodeStatus;
+use crate::host::turns::{Ended, HostParts, run};
+use crate::ports::{Disk, SnapshotRead};
+
+/// How long a test waits before it says that something never happens.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Answers a barrier once its `Persist` is durable; halts at a cancel; asks too much of the disk at
+/// a delete; ignores the rest.
+#[derive(Default)]
+struct Scribe {
+    fed: Arc<Mutex<Vec<Input>>>,
+    asked: Vec<dtask_core::id::Ticket>,
+    persists: u64,
+    /// There is always more to do at once, as in a walk over a large state.
+    busy: bool,
+}
+
+impl Machine for Scribe {
+    type Input = Input;
+    type Effect = Effect;
+
+    fn step(&mut self, _: Now, input: Input, out: &mut Outbox<Effect>) {
+        match &input {
+            Input::Ask { ticket, request: Request::Barrier, .. } => {
+                self.asked.push(*ticket);
+                self.persists += 1;
+                out.push(Effect::Persist(persist(self.persists)));
+            }
+            Input::Ask { request: Request::Cancel { .. }, .. } => {
+                out.push(Effect::Halt { reason: "it was told to".to_owned() });
+            }
+            Input::Ask { request: Request::Delete { .. }, .. } => {
+                out.push(Effect::Persist(persist(FATAL)));
+            }
+            Input::Persisted { n } => {
+                for ticket in self.asked.drain(..) {
+                    let reply = Reply::Applied { index: *n, changes: 0 };
+                    out.push(Effect::Answer { ticket, reply });
+                }
+            }
+            _ => {}
+        }
+        if input != Input::Flush && input != Input::Wake {
+            self.fed.lock().expect("no test panics while it holds this").push(input);
+        }
+    }
+
+    fn next_deadline(&self) -> Option<Deadline> {
+        let at = When::Mono(Instant::from_micros(0));
+        self.busy.then_some(Deadline { at, why: "a long walk" })
+    }
+
+    fn wake() -> Input {
+        Input::Wake
+    }
+
+    fn flush() -> Input {
+        Input::Flush
+    }
+}
+
+fn persist(n: u64) -> Persist {
+    Persist { n, hard_state: Default::default(), entries: Vec::new(), fact: None }
+}
+
+/// The number of a record at which the disk fails.
+const FATAL: u64 = u64::MAX;
+
+/// Durable as soon as it is told.
+struct QuickDisk(Option<watch::Sender<u64>>);
+
+impl Disk for QuickDisk {
+    fn persist(&mut self, persist: Persist) {
+        if persist.n == FATAL {
+            self.0 = None;
+        }
+        if let Some(durable) = &self.0 {
+            durable.send_replace(persist.n);
+        }
+    }
+
+    fn snapshot_write(&mut self, _: u64, _: Bytes) {}
+
+    fn snapshot_finish(&mut self, _: u64) {}
+
+    fn snapshot_abort(&mut self, _: u64) {}
+
+    fn snapshot_read(&self, _: u64) -> Option<Box<dyn SnapshotRead>> {
+        None
+    }
+}
+
+struct Running {
+    node: NodeHandle,
+    fed: Arc<Mutex<Vec<Input>>>,
+    stop: watch::Sender<bool>,
+    ended: tokio::task::JoinHandle<Ended>,
+}
+
+fn start() -> Running {
+    start_with(Scribe::default())
+}
+
+fn start_with(scribe: Scribe) -> Running {
+    let (node, inbox) = inbox();
+    let (durable, durable_seen) = watch::channel(0);
+    let (stop, shutdown) = watch::channel(false);
+    let fed = scribe.fed.clone();
+    let ended = tokio::spawn(run(HostParts {
+        node: scribe,
+        clock: SystemClock,
+        disk: QuickDisk(Some(durable)),
+        durable: durable_seen,
+        history: NoHistory::new(node.clone()),
+        peers: Peers::new(node.clone(), Arc::new(NodeStatus::new(NodeId(1)))),
+        inbox,
+        status: Arc::new(NodeStatus::new(NodeId(1))),
+        shutdown,
+    }));
+    Running { node, fed, stop, ended }
+}
+
+#[tokio::test]
+async fn answer_comes_after_its_record_is_durable() {
+    let running = start();
+    let reply = running.node.ask(Request::Barrier).await;
+    assert_eq!(reply, Ok(Reply::Applied { index: 1, changes: 0 }));
+    let fed = running.fed.lock().expect("no test panics while it holds this");
+    assert!(matches!(fed[..], [Input::Ask { .. }, Input::Persisted { n: 1 }]), "{fed:?}");
+}
+
+#[tokio::test]
+async fn caller_that_leaves_withdraws_its_question() {
+    let running = start();
+    let ask = running.node.ask(Request::Workers);
+    assert!(tokio::time::timeout(Duration::from_millis(20), ask).await.is_err());
+    // The next answer says that everything before it was fed.
+    running.node.ask(Request::Barrier).await.expect("the host runs");
+    let fed = running.fed.lock().expect("no test panics while it holds this");
+    let Input::Ask { ticket, .. } = fed[0] else { panic!("{fed:?}") };
+    assert_eq!(fed[1], Input::Abandon { ticket });
+}
+
+/// Leaves no room in the node's queue. Without a pause the host takes nothing out meanwhile.
+fn fill(node: &NodeHandle) {
+    let tell = || tokio::task::unconstrained(node.tell(Input::PeerUnreachable { to: NodeId(9) }));
+    while tell().now_or_never().is_some() {}
+}
+
+#[tokio::test]
+async fn caller_that_leaves_while_the_queue_is_full_is_forgotten() {
+    let running = start();
+    let mut ask = Box::pin(running.node.ask(Request::Workers));
+    tokio::select! {
+        biased;
+        answer = &mut ask => panic!("{answer:?}"),
+        // Its answer says that the question before it was fed.
+        barrier = running.node.ask(Request::Barrier) => barrier.expect("the host runs"),
+    };
+    fill(&running.node);
+    drop(ask);
+    running.node.ask(Request::Barrier).await.expect("the host runs");
+    let fed = running.fed.lock().expect("no test panics while it holds this");
+    let Input::Ask { ticket, .. } = fed[0] else { panic!("{:?}", fed[0]) };
+    assert!(fed.contains(&Input::Abandon { ticket }));
+}
+
+#[tokio::test]
+async fn question_whose_caller_left_before_its_turn_is_not_put() {
+    let running = start();
+    let mut ask = Box::pin(running.node.ask(Request::Workers));
+    assert!((&mut ask).now_or_never().is_none());
+    fill(&running.node);
+    drop(ask);
+    running.node.ask(Request::Barrier).await.expect("the host runs");
+    let fed = running.fed.lock().expect("no test panics while it holds this");
+    let put = |input: &Input| matches!(input, Input::Ask { request: Request::Workers, .. });
+    assert!(!fed.iter().any(put));
+}
+
+#[tokio::test]
+async fn halt_ends_the_loop_with_its_reason() {
+    let running = start();
+    let question = Request::Cancel { id: "a".into(), run: None, request: None, retry: false };
+    assert!(running.node.ask(question).await.is_err());
+    let ended = running.ended.await.expect("the host does not panic");
+    assert_eq!(ended, Ended::Halted("it was told to".to_owned()));
+}
+
+#[tokio::test]
+async fn shutdown_is_told_to_the_node_and_ends_the_loop() {
+    let running = start();
+    running.node.ask(Request::Barrier).await.expect("the host runs");
+    running.stop.send_replace(true);
+    let ended = running.ended.await.expect("the host does not panic");
+    assert_eq!(ended, Ended::ShutDown);
+    let fed = running.fed.lock().expect("no test panics while it holds this");
+    assert_eq!(fed.last(), Some(&Input::Shutdown));
+}
+
+#[tokio::test]
+async fn shutdown_is_heard_while_there_is_always_more_to_do() {
+    let running = start_with(Scribe { busy: true, ..Scribe::default() });
+    running.node.ask(Request::Barrier).await.expect("the host runs");
+    running.stop.send_replace(true);
+    let ended = tokio::time::timeout(PATIENCE, running.ended).await.expect("it is heard");
+    assert_eq!(ended.expect("the host does not panic"), Ended::ShutDown);
+}
+
+#[tokio::test]
+async fn dead_disk_is_seen_while_there_is_always_more_to_do() {
+    let running = start_with(Scribe { busy: true, ..Scribe::default() });
+    // Its record is the last one that this disk takes.
+    let question = Request::Delete { id: "a".into(), cancel: false, past: None };
+    drop(running.node.ask(question).await);
+    let ended = tokio::time::timeout(PATIENCE, running.ended).await.expect("it is seen");
+    assert_eq!(ended.expect("the host does not panic"), Ended::DiskFailed);
+}
+
+#[tokio::test]
+async fn sessions_frames_end_when_the_worker_has_gone() {
+    let running = start();
+    let (session, frames) = running.node.open_session().await.expect("the host runs");
+    running.node.tell(Input::WorkerGone { session }).await.expect("the host runs");
+    assert_eq!(frames.recv().await, None);
+}

@@ -1,0 +1,112 @@
+//! Troubles that nobody meets in passing: a node looks for them once a second.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dtask_core::ask::{ClusterView, Reply, Request};
+
+use crate::host::inbox::NodeHandle;
+use crate::host::memory;
+use crate::host::status::NodeStatus;
+
+/// A member that lacks what was agreed so many looks ago does not keep up.
+const LOOKS: usize = 30;
+
+/// Looks for as long as the node lives.
+pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_unsaid: bool) {
+    let mut agreed = VecDeque::new();
+    while let Ok(Reply::Cluster(cluster)) = node.ask(Request::Cluster).await {
+        let certificates = status.door().locks().into_iter().flat_map(|locks| locks.troubles());
+        let history = lost_history(&cluster).filter(|_| history_unsaid);
+        let others = laggards(&cluster, &mut agreed).into_iter().chain(full_namespaces(&cluster));
+        let memory = memory::shortage().map(|it| it.to_string());
+        for trouble in certificates.chain(history).chain(others).chain(memory) {
+            status.troubles().meet(&trouble);
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// While a node without history leads, what happens is in no database, and no restore brings it back.
+fn lost_history(cluster: &ClusterView) -> Option<String> {
+    (cluster.history_epoch != 0).then(|| {
+        format!(
+            "node {} was started without --history, but the cluster has a history database, so no \
+             history is written while this node is the leader; restart it with that database, or \
+             with --history none",
+            cluster.node
+        )
+    })
+}
+
+/// Its callers are told so, but nobody may look at the fire times that it skips.
+fn full_namespaces(cluster: &ClusterView) -> impl Iterator<Item = String> {
+    let leads = cluster.leader == Some(cluster.node);
+    cluster.full_namespaces.iter().filter(move |_| leads).map(|name| {
+        format!(
+            "namespace {name} has reached its quota and rejects new tasks; see its backlog with \
+             `dtask queue list --namespace {name}`, then add workers or cancel tasks that you do \
+             not need"
+        )
+    })
+}
+
+/// Members that answer their leader and do not catch up: they would not stand in for one that fails.
+/// `agreed` is how far the log was at the last looks.
+fn laggards(cluster: &ClusterView, agreed: &mut VecDeque<u64>) -> Vec<String> {
+    if cluster.leader != Some(cluster.node) {
+        agreed.clear();
+    }
+    agreed.push_back(cluster.commit_index);
+    let Some(then) = (agreed.len() > LOOKS).then(|| agreed.pop_front()).flatten() else {
+        return Vec::new();
+    };
+    let living = cluster.nodes.iter().filter(|node| node.alive == Some(true));
+    let behind = living.filter(|node| node.match_index.is_some_and(|has| has < then));
+    let tell = |id| {
+        format!(
+            "node {id} is reachable but more than {LOOKS} s behind the leader's Raft log; do not \
+             rely on it for a quorum until it catches up. If its MATCH index in `dtask cluster \
+             status` does not advance, check its logs and disk, or replace it"
+        )
+    };
+    behind.map(|node| tell(node.id)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use dtask_core::ask::NodeView;
+    use dtask_core::consensus::Role;
+    use dtask_core::id::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_member_that_stands_still_is_named_and_one_that_follows_is_not() {
+        let node = |id, has| NodeView {
+            id: NodeId(id),
+            grpc: "".into(),
+            http: "".into(),
+            role: Role::Follower,
+            match_index: Some(has),
+            behind: false,
+            alive: Some(true),
+            silent_ms: None,
+            clock_offset_ms: None,
+            levels: None,
+            diverged: false,
+        };
+        let mut agreed = VecDeque::new();
+        let mut look = |commit_index: u64| {
+            let nodes = vec![node(2, commit_index - 5), node(3, 99)];
+            let (node, leader) = (NodeId(1), Some(NodeId(1)));
+            laggards(
+                &ClusterView { node, leader, commit_index, nodes, ..Default::default() },
+                &mut agreed,
+            )
+        };
+        assert!((100..130).all(|index| look(index).is_empty()));
+        assert!(matches!(&look(130)[..], [only] if only.starts_with("node 3 ")));
+    }
+}

@@ -1,0 +1,184 @@
+//! What queues, and the whole cluster, let start: pauses and limits that touch no task.
+
+use dtask_client::api::Fault;
+use dtask_core::ask::{Reply, Request};
+use dtask_core::namespace;
+use dtask_core::spec::draft::check_name;
+use dtask_core::state::Missed;
+use dtask_proto::v1;
+use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
+use dtask_proto::v1::queue_service_client::QueueServiceClient;
+
+use super::served::with_workers;
+use crate::convert::edit::check_note;
+use crate::convert::limits::limits;
+use crate::convert::spec::wrong_fields;
+use crate::convert::views;
+use crate::service::forward::marked;
+use crate::service::writes::edit::missed;
+use crate::service::{Call, Calls, No, names, odd};
+
+impl Calls {
+    /// Queues that are paused or limited, or have ready or running runs.
+    pub async fn queues(
+        &self,
+        request: v1::ListQueuesRequest,
+    ) -> Result<v1::ListQueuesResponse, Fault> {
+        match self.put(Call::default(), Request::Queues { stale: request.stale }).await {
+            Ok(Reply::Queues(queues)) => {
+                // The one without a name is the cluster, which says so itself.
+                let queues = queues.into_iter().filter(|queue| !queue.name.is_empty());
+                // Only the leader knows the workers. Without one, the queues are listed without them.
+                let known =
+                    if request.stale { None } else { self.workers(Call::default()).await.ok() };
+                let queues = queues.map(|queue| match &known {
+                    Some(known) => with_workers(queue, &known.workers),
+                    None => views::queue(queue),
+                });
+                Ok(v1::ListQueuesResponse { queues: queues.collect() })
+            }
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+
+    /// Lets a queue start nothing.
+    pub async fn pause_queue(
+        &self,
+        call: Call,
+        mut request: v1::PauseQueueRequest,
+    ) -> Result<v1::Queue, Fault> {
+        names::lengthen(&mut [&mut request.name]);
+        let paused = self.set_queue(call, &request.name, Some(&request.note)).await;
+        let forward = |channel| async move {
+            QueueServiceClient::new(channel).pause_queue(marked(request)).await
+        };
+        self.or_leader_over(paused, forward).await
+    }
+
+    /// Lets a queue go on.
+    pub async fn resume_queue(
+        &self,
+        call: Call,
+        mut request: v1::ResumeQueueRequest,
+    ) -> Result<v1::Queue, Fault> {
+        names::lengthen(&mut [&mut request.name]);
+        let resumed = self.set_queue(call, &request.name, None).await;
+        let forward = |channel| async move {
+            QueueServiceClient::new(channel).resume_queue(marked(request)).await
+        };
+        self.or_leader_over(resumed, forward).await
+    }
+
+    /// Bounds how many attempts of a queue run at once, or start in a while.
+    pub async fn limit_queue(
+        &self,
+        call: Call,
+        mut request: v1::LimitQueueRequest,
+    ) -> Result<v1::Queue, Fault> {
+        names::lengthen(&mut [&mut request.name]);
+        let limited = self.set_limit(call, &request).await;
+        let forward = |channel| async move {
+            QueueServiceClient::new(channel).limit_queue(marked(request)).await
+        };
+        self.or_leader_over(limited, forward).await
+    }
+
+    /// Lets nothing start and nothing fire.
+    pub async fn pause_cluster(
+        &self,
+        call: Call,
+        request: v1::PauseClusterRequest,
+    ) -> Result<v1::Cluster, Fault> {
+        let paused = self.cluster_after(self.set_valve(call, "", Some(&request.note)).await).await;
+        let forward = |channel| async move {
+            ClusterServiceClient::new(channel).pause_cluster(marked(request)).await
+        };
+        self.shown_here(self.or_leader_over(paused, forward).await).await
+    }
+
+    /// Lets the cluster go on.
+    pub async fn resume_cluster(
+        &self,
+        call: Call,
+        request: v1::ResumeClusterRequest,
+    ) -> Result<v1::Cluster, Fault> {
+        let resumed = match missed(request.missed, Missed::Run)? {
+            Missed::Run => self.set_valve(call, "", None).await,
+            Missed::Skip => self.ask_about_queue(call, Request::SkipAhead).await,
+        };
+        let resumed = self.cluster_after(resumed).await;
+        let forward = |channel| async move {
+            ClusterServiceClient::new(channel).resume_cluster(marked(request)).await
+        };
+        self.shown_here(self.or_leader_over(resumed, forward).await).await
+    }
+
+    /// The cluster as this node sees it once it has applied what the leader did: whoever looks here next
+    /// sees that too.
+    pub(super) async fn shown_here(
+        &self,
+        done: Result<v1::Cluster, Fault>,
+    ) -> Result<v1::Cluster, Fault> {
+        let told = done?;
+        match self.put(Call::default(), Request::Barrier).await {
+            Ok(_) => self.cluster().await,
+            Err(_) => Ok(told),
+        }
+    }
+
+    async fn set_queue(
+        &self,
+        call: Call,
+        name: &str,
+        pause: Option<&str>,
+    ) -> Result<v1::Queue, No> {
+        check_queue(name)?;
+        self.set_valve(call, name, pause).await
+    }
+
+    async fn set_limit(&self, call: Call, asked: &v1::LimitQueueRequest) -> Result<v1::Queue, No> {
+        check_queue(&asked.name)?;
+        let (queue, new) = (asked.name.as_str().into(), limits(asked)?);
+        self.ask_about_queue(call, Request::Limit { queue, new }).await
+    }
+
+    async fn cluster_after(&self, valve: Result<v1::Queue, No>) -> Result<v1::Cluster, No> {
+        valve?;
+        Ok(self.cluster().await?)
+    }
+
+    /// The empty name is the whole cluster.
+    async fn set_valve(
+        &self,
+        call: Call,
+        queue: &str,
+        pause: Option<&str>,
+    ) -> Result<v1::Queue, No> {
+        check_note(pause.unwrap_or_default())?;
+        let question = Request::Valve { queue: queue.into(), pause: pause.map(Into::into) };
+        self.ask_about_queue(call, question).await
+    }
+
+    async fn ask_about_queue(&self, call: Call, question: Request) -> Result<v1::Queue, No> {
+        match self.put(call, question).await? {
+            Reply::Queues(mut queues) if queues.len() == 1 => Ok(views::queue(queues.remove(0))),
+            reply => Err(odd(&reply).into()),
+        }
+    }
+}
+
+fn check_queue(name: &str) -> Result<(), Fault> {
+    if name.is_empty() {
+        return Err(Fault::invalid("name", "must not be empty", "specify a queue name"));
+    }
+    if namespace::stem(name).is_some() {
+        return Err(Fault::invalid(
+            "name",
+            "refers to a whole namespace, not to a queue",
+            "specify a single queue",
+        ));
+    }
+    check_name("name", name).map_err(|wrong| wrong_fields(&[wrong]))
+}

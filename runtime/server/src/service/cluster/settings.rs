@@ -1,0 +1,69 @@
+//! Reads and updates the cluster-wide settings.
+
+use dtask_client::api::Fault;
+use dtask_core::ask::{Reply, Request};
+use dtask_core::spec::SettingsDraft;
+use dtask_core::state::SettingsRow;
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
+
+use crate::convert::spec::wrong_fields;
+use crate::service::forward::marked;
+use crate::service::{Call, Calls, No, odd};
+
+impl Calls {
+    /// Returns the settings.
+    pub async fn settings(&self) -> Result<v1::Settings, Fault> {
+        match self.ask_for_settings(Call::default(), Request::Settings { stale: false }).await {
+            Ok(settings) => Ok(settings),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+
+    /// Changes the settings that the request names, and returns all of them.
+    pub async fn update_settings(
+        &self,
+        call: Call,
+        request: v1::UpdateSettingsRequest,
+    ) -> Result<v1::Settings, Fault> {
+        let draft = SettingsDraft {
+            notify: request.notify.iter().map(|(event, url)| (&**event, &**url)).collect(),
+            late_after_ms: request.late_after,
+            node_fault_after_ms: request.node_fault_after,
+            ui_url: &request.ui_url,
+            retain_ms: request.retain,
+            retain_existing: request.retain_existing,
+            reset: &request.reset,
+        };
+        let update = draft.check().map_err(|wrong| wrong_fields(&[wrong]))?;
+        let updated = self.ask_for_settings(call, Request::UpdateSettings(Box::new(update))).await;
+        let forward = |channel| async move {
+            ClusterServiceClient::new(channel).update_settings(marked(request)).await
+        };
+        self.or_leader_over(updated, forward).await
+    }
+
+    async fn ask_for_settings(&self, call: Call, request: Request) -> Result<v1::Settings, No> {
+        match self.put(call, request).await? {
+            Reply::Settings(row) => Ok(view(&row)),
+            reply => Err(odd(&reply).into()),
+        }
+    }
+}
+
+fn view(row: &SettingsRow) -> v1::Settings {
+    let millis = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
+    let (values, retention) = (&row.values, row.retention());
+    let since = retention.map(|it| it.since).filter(|since| *since != Timestamp::default());
+    v1::Settings {
+        notify: values.notify.named().map(|(event, url)| (event.into(), url.into())).collect(),
+        late_after: millis(values.late_after_ms),
+        node_fault_after: millis(values.node_fault_after_ms),
+        ui_url: values.ui_url.to_string(),
+        retain: retention.map(|it| millis(it.retain_ms)),
+        retain_starts_at: since.map(Timestamp::as_micros),
+        notifications_suppressed: row.suppressed,
+    }
+}

@@ -1,0 +1,85 @@
+//! The workers: who is there, and letting one end.
+
+use std::time::Duration;
+
+use dtask_client::api::Fault;
+use dtask_client::net::Channel;
+use dtask_core::ask::{Reply, Request};
+use dtask_core::limits;
+use dtask_proto::v1;
+use dtask_proto::v1::worker_admin_service_client::WorkerAdminServiceClient;
+use tokio::time::{Instant, sleep};
+
+use crate::convert::views;
+use crate::service::forward::{Kind, marked};
+use crate::service::{Call, Calls, No, odd};
+
+/// How long a worker may take to say that it has heard: several round trips, and an election.
+const HEARD_MAX: Duration = Duration::from_secs(10);
+/// How often it is looked whether it has: about a round trip.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+impl Calls {
+    /// Connected workers, as the leader knows them.
+    pub async fn workers(&self, call: Call) -> Result<v1::ListWorkersResponse, Fault> {
+        match self.put(call, Request::Workers).await {
+            Ok(Reply::Workers(workers)) => {
+                let workers = workers.into_iter().map(views::worker).collect();
+                Ok(v1::ListWorkersResponse { workers })
+            }
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(address)) => {
+                let list = |channel| async move {
+                    client(channel).list_workers(marked(v1::ListWorkersRequest {})).await
+                };
+                let mut list = self.leaders.call_over(&address, Kind::Read, list).await?;
+                // A leader of an earlier release does not report the slots.
+                for worker in &mut list.workers {
+                    worker.used_slots = worker.used_slots.max(worker.running);
+                }
+                Ok(list)
+            }
+        }
+    }
+
+    /// Lets the workers of a name finish and end. Only they remember it when the leader changes, so it is
+    /// said until they have heard.
+    pub async fn drain_worker(
+        &self,
+        call: Call,
+        request: v1::DrainWorkerRequest,
+    ) -> Result<v1::ListWorkersResponse, Fault> {
+        let told = self.dismiss(call, &request.name).await;
+        let forward = |channel| async move { client(channel).drain_worker(marked(request)).await };
+        self.or_leader_over(told, forward).await
+    }
+
+    async fn dismiss(&self, call: Call, name: &str) -> Result<v1::ListWorkersResponse, No> {
+        let (begun, mut seen) = (Instant::now(), Vec::new());
+        loop {
+            let workers = match self.put(call, Request::Dismiss { worker: name.into() }).await? {
+                Reply::Workers(workers) => workers,
+                reply => return Err(odd(&reply).into()),
+            };
+            if workers.is_empty() && seen.is_empty() {
+                return Err(Fault::not_found("connected worker", name).into());
+            }
+            let heard = workers.iter().all(|worker| worker.draining);
+            if !workers.is_empty() {
+                seen = workers.into_iter().map(views::worker).collect();
+            } else {
+                // Whoever had nothing to do has gone already.
+                seen.iter_mut().for_each(|worker: &mut v1::Worker| worker.draining = true);
+            }
+            if heard || begun.elapsed() > HEARD_MAX {
+                return Ok(v1::ListWorkersResponse { workers: seen });
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+fn client(channel: Channel) -> WorkerAdminServiceClient<Channel> {
+    WorkerAdminServiceClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
+}

@@ -1,0 +1,190 @@
+//! Forwarding to the leader, one hop, over the client API (P3.6).
+
+use std::collections::HashMap;
+use std::future::Future;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use dtask_client::api::{Fault, Reason};
+use dtask_client::net::{self, Channel};
+use dtask_core::ask::{Reply, Request as Ask};
+use dtask_core::limits;
+use dtask_proto::v1;
+use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
+use dtask_proto::v1::task_service_client::TaskServiceClient;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Response, Status};
+
+use super::FORWARDED;
+use crate::host::inbox::NodeHandle;
+
+/// A client of the leader's `TaskService`.
+pub(super) type Tasks = TaskServiceClient<Channel>;
+
+/// Leaders that are kept connected; elections are rare, so more means stale ones.
+const CHANNELS_MAX: usize = 8;
+
+/// Whether a call that was cut off may have been done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// It only looks.
+    Read,
+    /// It changes something.
+    Write,
+}
+
+/// Connections to leaders, by address.
+#[derive(Debug)]
+pub(super) struct Leaders {
+    node: NodeHandle,
+    channels: Mutex<HashMap<Box<str>, Channel>>,
+    /// Places for connections that streams have for themselves.
+    streams: Arc<Semaphore>,
+}
+
+/// A stream's own connection to the leader.
+#[derive(Debug)]
+pub struct Line {
+    _client: Tasks,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Leaders {
+    /// None yet.
+    pub(super) fn new(node: NodeHandle, streams: Arc<Semaphore>) -> Self {
+        Self { node, channels: Mutex::default(), streams }
+    }
+
+    /// Calls the `TaskService` of the leader at `address`.
+    pub(super) async fn call<T, F>(
+        &self,
+        address: &str,
+        kind: Kind,
+        call: impl FnOnce(Tasks) -> F,
+    ) -> Result<T, Fault>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.call_over(address, kind, |channel| call(tasks(channel))).await
+    }
+
+    /// Calls any service of the leader at `address`.
+    pub(super) async fn call_over<T, F>(
+        &self,
+        address: &str,
+        kind: Kind,
+        call: impl FnOnce(Channel) -> F,
+    ) -> Result<T, Fault>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        // Boxed: else each call at a leader would carry room for a handshake, and be copied with it.
+        let channel = Box::pin(self.channel(address)).await?;
+        self.judge(address, kind, Box::pin(call(channel)).await)
+    }
+
+    /// Calls it over a connection of its own, for an answer that may be read slowly: what its reader
+    /// leaves lying would fill the window that all calls share. The connection ends with the client.
+    pub(super) async fn stream<T, F>(
+        &self,
+        address: &str,
+        call: impl FnOnce(Tasks) -> F,
+    ) -> Result<(T, Line), Fault>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let Ok(place) = self.streams.clone().try_acquire_owned() else {
+            let detail = format!(
+                "this node has reached its limit of output streams proxied from the leader; \
+                 connect to the leader at {address}"
+            );
+            let full = Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail);
+            return Err(full.retry_after_ms(1_000));
+        };
+        let channel = self.connect(address).await?;
+        let client = tasks(channel);
+        let answer = self.judge(address, Kind::Read, call(client.clone()).await)?;
+        Ok((answer, Line { _client: client, _place: place }))
+    }
+
+    fn judge<T>(
+        &self,
+        address: &str,
+        kind: Kind,
+        result: Result<Response<T>, Status>,
+    ) -> Result<T, Fault> {
+        let status = match result {
+            Ok(response) => return Ok(response.into_inner()),
+            Err(status) => status,
+        };
+        if let Some(fault) = Fault::from_status(&status) {
+            return Err(fault);
+        }
+        // The connection broke, not the node's word: a write may have reached the log.
+        self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
+        tracing::debug!(
+            address,
+            error = status.message(),
+            "lost the connection while forwarding a request to the leader"
+        );
+        match kind {
+            Kind::Read => Err(Fault::no_leader()),
+            Kind::Write => Err(Fault::outcome_unknown()),
+        }
+    }
+
+    /// The leader may advertise an address at which another cluster lives, with the same key: a file of
+    /// options was copied. What is asked here must not be done there.
+    async fn connect(&self, address: &str) -> Result<Channel, Fault> {
+        let channel = net::connect(address).await.map_err(|_| Fault::no_leader())?;
+        let mut client = ClusterServiceClient::new(channel.clone());
+        let there = client.get_cluster(v1::GetClusterRequest {}).await;
+        let there = there.map_err(|_| Fault::no_leader())?.into_inner().cluster_id;
+        let Ok(Reply::Cluster(own)) = self.node.ask(Ask::Cluster).await else {
+            return Err(Fault::no_leader());
+        };
+        if own.cluster.is_some_and(|own| format!("{:016x}", own.0) == there) {
+            return Ok(channel);
+        }
+        let mut fault = Fault::no_leader();
+        fault.0.detail = format!(
+            "the leader advertises the address {address}, but a node of another cluster is \
+             listening there; fix the leader's --advertise-grpc or --peer"
+        );
+        Err(fault)
+    }
+
+    async fn channel(&self, address: &str) -> Result<Channel, Fault> {
+        let known = {
+            let channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+            channels.get(address).cloned()
+        };
+        if let Some(channel) = known {
+            return Ok(channel);
+        }
+        // Nothing was sent yet: whatever fails here, nothing was done.
+        let channel = self.connect(address).await?;
+        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        if channels.len() >= CHANNELS_MAX {
+            channels.clear();
+        }
+        channels.insert(address.into(), channel.clone());
+        Ok(channel)
+    }
+}
+
+/// A client that takes messages of any size that ours have.
+pub(super) fn tasks(channel: Channel) -> Tasks {
+    TaskServiceClient::new(channel)
+        .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(limits::MESSAGE_BYTES_MAX)
+}
+
+/// The message with the mark that it came from another node.
+pub(super) fn marked<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
+    #[cfg(not(madsim))]
+    crate::edge::auth::sign(request.metadata_mut());
+    request
+}

@@ -1,0 +1,71 @@
+//! Who did what.
+
+use dtask_client::api::Fault;
+use dtask_core::state::Verb;
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+
+use crate::ports::{ActQuery, ActedRow};
+use crate::service::page::{Place, cut};
+use crate::service::{Calls, page};
+
+impl Calls {
+    /// A page of what callers did.
+    pub async fn acts(
+        &self,
+        mut request: v1::ListAuditRequest,
+    ) -> Result<v1::ListAuditResponse, Fault> {
+        let limit = page::size(request.page_size)?;
+        let known = Verb::ALL.map(|(name, _)| name);
+        if !request.act.is_empty() && !known.contains(&&*request.act) {
+            let shown: String = request.act.chars().take(32).collect();
+            let hint = format!("use one of {}", known.join(", "));
+            return Err(Fault::invalid("act", format!("{shown:?} is not an action"), hint));
+        }
+        let token = std::mem::take(&mut request.page_token);
+        // Not part of the fingerprint: "twelve hours ago" is another moment on each page.
+        let (from, to) = (request.from.take(), request.to.take());
+        request.page_size = None;
+        let fingerprint = page::fingerprint(&request);
+        let after = match Place::read(&token, fingerprint)? {
+            Some(Place::Act(at, change)) => Some((at, change)),
+            Some(_) | None => None,
+        };
+        let given = |text: &str| (!text.is_empty()).then(|| text.into());
+        let query = ActQuery {
+            from: from.map(Timestamp::from_micros),
+            to: to.map(Timestamp::from_micros),
+            actor: given(&request.actor),
+            target: given(&request.target),
+            act: given(&request.act),
+            after,
+            limit: limit + 1,
+        };
+        let (history, mut partial) = self.readable(request.stale).await?;
+        let Some(history) = history else {
+            return if partial {
+                Ok(v1::ListAuditResponse { partial, ..Default::default() })
+            } else {
+                Err(Fault::no_history())
+            };
+        };
+        let rows = self.rows(history.acts(query).await, &mut partial);
+        let (rows, next) = cut(rows, limit, |row| Place::Act(row.at, row.change));
+        Ok(v1::ListAuditResponse {
+            entries: rows.into_iter().map(view).collect(),
+            next_page_token: next.map_or_else(String::new, |place| place.token(fingerprint)),
+            partial,
+        })
+    }
+}
+
+fn view(row: ActedRow) -> v1::AuditEntry {
+    let ActedRow { at, change: _, actor, act, target, detail } = row;
+    v1::AuditEntry {
+        at: at.as_micros(),
+        actor: actor.into(),
+        detail: dtask_core::stored_text::display_audit(&act, &detail).into_owned(),
+        act: act.into(),
+        target: target.into(),
+    }
+}

@@ -1,0 +1,292 @@
+//! Where fire times pile up: how many fall into each minute of a day.
+//!
+//! Many schedules share few rules, so rules are gone through and not schedules. Both are bounded, and
+//! an answer is kept for a minute, so a hundred open pages cost what one does.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use dtask_client::api::{Fault, when};
+use dtask_core::spec::cron::Calendars;
+use dtask_core::spec::details::Day;
+use dtask_core::spec::{DstFold, DstGap, Rule};
+use dtask_core::state::view::TaskView;
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+use tokio::task::yield_now;
+use tokio::time::Instant;
+
+use super::fires::Ahead;
+use crate::service::Calls;
+
+/// A minute, in milliseconds.
+const MINUTE: i64 = 60_000;
+/// Stretches of one answer: a week by minutes.
+const STRETCHES_MAX: i64 = 10_080;
+/// Tasks that one answer looks at.
+const LOOK_MAX: usize = 100_000;
+/// Fire times that one answer works out one by one: about a second's work.
+const FIRES_MAX: usize = 300_000;
+/// Fire times between which others get their turn: a fraction of a millisecond's work, since this may be
+/// the thread on which raft's heartbeats are sent.
+const TURN: usize = 64;
+/// For how long an answer holds.
+const HOLDS: Duration = Duration::from_secs(60);
+
+/// The latest answer, with its stretches and when it was worked out.
+#[derive(Debug, Default)]
+pub(in crate::service) struct Kept(Mutex<Option<(Stretches, Instant, v1::CountFiresResponse)>>);
+
+/// Stretches of equal length, in microseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Stretches {
+    from: i64,
+    step: i64,
+    len: usize,
+}
+
+impl Stretches {
+    fn end(self) -> i64 {
+        self.from.saturating_add(self.step.saturating_mul(self.len as i64))
+    }
+
+    /// The stretch in which a moment lies.
+    fn of(self, at: i64) -> Option<usize> {
+        let place = usize::try_from(at.checked_sub(self.from)?.div_euclid(self.step)).ok()?;
+        (place < self.len).then_some(place)
+    }
+}
+
+impl Calls {
+    /// Counts fire times.
+    pub async fn count_fires(
+        &self,
+        request: v1::CountFiresRequest,
+    ) -> Result<v1::CountFiresResponse, Fault> {
+        let stretches = stretches(&request)?;
+        let kept = |kept: &Kept| {
+            let kept = kept.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let kept = kept.as_ref().filter(|(of, at, _)| *of == stretches && at.elapsed() < HOLDS);
+            kept.map(|(.., answer)| answer.clone())
+        };
+        if let Some(answer) = kept(&self.counts) {
+            return Ok(answer);
+        }
+        let _survey = self.turns.survey().await;
+        let mut counts = Counts::new(stretches);
+        let mut ahead = Ahead { calls: self, stale: request.stale, place: None, looked: 0 };
+        loop {
+            let (tasks, capped) = ahead.fetch(1_000).await?;
+            tasks.into_iter().for_each(|task| counts.add(task));
+            counts.partial |= capped;
+            // What comes behind the end has no fire time before it.
+            let more = ahead.place.is_some_and(|(at, _)| at.as_micros() < stretches.end());
+            if !more {
+                break;
+            }
+            if ahead.looked >= LOOK_MAX {
+                counts.partial = true;
+                break;
+            }
+        }
+        counts.go_through().await;
+        let answer = v1::CountFiresResponse {
+            step: stretches.step / 1_000,
+            from: stretches.from,
+            counts: counts.counts,
+            partial: counts.partial,
+        };
+        *self.counts.0.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((stretches, Instant::now(), answer.clone()));
+        Ok(answer)
+    }
+}
+
+fn stretches(request: &v1::CountFiresRequest) -> Result<Stretches, Fault> {
+    let step = request.step.unwrap_or(MINUTE);
+    if step < MINUTE {
+        return Err(Fault::invalid("step", "is too short", "use at least 1m"));
+    }
+    let step = step.saturating_mul(1_000);
+    let from = request.from.unwrap_or_else(|| when::now().as_micros());
+    let from = from.saturating_sub(from.rem_euclid(step));
+    let to = request.to.unwrap_or_else(|| from.saturating_add(24 * 60 * MINUTE * 1_000));
+    let len = to.saturating_sub(from).max(0).div_euclid(step)
+        + i64::from(to.saturating_sub(from).max(0) % step > 0);
+    if len > STRETCHES_MAX {
+        let detail = format!("divides the time range into {len} intervals, which is too many");
+        return Err(Fault::invalid(
+            "step",
+            detail,
+            format!("use a longer step or a shorter range; the limit is {STRETCHES_MAX} intervals"),
+        ));
+    }
+    Ok(Stretches { from, step, len: len as usize })
+}
+
+/// All that tells the fire times of a calendar: expression and zone, what becomes of them where clocks
+/// change, days that do not count, the next one and the end.
+type Dates = (Box<str>, Box<str>, DstGap, DstFold, Vec<Day>, Timestamp, Option<Timestamp>);
+/// The same of a period: the next fire time, the period and the end, in microseconds.
+type Beats = (i64, i64, i64);
+
+/// Counts on their way.
+struct Counts {
+    stretches: Stretches,
+    counts: Vec<u64>,
+    /// How many schedules have a calendar.
+    calendars: BTreeMap<Dates, u64>,
+    /// How many have a period.
+    periods: BTreeMap<Beats, u64>,
+    partial: bool,
+}
+
+impl Counts {
+    fn new(stretches: Stretches) -> Self {
+        let counts = vec![0; stretches.len];
+        let (calendars, periods) = (BTreeMap::new(), BTreeMap::new());
+        Self { stretches, counts, calendars, periods, partial: false }
+    }
+
+    fn add(&mut self, task: TaskView) {
+        let Some(next) = task.next_run_at.filter(|_| task.paused.is_none()) else { return };
+        match task.recurrence.map(|recurrence| (recurrence.rule, recurrence.details)) {
+            // The next one is known when a run has ended.
+            Some((Rule::Every { .. }, details)) if details.from_finish => {
+                self.count(next.as_micros(), 1);
+            }
+            Some((Rule::Every { period_ms, .. }, details)) => {
+                let period = i64::try_from(period_ms).unwrap_or(i64::MAX).saturating_mul(1_000);
+                let last = details.ends_at.map_or(i64::MAX, Timestamp::as_micros);
+                *self.periods.entry((next.as_micros(), period.max(1), last)).or_default() += 1;
+            }
+            Some((Rule::Cron { expr, zone, gap, fold }, details)) => {
+                let dates = (expr, zone, gap, fold, details.except, next, details.ends_at);
+                *self.calendars.entry(dates).or_default() += 1;
+            }
+            None => self.count(next.as_micros(), 1),
+        }
+    }
+
+    fn count(&mut self, at: i64, times: u64) {
+        if let Some(place) = self.stretches.of(at) {
+            self.counts[place] += times;
+        }
+    }
+
+    /// Adds `next` and what follows it each period up to `last`, stretch by stretch where these are longer.
+    fn every(&mut self, (next, period, last): Beats, times: u64) {
+        let Stretches { from, step, len } = self.stretches;
+        // How many come before a moment.
+        let before = |at: i64| {
+            let at = at.min(last.saturating_add(1));
+            (at.saturating_sub(next).saturating_add(period - 1) / period).max(0)
+        };
+        if period >= step {
+            let mut at = next.saturating_add(before(from).saturating_mul(period));
+            while at < self.stretches.end() && at <= last {
+                self.count(at, times);
+                at = at.saturating_add(period);
+            }
+            return;
+        }
+        let mut passed = before(from);
+        for (place, count) in (1..).zip(self.counts.iter_mut().take(len)) {
+            let until = before(from.saturating_add(step.saturating_mul(place)));
+            *count += (until - passed) as u64 * times;
+            passed = until;
+        }
+    }
+
+    /// Adds the fire times of all schedules.
+    async fn go_through(&mut self) {
+        for (beats, times) in std::mem::take(&mut self.periods) {
+            self.every(beats, times);
+            yield_now().await;
+        }
+        let (from, end) = (Timestamp::from_micros(self.stretches.from), self.stretches.end());
+        let mut left = FIRES_MAX;
+        let calendars = std::mem::take(&mut self.calendars);
+        for ((expr, zone, gap, fold, except, next, last), times) in calendars {
+            yield_now().await;
+            // One that this program cannot read does not fire here either.
+            let Ok(calendars) = Calendars::parse(&expr, &zone, gap, fold) else { continue };
+            let counts =
+                |at: &Timestamp| at.as_micros() < end && last.is_none_or(|last| *at <= last);
+            let mut after = from.max(next).plus_micros(-1);
+            loop {
+                let at = calendars.next_but(after, &except);
+                // Each day that is excluded was asked for too.
+                let days = |at: Timestamp| (at.since(after).as_secs() / 86_400) as usize;
+                let passed = at.map_or(usize::MAX, days).min(except.len());
+                let asked = 1 + passed * expr.split(';').count();
+                let Some(rest) = left.checked_sub(asked) else {
+                    self.partial = true;
+                    return;
+                };
+                left = rest;
+                let Some(at) = at.filter(counts) else { break };
+                self.count(at.as_micros(), times);
+                if left.is_multiple_of(TURN) || !except.is_empty() {
+                    yield_now().await;
+                }
+                after = at;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[test]
+    fn periods_are_counted_alike_whether_shorter_or_longer_than_a_stretch() {
+        let second = 1_000_000;
+        let stretches = Stretches { from: 600 * second, step: 60 * second, len: 5 };
+        for (next, period) in [(613, 7), (0, 60), (599, 60), (601, 90), (700, 61), (10, 1_000)] {
+            let mut counts = Counts::new(stretches);
+            counts.every((next * second, period * second, i64::MAX), 1);
+            let mut expected = vec![0; 5];
+            for at in (next..900).step_by(period as usize).filter(|at| *at >= 600) {
+                expected[(at as usize - 600) / 60] += 1;
+            }
+            assert_eq!(counts.counts, expected, "every {period} s from {next} on");
+        }
+    }
+
+    /// A node's own thread answers gRPC: a second's silence there would cost a leader its term.
+    #[test]
+    fn others_get_their_turn_between_the_fire_times_of_one_schedule() {
+        let stretches = Stretches { from: 0, step: 60_000_000, len: 60 };
+        let mut counts = Counts::new(stretches);
+        let (expr, zone) = ("* * * * * *".into(), "UTC".into());
+        let (gap, fold, next) = (DstGap::Auto, DstFold::Auto, Timestamp::default());
+        counts.calendars.insert((expr, zone, gap, fold, Vec::new(), next, None), 2);
+        let mut turns = 0;
+        let mut work = Box::pin(counts.go_through());
+        while work.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            turns += 1;
+        }
+        drop(work);
+        assert!(turns >= 3_600 / TURN, "{turns} turns");
+        assert_eq!(counts.counts, [120; 60]);
+    }
+
+    #[test]
+    fn a_span_is_divided_from_a_full_step_on() {
+        let minute = MINUTE * 1_000;
+        let request = |from, to, step| v1::CountFiresRequest { from, to, step, stale: false };
+        let day = stretches(&request(Some(90 * minute + 5), None, None)).expect("a day");
+        assert_eq!((day.from, day.len), (90 * minute, 1_440));
+        let odd = stretches(&request(Some(0), Some(3 * minute + 1), None)).expect("four");
+        assert_eq!(odd.len, 4);
+        for (to, step) in [(Some(minute), Some(MINUTE - 1)), (Some(10_081 * minute), None)] {
+            let fault = stretches(&request(Some(0), to, step)).expect_err("too fine");
+            assert_eq!(fault.0.errors[0].field, "step");
+        }
+    }
+}

@@ -1,0 +1,370 @@
+//! What runs next: the fire times of all schedules and the moments that tasks wait for, in one order.
+//!
+//! Memory has each task's next moment, in order; what follows it is worked out here, away from the
+//! node's thread. Schedules are fetched only as far as the page reaches: a million of them cost what
+//! a page of them does, unless somebody asks for a day far ahead.
+
+use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::sync::Arc;
+
+use dtask_client::api::{Fault, when};
+use dtask_core::ask::{Moment, Reply, Request, TaskFilter};
+use dtask_core::id::Serial;
+use dtask_core::spec::cron::{
+    Calendar, EXCLUDED_MAX, Mark, Marked, MarkedFire, Reading, check, end_of_excluded, explain,
+};
+use dtask_core::spec::details::{Day, Details};
+use dtask_core::spec::schedule;
+use dtask_core::spec::schedule::Clockwork;
+use dtask_core::spec::zone::UTC;
+use dtask_core::spec::{DstFold, DstGap, FieldError, Rule};
+use dtask_core::state::view::{TaskView, WaitCode};
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+
+use crate::convert::spec::{clocks, wrong_fields};
+use crate::service::page::Place;
+use crate::service::turns::Turns;
+use crate::service::{Call, Calls, No, odd, page};
+
+/// Tasks that one call may name.
+const TASKS_MAX: usize = 100;
+/// Schedules that one call looks at: beyond that, a moment far ahead is answered in part.
+const LOOK_MAX: usize = 20_000;
+/// Tasks in one answer of the node.
+const STEP: u32 = 1_000;
+/// Fire times of an expression when the caller names no number.
+const COUNT_DEFAULT: u32 = 5;
+/// Fire times of an expression, at most.
+const COUNT_MAX: u32 = 1_000;
+
+impl Calls {
+    /// A page of fire times.
+    pub async fn fires(
+        &self,
+        mut request: v1::ListFiresRequest,
+    ) -> Result<v1::ListFiresResponse, Fault> {
+        let limit = page::size(request.page_size)? as usize;
+        let token = std::mem::take(&mut request.page_token);
+        let (from, to) = (request.from.take(), request.to.take());
+        request.page_size = None;
+        let fingerprint = page::fingerprint(&request);
+        let after = match Place::read(&token, fingerprint)? {
+            Some(Place::Moment(moment)) => Some(moment),
+            Some(_) | None => None,
+        };
+        let from = from.map(Timestamp::from_micros).max(after.map(|(at, _)| at));
+        let to = to.map(Timestamp::from_micros);
+        let _survey = self.turns.survey().await;
+        let mut coming = Coming { from, ..Coming::default() };
+        let mut ahead = Ahead { calls: self, stale: request.stale, place: None, looked: 0 };
+        let mut more = request.task_id.is_empty();
+        if !more {
+            let named = self.live_tasks(&request.task_id, request.stale).await?;
+            coming.add_all(named, &self.turns).await;
+        }
+        let mut answer = v1::ListFiresResponse::default();
+        let mut last = None;
+        loop {
+            // A task that was not fetched yet comes behind the place where that stopped.
+            while more && coming.begins_behind(ahead.place) {
+                if ahead.looked >= LOOK_MAX {
+                    (more, answer.partial) = (false, true);
+                    break;
+                }
+                let (tasks, capped) = ahead.fetch(limit).await?;
+                answer.partial |= capped;
+                coming.add_all(tasks, &self.turns).await;
+                more = ahead.place.is_some_and(|(at, _)| to.is_none_or(|to| at < to));
+            }
+            if let Some((_, (_, Clock::Calendar(..)))) = coming.tasks.first_key_value() {
+                self.turns.wait().await;
+            }
+            let Some((moment, fire)) = coming.next() else { break };
+            if to.is_some_and(|to| moment.0 >= to) {
+                break;
+            }
+            if after.is_some_and(|after| moment <= after) {
+                continue;
+            }
+            if answer.fires.len() == limit {
+                let place = last.map(|last| Place::Moment(last).token(fingerprint));
+                answer.next_page_token = place.unwrap_or_default();
+                break;
+            }
+            answer.fires.push(fire);
+            last = Some(moment);
+        }
+        Ok(answer)
+    }
+
+    /// Live tasks by their ids.
+    async fn live_tasks(&self, ids: &[String], stale: bool) -> Result<Vec<TaskView>, Fault> {
+        if ids.len() > TASKS_MAX {
+            let detail = format!("too many tasks ({})", ids.len());
+            return Err(Fault::invalid("task_id", detail, format!("specify at most {TASKS_MAX}")));
+        }
+        let ids = Some(ids.iter().map(|id| id.as_str().into()).collect());
+        let (filter, cursor, limit) = (Box::<TaskFilter>::default(), 0, STEP);
+        let question = Request::Tasks { ids, filter, cursor, limit, stale };
+        match self.put(Call::default(), question).await {
+            Ok(Reply::Tasks { tasks, .. }) => Ok(tasks),
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+
+    /// What an expression means. No node is asked: any may be wrong about none of it.
+    ///
+    /// # Errors
+    /// The expression or the zone is wrong.
+    pub async fn cron(
+        &self,
+        request: &v1::ExplainCronRequest,
+    ) -> Result<v1::ExplainCronResponse, Fault> {
+        self.turns.wait().await;
+        let count = request.count.unwrap_or(COUNT_DEFAULT);
+        if count > COUNT_MAX {
+            let detail = format!("too many fire times ({count})");
+            return Err(Fault::invalid("count", detail, format!("use at most {COUNT_MAX}")));
+        }
+        let wrong = |mut error: FieldError| {
+            // The field as this call names it.
+            if error.field == "cron_expr" {
+                error.field = "expr".to_owned();
+            }
+            wrong_fields(&[error])
+        };
+        let zone = if request.timezone.is_empty() { UTC } else { &request.timezone };
+        let (gap, fold) = clocks(request.dst_gap, request.dst_fold)?;
+        check(&request.expr).map_err(|error| wrong(error.into()))?;
+        let calendars = request.expr.split(';').map(|it| Calendar::parse(it, zone, gap, fold));
+        let calendars = calendars.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
+        let explanation = explain(&request.expr).map_err(|error| wrong(error.into()))?;
+        let from = request.from.map_or_else(when::now, Timestamp::from_micros);
+        let calendars = calendars.into_iter().map(Arc::new).collect();
+        let dates = Dates::after(from, calendars, &Details::default());
+        let fires = dates.take(count as usize).map(|fire| shown(fire, zone));
+        Ok(v1::ExplainCronResponse { explanation, fires: fires.collect() })
+    }
+}
+
+/// The tasks of the node in the order of their next moments, fetched in steps.
+pub(super) struct Ahead<'c> {
+    pub(in crate::service) calls: &'c Calls,
+    pub(in crate::service) stale: bool,
+    /// Where the latest step ended.
+    pub(in crate::service) place: Option<Moment>,
+    pub(in crate::service) looked: usize,
+}
+
+impl Ahead<'_> {
+    /// The next step, and whether some of what waits was passed over. Afterwards there is no place
+    /// when that was the last one.
+    pub(super) async fn fetch(&mut self, page: usize) -> Result<(Vec<TaskView>, bool), Fault> {
+        let limit = if self.looked == 0 { page as u32 + 1 } else { STEP };
+        let (filter, after, stale) = (Box::<TaskFilter>::default(), self.place, self.stale);
+        let question = Request::Upcoming { filter, after, limit, stale };
+        match self.calls.put(Call::default(), question).await {
+            Ok(Reply::Upcoming { tasks, next, capped }) => {
+                self.looked += limit as usize;
+                // What this node has applied stays applied.
+                (self.place, self.stale) = (next, true);
+                Ok((tasks, capped))
+            }
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+}
+
+/// An expression, its zone, and what becomes of its fire times where clocks change.
+type Expression = (Box<str>, Box<str>, DstGap, DstFold);
+
+/// Tasks by the fire time that comes next of each.
+#[derive(Default)]
+struct Coming {
+    /// Earlier fire times are left out.
+    from: Option<Timestamp>,
+    tasks: BTreeMap<Moment, (v1::Fire, Clock)>,
+    /// Schedules share few calendars, and one is dear to read.
+    calendars: BTreeMap<Expression, Option<Arc<Calendar>>>,
+}
+
+/// What tells the fire times of a task after the first.
+enum Clock {
+    Once,
+    Every(Clockwork, Details),
+    Calendar(Dates, Box<str>),
+}
+
+/// The fire times that the expressions of a calendar name, on the days that count.
+struct Dates {
+    /// What is to come of each expression.
+    each: Vec<Peekable<Marked<Arc<Calendar>>>>,
+    calendars: Vec<Arc<Calendar>>,
+    ends_at: Option<Timestamp>,
+    except: Vec<Day>,
+}
+
+impl Dates {
+    fn after(moment: Timestamp, calendars: Vec<Arc<Calendar>>, details: &Details) -> Self {
+        let (ends_at, except) = (details.ends_at, details.except.clone());
+        let each = calendars.iter().map(|it| Marked::by(it.clone(), moment).peekable()).collect();
+        Self { each, calendars, ends_at, except }
+    }
+
+    /// What has found its next fire time years ahead is not searched for again.
+    fn go_on_after(&mut self, moment: Timestamp) {
+        for (marked, calendar) in self.each.iter_mut().zip(&self.calendars) {
+            if marked.peek().is_some_and(|fire| fire.at <= moment) {
+                *marked = Marked::by(calendar.clone(), moment).peekable();
+            }
+        }
+    }
+}
+
+impl Iterator for Dates {
+    type Item = MarkedFire;
+
+    fn next(&mut self) -> Option<MarkedFire> {
+        for _ in 0..EXCLUDED_MAX {
+            let first =
+                self.each.iter_mut().filter_map(|it| it.peek().map(|fire| fire.at)).min()?;
+            if self.ends_at.is_some_and(|end| first > end) {
+                return None;
+            }
+            let zone = self.calendars.first()?.zone();
+            let Some(end) = end_of_excluded(first, zone, &self.except) else {
+                // An instant that two expressions name is one fire time.
+                let all = self.each.iter_mut();
+                let same = all.filter_map(|it| it.next_if(|fire| fire.at == first));
+                return same.reduce(|first, _| first);
+            };
+            // A calendar may name each second of such a day.
+            self.go_on_after(end.plus_micros(-1));
+        }
+        None
+    }
+}
+
+impl Coming {
+    /// Whether all that is here comes behind a place; before the first step that is so.
+    fn begins_behind(&self, place: Option<Moment>) -> bool {
+        let first = self.tasks.first_key_value().map(|(first, _)| *first);
+        first.is_none_or(|first| place.is_none_or(|place| first > place))
+    }
+
+    async fn add_all(&mut self, tasks: Vec<TaskView>, turns: &Turns) {
+        for task in tasks {
+            if task.recurrence.as_ref().is_some_and(|it| matches!(it.rule, Rule::Cron { .. })) {
+                turns.wait().await;
+            }
+            self.add(task);
+        }
+    }
+
+    /// Adds a task, unless nothing of it runs by the clock.
+    fn add(&mut self, task: TaskView) {
+        let retries = task.wait.as_ref().is_some_and(|wait| wait.code == WaitCode::Backoff);
+        let Some(next) = task.next_run_at.filter(|_| task.paused.is_none()) else { return };
+        let begin = self.from.map_or(next, |from| from.max(next));
+        let schedule = task.recurrence.map(|recurrence| (recurrence.rule, recurrence.details));
+        let (first, clock) = match schedule {
+            None if retries || next < begin => return,
+            None => (plain(next), Clock::Once),
+            Some((rule @ Rule::Every { .. }, details)) => {
+                let Ok(clockwork) = Clockwork::new(&rule) else { return };
+                let clock = schedule::Clock::new(&clockwork, &details);
+                // What counts from the end of a run has none after the next one yet.
+                let following = || clock.next_after(next, begin.plus_micros(-1));
+                let first = if next >= begin { Some(next) } else { following() };
+                let Some(first) = first else { return };
+                (plain(first), Clock::Every(clockwork, details))
+            }
+            Some((Rule::Cron { expr, zone, gap, fold }, details)) => {
+                let calendars = expr.split(';').map(|expr| self.calendar(expr, &zone, gap, fold));
+                // A zone that this program does not know: memory has its next fire time alone.
+                let Some(calendars) = calendars.collect::<Option<Vec<_>>>() else {
+                    return self.put(&task.id, task.serial, (next, plain(next).1), Clock::Once);
+                };
+                let mut dates = Dates::after(begin.plus_micros(-1), calendars, &details);
+                let Some(first) = dates.next() else { return };
+                ((first.at, shown(first, &zone)), Clock::Calendar(dates, zone))
+            }
+        };
+        self.put(&task.id, task.serial, first, clock);
+    }
+
+    /// One expression's calendar; `None` when this program cannot read it.
+    fn calendar(
+        &mut self,
+        expr: &str,
+        zone: &str,
+        gap: DstGap,
+        fold: DstFold,
+    ) -> Option<Arc<Calendar>> {
+        let key = (expr.into(), zone.into(), gap, fold);
+        let calendar = self.calendars.entry(key).or_insert_with_key(|key| {
+            Calendar::parse(&key.0, &key.1, key.2, key.3).ok().map(Arc::new)
+        });
+        calendar.clone()
+    }
+
+    fn put(&mut self, id: &str, serial: u64, (at, fire): (Timestamp, v1::Fire), clock: Clock) {
+        let fire = v1::Fire { task_id: id.to_owned(), ..fire };
+        self.tasks.insert((at, Serial(serial)), (fire, clock));
+    }
+
+    /// Takes the earliest fire time.
+    fn next(&mut self) -> Option<(Moment, v1::Fire)> {
+        let ((at, serial), (fire, mut clock)) = self.tasks.pop_first()?;
+        let following = match &mut clock {
+            Clock::Once => None,
+            Clock::Every(clockwork, details) => {
+                schedule::Clock::new(clockwork, details).next_after(at, at).map(plain)
+            }
+            Clock::Calendar(dates, zone) => dates.next().map(|fire| (fire.at, shown(fire, zone))),
+        };
+        if let Some(following) = following {
+            self.put(&fire.task_id, serial.0, following, clock);
+        }
+        Some(((at, serial), fire))
+    }
+}
+
+/// A moment that no calendar names.
+fn plain(at: Timestamp) -> (Timestamp, v1::Fire) {
+    let Reading { local, abbreviation } = Reading::of(at, &jiff::tz::TimeZone::UTC);
+    let fire = v1::Fire {
+        at: Some(at.as_micros()),
+        local,
+        abbreviation,
+        timezone: UTC.to_owned(),
+        ..v1::Fire::default()
+    };
+    (at, fire)
+}
+
+/// A calendar's fire time.
+fn shown(fire: MarkedFire, zone: &str) -> v1::Fire {
+    let mark = match fire.mark {
+        None => v1::FireMark::Unspecified,
+        Some(Mark::Moved) => v1::FireMark::Moved,
+        Some(Mark::FirstPass) => v1::FireMark::FirstPass,
+        Some(Mark::SecondPass) => v1::FireMark::SecondPass,
+        Some(Mark::Skipped) => v1::FireMark::Skipped,
+    };
+    v1::Fire {
+        at: (fire.mark != Some(Mark::Skipped)).then_some(fire.at.as_micros()),
+        local: fire.reading.local,
+        abbreviation: fire.reading.abbreviation,
+        timezone: zone.to_owned(),
+        task_id: String::new(),
+        mark: mark.into(),
+        named: fire.named,
+    }
+}

@@ -1,0 +1,171 @@
+//! How the latest runs went: of some tasks, for a strip beside each; and what ended badly, of all.
+
+use std::collections::BTreeMap;
+
+use dtask_client::api::{Fault, Reason};
+use dtask_core::id::RunNumber;
+use dtask_core::state::outbox::RunRow;
+use dtask_core::state::view::{RunView, TaskStatus};
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+use futures_util::future::join_all;
+use tonic::Code;
+
+use crate::convert::spec::statuses;
+use crate::convert::views;
+use crate::ports::{BadRunQuery, Occasion};
+use crate::service::page::{Place, cut};
+use crate::service::{Calls, page};
+
+/// Tasks that one call may name.
+const TASKS_MAX: usize = 100;
+/// Runs of each when the caller names no number.
+const LATEST_DEFAULT: u32 = 20;
+/// Runs of each, at most.
+const LATEST_MAX: u32 = 100;
+/// How runs end badly.
+const BAD: [TaskStatus; 3] = [TaskStatus::Failed, TaskStatus::Cancelled, TaskStatus::Skipped];
+
+/// Runs of a task by its serial and their number.
+type Strip = BTreeMap<(u64, RunNumber), RunView>;
+
+impl Calls {
+    /// The latest runs of some tasks: one question to the database, whatever their number.
+    pub async fn latest_runs(
+        &self,
+        request: v1::LatestRunsRequest,
+    ) -> Result<v1::LatestRunsResponse, Fault> {
+        let latest = request.latest.unwrap_or(LATEST_DEFAULT);
+        if latest > LATEST_MAX {
+            let detail = format!("too many runs ({latest})");
+            return Err(Fault::invalid("latest", detail, format!("use at most {LATEST_MAX}")));
+        }
+        let mut ids: Vec<Box<str>> = request.task_id.iter().map(|id| id.as_str().into()).collect();
+        ids.sort_unstable();
+        ids.dedup();
+        if ids.is_empty() || ids.len() > TASKS_MAX {
+            let detail = format!("invalid number of tasks ({})", ids.len());
+            return Err(Fault::invalid(
+                "task_id",
+                detail,
+                format!("specify 1 to {TASKS_MAX} tasks"),
+            ));
+        }
+        // Memory first: what is not in it any more is stored by the time that the database is read.
+        let live = join_all(ids.iter().map(|id| self.live(id, request.stale))).await;
+        let (history, mut partial) = self.readable(request.stale).await?;
+        let stored = match history {
+            Some(history) => {
+                self.rows(history.latest_runs(ids.clone(), latest).await, &mut partial)
+            }
+            None => Vec::new(),
+        };
+        let mut strips: BTreeMap<Box<str>, Strip> =
+            ids.iter().map(|id| (id.clone(), Strip::new())).collect();
+        for RunRow { task_id, incarnation, view, .. } in stored {
+            strips.entry(task_id).or_default().insert((incarnation, view.run), view);
+        }
+        for (id, live) in ids.iter().zip(live) {
+            let Some(live) = live? else { continue };
+            let serial = live.task.serial;
+            let strip = strips.entry(id.clone()).or_default();
+            // Those of an earlier task with this id are not this one's.
+            strip.retain(|(incarnation, _), _| *incarnation == serial);
+            strip.extend(live.runs.into_iter().map(|run| ((serial, run.run), run)));
+        }
+        let bare: Vec<Box<str>> =
+            strips.iter().filter(|(_, strip)| strip.is_empty()).map(|(id, _)| id.clone()).collect();
+        let only = join_all(bare.iter().map(|id| self.only_run(id))).await;
+        for (id, only) in bare.iter().zip(only) {
+            match only {
+                Ok(Some(run)) => {
+                    strips.entry(id.clone()).or_default().insert((0, run.run), run);
+                }
+                Ok(None) => {}
+                Err(fault) if fault.code() == Code::NotFound => {}
+                // Without the database nobody knows of it.
+                Err(fault) if fault.code() == Code::Unavailable => partial = true,
+                Err(fault) if fault.is(Reason::HistoryGap) => partial = true,
+                Err(fault) => return Err(fault),
+            }
+        }
+        let runs = strips.into_iter().map(|(id, strip)| {
+            let early = strip.len().saturating_sub(latest as usize);
+            let runs = strip.into_values().skip(early).map(|run| views::run(&id, run)).collect();
+            (id.into(), v1::Runs { runs })
+        });
+        Ok(v1::LatestRunsResponse { runs: runs.collect(), partial })
+    }
+
+    /// A page of runs that ended badly.
+    pub async fn bad_runs(
+        &self,
+        mut request: v1::ListBadRunsRequest,
+    ) -> Result<v1::ListBadRunsResponse, Fault> {
+        let limit = page::size(request.page_size)?;
+        let token = std::mem::take(&mut request.page_token);
+        let (from, to) = (request.from.take(), request.to.take());
+        request.page_size = None;
+        let fingerprint = page::fingerprint(&request);
+        let after = match Place::read(&token, fingerprint)? {
+            Some(Place::Occasion(occasion)) => Some(occasion),
+            Some(_) | None => None,
+        };
+        let query = BadRunQuery {
+            statuses: bad(&request.status)?,
+            from: from.map(Timestamp::from_micros),
+            to: to.map(Timestamp::from_micros),
+            after,
+            limit: limit + 1,
+        };
+        let (history, mut partial) = self.readable(request.stale).await?;
+        let Some(history) = history else {
+            return if partial {
+                Ok(v1::ListBadRunsResponse { partial, ..Default::default() })
+            } else {
+                Err(Fault::no_history())
+            };
+        };
+        // What has ended stays as it ended: memory knows nothing better.
+        let rows = self.rows(history.bad_runs(query).await, &mut partial);
+        let (rows, next) = cut(rows, limit, |row| {
+            Place::Occasion(Occasion {
+                scheduled_for: row.view.scheduled_for,
+                task_id: row.task_id.clone(),
+                incarnation: row.incarnation,
+                run: row.view.run,
+            })
+        });
+        let ids = rows.iter().map(|row| &*row.task_id).collect();
+        let labels = self.labels(history, ids, &mut partial).await;
+        let runs = rows.into_iter().map(|row| {
+            let label = labels.of(&row.task_id, row.incarnation);
+            v1::Run {
+                task_name: label.map(|it| it.name.to_string()),
+                r#type: label.map(|it| it.kind.to_string()),
+                queue: label.map(|it| it.queue.to_string()),
+                ..views::run(&row.task_id, row.view)
+            }
+        });
+        Ok(v1::ListBadRunsResponse {
+            runs: runs.collect(),
+            next_page_token: next.map_or_else(String::new, |place| place.token(fingerprint)),
+            partial,
+        })
+    }
+}
+
+/// The statuses of a list of what ended badly; all of them when the caller names none.
+fn bad(numbers: &[i32]) -> Result<Vec<TaskStatus>, Fault> {
+    if numbers.is_empty() {
+        return Ok(BAD.to_vec());
+    }
+    let statuses = statuses(numbers)?;
+    if let Some(other) = statuses.iter().find(|status| !BAD.contains(status)) {
+        let detail =
+            format!("this list cannot be filtered by status {}", views::status_word(*other));
+        let hint = "use failed, cancelled or skipped; to see all attempts, use /v1/executions";
+        return Err(Fault::invalid("status", detail, hint));
+    }
+    Ok(statuses)
+}

@@ -1,0 +1,186 @@
+//! What a person should look at: the leader tells what is wrong with tasks, and the cluster what is
+//! wrong with itself.
+
+use std::time::Duration;
+
+use dtask_client::api::{Fault, when};
+use dtask_core::ask::{Reply, Request, Trouble, TroubleKind};
+use dtask_core::limits;
+use dtask_proto::v1;
+use dtask_proto::v1::overview_service_client::OverviewServiceClient;
+
+use crate::convert::{REMEDY, behind};
+use crate::service::forward::{Kind, marked};
+use crate::service::{Call, Calls, No, odd};
+
+/// How long the leader may take: a frozen one leads on, by others' word, until they elect another.
+const LEADER_MAX: Duration = Duration::from_secs(2);
+/// How far a clock may be off, in milliseconds.
+const CLOCK_OFF_MAX: u64 = 1_000;
+
+impl Calls {
+    /// All troubles, those of tasks first.
+    pub async fn troubles(&self, call: Call) -> Result<v1::ListTroublesResponse, Fault> {
+        let silent = match self.put(call, Request::Troubles).await {
+            Ok(Reply::Troubles { troubles, capped }) => {
+                let troubles = troubles.into_iter().map(shown).collect();
+                let told = v1::ListTroublesResponse { at: 0, troubles, capped };
+                return self.with_nodes(told).await;
+            }
+            Ok(reply) => return Err(odd(&reply)),
+            Err(No::AskLeader(address)) => {
+                let list = |channel| async move {
+                    let mut client = OverviewServiceClient::new(channel)
+                        .max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
+                    client.list_troubles(marked(v1::ListTroublesRequest {})).await
+                };
+                let asked = self.leaders.call_over(&address, Kind::Read, list);
+                match tokio::time::timeout(LEADER_MAX, asked).await {
+                    Ok(Ok(told)) => return Ok(told),
+                    Ok(Err(_)) | Err(_) => format!("the leader at {address} is not responding"),
+                }
+            }
+            // Whoever was sent here by another node lets that one speak.
+            Err(No::Refused(fault)) if call.forwarded => return Err(fault),
+            Err(No::Refused(_)) => "the cluster has no leader".to_owned(),
+        };
+        let message = format!(
+            "{silent}, so no new runs can start and task problems cannot be listed; run `dtask \
+             cluster status` to see which nodes are up"
+        );
+        let mut told = self.with_nodes(v1::ListTroublesResponse::default()).await?;
+        told.troubles.insert(0, trouble(v1::TroubleKind::Node, told.at, 1, message));
+        Ok(told)
+    }
+
+    /// Adds what is wrong with nodes and the history database, as this node knows it.
+    async fn with_nodes(
+        &self,
+        mut told: v1::ListTroublesResponse,
+    ) -> Result<v1::ListTroublesResponse, Fault> {
+        told.at = when::now().as_micros();
+        told.troubles.extend(of_nodes(&self.cluster().await?, told.at));
+        Ok(told)
+    }
+}
+
+/// What is wrong with a cluster at a moment.
+fn of_nodes(cluster: &v1::Cluster, at: i64) -> Vec<v1::Trouble> {
+    let mut troubles = Vec::new();
+    let mut add = |kind, since, message| troubles.push(trouble(kind, since, 1, message));
+    let mut reports: Vec<&String> = cluster.troubles.iter().collect();
+    for node in &cluster.nodes {
+        let id = node.id;
+        let last_heard = at.saturating_sub(node.silent.unwrap_or(0).saturating_mul(1_000));
+        // Connection errors begin with this prefix (see `Troubles::heal`).
+        let place = format!("node {id} at {}: ", node.grpc);
+        let errors = reports.extract_if(.., |report| report.starts_with(&place));
+        let errors: Vec<&str> = errors.map(|report| &report[place.len()..]).collect();
+        if node.alive == Some(false) {
+            let cause =
+                if errors.is_empty() { String::new() } else { format!(" ({})", errors.join("; ")) };
+            let message = format!(
+                "node {id} at {} is not responding{cause}; restart it or check its network",
+                node.grpc
+            );
+            add(v1::TroubleKind::Node, last_heard, message);
+        } else if !errors.is_empty() {
+            let since = if node.alive.is_none() { last_heard } else { at };
+            add(v1::TroubleKind::Node, since, format!("{place}{}", errors.join("; ")));
+        }
+        if let Some(off) = node.clock_offset_ms.filter(|off| off.unsigned_abs() > CLOCK_OFF_MAX) {
+            let message =
+                format!("the clock of node {id} is off by {off:+} ms; synchronize it with NTP");
+            add(v1::TroubleKind::Clock, at, message);
+        }
+        if node.diverged {
+            let message = format!(
+                "node {id} stopped serving requests because its state differs from the majority's; \
+                 save a copy of its data directory, then restart it"
+            );
+            add(v1::TroubleKind::Diverged, at, message);
+        }
+    }
+    for report in reports {
+        add(v1::TroubleKind::Node, at, report.clone());
+    }
+    if let Some(why) = behind(cluster) {
+        let since = at.saturating_sub(cluster.history_age.saturating_mul(1_000));
+        let message = format!("{why}; {REMEDY}");
+        troubles.push(trouble(v1::TroubleKind::History, since, cluster.history_lag, message));
+    }
+    troubles
+}
+
+fn shown(told: Trouble) -> v1::Trouble {
+    let kind = match told.kind {
+        TroubleKind::Failing => v1::TroubleKind::Failing,
+        TroubleKind::Late => v1::TroubleKind::Late,
+        TroubleKind::NoWorker => v1::TroubleKind::NoWorker,
+        TroubleKind::Overrunning => v1::TroubleKind::Overrunning,
+        TroubleKind::Skipping => v1::TroubleKind::Skipping,
+        TroubleKind::Paused => v1::TroubleKind::Paused,
+    };
+    let task_ids = told.tasks.iter().map(|task| task.id.to_string()).collect();
+    let tasks = told.tasks.into_iter().map(|task| v1::AffectedTask {
+        id: task.id.into(),
+        name: task.name.into(),
+        r#type: task.kind.into(),
+        queue: task.queue.into(),
+        since: task.since.as_micros(),
+    });
+    v1::Trouble {
+        message: format!("{}; {}", told.summary, told.advice),
+        task_ids,
+        tasks: tasks.collect(),
+        error: told.error,
+        ..trouble(kind, told.since.as_micros(), told.count, told.summary)
+    }
+}
+
+fn trouble(kind: v1::TroubleKind, since: i64, count: u64, message: String) -> v1::Trouble {
+    let summary = message.clone();
+    v1::Trouble { kind: kind.into(), since, count, message, summary, ..v1::Trouble::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_node_is_one_trouble_since_it_was_last_heard() {
+        let (alive, silent) = (Some(false), Some(40_000));
+        let dead = v1::Node { id: 2, grpc: "b:7100".into(), alive, silent, ..v1::Node::default() };
+        let troubles = ["node 2 at b:7100: connection refused", "the disk is slow"];
+        let troubles = troubles.map(String::from).to_vec();
+        let cluster = v1::Cluster { nodes: vec![dead], troubles, ..v1::Cluster::default() };
+        let found = of_nodes(&cluster, 100_000_000);
+        let [node, disk] = &found[..] else { panic!("{found:?}") };
+        assert!(node.message.contains("is not responding (connection refused)"), "{node:?}");
+        assert_eq!((node.since, disk.since), (60_000_000, 100_000_000));
+    }
+
+    #[test]
+    fn what_is_wrong_with_nodes_is_told_with_a_remedy() {
+        let node = |id| v1::Node { id, alive: Some(true), ..v1::Node::default() };
+        let nodes = vec![
+            node(1),
+            v1::Node { alive: Some(false), grpc: "b:7100".into(), ..node(2) },
+            v1::Node { clock_offset_ms: Some(-1_500), diverged: true, ..node(3) },
+        ];
+        let well = v1::Cluster { nodes: vec![node(1)], ..v1::Cluster::default() };
+        assert_eq!(of_nodes(&well, 9), []);
+        let cluster = v1::Cluster { nodes, history_age: 60_000, ..v1::Cluster::default() };
+        let at = 100_000_000;
+        let told = of_nodes(&cluster, at);
+        let kinds: Vec<_> = told.iter().map(|trouble| (trouble.kind(), trouble.since)).collect();
+        let expected = [
+            (v1::TroubleKind::Node, at),
+            (v1::TroubleKind::Clock, at),
+            (v1::TroubleKind::Diverged, at),
+            (v1::TroubleKind::History, at - 60_000_000),
+        ];
+        assert_eq!(kinds, expected);
+        assert!(told[0].message.contains("node 2 at b:7100"), "{told:?}");
+    }
+}

@@ -1,0 +1,254 @@
+//! Page tokens: where a list stopped, bound to the filters that it was asked with.
+
+use dtask_client::api::Fault;
+use dtask_core::ask::Moment;
+use dtask_core::id::{RunNumber, Serial, Token};
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+use prost::Message;
+
+use crate::ports::{Found, Occasion};
+
+/// Rows in a page when the caller names no number.
+const PAGE_DEFAULT: u32 = 50;
+/// Rows in a page, at most.
+const PAGE_MAX: u32 = 1_000;
+
+/// A page ends with the row that takes it over this many bytes. With the largest row of a megabyte it
+/// stays below the 4 MiB that gRPC clients take unless they are told otherwise.
+const PAGE_BYTES: usize = 2 << 20;
+
+/// Payloads or outputs of a page that are looked up concurrently: one for each connection to the
+/// history database.
+pub(super) const LOOKUPS_AT_ONCE: usize = 4;
+
+/// What a page weighs so far.
+#[derive(Debug, Default)]
+pub(super) struct Weight(usize);
+
+impl Weight {
+    /// Adds a row; true when the page ends with it.
+    pub(super) fn add(&mut self, row: &impl Message) -> bool {
+        self.0 += row.encoded_len();
+        self.0 > PAGE_BYTES
+    }
+}
+
+/// Where a list stopped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// After this row of `tasks`.
+    Task(Timestamp, Box<str>),
+    /// After this task among those whose id or name begins alike.
+    Found(Found),
+    /// After this row of `runs`: incarnation and run.
+    Run(u64, RunNumber),
+    /// After this run among those of all tasks.
+    Occasion(Occasion),
+    /// After this row of `execution_logs`.
+    Execution(Token),
+    /// After this act: when, and its change number.
+    Act(Timestamp, u64),
+    /// A walk over live tasks.
+    Walk(u64),
+    /// Behind this moment of a task in the order of what comes next.
+    Moment(Moment),
+}
+
+/// How many rows a page holds.
+pub(super) fn size(asked: Option<u32>) -> Result<u32, Fault> {
+    match asked {
+        None | Some(0) => Ok(PAGE_DEFAULT),
+        Some(size) if size <= PAGE_MAX => Ok(size),
+        Some(size) => {
+            let detail = format!("too many rows per page ({size})");
+            Err(Fault::invalid("page_size", detail, format!("use at most {PAGE_MAX}")))
+        }
+    }
+}
+
+/// Whether a list begins with the newest row; `usual` when its caller does not say. `column` is what it
+/// is ordered by.
+pub(super) fn newest_first(order: &str, column: &str, usual: bool) -> Result<bool, Fault> {
+    match order.strip_prefix(column) {
+        None if order.is_empty() => Ok(usual),
+        Some("" | " asc") => Ok(false),
+        Some(" desc") => Ok(true),
+        None | Some(_) => {
+            let hint = format!("use `{column}` or `{column} desc`");
+            Err(Fault::invalid("order_by", format!("unsupported sort order {order:?}"), hint))
+        }
+    }
+}
+
+/// Whether a list shows payloads and outputs. It does unless the client asks for the brief view.
+pub(super) fn is_full(view: i32) -> Result<bool, Fault> {
+    match v1::View::try_from(view) {
+        Ok(v1::View::Brief) => Ok(false),
+        Ok(v1::View::Unspecified | v1::View::Full) => Ok(true),
+        Err(_) => {
+            let detail = format!("this node does not recognize view {view}");
+            Err(Fault::invalid("view", detail, "upgrade the node, or omit the view"))
+        }
+    }
+}
+
+/// The first `limit` rows, and where the next page begins if there are more.
+pub(super) fn cut<T>(
+    mut rows: Vec<T>,
+    limit: u32,
+    place: impl Fn(&T) -> Place,
+) -> (Vec<T>, Option<Place>) {
+    let limit = limit as usize;
+    if rows.len() <= limit {
+        return (rows, None);
+    }
+    rows.truncate(limit);
+    let next = rows.last().map(place);
+    (rows, next)
+}
+
+/// A fingerprint of what was asked, its page aside.
+pub(super) fn fingerprint(question: &impl Message) -> u32 {
+    crc32c::crc32c(&question.encode_to_vec())
+}
+
+impl Place {
+    /// As the caller gets it.
+    pub(super) fn token(&self, fingerprint: u32) -> String {
+        match self {
+            Self::Task(at, id) => format!("{fingerprint:08x}.t.{}.{id}", at.as_micros()),
+            Self::Found(Found { word, created_at, id }) => {
+                // A name may have any letters, and a token stands in addresses.
+                let word: String = word.bytes().map(|byte| format!("{byte:02x}")).collect();
+                format!("{fingerprint:08x}.f.{word}.{}.{id}", created_at.as_micros())
+            }
+            Self::Run(incarnation, run) => format!("{fingerprint:08x}.r.{incarnation}.{run}"),
+            Self::Occasion(Occasion { scheduled_for, task_id, incarnation, run }) => {
+                let at = scheduled_for.as_micros();
+                format!("{fingerprint:08x}.o.{at}.{incarnation}.{run}.{task_id}")
+            }
+            Self::Execution(token) => format!("{fingerprint:08x}.e.{token}"),
+            Self::Act(at, change) => format!("{fingerprint:08x}.a.{}.{change}", at.as_micros()),
+            Self::Walk(cursor) => format!("{fingerprint:08x}.w.{cursor}"),
+            Self::Moment((at, serial)) => {
+                format!("{fingerprint:08x}.m.{}.{serial}", at.as_micros())
+            }
+        }
+    }
+
+    /// Reads what [`Place::token`] wrote; an empty token is the beginning.
+    ///
+    /// # Errors
+    /// A token of another question, or none of ours.
+    pub(super) fn read(token: &str, fingerprint: u32) -> Result<Option<Self>, Fault> {
+        if token.is_empty() {
+            return Ok(None);
+        }
+        let foreign = || {
+            Fault::invalid(
+                "page_token",
+                "does not match this list and its filters",
+                "omit the page token to start from the first page",
+            )
+        };
+        let rest = token.strip_prefix(&format!("{fingerprint:08x}.")).ok_or_else(foreign)?;
+        Self::parse(rest).map(Some).ok_or_else(foreign)
+    }
+
+    /// Like [`Place::read`], for a list with views. The view does not change the order of a list, so a
+    /// page token is valid in all of them. `fingerprint` gives the request's fingerprint in a view.
+    pub(super) fn read_in_any_view(
+        token: &str,
+        fingerprint: impl Fn(i32) -> u32,
+    ) -> Result<Option<Self>, Fault> {
+        let read = |view: v1::View| Self::read(token, fingerprint(view.into()));
+        read(v1::View::Brief)
+            .or_else(|_| read(v1::View::Full))
+            .or_else(|_| read(v1::View::Unspecified))
+    }
+
+    fn parse(rest: &str) -> Option<Self> {
+        let (kind, rest) = rest.split_once('.')?;
+        match kind {
+            "t" => {
+                let (at, id) = rest.split_once('.')?;
+                Some(Self::Task(Timestamp::from_micros(at.parse().ok()?), id.into()))
+            }
+            "f" => {
+                let mut words = rest.splitn(3, '.');
+                let word = words.next()?.as_bytes().chunks(2);
+                let byte = |hex| u8::from_str_radix(std::str::from_utf8(hex).ok()?, 16).ok();
+                Some(Self::Found(Found {
+                    word: String::from_utf8(word.map(byte).collect::<Option<_>>()?).ok()?.into(),
+                    created_at: Timestamp::from_micros(words.next()?.parse().ok()?),
+                    id: words.next()?.into(),
+                }))
+            }
+            "r" => {
+                let (incarnation, run) = rest.split_once('.')?;
+                Some(Self::Run(incarnation.parse().ok()?, RunNumber(run.parse().ok()?)))
+            }
+            "o" => {
+                let mut words = rest.splitn(4, '.');
+                Some(Self::Occasion(Occasion {
+                    scheduled_for: Timestamp::from_micros(words.next()?.parse().ok()?),
+                    incarnation: words.next()?.parse().ok()?,
+                    run: RunNumber(words.next()?.parse().ok()?),
+                    task_id: words.next()?.into(),
+                }))
+            }
+            "e" => Some(Self::Execution(Token(rest.parse().ok()?))),
+            "a" => {
+                let (at, change) = rest.split_once('.')?;
+                Some(Self::Act(Timestamp::from_micros(at.parse().ok()?), change.parse().ok()?))
+            }
+            "w" => Some(Self::Walk(rest.parse().ok()?)),
+            "m" => {
+                let (at, serial) = rest.split_once('.')?;
+                let at = Timestamp::from_micros(at.parse().ok()?);
+                Some(Self::Moment((at, Serial(serial.parse().ok()?))))
+            }
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn token_leads_back_to_its_place() {
+        for place in [
+            Place::Task(Timestamp::from_micros(-5), "a.b".into()),
+            Place::Run(7, RunNumber(2)),
+            Place::Found(Found {
+                word: "Über uns. Alle".into(),
+                created_at: Timestamp::from_micros(-5),
+                id: "a.b".into(),
+            }),
+            Place::Occasion(Occasion {
+                scheduled_for: Timestamp::from_micros(-5),
+                task_id: "a.b".into(),
+                incarnation: 7,
+                run: RunNumber(2),
+            }),
+            Place::Execution(Token(9)),
+            Place::Act(Timestamp::from_micros(-5), 7),
+            Place::Walk(1 << 40),
+            Place::Moment((Timestamp::from_micros(7), Serial(3))),
+        ] {
+            assert_eq!(Place::read(&place.token(17), 17), Ok(Some(place)));
+        }
+    }
+
+    #[test]
+    fn token_of_other_filters_is_refused() {
+        let token = Place::Walk(3).token(17);
+        for (token, fingerprint) in [(token.as_str(), 18), ("nonsense", 17), ("00000011.x.1", 17)] {
+            let fault = Place::read(token, fingerprint).expect_err(token);
+            assert_eq!(fault.0.errors[0].field, "page_token");
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! The reader that an attempt's output waits for (P7.9): pieces go out, and back comes how far it has
+//! read, so that the worker keeps the rest.
+
+use std::future::ready;
+
+use bytes::Bytes;
+use dtask_client::api::Fault;
+use dtask_core::ask::{Reply, Request};
+use dtask_core::id::Token;
+use dtask_core::tail;
+use dtask_proto::v1;
+use futures_util::{StreamExt as _, stream};
+use tokio::sync::watch;
+use tonic::Streaming;
+
+use super::logs::chunk;
+use crate::convert::rejected;
+use crate::host::inbox::Pieces;
+use crate::service::forward::{Line, Tasks, marked};
+use crate::service::{Call, Calls, No, names, odd};
+
+/// How far a reader has come, by his latest word.
+type Said = watch::Receiver<u64>;
+
+/// An attached reader's stream.
+pub enum Attachment {
+    /// This node leads and relays the worker's output.
+    Here {
+        /// The output.
+        pieces: Pieces,
+        /// What the reader says; `None` once it says no more.
+        said: Option<Said>,
+        /// The next byte that it wants.
+        place: u64,
+    },
+    /// The leader's stream, and the connection that it comes over.
+    Leader(Box<(Streaming<v1::LogChunk>, Line)>),
+    /// The attempt has ended: this is left to say.
+    Ended(Option<v1::LogChunk>),
+}
+
+impl Calls {
+    /// Attaches a reader to an attempt's output.
+    pub async fn attach(
+        &self,
+        call: Call,
+        mut said: Streaming<v1::AttachLogsRequest>,
+    ) -> Result<Attachment, Fault> {
+        let Ok(Some(mut first)) = said.message().await else {
+            return Err(Fault::invalid(
+                "task_id",
+                "is required in the first message of the stream",
+                "",
+            ));
+        };
+        let said = listen(said);
+        names::lengthen(&mut [&mut first.task_id]);
+        self.may_look_at(&first.task_id).await?;
+        let (token, place) = (first.execution_id.map(Token), first.offset);
+        let id = first.task_id.as_str().into();
+        let question = Request::Follow { id, token, offset: place, attached: true };
+        let mut pieces = self.node.follow(question).await?;
+        // The first answer says where the output is.
+        match pieces.next().await {
+            Some(Reply::Rejected(rejection)) => match crate::service::refusal(call, rejection) {
+                No::AskLeader(address) => {
+                    let said = stream::unfold(said, |mut said| async move {
+                        said.changed().await.ok()?;
+                        let offset = *said.borrow_and_update();
+                        Some((v1::AttachLogsRequest { offset, ..Default::default() }, said))
+                    });
+                    let said = stream::once(ready(first)).chain(said);
+                    let read = |mut to: Tasks| async move { to.attach_logs(marked(said)).await };
+                    let stream = self.leaders.stream(&address, read).await?;
+                    Ok(Attachment::Leader(Box::new(stream)))
+                }
+                No::Refused(fault) => Err(fault),
+            },
+            Some(Reply::NotLive { .. }) => self.ended_before(&first, token).await,
+            Some(piece) => {
+                // It may have moved while it was waited for.
+                self.may_look_at(&first.task_id).await?;
+                pieces.put_back(piece);
+                Ok(Attachment::Here { pieces, said: Some(said), place })
+            }
+            None => Err(Fault::stopping()),
+        }
+    }
+
+    /// Nobody keeps stdout and stderr apart of an attempt that has left memory: the reader is told
+    /// where its output ended, and so what it lacks.
+    async fn ended_before(
+        &self,
+        first: &v1::AttachLogsRequest,
+        token: Option<Token>,
+    ) -> Result<Attachment, Fault> {
+        let view = match token {
+            Some(token) => {
+                let row = self.attempt(token, false).await?;
+                self.may_look_into(&row).await?;
+                Some(row.view)
+            }
+            None => self.latest(&first.task_id, None).await?,
+        };
+        let Some(view) = view else {
+            self.view(&first.task_id, false).await?;
+            return Ok(Attachment::Ended(None));
+        };
+        let (begin, kept) = tail::read(&view.tail);
+        let end = first.offset.max(begin + kept.len() as u64);
+        let last = chunk(view.token, first.offset, (end, Bytes::new()));
+        Ok(Attachment::Ended(Some(v1::LogChunk { end: true, ..last })))
+    }
+}
+
+impl Attachment {
+    /// The next piece; `None` at the end.
+    pub async fn next(&mut self) -> Option<Result<v1::LogChunk, Fault>> {
+        let reply = match self {
+            Self::Ended(last) => return last.take().map(Ok),
+            Self::Leader(stream) => {
+                return match stream.0.message().await {
+                    Ok(piece) => piece.map(Ok),
+                    Err(status) => {
+                        Some(Err(Fault::from_status(&status).unwrap_or_else(Fault::no_leader)))
+                    }
+                };
+            }
+            Self::Here { pieces, said, place } => hear(pieces, said, *place).await,
+        };
+        let Self::Here { place, .. } = self else { return None };
+        let answer = match reply {
+            Some(Reply::Output { token, offset, data, end, stderr }) => {
+                let piece = chunk(token, *place, (offset, data));
+                *place = offset + piece.data.len() as u64;
+                if !end {
+                    return Some(Ok(v1::LogChunk { stderr, ..piece }));
+                }
+                Ok(v1::LogChunk { stderr, end, ..piece })
+            }
+            Some(Reply::Rejected(rejection)) => Err(rejected(rejection)),
+            Some(reply) => Err(odd(&reply)),
+            // The node stops: the reader goes on at another.
+            None => Err(Fault::no_leader()),
+        };
+        *self = Self::Ended(None);
+        Some(answer)
+    }
+}
+
+/// Hears a reader at all times, also while he waits for an attempt or does not read: what was left unheard would lie
+/// in his connection, megabytes of it.
+fn listen(mut reader: Streaming<v1::AttachLogsRequest>) -> Said {
+    let (latest, said) = watch::channel(0);
+    tokio::spawn(async move {
+        loop {
+            tokio::select! {
+                biased;
+                () = latest.closed() => return,
+                progress = reader.message() => match progress {
+                    Ok(Some(progress)) => _ = latest.send_replace(progress.offset),
+                    Ok(None) | Err(_) => return,
+                },
+            }
+            // A frame may hold thousands.
+            #[cfg(not(madsim))]
+            tokio::task::coop::consume_budget().await;
+        }
+    });
+    said
+}
+
+/// The next piece, while the node is told how far the reader has come.
+async fn hear(pieces: &mut Pieces, said: &mut Option<Said>, place: u64) -> Option<Reply> {
+    loop {
+        let Some(more) = said else {
+            // It says no more, and reads on: what was handed to it counts as read.
+            pieces.taken(place).await;
+            return pieces.next().await;
+        };
+        tokio::select! {
+            biased;
+            progress = more.changed() => match progress.map(|()| *more.borrow_and_update()) {
+                Ok(offset) => pieces.taken(offset).await,
+                Err(_) => *said = None,
+            },
+            piece = pieces.next() => return piece,
+        }
+    }
+}

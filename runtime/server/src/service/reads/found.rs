@@ -1,0 +1,57 @@
+//! Tasks by the beginning of their id or name: what a person remembers of it.
+
+use dtask_client::api::Fault;
+use dtask_core::state::view::TaskView;
+use dtask_proto::v1;
+
+use super::list::Walk;
+use crate::ports::Found;
+use crate::service::Calls;
+use crate::service::page::Place;
+
+/// The id or name under which a task is listed: the first in sort order that starts with `prefix`.
+pub(super) fn first_match<'a>(prefix: &str, task: &'a TaskView) -> Option<&'a str> {
+    [&*task.id, &*task.name].into_iter().filter(|word| word.starts_with(prefix)).min()
+}
+
+impl Calls {
+    /// A page of them, in the order of the word that begins so. While the database is away, what is in
+    /// memory.
+    pub(in crate::service) async fn found(
+        &self,
+        prefix: Box<str>,
+        walk: Walk,
+        place: Option<Place>,
+        level: Option<bool>,
+    ) -> Result<v1::ListTasksResponse, Fault> {
+        let after = match place {
+            Some(Place::Walk(cursor)) => return self.walk(walk, cursor).await,
+            Some(Place::Found(found)) => Some(found),
+            Some(_) | None => None,
+        };
+        // The token of a page names its last row, before any filter.
+        if self.would_find_others() {
+            return self.walk(walk, 0).await;
+        }
+        let Some((history, unstored)) = self.listable(&walk, level).await? else {
+            return self.walk(walk, 0).await;
+        };
+        let rows = match history.found(&prefix, after.clone(), walk.limit + 1).await {
+            Ok(rows) => rows,
+            Err(away) => {
+                self.away(&away);
+                return self.walk(walk, 0).await;
+            }
+        };
+        let key =
+            |word, row: &TaskView| Found { word, created_at: row.created_at, id: row.id.clone() };
+        let on_page = |row: &TaskView| {
+            Some(key(first_match(&prefix, row)?.into(), row))
+                .filter(|key| Some(key) > after.as_ref())
+        };
+        let rows = rows.into_iter().map(|(word, row)| (key(word, &row), row)).collect();
+        let rows = self.add_unstored(rows, &unstored, &walk, on_page, |_, _| {}).await?;
+        let rows = rows.into_iter().map(|(found, row)| (Place::Found(found), row)).collect();
+        self.page_of_rows(history, rows, &unstored, walk).await
+    }
+}

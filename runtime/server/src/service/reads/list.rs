@@ -1,0 +1,356 @@
+//! Lists of tasks (P8.7): one path through the history database, overlaid with what memory knows
+//! better; without a database the live tasks alone, and the answer says so.
+//!
+//! Rows are selected without their payloads. Unless the client asks for the brief view, each payload is
+//! then looked up separately until the page reaches its size limit.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dtask_client::api::{Fault, Reason};
+use dtask_core::ask::{Reply, Request, TaskFilter};
+use dtask_core::state::view::TaskView;
+use dtask_proto::v1;
+use futures_util::{StreamExt as _, stream};
+use tokio::time::Instant;
+use tonic::Code;
+
+use super::unstored::Unstored;
+use crate::convert::{spec, views};
+use crate::ports::{HistoryRead, TaskQuery};
+use crate::service::page::{LOOKUPS_AT_ONCE, Place, Weight, cut};
+use crate::service::{Call, Calls, No, names, odd, page};
+
+/// How long one call looks for live tasks that match; then the caller goes on from there.
+pub(super) const WALK_MAX: Duration = Duration::from_secs(1);
+
+/// The order of schedules by what comes next.
+const BY_NEXT_RUN: &str = "next_run_at";
+
+/// What a walk over live tasks was asked for.
+pub(in crate::service) struct Walk {
+    pub(in crate::service) filter: TaskFilter,
+    pub(in crate::service) limit: u32,
+    pub(in crate::service) stale: bool,
+    pub(in crate::service) full: bool,
+    /// Memory does not hold all that could match.
+    pub(in crate::service) partial: bool,
+    pub(in crate::service) fingerprint: u32,
+}
+
+/// Rows that are asked for before the page is weighed again: with their tags they may have 16 KiB each.
+pub(super) const WALKED_AT_ONCE: u32 = 128;
+
+impl Calls {
+    /// A page of tasks.
+    pub async fn tasks(
+        &self,
+        request: v1::ListTasksRequest,
+    ) -> Result<v1::ListTasksResponse, Fault> {
+        let stale = request.stale;
+        let mut page = self.page_of_tasks(request, None).await?;
+        if !stale {
+            self.add_reasons(&mut page.tasks).await;
+        }
+        Ok(page)
+    }
+
+    /// `level` says whether the database is up to date, if the caller has already checked.
+    pub(in crate::service) async fn page_of_tasks(
+        &self,
+        mut request: v1::ListTasksRequest,
+        level: Option<bool>,
+    ) -> Result<v1::ListTasksResponse, Fault> {
+        names::lengthen_filter(&mut request);
+        let limit = page::size(request.page_size)?;
+        let mut filter = spec::task_filter(&request)?;
+        self.narrow(&mut filter)?;
+        let planned = filter.is_of_schedules() && request.order_by == BY_NEXT_RUN;
+        let newest_first = planned || page::newest_first(&request.order_by, "created_at", true)?;
+        check_prefix(&request)?;
+        let token = std::mem::take(&mut request.page_token);
+        request.page_size = None;
+        // Not part of the fingerprint: "twelve hours ago" is another moment on each page.
+        (request.created_after, request.created_before) = (None, None);
+        let in_view = |view| page::fingerprint(&v1::ListTasksRequest { view, ..request.clone() });
+        let fingerprint = in_view(request.view);
+        let full = page::is_full(request.view)?;
+        let stale = request.stale;
+        // Schedules that have not ended are all in memory; without a database so is whatever is kept.
+        let partial = !filter.is_of_schedules() && self.history.is_some();
+        let walk = Walk { filter: filter.clone(), limit, stale, full, partial, fingerprint };
+        if filter.is_of_schedules() && !request.order_by.is_empty() && !planned {
+            let hint = "use `next_run_at`, or omit the `recurring` and `failing` filters";
+            return Err(Fault::invalid(
+                "order_by",
+                "schedules cannot be sorted by creation time",
+                hint,
+            ));
+        }
+        let place = Place::read_in_any_view(&token, in_view)?;
+        if planned {
+            return self.planned(walk, place).await;
+        }
+        if let (Some(prefix), true) = (&filter.prefix, partial) {
+            return self.found(prefix.clone(), walk, place, level).await;
+        }
+        let after = match place {
+            Some(Place::Walk(cursor)) => return self.walk(walk, cursor).await,
+            Some(Place::Task(at, id)) => Some((at, id)),
+            Some(_) | None => None,
+        };
+        let Some((history, unstored)) = self.listable(&walk, level).await? else {
+            return self.walk(walk, 0).await;
+        };
+        let query = TaskQuery { filter, newest_first, after: after.clone(), limit: limit + 1 };
+        let rows = match history.tasks(query).await {
+            Ok(rows) => rows,
+            Err(away) => {
+                self.away(&away);
+                return self.walk(walk, 0).await;
+            }
+        };
+        // One of the two parts is set, so that the key ascends in either direction of the list.
+        let key =
+            |place| if newest_first { (None, Some(Reverse(place))) } else { (Some(place), None) };
+        let key_of = |row: &TaskView| key((row.created_at, row.id.clone()));
+        let first = after.as_ref().map(|(at, _)| *at);
+        let narrow = |filter: &mut TaskFilter, last: Option<&TaskView>| {
+            let last = last.map(|row| row.created_at);
+            let (oldest, newest) = if newest_first { (last, first) } else { (first, last) };
+            let end = newest.map(|at| at.plus_micros(1));
+            filter.created_after = filter.created_after.max(oldest);
+            filter.created_before = filter.created_before.into_iter().chain(end).min();
+        };
+        let after = after.map(key);
+        let on_page = |row: &TaskView| Some(key_of(row)).filter(|key| Some(key) > after.as_ref());
+        let rows = rows.into_iter().map(|row| (key_of(&row), row)).collect();
+        let rows = self.add_unstored(rows, &unstored, &walk, on_page, narrow).await?;
+        let rows =
+            rows.into_iter().map(|(_, row)| (Place::Task(row.created_at, row.id.clone()), row));
+        self.page_of_rows(history, rows.collect(), &unstored, walk).await
+    }
+
+    /// The history database and what it lacks. `None` when a list must come from memory alone.
+    pub(super) async fn listable(
+        &self,
+        walk: &Walk,
+        level: Option<bool>,
+    ) -> Result<Option<(&dyn HistoryRead, Unstored)>, Fault> {
+        let history = if walk.partial { self.history().await.ok().flatten() } else { None };
+        let Some(history) = history else { return Ok(None) };
+        let level = match level {
+            Some(level) => level,
+            None => self.level(history, walk.stale).await?,
+        };
+        Ok(self.unstored(history, !level).await.map(|unstored| (history, unstored)))
+    }
+
+    /// Makes a page of `rows`, which has one row more than a page if the list continues.
+    pub(super) async fn page_of_rows(
+        &self,
+        history: &dyn HistoryRead,
+        rows: Vec<(Place, TaskView)>,
+        unstored: &Unstored,
+        walk: Walk,
+    ) -> Result<v1::ListTasksResponse, Fault> {
+        let (rows, mut next) = cut(rows, walk.limit, |(place, _)| place.clone());
+        let Some(rows) = self.overlay(history, rows, unstored, &walk.filter).await? else {
+            return self.walk(walk, 0).await;
+        };
+        let (mut places, rows): (Vec<Place>, Vec<TaskView>) = rows.into_iter().unzip();
+        places.reverse();
+        let lookups: Vec<_> =
+            rows.into_iter().map(|row| self.in_view(row, walk.full, &walk.filter)).collect();
+        let mut lookups = stream::iter(lookups).buffered(LOOKUPS_AT_ONCE);
+        let (mut tasks, mut weight) = (Vec::with_capacity(places.len()), Weight::default());
+        while let Some(row) = lookups.next().await {
+            let here = places.pop();
+            let Some(row) = row? else { continue };
+            let task = views::task(row);
+            let heavy = weight.add(&task);
+            tasks.push(task);
+            if heavy && !places.is_empty() {
+                next = here;
+                break;
+            }
+        }
+        let next_page_token = next.map_or_else(String::new, |place| place.token(walk.fingerprint));
+        // A rejected task that has left memory is in no list.
+        let partial = unstored.behind || !unstored.rejected.is_empty();
+        Ok(v1::ListTasksResponse { tasks, next_page_token, partial })
+    }
+
+    /// Live tasks alone, from slot `cursor` on.
+    pub(in crate::service) async fn walk(
+        &self,
+        walk: Walk,
+        cursor: u64,
+    ) -> Result<v1::ListTasksResponse, Fault> {
+        let Walk { filter, limit, mut stale, full, partial, fingerprint } = walk;
+        let (mut tasks, mut weight, begun) = (Vec::new(), Weight::default(), Instant::now());
+        let mut next = Some(cursor);
+        while let Some(cursor) = next {
+            let left = limit.saturating_sub(u32::try_from(tasks.len()).unwrap_or(u32::MAX));
+            if left == 0 || begun.elapsed() > WALK_MAX {
+                break;
+            }
+            // A page of full rows may end behind each of them.
+            let limit = if full { 1 } else { left.min(WALKED_AT_ONCE) };
+            let question = Request::Tasks {
+                ids: None,
+                filter: Box::new(filter.clone()),
+                cursor,
+                limit,
+                stale,
+            };
+            let found = match self.put(Call::default(), question).await {
+                Ok(Reply::Tasks { tasks: found, next: on, .. }) => {
+                    next = on;
+                    found
+                }
+                Ok(reply) => return Err(odd(&reply)),
+                Err(No::Refused(fault)) => return Err(fault),
+                Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+            };
+            let mut heavy = false;
+            for row in found {
+                let Some(row) = self.in_view(row, full, &filter).await? else { continue };
+                let task = views::task(row);
+                heavy |= weight.add(&task);
+                tasks.push(task);
+            }
+            if heavy {
+                break;
+            }
+            // What this node has applied stays applied.
+            stale = true;
+        }
+        let next_page_token =
+            next.map_or_else(String::new, |cursor| Place::Walk(cursor).token(fingerprint));
+        Ok(v1::ListTasksResponse { tasks, next_page_token, partial })
+    }
+
+    /// The row as it is, or with its payload. `None` when the id names another task by now, or the
+    /// task's new status does not match `filter`.
+    pub(super) async fn in_view(
+        &self,
+        row: TaskView,
+        full: bool,
+        filter: &TaskFilter,
+    ) -> Result<Option<TaskView>, Fault> {
+        if !full {
+            return Ok(Some(row));
+        }
+        match self.with_payload(&row).await {
+            Ok(whole) => Ok(Some(whole).filter(|whole| {
+                whole.serial == row.serial
+                    && (whole.status == row.status || filter.matches(&whole.glance()))
+            })),
+            // It is gone, or has a step that its caller does not reach.
+            Err(fault) if matches!(fault.code(), Code::NotFound | Code::PermissionDenied) => {
+                Ok(None)
+            }
+            Err(fault) if fault.is(Reason::HistoryGap) => Ok(None),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    async fn with_payload(&self, row: &TaskView) -> Result<TaskView, Fault> {
+        match self.put(Call::default(), Request::Task { id: row.id.clone(), stale: true }).await {
+            Ok(Reply::Task(view)) => return Ok(*view),
+            Ok(Reply::NotLive { .. }) => {}
+            Ok(reply) => return Err(odd(&reply)),
+            Err(No::Refused(fault)) => return Err(fault),
+            Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+        }
+        // A stored row that is as new as the listed one needs no further check, which saves two queries.
+        if let Some(history) = self.own_history().await?
+            && let Some(whole) = history.task(&row.id).await.map_err(|away| self.away(&away))?
+            && whole.status.is_terminal()
+            && (whole.serial, whole.updated_at) >= (row.serial, row.updated_at)
+        {
+            return self.shown(&whole).map(|()| whole);
+        }
+        self.stored(&row.id).await
+    }
+
+    /// Rows with the live fields of those that are in memory; one that does not match as it is now is
+    /// left out: somebody may act on what is shown. `None` when the database went away meanwhile.
+    async fn overlay(
+        &self,
+        history: &dyn HistoryRead,
+        rows: Vec<(Place, TaskView)>,
+        unstored: &Unstored,
+        filter: &TaskFilter,
+    ) -> Result<Option<Vec<(Place, TaskView)>>, Fault> {
+        let ids: Vec<Box<str>> = rows.iter().map(|(_, row)| row.id.clone()).collect();
+        let limit = u32::try_from(ids.len()).unwrap_or(u32::MAX);
+        let filter_none = Box::default();
+        let question =
+            Request::Tasks { ids: Some(ids), filter: filter_none, cursor: 0, limit, stale: true };
+        let (live, deleted) = match self.put(Call::default(), question).await {
+            Ok(Reply::Tasks { tasks, deleted, .. }) => (tasks, deleted),
+            Ok(reply) => return Err(odd(&reply)),
+            Err(No::Refused(fault)) => return Err(fault),
+            Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+        };
+        let live: BTreeMap<Box<str>, TaskView> =
+            live.into_iter().map(|task| (task.id.clone(), task)).collect();
+        let (mut shown, mut seen) = (Vec::with_capacity(rows.len()), BTreeSet::new());
+        for (place, row) in rows {
+            // The database returns a task twice if its id and its name both start with the prefix.
+            // Excluding the second row in SQL could scan a whole index for one page.
+            if let (Place::Found(found), Some(prefix)) = (&place, &filter.prefix)
+                && super::found::first_match(prefix, &row).is_some_and(|first| *first < *found.word)
+            {
+                continue;
+            }
+            // A renamed task can be found both in memory and in the database.
+            if !seen.insert((row.id.clone(), row.serial)) {
+                continue;
+            }
+            let row = match live.get(&row.id) {
+                Some(live) if live.serial == row.serial => live.clone(),
+                // The row is of an earlier task with this id.
+                Some(live) if live.serial > row.serial => continue,
+                // Upholds S19: history has not heard of it yet.
+                _ if deleted.contains(&row.id) || unstored.rejected.contains(&row.id) => continue,
+                _ if row.status.is_terminal() => row,
+                // It left memory after the page was read, so its last row is stored by now. A row
+                // of a later creation has a place of its own in the list.
+                _ => match history.task(&row.id).await {
+                    Ok(Some(last)) if last.serial == row.serial => last,
+                    Ok(_) => continue,
+                    Err(away) => {
+                        self.away(&away);
+                        return Ok(None);
+                    }
+                },
+            };
+            if filter.matches(&row.glance()) {
+                shown.push((place, row));
+            }
+        }
+        Ok(Some(shown))
+    }
+}
+
+/// The beginning of an id or name is found by its own index, in its own order.
+fn check_prefix(request: &v1::ListTasksRequest) -> Result<(), Fault> {
+    let v1::ListTasksRequest { status, r#type, queue, name, owner, order_by, .. } = request;
+    let alone = status.is_empty()
+        && request.tag.is_empty()
+        && [r#type, queue, name, owner, order_by].iter().all(|word| word.is_empty())
+        && request.created_after.or(request.created_before).is_none();
+    if request.prefix.is_empty() || alone || request.recurring || request.failing {
+        return Ok(());
+    }
+    let detail = "cannot be combined with other filters or a sort order";
+    Err(Fault::invalid(
+        "prefix",
+        detail,
+        "omit the other filters and the sort order, or add `recurring`",
+    ))
+}

@@ -1,0 +1,264 @@
+//! What an attempt prints: live from its worker through the leader, or what was kept of it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_client::api::Fault;
+use dtask_core::ask::{Reply, Request};
+use dtask_core::id::{RunNumber, Token};
+use dtask_core::state::view::AttemptView;
+use dtask_core::tail;
+use dtask_proto::v1;
+use tokio::time::Instant;
+use tonic::Streaming;
+
+use crate::convert::rejected;
+use crate::host::inbox::Pieces;
+use crate::service::forward::{Line, Tasks, marked};
+use crate::service::{Call, Calls, No, names, odd};
+
+/// A reader that does not follow is given what the worker holds: what comes within this.
+const HELD_MAX: Duration = Duration::from_millis(500);
+/// A command may print without a pause: such a reader gets no more than a few times what a worker holds.
+const GIVEN_BYTES_MAX: usize = 4 << 20;
+/// Nor does it wait for more after this.
+const GIVEN_MAX: Duration = Duration::from_secs(5);
+/// A reader that follows leaves by itself.
+const FOLLOW_MAX: Duration = Duration::from_secs(365 * 86_400);
+
+/// A log on its way to its reader.
+pub struct LogReader {
+    source: Source,
+    /// The reader stays until the attempt has ended.
+    follow: bool,
+    /// The next byte that the reader wants.
+    place: u64,
+    /// When it began, and what it has been given.
+    given: (Instant, usize),
+}
+
+enum Source {
+    /// This node leads and relays the worker's output.
+    Here(Pieces),
+    /// The leader's stream, and the connection that it comes over.
+    Leader(Box<(Streaming<v1::LogChunk>, Line)>),
+    /// What was kept.
+    Kept(Option<v1::LogChunk>),
+}
+
+impl Calls {
+    /// Opens an attempt's log.
+    pub async fn logs(
+        &self,
+        call: Call,
+        mut request: v1::StreamLogsRequest,
+    ) -> Result<LogReader, Fault> {
+        names::lengthen(&mut [&mut request.task_id]);
+        let meant = self.meant(&mut request).await?;
+        self.may_look_at(&request.task_id).await?;
+        let token = match meant {
+            Some(view) if view.outcome.is_some() => return Ok(kept(&request, view)),
+            Some(view) => Some(view.token),
+            None => None,
+        };
+        let (follow, offset) = (request.follow, request.offset);
+        let reader =
+            |source| LogReader { source, follow, place: offset, given: (Instant::now(), 0) };
+        let question =
+            Request::Follow { id: request.task_id.as_str().into(), token, offset, attached: false };
+        let mut pieces = self.node.follow(question).await?;
+        // The first answer says where the log is; only then is it known what to do.
+        let wait = if follow { FOLLOW_MAX } else { HELD_MAX };
+        match tokio::time::timeout(wait, pieces.next()).await {
+            Ok(Some(Reply::Rejected(rejection))) => {
+                match crate::service::refusal(call, rejection) {
+                    No::AskLeader(address) => {
+                        let read = |mut client: Tasks| async move {
+                            client.stream_logs(marked(request)).await
+                        };
+                        let stream = self.leaders.stream(&address, read).await?;
+                        Ok(reader(Source::Leader(Box::new(stream))))
+                    }
+                    No::Refused(fault) => Err(fault),
+                }
+            }
+            Ok(Some(Reply::NotLive { .. })) => self.ended(&request, token).await,
+            Ok(Some(first)) => {
+                // It may have moved while it was waited for.
+                self.may_look_at(&request.task_id).await?;
+                pieces.put_back(first);
+                Ok(reader(Source::Here(pieces)))
+            }
+            Ok(None) => Err(Fault::stopping()),
+            // Nothing was printed yet.
+            Err(_) => Ok(reader(Source::Kept(None))),
+        }
+    }
+
+    /// The attempt that is meant when the request names one, or a run. Fills in the task.
+    async fn meant(
+        &self,
+        request: &mut v1::StreamLogsRequest,
+    ) -> Result<Option<AttemptView>, Fault> {
+        if let Some(id) = request.execution_id {
+            let row = self.attempt(Token(id), false).await?;
+            if !request.task_id.is_empty() && *row.task_id != *request.task_id {
+                return Err(Fault::not_found("this task's execution", &id.to_string()));
+            }
+            self.may_look_into(&row).await?;
+            request.task_id = row.task_id.into();
+            return Ok(Some(row.view));
+        }
+        if request.run.is_none() && request.follow {
+            return Ok(None);
+        }
+        self.has_run(&request.task_id, request.run, false).await?;
+        self.latest(&request.task_id, request.run.map(RunNumber)).await
+    }
+
+    /// The latest attempt of a task, or of one of its runs.
+    pub(in crate::service) async fn latest(
+        &self,
+        task_id: &str,
+        run: Option<RunNumber>,
+    ) -> Result<Option<AttemptView>, Fault> {
+        let question = Request::Attempts { id: task_id.into(), whole: None, stale: false };
+        let (serial, live) = match self.put(Call::default(), question).await {
+            Ok(Reply::Attempts { task, attempts, .. }) => (Some(task.serial), attempts),
+            Ok(Reply::NotLive { .. }) => (None, Vec::new()),
+            Ok(reply) => return Err(odd(&reply)),
+            Err(No::Refused(fault)) => return Err(fault),
+            Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+        };
+        let fits = |view: &AttemptView| run.is_none_or(|run| view.run == run);
+        let newest = live.into_iter().filter(fits).max_by_key(|view| view.token);
+        match newest {
+            Some(view) if view.outcome.is_some() => self.whole_attempt(task_id, view.token).await,
+            Some(view) => Ok(Some(view)),
+            None => self.latest_stored(task_id, serial, run).await,
+        }
+    }
+
+    async fn latest_stored(
+        &self,
+        task_id: &str,
+        serial: Option<u64>,
+        run: Option<RunNumber>,
+    ) -> Result<Option<AttemptView>, Fault> {
+        let Some(history) = self.history().await? else { return Ok(None) };
+        let only = self.may_look_at(task_id).await?.or(serial);
+        let latest =
+            history.latest_execution(task_id, run).await.map_err(|away| self.away(&away))?;
+        let latest = latest.filter(|row| only.is_none_or(|it| it == row.incarnation));
+        let losses = self.losses(history, task_id, run).await?;
+        if let Err(fault) = losses.check_task() {
+            // A live task is affected only if the row of an earlier task with its id hides its executions.
+            let row = history.task(task_id).await.map_err(|away| self.away(&away))?;
+            if serial.is_none_or(|serial| row.is_some_and(|row| row.serial != serial)) {
+                return Err(fault);
+            }
+        }
+        losses.check_latest(latest.as_ref().map(|row| row.view.token))?;
+        Ok(latest.map(|row| row.view))
+    }
+
+    /// The log of a task that has left memory.
+    async fn ended(
+        &self,
+        request: &v1::StreamLogsRequest,
+        token: Option<Token>,
+    ) -> Result<LogReader, Fault> {
+        let view = match token {
+            Some(token) => Some(self.attempt(token, false).await?.view),
+            None => self.latest(&request.task_id, request.run.map(RunNumber)).await?,
+        };
+        if let Some(view) = view {
+            return Ok(kept(request, view));
+        }
+        // No attempt was ever made: an unknown task says so, a known one printed nothing.
+        self.view(&request.task_id, false).await?;
+        Ok(LogReader {
+            source: Source::Kept(None),
+            follow: false,
+            place: request.offset,
+            given: (Instant::now(), 0),
+        })
+    }
+}
+
+/// What was kept of an attempt that has ended, from where the reader stands.
+fn kept(request: &v1::StreamLogsRequest, view: AttemptView) -> LogReader {
+    let (begin, data) = tail::read(&view.tail);
+    let offset = begin.max(request.offset);
+    let skip = usize::try_from(offset - begin).unwrap_or(usize::MAX).min(data.len());
+    let piece = chunk(view.token, request.offset, (offset, data.slice(skip..)));
+    let piece = v1::LogChunk { end: view.outcome.is_some(), ..piece };
+    LogReader {
+        source: Source::Kept(Some(piece)),
+        follow: false,
+        place: offset,
+        given: (Instant::now(), 0),
+    }
+}
+
+impl LogReader {
+    /// Whether more may come than what is at hand.
+    pub const fn is_live(&self) -> bool {
+        match self.source {
+            Source::Here(_) | Source::Leader(_) => self.follow,
+            Source::Kept(_) => false,
+        }
+    }
+
+    /// The next piece; `None` at the end.
+    pub async fn next(&mut self) -> Option<Result<v1::LogChunk, Fault>> {
+        let (since, bytes) = self.given;
+        let left = GIVEN_MAX.saturating_sub(since.elapsed());
+        let wait = if self.follow { FOLLOW_MAX } else { HELD_MAX.min(left) };
+        let has_had_enough = !self.follow && bytes >= GIVEN_BYTES_MAX;
+        let reply = match &mut self.source {
+            Source::Kept(chunk) => return chunk.take().map(Ok),
+            Source::Leader(stream) => {
+                return match stream.0.message().await {
+                    Ok(chunk) => chunk.map(Ok),
+                    Err(status) => {
+                        Some(Err(Fault::from_status(&status).unwrap_or_else(Fault::no_leader)))
+                    }
+                };
+            }
+            Source::Here(_) if has_had_enough => return None,
+            Source::Here(pieces) => tokio::time::timeout(wait, pieces.next()).await,
+        };
+        match reply {
+            Ok(Some(Reply::Output { token, offset, data, end, stderr: _ })) => {
+                if end {
+                    self.source = Source::Kept(None);
+                }
+                let piece = chunk(token, self.place, (offset, data));
+                self.given.1 += piece.data.len();
+                self.place = offset + piece.data.len() as u64;
+                Some(Ok(v1::LogChunk { end, ..piece }))
+            }
+            Ok(Some(Reply::Rejected(rejection))) => {
+                self.source = Source::Kept(None);
+                Some(Err(rejected(rejection)))
+            }
+            Ok(Some(reply)) => {
+                self.source = Source::Kept(None);
+                Some(Err(odd(&reply)))
+            }
+            // Cut off because it read too slowly, or because the node stops: it resumes by offset.
+            Ok(None) => {
+                self.source = Source::Kept(None);
+                Some(Err(Fault::no_leader()))
+            }
+            Err(_) => None,
+        }
+    }
+}
+
+/// A piece for a reader that wants what begins at `place`.
+pub(super) fn chunk(token: Token, place: u64, (offset, data): (u64, Bytes)) -> v1::LogChunk {
+    let missing = offset.saturating_sub(place);
+    v1::LogChunk { execution_id: token.0, offset, data, missing, ..v1::LogChunk::default() }
+}

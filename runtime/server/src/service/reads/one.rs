@@ -1,0 +1,273 @@
+//! Looking at one thing: a task, its status, an execution, the cluster; and waiting.
+
+use std::time::Duration;
+
+use dtask_client::api::{Fault, Reason};
+use dtask_core::ask::{Reply, Request};
+use dtask_core::id::Token;
+use dtask_core::state::outbox::AttemptRow;
+use dtask_core::state::view::{AttemptView, TaskView};
+use dtask_proto::v1;
+use tonic::Code;
+
+use super::labels::Labels;
+use super::stored::rejected;
+use crate::convert::{behind, views};
+use crate::ports::{HistoryRead, LossQuery};
+use crate::service::{Call, Calls, No, names, odd};
+
+/// How long a read waits for the history database to come level (P8.7).
+pub(in crate::service) const LEVEL_MAX: Duration = Duration::from_secs(2);
+/// How long a stale read waits for the cursor of a database that seems to be behind.
+const STALE_LEVEL_MAX: Duration = Duration::from_millis(200);
+/// How long the leader is waited for when it only adds a reason.
+pub(super) const REASON_MAX: Duration = Duration::from_secs(1);
+/// How far this node may lag and still be ready.
+const READY_MAX: Duration = Duration::from_secs(5);
+
+impl Calls {
+    /// One task.
+    pub async fn task(&self, mut request: v1::GetTaskRequest) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id]);
+        let mut task = views::task(self.view(&request.id, request.stale).await?);
+        if task.status() == v1::TaskStatus::Ready && task.wait.is_none() && !request.stale {
+            task.wait = self.why_ready(request.id).await;
+        }
+        Ok(task)
+    }
+
+    /// How one task stands.
+    pub async fn task_status(
+        &self,
+        mut request: v1::GetTaskRequest,
+    ) -> Result<v1::GetStatusResponse, Fault> {
+        names::lengthen(&mut [&mut request.id]);
+        let mut status = views::task_status(self.view(&request.id, request.stale).await?);
+        if status.status() == v1::TaskStatus::Ready && status.wait.is_none() && !request.stale {
+            status.wait = self.why_ready(request.id).await;
+        }
+        Ok(status)
+    }
+
+    /// State first, then history (P8.7).
+    pub(in crate::service) async fn view(&self, id: &str, stale: bool) -> Result<TaskView, Fault> {
+        match self.put(Call::default(), Request::Task { id: id.into(), stale }).await {
+            Ok(Reply::Task(view)) => Ok(*view),
+            Ok(Reply::NotLive { .. }) => self.stored(id).await,
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+
+    /// Refuses a run that the task has not had: they are counted from 1 without a gap. Whoever names
+    /// one would else wait for ever, or take the silence for a run that did nothing.
+    pub(in crate::service) async fn has_run(
+        &self,
+        id: &str,
+        run: Option<u32>,
+        stale: bool,
+    ) -> Result<(), Fault> {
+        let Some(run) = run else { return Ok(()) };
+        let runs = self.view(id, stale).await?.runs_count;
+        if (1..=runs).contains(&run) {
+            return Ok(());
+        }
+        let latest = match runs {
+            0 => "it has not run yet".to_owned(),
+            runs => format!("its latest run is {runs}"),
+        };
+        let detail = format!("task {id} has no run {run}: {latest}");
+        Err(Fault::new(Code::NotFound, Reason::NotFound, detail))
+    }
+
+    pub(in crate::service) fn away(&self, away: &crate::ports::HistoryAway) -> Fault {
+        tracing::warn!(node = self.status.id.0, error = %away, "history query failed");
+        Fault::history_unavailable()
+    }
+
+    /// Waits until this node has applied what was committed when the call came, and the database
+    /// has what was applied then. False when the database stays behind. A stale read waits for
+    /// neither, unless changes have already waited longer than any other read would.
+    pub(in crate::service) async fn level(
+        &self,
+        history: &dyn HistoryRead,
+        stale: bool,
+    ) -> Result<bool, Fault> {
+        if stale {
+            let view = self.own_view().await?;
+            let keeps_up = Duration::from_millis(view.history_age_ms) < LEVEL_MAX;
+            return Ok(keeps_up || history.covers(view.changes, STALE_LEVEL_MAX).await);
+        }
+        let changes = self.applied().await?;
+        Ok(history.covers(changes, LEVEL_MAX).await)
+    }
+
+    /// Waits until this node has applied what was committed when the call came; tells the last change
+    /// that exists then.
+    pub(in crate::service) async fn applied(&self) -> Result<u64, Fault> {
+        match self.put(Call::default(), Request::Barrier).await {
+            Ok(Reply::Applied { changes, .. }) => Ok(changes),
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+
+    /// One execution.
+    pub async fn execution(
+        &self,
+        request: v1::GetExecutionRequest,
+    ) -> Result<v1::Execution, Fault> {
+        let row = self.attempt(Token(request.id), request.stale).await?;
+        self.may_look_into(&row).await?;
+        let task_id = row.task_id.clone();
+        let labels = match self.own_history().await? {
+            Some(history) => history.labels(vec![task_id.clone()]).await,
+            None => Ok(Vec::new()),
+        };
+        let labels: Labels = labels.map_err(|away| self.away(&away))?.into_iter().collect();
+        let mut execution = labels.execution(row);
+        self.add_progress(&task_id, std::slice::from_mut(&mut execution), request.stale).await;
+        Ok(execution)
+    }
+
+    /// The row of an attempt, with what memory knows better.
+    pub(in crate::service) async fn attempt(
+        &self,
+        token: Token,
+        stale: bool,
+    ) -> Result<AttemptRow, Fault> {
+        let missing = || Fault::not_found("execution", &token.to_string());
+        let Some(history) = self.history().await? else {
+            return Err(Fault::no_history());
+        };
+        let mut level = self.level(history, stale).await?;
+        let read = async || history.execution(token).await.map_err(|away| self.away(&away));
+        let mut row = read().await?;
+        if row.is_none() && stale && level {
+            // The execution may be in memory, where it cannot be found without its task's id.
+            level = history.covers(self.own_view().await?.changes, LEVEL_MAX).await;
+            row = read().await?;
+        }
+        if let Some(running) = row.take_if(|row| row.view.outcome.is_none()) {
+            if let Some(view) = self.live_attempt(&running.task_id, token).await {
+                return Ok(AttemptRow { view, ..running });
+            }
+            // It left memory after its row was read, so its last row is stored by now.
+            self.history().await?;
+            row = read().await?;
+        }
+        if let Some(ended) = row.take_if(|row| row.view.outcome.is_some()) {
+            return Ok(ended);
+        }
+        let losses = history.losses(LossQuery::Executions(vec![token])).await;
+        if !losses.map_err(|away| self.away(&away))?.is_empty() {
+            return Err(rejected("this execution"));
+        }
+        row.ok_or_else(|| if level { missing() } else { Fault::history_unavailable() })
+    }
+
+    /// An attempt that is in memory, whole.
+    async fn live_attempt(&self, task_id: &str, token: Token) -> Option<AttemptView> {
+        let question = Request::Attempts { id: task_id.into(), whole: Some(token), stale: true };
+        match self.put(Call::default(), question).await {
+            Ok(Reply::Attempts { attempts, .. }) => {
+                attempts.into_iter().find(|live| live.token == token)
+            }
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    /// An attempt of a list with what it gave and printed. `None` when nobody has it any more.
+    pub(in crate::service) async fn whole_attempt(
+        &self,
+        task_id: &str,
+        token: Token,
+    ) -> Result<Option<AttemptView>, Fault> {
+        if let Some(live) = self.live_attempt(task_id, token).await {
+            return Ok(Some(live));
+        }
+        let Some(history) = self.own_history().await? else { return Ok(None) };
+        // The row of an attempt that has ended is final, even in a database that is behind.
+        let row = history.execution(token).await.map_err(|away| self.away(&away))?;
+        if let Some(ended) = row.filter(|row| row.view.outcome.is_some()) {
+            return Ok(Some(ended.view));
+        }
+        match self.attempt(token, true).await {
+            Ok(row) => Ok(Some(row.view)),
+            Err(fault) if fault.is(Reason::NotFound) => Ok(None),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    /// What somebody is told who came to the wrong one of this node's two ports. `wanted` picks the
+    /// address that was meant.
+    pub async fn other_port(&self, wanted: impl Fn(v1::Node) -> String) -> String {
+        let id = self.status().id;
+        let cluster = self.cluster().await.unwrap_or_default();
+        let own = cluster.nodes.into_iter().find(|node| node.id == id.0);
+        // A node that serves no HTTP, or that does not answer.
+        let at = own.map(wanted).filter(|address| !address.is_empty());
+        at.unwrap_or_else(|| "the node's other port".to_owned())
+    }
+
+    /// The cluster as this node sees it, at once.
+    pub async fn cluster(&self) -> Result<v1::Cluster, Fault> {
+        match self.put(Call::default(), Request::Cluster).await {
+            Ok(Reply::Cluster(view)) => {
+                let mut cluster = views::cluster(*view);
+                cluster.troubles.extend(self.status().troubles().list());
+                #[cfg(not(madsim))]
+                {
+                    cluster.closed = self.status().door().locks().is_some();
+                    cluster.caller_role =
+                        crate::edge::auth::caller_role().map(|role| role.name().into());
+                }
+                // P9.5: without a database what has ended stays for a while, and waits for nothing.
+                if self.history.is_none() {
+                    cluster.history_age = 0;
+                }
+                Ok(cluster)
+            }
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+
+    /// Whether a leader is known and this node is less than five seconds behind it, and what an
+    /// operator should know although it serves. History that is behind stops nothing, so the node
+    /// stays in service until new tasks are refused for it (P9.5).
+    ///
+    /// # Errors
+    /// The reason, for people.
+    pub async fn ready(&self) -> Result<Option<String>, Fault> {
+        let mut cluster = self.cluster().await?;
+        // Strangers may ask, and the trouble names the database.
+        if cluster.closed {
+            cluster.history_trouble = "run `dtask cluster doctor` for the cause".to_owned();
+        }
+        if cluster.leader.is_none() {
+            return Err(Fault::no_leader());
+        }
+        let trouble = behind(&cluster);
+        if cluster.history_full {
+            let detail = trouble.unwrap_or_else(|| {
+                "the history backlog is full, so new tasks are being rejected".to_owned()
+            });
+            return Err(Fault::new(Code::Unavailable, Reason::HistoryUnavailable, detail));
+        }
+        let barrier = self.put(Call::default(), Request::Barrier);
+        match tokio::time::timeout(READY_MAX, barrier).await {
+            Ok(Ok(_)) => Ok(trouble),
+            Ok(Err(No::Refused(fault))) => Err(fault),
+            Ok(Err(No::AskLeader(_))) => Err(Fault::no_leader()),
+            Err(_) => {
+                let detail =
+                    format!("this node is more than {} s behind the leader", READY_MAX.as_secs());
+                Err(Fault::new(Code::Unavailable, Reason::Lagging, detail))
+            }
+        }
+    }
+}

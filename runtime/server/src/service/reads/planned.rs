@@ -1,0 +1,67 @@
+//! Lists of schedules by what comes next, from memory, where they stand in that order.
+
+use dtask_client::api::Fault;
+use dtask_core::ask::{Reply, Request, TaskFilter};
+use dtask_proto::v1;
+
+use super::list::Walk;
+use crate::convert::views;
+use crate::service::page::{Place, Weight};
+use crate::service::{Call, Calls, No, odd};
+
+impl Calls {
+    /// A page of schedules by their next fire time. Those whose clocks stand come last, in no order.
+    pub(in crate::service) async fn planned(
+        &self,
+        walk: Walk,
+        place: Option<Place>,
+    ) -> Result<v1::ListTasksResponse, Fault> {
+        let (most, mut stale, full) = (walk.limit as usize, walk.stale, walk.full);
+        let unplanned = TaskFilter { unplanned: true, ..walk.filter.clone() };
+        let mut after = match place {
+            Some(Place::Walk(cursor)) => {
+                return self.walk(Walk { filter: unplanned, ..walk }, cursor).await;
+            }
+            Some(Place::Moment(moment)) => Some(moment),
+            Some(_) | None => None,
+        };
+        let (mut tasks, mut weight) = (Vec::new(), Weight::default());
+        loop {
+            // A page of full rows may end behind each of them.
+            let limit = if full { 1 } else { (most - tasks.len()) as u32 };
+            let filter = Box::new(walk.filter.clone());
+            let question = Request::Upcoming { filter, after, limit, stale };
+            let found = match self.put(Call::default(), question).await {
+                Ok(Reply::Upcoming { tasks: found, next, .. }) => {
+                    after = next;
+                    found
+                }
+                Ok(reply) => return Err(odd(&reply)),
+                Err(No::Refused(fault)) => return Err(fault),
+                Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+            };
+            let mut heavy = false;
+            for row in found {
+                let Some(row) = self.in_view(row, full, &walk.filter).await? else { continue };
+                let task = views::task(row);
+                heavy |= weight.add(&task);
+                tasks.push(task);
+            }
+            // What this node has applied stays applied.
+            stale = true;
+            let Some(moment) = after else { break };
+            if heavy || tasks.len() >= most {
+                let next_page_token = Place::Moment(moment).token(walk.fingerprint);
+                return Ok(v1::ListTasksResponse { tasks, next_page_token, partial: false });
+            }
+        }
+        if tasks.len() >= most {
+            let next_page_token = Place::Walk(0).token(walk.fingerprint);
+            return Ok(v1::ListTasksResponse { tasks, next_page_token, partial: false });
+        }
+        let left = (most - tasks.len()) as u32;
+        let rest = self.walk(Walk { filter: unplanned, limit: left, stale, ..walk }, 0).await?;
+        tasks.extend(rest.tasks);
+        Ok(v1::ListTasksResponse { tasks, ..rest })
+    }
+}

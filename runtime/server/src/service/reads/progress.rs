@@ -1,0 +1,63 @@
+//! How far running attempts have come. Only the leader knows; when it says nothing, an answer goes
+//! without.
+
+use std::collections::BTreeMap;
+
+use dtask_core::ask::{Reply, Request};
+use dtask_proto::v1::{self, ExecutionStatus};
+
+use super::one::REASON_MAX;
+use crate::service::forward::{Kind, Tasks, marked};
+use crate::service::{Call, Calls, No};
+
+type ByExecution = BTreeMap<u64, v1::Progress>;
+
+impl Calls {
+    /// Fills in the progress of executions of one task.
+    pub(super) async fn add_progress(&self, id: &str, all: &mut [v1::Execution], stale: bool) {
+        if all.iter().all(|execution| execution.status() != ExecutionStatus::Running) {
+            return;
+        }
+        let known = if stale || self.status.leads() {
+            self.own_progress(id).await
+        } else {
+            self.leaders_progress(id).await
+        };
+        let Some(mut known) = known else { return };
+        for execution in all {
+            execution.progress = known.remove(&execution.id);
+        }
+    }
+
+    async fn own_progress(&self, id: &str) -> Option<ByExecution> {
+        let question = Request::Attempts { id: id.into(), whole: None, stale: true };
+        let Ok(Reply::Attempts { progress, .. }) = self.put(Call::default(), question).await else {
+            return None;
+        };
+        let each = progress.into_iter().map(|it| {
+            let (percent, note) = (it.percent.into(), it.note.into());
+            (it.token.0, v1::Progress { percent, note, at: it.at.as_micros() })
+        });
+        Some(each.collect())
+    }
+
+    /// The leader is asked for a stale answer, and so it asks nobody else.
+    async fn leaders_progress(&self, id: &str) -> Option<ByExecution> {
+        // Whatever only the leader answers tells where it is.
+        let Err(No::AskLeader(leader)) = self.put(Call::default(), Request::Workers).await else {
+            return None;
+        };
+        let request = v1::ListExecutionsRequest {
+            task_id: id.to_owned(),
+            status: vec![ExecutionStatus::Running.into()],
+            page_size: Some(1_000),
+            stale: true,
+            view: v1::View::Brief.into(),
+            ..v1::ListExecutionsRequest::default()
+        };
+        let ask = |mut client: Tasks| async move { client.list_executions(marked(request)).await };
+        let asked = self.leaders.call(&leader, Kind::Read, ask);
+        let list = tokio::time::timeout(REASON_MAX, asked).await.ok()?.ok()?;
+        Some(list.executions.into_iter().filter_map(|it| Some((it.id, it.progress?))).collect())
+    }
+}

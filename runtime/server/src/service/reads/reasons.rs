@@ -1,0 +1,57 @@
+//! Why a ready task does not run, at a node that does not lead: only the leader knows its workers (S27).
+
+use std::collections::BTreeMap;
+
+use dtask_core::ask::Request;
+use dtask_proto::v1::{self, WaitCode};
+use futures_util::future::join_all;
+
+use super::one::REASON_MAX;
+use crate::service::forward::{Kind, Tasks, marked};
+use crate::service::{Call, Calls, No};
+
+/// Questions to the leader for one page; tasks of further sorts are shown without a reason.
+const SORTS_MAX: usize = 32;
+
+impl Calls {
+    /// Of one task. The leader is asked for a stale answer, from its memory, and so it asks nobody else. One
+    /// that says nothing leaves the answer as it is.
+    pub(super) async fn why_ready(&self, id: String) -> Option<v1::Wait> {
+        // Whatever only the leader answers tells where it is.
+        let Err(No::AskLeader(leader)) = self.put(Call::default(), Request::Workers).await else {
+            return None;
+        };
+        let request = v1::GetTaskRequest { id, stale: true };
+        let ask = |mut client: Tasks| async move { client.get_status(marked(request)).await };
+        let asked = self.leaders.call(&leader, Kind::Read, ask);
+        tokio::time::timeout(REASON_MAX, asked).await.ok()?.ok()?.wait
+    }
+
+    /// Of a page. Tasks that need the same of workers wait for the same, so one of each sort is asked for.
+    pub(super) async fn add_reasons(&self, tasks: &mut [v1::Task]) {
+        let mut sorts = BTreeMap::<_, Vec<&mut v1::Task>>::new();
+        for task in tasks {
+            if task.status() == v1::TaskStatus::Ready && task.wait.is_none() {
+                let v1::Task { queue, r#type, require, slots, broadcast, .. } = &*task;
+                let sort = (queue.clone(), r#type.clone(), require.clone(), *slots, *broadcast);
+                sorts.entry(sort).or_default().push(task);
+            }
+        }
+        let tell = async |tasks: Vec<&mut v1::Task>| {
+            let Some(wait) = self.why_ready(tasks[0].id.clone()).await else { return };
+            let of_workers =
+                [WaitCode::NoWorkerForType, WaitCode::NoWorkerForLabels, WaitCode::NoFreeSlot];
+            if of_workers.contains(&wait.code()) {
+                for task in tasks {
+                    let since = task.updated_at;
+                    task.wait = Some(v1::Wait { since, position: None, ..wait.clone() });
+                }
+            }
+        };
+        let mut asked = Vec::new();
+        for tasks in sorts.into_values().take(SORTS_MAX) {
+            asked.push(tell(tasks));
+        }
+        join_all(asked).await;
+    }
+}

@@ -1,0 +1,236 @@
+//! Lists of a task's runs: the history database's rows, overlaid with the runs in memory (P8.7).
+
+use std::collections::BTreeMap;
+
+use dtask_client::api::Fault;
+use dtask_core::ask::{Reply, Request};
+use dtask_core::id::RunNumber;
+use dtask_core::state::view::{AttemptView, RunView, TaskView};
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+
+use super::stored::{Losses, rejected};
+use crate::convert::views;
+use crate::ports::{HistoryAway, HistoryRead, LossQuery, RunQuery};
+use crate::service::page::{Place, cut};
+use crate::service::{Call, Calls, No, names, odd, page};
+
+/// What memory holds of one task.
+pub(in crate::service) struct Live {
+    pub(in crate::service) task: TaskView,
+    pub(in crate::service) runs: Vec<RunView>,
+    pub(super) attempts: Vec<AttemptView>,
+}
+
+impl Calls {
+    /// A page of a task's runs.
+    pub async fn runs(
+        &self,
+        mut request: v1::ListRunsRequest,
+    ) -> Result<v1::ListRunsResponse, Fault> {
+        names::lengthen(&mut [&mut request.task_id]);
+        let limit = page::size(request.page_size)?;
+        let newest_first = page::newest_first(&request.order_by, "run", false)?;
+        let token = std::mem::take(&mut request.page_token);
+        request.page_size = None;
+        // A relative time differs on each page, so the range is not part of the fingerprint.
+        let [from, to] =
+            [request.from.take(), request.to.take()].map(|at| at.map(Timestamp::from_micros));
+        let in_range = |run: &RunView| {
+            from.is_none_or(|from| run.scheduled_for >= from)
+                && to.is_none_or(|to| run.scheduled_for < to)
+        };
+        let fingerprint = page::fingerprint(&request);
+        let after = match Place::read(&token, fingerprint)? {
+            Some(Place::Run(incarnation, run)) => Some((incarnation, run)),
+            Some(_) | None => None,
+        };
+        let only = self.may_look_at(&request.task_id).await?;
+        let task_id: Box<str> = request.task_id.as_str().into();
+        let live = self.live(&task_id, request.stale).await?;
+        let query =
+            RunQuery { task_id: task_id.clone(), newest_first, after, from, to, limit: limit + 1 };
+        let (history, mut partial) = self.readable(request.stale).await?;
+        let mut stored = match history {
+            Some(history) => self.rows(history.runs(query).await, &mut partial),
+            None => Vec::new(),
+        };
+        stored.retain(|row| is_meant(row.incarnation, only, live.as_ref()));
+        let of_task = LossQuery::OfTask { id: task_id.clone(), run: None };
+        let losses = Losses::new(match history {
+            Some(history) => self.rows(history.losses(of_task).await, &mut partial),
+            None => Vec::new(),
+        });
+        partial |= !losses.is_empty();
+        if live.is_none() {
+            losses.check_task()?;
+        }
+        if live.is_none() && stored.is_empty() && after.is_none() {
+            // A one-shot has no row of its own in `runs`: the task tells its only run.
+            let only = self.only_run(&task_id).await?.filter(in_range);
+            let runs = only.map(|run| views::run(&task_id, run)).into_iter().collect();
+            return Ok(v1::ListRunsResponse { runs, next_page_token: String::new(), partial });
+        }
+        let beyond = |key, place| if newest_first { key < place } else { key > place };
+        let mut rows: BTreeMap<(u64, RunNumber), RunView> = BTreeMap::new();
+        let whole = stored.len() <= limit as usize;
+        let last = stored.last().map(|row| (row.incarnation, row.view.run));
+        rows.extend(stored.into_iter().map(|row| ((row.incarnation, row.view.run), row.view)));
+        for (serial, run) in live.iter().flat_map(Live::only_runs) {
+            let key = (serial, run.run);
+            let here = whole || last.is_some_and(|last| !beyond(key, last));
+            if here && in_range(&run) && after.is_none_or(|after| beyond(key, after)) {
+                rows.insert(key, run);
+            }
+        }
+        let rows = in_order(rows, newest_first);
+        let (mut rows, next) = cut(rows, limit, |((serial, run), _)| Place::Run(*serial, *run));
+        let is_live = |number| live.iter().flat_map(|live| &live.runs).any(|run| run.run == number);
+        rows.retain(|((serial, run), _)| !losses.has_run(*serial, *run) || is_live(*run));
+        Ok(v1::ListRunsResponse {
+            runs: rows.into_iter().map(|(_, run)| views::run(&task_id, run)).collect(),
+            next_page_token: next.map_or_else(String::new, |place| place.token(fingerprint)),
+            partial,
+        })
+    }
+
+    /// One run of a task's newest life: three reads by key at most, however many runs it has had.
+    pub async fn run(&self, task_id: &str, number: u32, stale: bool) -> Result<v1::Run, Fault> {
+        let task_id = &mut task_id.to_owned();
+        names::lengthen(&mut [task_id]);
+        let task_id = task_id.as_str();
+        self.may_look_at(task_id).await?;
+        let number = RunNumber(number);
+        let shown = |run| views::run(task_id, run);
+        let live = self.live(task_id, stale).await?;
+        let found = live.iter().flat_map(|live| &live.runs).find(|run| run.run == number);
+        if let Some(run) = found {
+            return Ok(shown(run.clone()));
+        }
+        let missing = || Fault::not_found("this task's run", &number.to_string());
+        let Some(history) = self.history().await? else { return Err(missing()) };
+        self.level(history, stale).await?;
+        let losses = self.losses(history, task_id, Some(number)).await?;
+        if live.is_none() {
+            losses.check_task()?;
+        }
+        let read = async |newest_first, after| {
+            let query = RunQuery {
+                task_id: task_id.into(),
+                newest_first,
+                after,
+                limit: 1,
+                ..RunQuery::default()
+            };
+            let rows = history.runs(query).await.map_err(|away| self.away(&away))?;
+            Ok::<_, Fault>(rows.into_iter().next())
+        };
+        let serial = match &live {
+            Some(live) => Some(live.task.serial),
+            None => read(true, None).await?.map(|newest| newest.incarnation),
+        };
+        let Some(serial) = serial else {
+            // A one-shot has no row of its own in `runs`.
+            let only = self.only_run(task_id).await?.filter(|run| run.run == number);
+            return only.map(shown).ok_or_else(missing);
+        };
+        if losses.has_run(serial, number) {
+            return Err(rejected("this run"));
+        }
+        let before = (serial, RunNumber(number.0.saturating_sub(1)));
+        let row = read(false, Some(before)).await?;
+        let row = row.filter(|row| (row.incarnation, row.view.run) == (serial, number));
+        if row.is_none() {
+            losses.check_task()?;
+        }
+        row.map(|row| shown(row.view)).ok_or_else(missing)
+    }
+
+    /// The run of a one-shot that history alone has: its task's row, and the times of its latest
+    /// attempt.
+    pub(in crate::service) async fn only_run(
+        &self,
+        task_id: &str,
+    ) -> Result<Option<RunView>, Fault> {
+        let task = self.stored(task_id).await?;
+        let Some(mut run) = task.last_run else { return Ok(None) };
+        run.finished_at = task.finished_at;
+        if let Some(history) = self.history().await? {
+            let latest = history.latest_execution(task_id, None).await;
+            let latest = latest.map_err(|away| self.away(&away))?;
+            let latest = latest.filter(|row| row.incarnation == task.serial);
+            // If the latest attempt's row was rejected, the run is shown without an execution.
+            let losses = self.losses(history, task_id, None).await?;
+            let latest = latest.filter(|row| losses.check_latest(Some(row.view.token)).is_ok());
+            run.token = latest.as_ref().map(|row| row.view.token);
+            run.started_at = latest.map(|row| row.view.opened_at);
+        }
+        Ok(Some(run))
+    }
+
+    /// The history database once it is level, and whether rows may be missing: from one that is away
+    /// or behind. Without a database there is nothing to miss.
+    pub(in crate::service) async fn readable(
+        &self,
+        stale: bool,
+    ) -> Result<(Option<&dyn HistoryRead>, bool), Fault> {
+        match self.history().await {
+            Ok(Some(history)) => {
+                let level = self.level(history, stale).await?;
+                Ok((Some(history), !level))
+            }
+            Ok(None) => Ok((None, false)),
+            Err(_) => Ok((None, true)),
+        }
+    }
+
+    /// What was read; nothing, and that it is partial, of a database that has gone away.
+    pub(in crate::service) fn rows<T: Default>(
+        &self,
+        read: Result<T, HistoryAway>,
+        partial: &mut bool,
+    ) -> T {
+        read.unwrap_or_else(|away| {
+            self.away(&away);
+            *partial = true;
+            T::default()
+        })
+    }
+
+    /// What memory holds of a task; `None` when it holds nothing.
+    pub(in crate::service) async fn live(
+        &self,
+        id: &str,
+        stale: bool,
+    ) -> Result<Option<Live>, Fault> {
+        let question = Request::Attempts { id: id.into(), whole: None, stale };
+        match self.put(Call::default(), question).await {
+            Ok(Reply::Attempts { task, runs, attempts, .. }) => {
+                Ok(Some(Live { task: *task, runs, attempts }))
+            }
+            Ok(Reply::NotLive { .. }) => Ok(None),
+            Ok(reply) => Err(odd(&reply)),
+            Err(No::Refused(fault)) => Err(fault),
+            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        }
+    }
+}
+
+impl Live {
+    fn only_runs(&self) -> Vec<(u64, RunView)> {
+        self.runs.iter().map(|run| (self.task.serial, run.clone())).collect()
+    }
+}
+
+/// Until history has the row of a new task, it answers with those of an earlier one of that id.
+pub(super) fn is_meant(incarnation: u64, only: Option<u64>, live: Option<&Live>) -> bool {
+    only.or(live.map(|live| live.task.serial)).is_none_or(|serial| serial == incarnation)
+}
+
+pub(super) fn in_order<K, V>(rows: BTreeMap<K, V>, newest_first: bool) -> Vec<(K, V)> {
+    let mut rows: Vec<_> = rows.into_iter().collect();
+    if newest_first {
+        rows.reverse();
+    }
+    rows
+}

@@ -1,0 +1,106 @@
+//! Reads of tasks that have left memory, and the checks that keep them from giving a wrong answer.
+//!
+//! The history database proves something only if its cursor covers every change that has left this
+//! node's memory, which [`Calls::history`] checks, and if it did not reject the row in question.
+
+use dtask_client::api::{Fault, Reason};
+use dtask_core::id::{RunNumber, Token};
+use dtask_core::state::view::{AttemptView, TaskView};
+use tonic::Code;
+
+use crate::ports::{HistoryRead, Loss, LossQuery, Lost, StoredTask};
+use crate::service::Calls;
+
+/// The rejected rows of one task.
+#[derive(Debug, Default)]
+pub(in crate::service) struct Losses(Vec<Loss>);
+
+impl Calls {
+    /// A task that is not in memory. A task leaves memory only once it is stored, so a task that an
+    /// up-to-date database neither has nor rejected does not exist (P8.6).
+    pub(in crate::service) async fn stored(&self, id: &str) -> Result<TaskView, Fault> {
+        Ok(self.stored_task(id, false).await?.0)
+    }
+
+    /// Like [`Self::stored`], and with the task's latest attempt if `with_execution`. The attempt is
+    /// omitted if the database rejected any row of the task, because a later one may be missing.
+    pub(in crate::service) async fn stored_task(
+        &self,
+        id: &str,
+        with_execution: bool,
+    ) -> Result<(TaskView, Option<AttemptView>), Fault> {
+        let missing = || Fault::not_found("task", id);
+        let Some(history) = self.history().await? else { return Err(missing()) };
+        let StoredTask { losses, task, execution } =
+            history.stored_task(id, with_execution).await.map_err(|away| self.away(&away))?;
+        let losses = Losses(losses);
+        if losses.is_deleted() {
+            return Err(missing());
+        }
+        losses.check_task()?;
+        let view = task.ok_or_else(missing)?;
+        self.shown(&view)?;
+        let execution = execution.filter(|row| losses.is_empty() && row.incarnation == view.serial);
+        Ok((view, execution.map(|row| row.view)))
+    }
+
+    /// The rejected rows of a task, or of the task and one of its runs.
+    pub(in crate::service) async fn losses(
+        &self,
+        history: &dyn HistoryRead,
+        id: &str,
+        run: Option<RunNumber>,
+    ) -> Result<Losses, Fault> {
+        let losses = history.losses(LossQuery::OfTask { id: id.into(), run }).await;
+        losses.map(Losses).map_err(|away| self.away(&away))
+    }
+}
+
+impl Losses {
+    pub(in crate::service) const fn new(losses: Vec<Loss>) -> Self {
+        Self(losses)
+    }
+
+    pub(in crate::service) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The newest rejected row of the task itself.
+    fn of_task(&self) -> Option<&Loss> {
+        self.0.iter().find(|loss| matches!(loss.lost, Lost::Task { .. }))
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.of_task().is_some_and(|loss| loss.lost == Lost::Task { deleted: true })
+    }
+
+    /// Fails if the task's own row is missing or outdated. Its runs and executions are found through
+    /// that row.
+    pub(in crate::service) fn check_task(&self) -> Result<(), Fault> {
+        self.of_task().map_or(Ok(()), |_| Err(rejected("this task")))
+    }
+
+    /// Fails if the row of an execution from `newest` on is missing or outdated, so that `newest` is
+    /// not the latest execution or not as stored.
+    pub(in crate::service) fn check_latest(&self, newest: Option<Token>) -> Result<(), Fault> {
+        let is_later = |loss: &Loss| matches!(loss.lost, Lost::Execution { token, .. } if Some(token) >= newest);
+        if self.0.iter().any(is_later) { Err(rejected("the latest execution")) } else { Ok(()) }
+    }
+
+    pub(in crate::service) fn has_run(&self, incarnation: u64, run: RunNumber) -> bool {
+        self.0.iter().any(|loss| loss.incarnation == incarnation && loss.lost == Lost::Run(run))
+    }
+
+    pub(in crate::service) fn has_execution(&self, id: Token) -> bool {
+        self.0.iter().any(|loss| matches!(loss.lost, Lost::Execution { token, .. } if token == id))
+    }
+}
+
+/// The answer for something whose row the database rejected.
+pub(in crate::service) fn rejected(what: &str) -> Fault {
+    let detail = format!(
+        "the history database rejected the row for {what}, so its outcome is unknown; see table \
+         dtask_rejected for the reason"
+    );
+    Fault::new(Code::FailedPrecondition, Reason::HistoryGap, detail)
+}

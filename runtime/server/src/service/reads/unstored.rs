@@ -1,0 +1,81 @@
+//! Adds live tasks to a page of the history database when the database lacks their rows: it is
+//! behind, for example on a full disk, or it rejected them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dtask_client::api::Fault;
+use dtask_core::ask::{Reply, Request, TaskFilter};
+use dtask_core::state::view::TaskView;
+use tokio::time::Instant;
+
+use super::list::{WALK_MAX, WALKED_AT_ONCE, Walk};
+use crate::ports::{HistoryRead, LossQuery};
+use crate::service::{Call, Calls, No, odd};
+
+/// The tasks for which a page of the database cannot be trusted.
+#[derive(Debug)]
+pub(super) struct Unstored {
+    /// The database lacks recent changes, so any live task can be missing.
+    pub(super) behind: bool,
+    /// Ids of the tasks whose latest row the database rejected.
+    pub(super) rejected: BTreeSet<Box<str>>,
+}
+
+impl Calls {
+    /// Finds out what the database lacks. `None` when it cannot be read.
+    pub(super) async fn unstored(
+        &self,
+        history: &dyn HistoryRead,
+        behind: bool,
+    ) -> Option<Unstored> {
+        let losses = history.losses(LossQuery::Tasks).await;
+        let losses = losses.map_err(|away| self.away(&away)).ok()?;
+        Some(Unstored { behind, rejected: losses.into_iter().map(|loss| loss.task_id).collect() })
+    }
+
+    /// Merges the live tasks that the database may lack into `rows`, and keeps one row more than a page.
+    /// `key` gives a task's position in the list, or `None` if it belongs to an earlier page. `narrow`
+    /// restricts the filter to the page, given its last row so far, so that the node copies fewer tasks.
+    pub(super) async fn add_unstored<K: Ord + Send>(
+        &self,
+        rows: Vec<(K, TaskView)>,
+        unstored: &Unstored,
+        walk: &Walk,
+        key: impl Fn(&TaskView) -> Option<K> + Send,
+        narrow: impl Fn(&mut TaskFilter, Option<&TaskView>) + Send,
+    ) -> Result<Vec<(K, TaskView)>, Fault> {
+        if !unstored.behind && unstored.rejected.is_empty() {
+            return Ok(rows);
+        }
+        let mut rows: BTreeMap<K, TaskView> = rows.into_iter().collect();
+        let ids = (!unstored.behind).then(|| Vec::from_iter(unstored.rejected.iter().cloned()));
+        let (mut next, begun) = (Some(0), Instant::now());
+        // Memory is in no order, so each page walks all of it. A page that runs out of time is
+        // already marked as partial.
+        while let Some(cursor) = next.filter(|_| begun.elapsed() <= WALK_MAX) {
+            let mut filter = Box::new(walk.filter.clone());
+            narrow(
+                &mut filter,
+                rows.values().next_back().filter(|_| rows.len() > walk.limit as usize),
+            );
+            let (ids, limit) = (ids.clone(), WALKED_AT_ONCE);
+            let question = Request::Tasks { ids, filter, cursor, limit, stale: true };
+            let live = match self.put(Call::default(), question).await {
+                Ok(Reply::Tasks { tasks, next: cursor, .. }) => {
+                    next = cursor;
+                    tasks
+                }
+                Ok(reply) => return Err(odd(&reply)),
+                Err(No::Refused(fault)) => return Err(fault),
+                Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+            };
+            for task in live.into_iter().filter(|task| walk.filter.matches(&task.glance())) {
+                rows.extend(key(&task).map(|key| (key, task)));
+                if rows.len() > walk.limit as usize + 1 {
+                    rows.pop_last();
+                }
+            }
+        }
+        Ok(rows.into_iter().collect())
+    }
+}

@@ -1,0 +1,99 @@
+//! `WaitTask`: waits for the end of a run, and returns its result in the same call if asked.
+
+use std::time::Duration;
+
+use dtask_client::api::Fault;
+use dtask_core::ask::{Rejection, Reply, Request};
+use dtask_core::id::RunNumber;
+use dtask_core::spec::AttemptOutcome;
+use dtask_core::state::view::{AttemptView, RunView, TaskStatus, TaskView};
+use dtask_proto::v1;
+
+use crate::convert::rejected;
+use crate::convert::views;
+use crate::service::forward::{Kind, Tasks, marked};
+use crate::service::{Call, Calls, No, names, odd};
+
+/// The timeout of a request that has none. It is below the idle timeout of common proxies.
+const WAIT_DEFAULT: Duration = Duration::from_secs(30);
+
+impl Calls {
+    /// Waits until a task's latest run, or a certain one, has ended.
+    pub async fn wait_task(
+        &self,
+        call: Call,
+        mut request: v1::WaitTaskRequest,
+    ) -> Result<v1::WaitTaskResponse, Fault> {
+        names::lengthen(&mut [&mut request.id]);
+        let timeout = request.timeout.map_or(WAIT_DEFAULT, |millis| {
+            Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+        });
+        self.may_look_at(&request.id).await?;
+        self.has_run(&request.id, request.run, false).await?;
+        let id: Box<str> = request.id.as_str().into();
+        let question = Request::Wait { id: id.clone(), run: request.run.map(RunNumber) };
+        let waited = tokio::time::timeout(timeout, self.put(call, question)).await;
+        if let Some(tab) = crate::edge::auth::tab() {
+            // Thousands of waits may end at once, each with a megabyte.
+            tab.share.pace(1).await;
+        }
+        match waited {
+            Ok(Ok(Reply::Task(view))) => {
+                let attempt = match wanted_run(&request, &view).and_then(|run| run.token) {
+                    // The run has ended even if this fails. The client then lists its executions,
+                    // and that call reports the cause.
+                    Some(token) => self.whole_attempt(&id, token).await.unwrap_or(None),
+                    None => None,
+                };
+                Ok(finished(&request, *view, attempt))
+            }
+            Ok(Ok(Reply::NotLive { .. })) => {
+                let (view, attempt) = self.stored_task(&id, request.include_execution).await?;
+                // It has ended, and its row does not say how.
+                if !view.status.is_terminal() {
+                    return Err(rejected(Rejection::InGap));
+                }
+                Ok(finished(&request, view, attempt))
+            }
+            Ok(Ok(reply)) => Err(odd(&reply)),
+            Ok(Err(No::Refused(fault))) => Err(fault),
+            Ok(Err(No::AskLeader(address))) => {
+                let wait =
+                    |mut client: Tasks| async move { client.wait_task(marked(request)).await };
+                self.leaders.call(&address, Kind::Read, wait).await
+            }
+            Err(_) => {
+                let task = v1::GetTaskRequest { id: id.into(), stale: false };
+                let task = self.task(task).await?;
+                Ok(v1::WaitTaskResponse { done: false, task: Some(task), execution: None })
+            }
+        }
+    }
+}
+
+/// The run whose execution belongs in the response, if any.
+fn wanted_run<'a>(request: &v1::WaitTaskRequest, task: &'a TaskView) -> Option<&'a RunView> {
+    task.last_run.as_ref().filter(|run| {
+        request.include_execution
+            && run.status == TaskStatus::Succeeded
+            && request.run.is_none_or(|number| number == run.run.0)
+    })
+}
+
+/// The response for a run that has ended. It includes `attempt` only if that holds the run's result.
+fn finished(
+    request: &v1::WaitTaskRequest,
+    task: TaskView,
+    attempt: Option<AttemptView>,
+) -> v1::WaitTaskResponse {
+    let run = wanted_run(request, &task).map(|run| run.run);
+    let execution = attempt
+        .filter(|it| Some(it.run) == run && it.outcome == Some(AttemptOutcome::Succeeded))
+        .map(|it| v1::Execution {
+            task_name: task.name.to_string(),
+            r#type: task.profile.kind.to_string(),
+            queue: task.profile.queue.to_string(),
+            ..views::execution(&task.id, it)
+        });
+    v1::WaitTaskResponse { done: true, task: Some(views::task(task)), execution }
+}

@@ -1,0 +1,387 @@
+//! Reads that meet a task on its way out of memory: it is there neither when its row is read nor when
+//! memory is asked.
+
+mod many;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dtask_core::ask::ClusterView;
+use dtask_core::id;
+use dtask_core::id::{ClusterId, NodeId};
+use dtask_core::spec::{About, AttemptOutcome, Profile};
+use dtask_core::state::outbox::{AttemptRow, RunRow};
+use dtask_core::state::view::{AttemptView, TaskStatus, TaskView};
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+
+use super::*;
+use crate::host::inbox::{Answer, Arrival, Inbox, inbox};
+use crate::ports::{
+    BadRunQuery, ExecutionQuery, Found, HistoryAway, HourQuery, HourRow, Rows, RunQuery, TaskQuery,
+};
+
+pub(super) fn task(status: TaskStatus) -> TaskView {
+    let at = Timestamp::from_micros(1_000_000);
+    TaskView {
+        id: "a".into(),
+        serial: 7,
+        name: "a".into(),
+        profile: Profile {
+            kind: "mail".into(),
+            queue: "default".into(),
+            retry: dtask_core::spec::Retry {
+                max_retries: 0,
+                backoff: dtask_core::spec::Backoff::Fixed,
+                backoff_base_ms: 1,
+                backoff_max_ms: 1,
+                no_retry_exit: Vec::new(),
+            },
+            run_timeout_ms: 1_000,
+            key: "".into(),
+            debounce: None,
+            about: About::default(),
+            conditions: None,
+        }
+        .into(),
+        payload: bytes::Bytes::new(),
+        priority: 5,
+        recurrence: None,
+        at: None,
+        status,
+        wait: None,
+        last_run: None,
+        runs_count: 1,
+        last_success_at: None,
+        last_failure_at: None,
+        consecutive_failures: 0,
+        streak_start: None,
+        edited_at: None,
+        revision: 1,
+        created_at: at,
+        updated_at: at,
+        next_run_at: None,
+        finished_at: None,
+        paused: None,
+        backfill: None,
+        trace: dtask_core::spec::Trace::default(),
+    }
+}
+
+fn attempt(outcome: Option<AttemptOutcome>) -> AttemptRow {
+    let run = id::RunNumber(1);
+    let view = AttemptView {
+        token: id::Token(3),
+        run,
+        attempt: 1,
+        worker: "w".into(),
+        outcome,
+        output: bytes::Bytes::new(),
+        error: "".into(),
+        tail: bytes::Bytes::new(),
+        exit_code: None,
+        scheduled_for: Timestamp::from_micros(1),
+        opened_at: Timestamp::from_micros(1),
+        started_at: None,
+        finished_at: None,
+        stop_requested: false,
+    };
+    AttemptRow {
+        number: 1,
+        task_id: "a".into(),
+        incarnation: 7,
+        queue: "default".into(),
+        run,
+        view,
+    }
+}
+
+/// A database that stores the task's end just after its page, or its execution, was read.
+#[derive(Default)]
+struct Moving {
+    read: AtomicBool,
+    away: bool,
+    /// Whose it is, if not [`OURS`].
+    other: Option<ClusterId>,
+    /// It is the one before the one that is written.
+    earlier: bool,
+    /// How the task ends; `None` means well.
+    end: Option<TaskStatus>,
+    /// It names a gap behind the task.
+    gap: bool,
+}
+
+const OURS: ClusterId = ClusterId(9);
+const EPOCH: u64 = 7;
+
+impl Moving {
+    fn now<T: Send + 'static>(&self, before: T, after: T) -> Rows<'_, T> {
+        let read = self.read.swap(true, Ordering::Relaxed);
+        let answer = match (read, self.away) {
+            (false, _) => Ok(before),
+            (true, false) => Ok(after),
+            (true, true) => Err(HistoryAway("unplugged".into())),
+        };
+        Box::pin(async { answer })
+    }
+}
+
+impl HistoryRead for Moving {
+    fn covers(&self, _: u64, _: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
+    }
+
+    fn claim(&self) -> Rows<'_, Option<(ClusterId, u64)>> {
+        Box::pin(async { Ok(Some((self.other.unwrap_or(OURS), EPOCH - u64::from(self.earlier)))) })
+    }
+
+    fn task<'a>(&'a self, _: &'a str) -> Rows<'a, Option<TaskView>> {
+        let end = self.end.unwrap_or(TaskStatus::Succeeded);
+        self.now(Some(task(TaskStatus::Running)), Some(task(end)))
+    }
+
+    fn is_before_gap<'a>(&'a self, _: &'a str) -> Rows<'a, bool> {
+        self.now(self.gap, self.gap)
+    }
+
+    fn tasks(&self, _: TaskQuery) -> Rows<'_, Vec<TaskView>> {
+        self.now(vec![task(TaskStatus::Running)], vec![task(TaskStatus::Succeeded)])
+    }
+
+    fn found<'a>(
+        &'a self,
+        _: &'a str,
+        _: Option<Found>,
+        _: u32,
+    ) -> Rows<'a, Vec<(Box<str>, TaskView)>> {
+        self.now(Vec::new(), Vec::new())
+    }
+
+    fn runs(&self, _: RunQuery) -> Rows<'_, Vec<RunRow>> {
+        self.now(Vec::new(), Vec::new())
+    }
+
+    fn run<'a>(
+        &'a self,
+        _: &'a str,
+        _: u64,
+        _: dtask_core::id::RunNumber,
+    ) -> Rows<'a, Option<RunRow>> {
+        self.now(None, None)
+    }
+
+    fn latest_runs(&self, _: Vec<Box<str>>, _: u32) -> Rows<'_, Vec<RunRow>> {
+        self.now(Vec::new(), Vec::new())
+    }
+
+    fn bad_runs(&self, _: BadRunQuery) -> Rows<'_, Vec<RunRow>> {
+        self.now(Vec::new(), Vec::new())
+    }
+
+    fn labels(&self, _: Vec<Box<str>>) -> Rows<'_, Vec<crate::ports::TaskLabel>> {
+        self.now(Vec::new(), Vec::new())
+    }
+
+    fn hours(&self, _: HourQuery) -> Rows<'_, Vec<HourRow>> {
+        self.now(Vec::new(), Vec::new())
+    }
+
+    fn executions(&self, _: ExecutionQuery) -> Rows<'_, Vec<AttemptRow>> {
+        self.now(Vec::new(), Vec::new())
+    }
+
+    fn latest_execution<'a>(
+        &'a self,
+        _: &'a str,
+        _: Option<id::RunNumber>,
+    ) -> Rows<'a, Option<AttemptRow>> {
+        self.now(None, None)
+    }
+
+    fn opened(&self, _: id::Token) -> Rows<'_, Option<(id::Token, Timestamp)>> {
+        self.now(None, None)
+    }
+
+    fn execution(&self, _: id::Token) -> Rows<'_, Option<AttemptRow>> {
+        self.now(Some(attempt(None)), Some(attempt(Some(AttemptOutcome::Succeeded))))
+    }
+}
+
+fn cluster_view() -> ClusterView {
+    ClusterView {
+        level: 1,
+        paused: None,
+        unknown_calendars: 0,
+        slow_sync_ms: None,
+        cluster: Some(OURS),
+        node: NodeId(1),
+        leader: Some(NodeId(1)),
+        term: 1,
+        commit_index: 9,
+        applied_index: 9,
+        digest: 0,
+        history_epoch: EPOCH,
+        history_lag: 0,
+        history_age_ms: 0,
+        history_trouble: "".into(),
+        history_full: false,
+        outbox_bytes_max: 1 << 30,
+        changes: 9,
+        full_namespaces: Vec::new(),
+        live_tasks: 0,
+        active_schedules: 0,
+        attempts_opened: 0,
+        attempts_running: 0,
+        members: Default::default(),
+        nodes: Vec::new(),
+        at: Timestamp::from_micros(1),
+    }
+}
+
+/// A node that has nothing in memory, but for what it knows of deletes.
+async fn empty_node(mut inbox: Inbox, deleted: &[&str]) {
+    while let Some(arrival) = inbox.arrivals.recv().await {
+        let Arrival::Ask { request, answer: Answer::Once(answer), .. } = arrival else { continue };
+        let reply = match request {
+            Request::Barrier => Reply::Applied { index: 9, changes: 9 },
+            Request::Cluster => Reply::Cluster(Box::new(cluster_view())),
+            Request::Tasks { .. } => {
+                let deleted = deleted.iter().map(|id| Box::from(*id)).collect();
+                Reply::Tasks { tasks: Vec::new(), deleted, next: None }
+            }
+            _ => Reply::NotLive { stored: 9, ended: 9 },
+        };
+        // A caller that has gone needs none.
+        let _gone = answer.send(reply);
+    }
+}
+
+fn calls(history: Moving) -> Calls {
+    calls_after(history, &[])
+}
+
+fn calls_after(history: Moving, deleted: &'static [&'static str]) -> Calls {
+    let (node, inbox) = inbox();
+    tokio::spawn(empty_node(inbox, deleted));
+    let status = Arc::new(NodeStatus::new(NodeId(1)));
+    Calls::new(node, status, Some(Arc::new(history)))
+}
+
+#[tokio::test]
+async fn a_list_shows_the_end_of_a_task_that_leaves_memory_after_its_row_was_read() {
+    let page = calls(Moving::default()).tasks(v1::ListTasksRequest::default()).await;
+    let page = page.expect("a page");
+    let shown: Vec<_> = page.tasks.iter().map(v1::Task::status).collect();
+    assert_eq!((shown, page.partial), (vec![v1::TaskStatus::Succeeded], false));
+}
+
+#[tokio::test]
+async fn a_list_leaves_out_what_was_deleted_before_history_hears_of_it() {
+    let ended = || Moving { read: true.into(), ..Moving::default() };
+    let page = calls(ended()).tasks(v1::ListTasksRequest::default()).await.expect("a page");
+    assert_eq!(page.tasks.len(), 1);
+    let calls = calls_after(ended(), &["a"]);
+    let page = calls.tasks(v1::ListTasksRequest::default()).await.expect("a page");
+    assert_eq!(page.tasks, []);
+}
+
+#[tokio::test]
+async fn a_list_of_what_runs_leaves_such_a_task_out() {
+    let request =
+        v1::ListTasksRequest { status: vec![v1::TaskStatus::Running.into()], ..Default::default() };
+    let page = calls(Moving::default()).tasks(request).await.expect("a page");
+    assert_eq!(page.tasks, []);
+}
+
+#[tokio::test]
+async fn a_list_whose_database_goes_away_meanwhile_says_that_it_is_partial() {
+    let history = Moving { away: true, ..Moving::default() };
+    let page = calls(history).tasks(v1::ListTasksRequest::default()).await.expect("what is live");
+    assert_eq!((page.tasks, page.partial), (vec![], true));
+}
+
+#[tokio::test]
+async fn an_execution_that_leaves_memory_after_its_row_was_read_shows_its_end() {
+    let request = v1::GetExecutionRequest { id: 3, ..Default::default() };
+    let shown = calls(Moving::default()).execution(request).await.expect("it is known");
+    assert_eq!(shown.status(), v1::ExecutionStatus::Succeeded);
+}
+
+#[tokio::test]
+async fn rows_of_another_cluster_are_not_shown_as_ours() {
+    let calls = calls(Moving { other: Some(ClusterId(0xbeef)), ..Moving::default() });
+    let request = || v1::GetTaskRequest { id: "a".into(), ..Default::default() };
+    let fault = calls.task(request()).await.expect_err("it is not our task");
+    assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");
+    assert!(fault.0.detail.contains("different cluster (000000000000beef)"), "{}", fault.0.detail);
+    let request = v1::GetExecutionRequest { id: 3, ..Default::default() };
+    let fault = calls.execution(request).await.expect_err("nor our execution");
+    assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");
+    let page = calls.tasks(v1::ListTasksRequest::default()).await.expect("what is live");
+    assert_eq!((page.tasks, page.partial), (vec![], true));
+}
+
+#[tokio::test]
+async fn an_earlier_database_does_not_say_that_a_task_is_not_there() {
+    let calls = calls(Moving { earlier: true, ..Moving::default() });
+    let request = v1::GetTaskRequest { id: "a".into(), ..Default::default() };
+    let fault = calls.task(request).await.expect_err("nobody knows");
+    assert_eq!(fault.0.reason, "HISTORY_UNAVAILABLE");
+    assert!(fault.0.detail.contains("--history"), "{}", fault.0.detail);
+}
+
+#[test]
+fn an_attempt_whose_worker_said_nothing_shows_when_it_was_opened() {
+    let started = |outcome| crate::convert::views::execution("a", attempt(outcome).view).started_at;
+    assert_eq!((started(None), started(Some(AttemptOutcome::Lost))), (Some(1), Some(1)));
+    assert_eq!(started(Some(AttemptOutcome::Failed)), None);
+}
+
+/// Its end was dropped while history was away, so its row says "running" for ever.
+#[tokio::test]
+async fn a_task_whose_end_is_lost_in_a_gap_is_not_waited_for() {
+    let lost = || Moving {
+        read: true.into(),
+        end: Some(TaskStatus::Running),
+        gap: true,
+        ..Moving::default()
+    };
+    let wait = v1::WaitTaskRequest { id: "a".into(), ..Default::default() };
+    let fault = calls(lost()).wait_task(Call::default(), wait).await.expect_err("nobody knows");
+    assert_eq!(fault.0.reason, "HISTORY_GAP");
+    let (row, before_gap) = calls(lost()).ended_row("a", 9).await.expect("the leader judges it");
+    assert_eq!((row.status, before_gap), (TaskStatus::Running, true));
+}
+
+async fn cancel(end: TaskStatus) -> Result<v1::Task, Fault> {
+    let history = Moving { read: true.into(), end: Some(end), ..Moving::default() };
+    let request = v1::CancelTaskRequest { id: "a".to_owned(), ..Default::default() };
+    calls(history).cancel_task(Call::default(), request).await
+}
+
+#[tokio::test]
+async fn a_cancel_repeated_after_the_task_left_memory_is_answered_as_the_first() {
+    let task = cancel(TaskStatus::Cancelled).await.expect("it was cancelled");
+    assert_eq!((task.id.as_str(), task.status()), ("a", v1::TaskStatus::Cancelled));
+}
+
+#[tokio::test]
+async fn a_cancel_after_another_end_is_told_which() {
+    let fault = cancel(TaskStatus::Succeeded).await.expect_err("it has ended");
+    assert_eq!(fault.0.reason, "TERMINAL");
+    assert!(fault.0.detail.contains("succeeded"), "{}", fault.0.detail);
+}
+
+/// Its disks were restored since, or the cluster was made anew.
+#[tokio::test]
+async fn reader_that_has_seen_more_than_this_cluster_is_told_that_it_missed_some() {
+    let calls = Arc::new(calls(Moving::default()));
+    for (seen, told) in [(9, None), (10, Some((9, true)))] {
+        let request = v1::WatchEventsRequest { after: Some(seen) };
+        let mut reader = calls.watch_events(request).await.expect("there is a place");
+        let first = reader.next().now_or_never().map(|news| news.events[0].clone());
+        assert_eq!(first.map(|event| (event.cursor, event.missed)), told, "behind {seen}");
+    }
+}

@@ -1,0 +1,350 @@
+//! Acting on one task: cancel, trigger, retry, delete.
+//!
+//! What has ended and left memory is acted on as history tells it (P8.5): the node says that it
+//! does not hold the task, its row is read, and the node is asked again with the row.
+
+use bytes::Bytes;
+use dtask_client::api::{Fault, Reason};
+use dtask_core::ask::{Reply, Request, StoredTask};
+use dtask_core::id::RunNumber;
+use dtask_core::limits;
+use dtask_core::spec::home::check_whole_id;
+use dtask_core::spec::steps;
+use dtask_core::state::view::TaskView;
+use dtask_core::state::{RunInput, Wish};
+use dtask_proto::v1;
+use tonic::Code;
+
+use crate::convert::spec::{wrong_fields, wrong_payload};
+use crate::convert::views;
+use crate::service::forward::{Tasks, marked};
+use crate::service::reads::one::LEVEL_MAX;
+use crate::service::{Call, Calls, No, names, odd};
+
+/// How often history is read for one call: each time others may have acted on the task meanwhile.
+const LOOKS_MAX: u32 = 3;
+
+impl Calls {
+    /// Ends a task, or one run of it.
+    pub async fn cancel_task(
+        &self,
+        call: Call,
+        mut request: v1::CancelTaskRequest,
+    ) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id, &mut request.request_id]);
+        let cancelled = self.cancel(call, &request).await;
+        let forward = |mut client: Tasks| async move { client.cancel_task(marked(request)).await };
+        self.or_leader(cancelled, forward).await
+    }
+
+    /// Adds a run now.
+    pub async fn trigger_task(
+        &self,
+        call: Call,
+        mut request: v1::TriggerTaskRequest,
+    ) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id, &mut request.request_id]);
+        let own =
+            Own { overlap: request.overlap, payload: request.payload.clone(), all_steps: true };
+        let asked = (&*request.request_id, request.retry);
+        let run = self.rerun(call, &request.id, (Wish::Trigger, own), asked).await;
+        let forward = |mut client: Tasks| async move { client.trigger_task(marked(request)).await };
+        self.or_leader(run, forward).await
+    }
+
+    /// Adds a run now that repeats one that has ended.
+    pub async fn retry_task(
+        &self,
+        call: Call,
+        mut request: v1::RetryTaskRequest,
+    ) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id, &mut request.request_id]);
+        let wish = request.run.map_or(Wish::RetryLatest, |run| Wish::Retry(RunNumber(run)));
+        let own =
+            Own { overlap: 0, payload: request.payload.clone(), all_steps: request.all_steps };
+        let asked = (&*request.request_id, request.retry);
+        let mut run = self.rerun(call, &request.id, (wish, own), asked).await;
+        // Whoever names a run that never was is told which there are.
+        if let Err(No::Refused(fault)) = &run
+            && fault.0.errors.iter().any(|wrong| wrong.field == "run")
+            && let Err(fault) = self.has_run(&request.id, request.run, false).await
+        {
+            run = Err(fault.into());
+        }
+        let forward = |mut client: Tasks| async move { client.retry_task(marked(request)).await };
+        self.or_leader(run, forward).await
+    }
+
+    /// Removes a task.
+    pub async fn delete_task(
+        &self,
+        call: Call,
+        mut request: v1::DeleteTaskRequest,
+    ) -> Result<v1::Task, Fault> {
+        names::lengthen(&mut [&mut request.id]);
+        let (id, cancel) = (&*request.id, request.cancel);
+        let question = |past| Request::Delete { id: id.into(), cancel, past };
+        let remedy = "cancel it first, or cancel and delete it in one step with `--cancel` or \
+                      `?cancel=true`";
+        let deleted =
+            self.act(call, id, question).await.map_err(|no| no.with(Reason::Running, remedy));
+        let forward = |mut client: Tasks| async move { client.delete_task(marked(request)).await };
+        self.or_leader(deleted, forward).await
+    }
+
+    async fn rerun(
+        &self,
+        call: Call,
+        id: &str,
+        (wish, own): (Wish, Own),
+        (request_id, retry): (&str, bool),
+    ) -> Result<v1::Task, No> {
+        let request = checked(request_id)?;
+        let beside = own.is_beside()?;
+        let payload = Some(own.payload).filter(|payload| !payload.is_empty());
+        if let Some(payload) = &payload {
+            self.check_own_payload(id, payload).await?;
+        }
+        let (table, recalled) = Box::pin(self.for_further_run(id, wish, own.all_steps)).await?;
+        let payload = payload.or(table);
+        let question = |past, stored_run| Request::Trigger {
+            id: id.into(),
+            wish,
+            beside,
+            payload: payload.clone(),
+            recalled: recalled.clone(),
+            request: request.clone(),
+            retry,
+            past,
+            stored_run,
+        };
+        let remedy = "wait for the current run to finish or cancel it, then try again";
+        // The leader knows recent runs. For an older one it refuses, and is asked again with the stored run.
+        let mut stored_run = None;
+        for _ in 0..=LOOKS_MAX {
+            match self.act(call, id, |past| question(past, stored_run.clone())).await {
+                Err(No::Refused(fault)) if fault.is(Reason::RunInputUnknown) => {
+                    match Box::pin(self.stored_run(id, wish)).await? {
+                        found if found == stored_run => return Err(fault.into()),
+                        found => stored_run = found,
+                    }
+                }
+                done => return done.map_err(|no| no.with(Reason::Running, remedy)),
+            }
+        }
+        Err(Fault::busy("the task kept starting new runs; specify which run to retry").into())
+    }
+
+    /// The inputs of the run that `wish` repeats, from the history database.
+    async fn stored_run(&self, id: &str, wish: Wish) -> Result<Option<Box<RunInput>>, Fault> {
+        let Some(history) = self.history().await? else { return Ok(None) };
+        let task = self.view(id, false).await?;
+        let run = match wish {
+            Wish::Retry(run) => run,
+            Wish::RetryLatest | Wish::Trigger => RunNumber(task.runs_count),
+        };
+        let is_current = self.level(history, false).await?;
+        match history.run(id, task.serial, run).await.map_err(|away| self.away(&away))? {
+            Some(row) => Ok(Some(Box::new(RunInput::of(task.serial, &row.view, row.payload)))),
+            None if is_current => Ok(None),
+            None => Err(Fault::history_unavailable()),
+        }
+    }
+
+    /// A run's own payload is checked as the task's was: its type says how. Who acts on the task says
+    /// whether there is one.
+    async fn check_own_payload(&self, id: &str, payload: &Bytes) -> Result<(), Fault> {
+        let (bytes, max) = (payload.len(), limits::PAYLOAD_BYTES_MAX);
+        if bytes > max {
+            let hint = "store the data elsewhere and pass a reference to it";
+            return Err(Fault::invalid(
+                "payload",
+                format!("has {bytes} bytes, but the limit is {max}"),
+                hint,
+            ));
+        }
+        let of_steps = || {
+            Fault::invalid(
+                "payload",
+                "a workflow run cannot have a payload, because each step has its own",
+                "update the workflow's steps instead",
+            )
+        };
+        if steps::is_table(payload) {
+            return Err(of_steps());
+        }
+        let look = v1::GetTaskRequest { id: id.to_owned(), stale: false };
+        let Ok(task) = self.task(look).await else { return Ok(()) };
+        if task.r#type == steps::KIND {
+            return Err(of_steps());
+        }
+        if task.broadcast && bytes > limits::BROADCAST_PAYLOAD_BYTES_MAX {
+            let detail = format!(
+                "has {bytes} bytes, but the limit for a broadcast task is {}",
+                limits::BROADCAST_PAYLOAD_BYTES_MAX
+            );
+            return Err(Fault::invalid(
+                "payload",
+                detail,
+                "store the data elsewhere and pass a reference to it",
+            ));
+        }
+        let wrong = wrong_payload(&task.r#type, payload);
+        wrong.map_or(Ok(()), |wrong| Err(wrong_fields(&[wrong])))
+    }
+
+    /// Asks, and when the task has left memory asks again with what history tells (P8.5).
+    pub(super) async fn act(
+        &self,
+        call: Call,
+        id: &str,
+        question: impl Fn(Option<Box<StoredTask>>) -> Request,
+    ) -> Result<v1::Task, No> {
+        let mut past = None;
+        for _ in 0..=LOOKS_MAX {
+            let (stored, as_of) = match self.put(call, question(past.take())).await? {
+                Reply::Task(view) => return Ok(views::task(*view)),
+                Reply::Repeated { stored } => {
+                    return Ok(views::task(self.repeated(id, stored).await?));
+                }
+                Reply::NotLive { stored, ended } => (stored, ended),
+                reply => return Err(odd(&reply).into()),
+            };
+            let (view, before_gap) = self.ended_row(id, stored).await?;
+            past = Some(Box::new(StoredTask { view, as_of, before_gap }));
+        }
+        Err(Fault::busy("the task kept being changed by concurrent requests").into())
+    }
+
+    /// The row of a task that has ended and left memory with change `stored` at the latest, and
+    /// whether history names a gap behind it.
+    pub(in crate::service) async fn ended_row(
+        &self,
+        id: &str,
+        stored: u64,
+    ) -> Result<(TaskView, bool), Fault> {
+        self.level_with(stored).await?;
+        let view = self.stored(id).await?;
+        // It may have been restored just before that look, and its gap not have been named yet.
+        self.level_with(stored).await?;
+        let before_gap = match &self.history {
+            Some(history) => history.is_before_gap(id).await.map_err(|away| self.away(&away))?,
+            None => false,
+        };
+        // In a gap its end may be lost for good: the leader says so. Else the row is older than it.
+        if !view.status.is_terminal() && !before_gap {
+            return Err(Fault::history_unavailable());
+        }
+        Ok((view, before_gap))
+    }
+
+    /// P8.6: a database that is away, or that was restored from an older backup and has not come
+    /// level, proves nothing.
+    async fn level_with(&self, stored: u64) -> Result<(), Fault> {
+        match &self.history {
+            Some(history) if !history.covers(stored, LEVEL_MAX).await => {
+                Err(Fault::history_unavailable())
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    async fn cancel(&self, call: Call, request: &v1::CancelTaskRequest) -> Result<v1::Task, No> {
+        let question = Request::Cancel {
+            id: request.id.as_str().into(),
+            run: request.run.map(RunNumber),
+            request: checked(&request.request_id)?,
+            retry: request.retry,
+        };
+        match self.act_on_live(call, &request.id, question).await {
+            Err(No::Refused(fault)) => Ok(self.cancelled_before(request, fault).await?),
+            done => done,
+        }
+    }
+
+    /// Asks for what can be done only to a task that has not ended.
+    pub(super) async fn act_on_live(
+        &self,
+        call: Call,
+        id: &str,
+        question: Request,
+    ) -> Result<v1::Task, No> {
+        self.live_view(call, id, question).await.map(views::task)
+    }
+
+    /// The same, with the task as the node tells of it.
+    pub(super) async fn live_view(
+        &self,
+        call: Call,
+        id: &str,
+        question: Request,
+    ) -> Result<TaskView, No> {
+        match self.put(call, question).await {
+            Ok(Reply::Task(view)) => Ok(*view),
+            Ok(Reply::Repeated { stored }) => Ok(self.repeated(id, stored).await?),
+            Ok(Reply::NotLive { .. }) => Err(self.not_live(id).await.into()),
+            Ok(reply) => Err(odd(&reply).into()),
+            // The node knows what is in memory; whether the id once was a task history knows.
+            Err(No::Refused(fault)) if fault.code() == Code::NotFound => {
+                // History keeps the row of a deleted task for a moment. A read is not misled by it.
+                match self.view(id, false).await {
+                    Err(missing) if missing.code() == Code::NotFound => Err(missing.into()),
+                    Ok(_) | Err(_) => Err(self.not_live(id).await.into()),
+                }
+            }
+            Err(no) => Err(no),
+        }
+    }
+
+    /// A request that was answered before is answered once more, with the task as it ended (P8.3).
+    async fn repeated(&self, id: &str, stored: u64) -> Result<TaskView, Fault> {
+        self.level_with(stored).await?;
+        self.stored(id).await
+    }
+
+    /// Why nothing can be done to a task that is not in memory.
+    async fn not_live(&self, id: &str) -> Fault {
+        match self.stored(id).await {
+            Ok(TaskView { status, .. }) => Fault::new(
+                Code::FailedPrecondition,
+                Reason::Terminal,
+                format!("the task has already finished with status {}", views::status_word(status)),
+            ),
+            Err(fault) => fault,
+        }
+    }
+}
+
+/// What a run by hand has for itself.
+struct Own {
+    /// None is taken over from the run that it repeats.
+    all_steps: bool,
+    /// As the message has it.
+    overlap: i32,
+    /// Empty: the task's.
+    payload: Bytes,
+}
+
+impl Own {
+    /// Whether it runs beside the others.
+    fn is_beside(&self) -> Result<bool, Fault> {
+        match v1::Overlap::try_from(self.overlap) {
+            Ok(v1::Overlap::Unspecified) => Ok(false),
+            Ok(v1::Overlap::Allow) => Ok(true),
+            Ok(_) | Err(_) => {
+                let detail = "only `allow` is supported, because a manual run is never skipped";
+                let hint = "use `allow` to start it alongside other runs, or omit this field";
+                Err(Fault::invalid("overlap", detail, hint))
+            }
+        }
+    }
+}
+
+/// A caller's request id, if there is one.
+pub(in crate::service) fn checked(request_id: &str) -> Result<Option<Box<str>>, Fault> {
+    if request_id.is_empty() {
+        return Ok(None);
+    }
+    check_whole_id("request_id", request_id).map_err(|wrong| wrong_fields(&[wrong]))?;
+    Ok(Some(request_id.into()))
+}

@@ -1,0 +1,52 @@
+//! A cancel that comes after the end: a repeat of one that was carried out is answered as the first
+//! was (P8.3), any other is told how the task ended.
+
+use dtask_client::api::{Fault, Reason};
+use dtask_core::state::view::TaskStatus;
+use dtask_proto::json::names;
+use dtask_proto::v1;
+use tonic::Code;
+
+use crate::convert::views;
+use crate::service::Calls;
+
+impl Calls {
+    /// `fault` is why the cancel found nothing to end.
+    pub(super) async fn cancelled_before(
+        &self,
+        request: &v1::CancelTaskRequest,
+        fault: Fault,
+    ) -> Result<v1::Task, Fault> {
+        let (id, Some(number)) = (&*request.id, request.run) else {
+            return self.cancelled_task(&request.id, fault).await;
+        };
+        if !matches!(fault.reason(), Some(Reason::Terminal | Reason::NotFound)) {
+            return Err(fault);
+        }
+        let run = self.run(id, number, false).await?;
+        match run.status() {
+            v1::TaskStatus::Cancelled => Ok(views::task(self.view(id, false).await?)),
+            // It ended just now, or waits for its own cancel to be carried out.
+            v1::TaskStatus::Unspecified
+            | v1::TaskStatus::Waiting
+            | v1::TaskStatus::Ready
+            | v1::TaskStatus::Running
+            | v1::TaskStatus::Pending => Err(fault),
+            v1::TaskStatus::Succeeded | v1::TaskStatus::Failed | v1::TaskStatus::Skipped => {
+                let word = names::name::<v1::TaskStatus>(run.status).unwrap_or_default();
+                let detail = format!("run {number} has already finished with status {word}");
+                Err(Fault::new(Code::FailedPrecondition, Reason::Terminal, detail))
+            }
+        }
+    }
+
+    async fn cancelled_task(&self, id: &str, fault: Fault) -> Result<v1::Task, Fault> {
+        if !fault.is(Reason::Terminal) {
+            return Err(fault);
+        }
+        match self.view(id, false).await {
+            Ok(view) if view.status == TaskStatus::Cancelled => Ok(views::task(view)),
+            Ok(_) | Err(_) => Err(fault),
+        }
+    }
+}

@@ -1,0 +1,416 @@
+//! One deed on many tasks: a loop over the calls about one, so it is not atomic, and harmless to
+//! repeat. What changed since the moment that the caller has seen is left alone: he decided on what was
+//! there then.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_client::api::{Fault, Reason};
+use dtask_core::limits;
+use dtask_core::spec::steps;
+use dtask_core::state::view::TaskView;
+use dtask_proto::v1::{self, Act, TaskStatus};
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::seen::Seen;
+use crate::convert::views;
+use crate::service::key::{ID_MAX, Idempotency};
+use crate::service::reads::one::LEVEL_MAX;
+use crate::service::{Call, Calls, fresh_id, names};
+
+/// How many tasks are acted on at a time: what arrives together shares a sync of the log, and leaves
+/// most of the leader's inbox to others.
+const AT_ONCE: u32 = 64;
+/// Tasks that a dry run looks up together.
+const PAGE: u32 = 1_000;
+/// Where a dry run stops counting.
+const COUNT_MAX: u32 = 10_000;
+/// Ids, and refusals, that an answer names.
+const NAMED_MAX: usize = 20;
+/// One call begins no further page after this time: below what clients and proxies wait.
+const WORK_MAX: Duration = Duration::from_secs(20);
+/// How long a task waits for a leader; an election is shorter.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// What a task's creation adds to the request's id: a point and its number in hexadecimal.
+const MARK_CHARS_MAX: usize = 17;
+/// The longest request id, in characters.
+pub const REQUEST_ID_OF_MANY_MAX: usize = ID_MAX - MARK_CHARS_MAX;
+
+/// Which tasks.
+enum Which {
+    Named(Vec<String>),
+    Matching {
+        filter: Box<v1::ListTasksRequest>,
+        /// The history database had every change when the request began.
+        level: bool,
+    },
+}
+
+/// Some of them, and where the next ones begin; empty at the end.
+#[derive(Default)]
+struct Found {
+    tasks: Vec<v1::Task>,
+    missing: Vec<v1::RefusedTask>,
+    next: String,
+    partial: bool,
+}
+
+impl Calls {
+    /// Acts on all tasks that a filter or a list names, or counts them.
+    pub async fn act_on_tasks(
+        &self,
+        call: Call,
+        mut request: v1::ActOnTasksRequest,
+    ) -> Result<v1::ActOnTasksResponse, Fault> {
+        names::lengthen(&mut [&mut request.request_id]);
+        names::lengthen(&mut Vec::from_iter(&mut request.ids));
+        let Idempotency(key) = Idempotency::check(&request.request_id, REQUEST_ID_OF_MANY_MAX)?;
+        request.request_id = key.unwrap_or_else(fresh_id);
+        let mut which = which(&mut request)?;
+        let mut place = std::mem::take(&mut request.page_token);
+        let mut seen = Seen::read(&request.seen)?;
+        let (now, level) = self.moment().await?;
+        let as_of = request.as_of.unwrap_or(now);
+        let mut answer = v1::ActOnTasksResponse { as_of, ..v1::ActOnTasksResponse::default() };
+        if let Which::Matching { filter, level: was_level } = &mut which {
+            *was_level = level;
+            let later = as_of.saturating_add(1);
+            filter.created_before = filter.created_before.or(Some(later)).min(Some(later));
+            // Schedules that have not ended are all in memory.
+            answer.partial = !level && !filter.recurring && !filter.failing;
+        }
+        let (begun, mut looked) = (Instant::now(), 0);
+        let (page, wanted) = match (request.dry_run, request.page_size) {
+            // Until it has counted enough: to most of them there may be nothing left to do.
+            (true, _) => (PAGE, u32::MAX),
+            (false, None | Some(0)) => (AT_ONCE, u32::MAX),
+            (false, Some(wanted)) => (AT_ONCE, wanted),
+        };
+        loop {
+            let size = page.min(wanted - looked);
+            let some = (&which, &mut place, size);
+            let some = self.act_on_some(call, &request, some, &mut seen, &mut answer).await;
+            let trouble = some.is_err();
+            // What is done is told. Whoever goes on hears of the trouble if it lasts.
+            if answer.done == 0 {
+                some?;
+            }
+            looked += size;
+            let enough = looked >= wanted || request.dry_run && answer.count >= COUNT_MAX;
+            let over = place.is_empty();
+            if over || trouble || enough || begun.elapsed() > WORK_MAX {
+                if request.dry_run {
+                    (answer.capped, answer.seen) = (!over, seen.word(!over));
+                } else {
+                    answer.next_page_token = place;
+                }
+                return Ok(answer);
+            }
+        }
+    }
+
+    /// The cluster's time once this node has applied whatever was committed before, and whether the
+    /// history database has all that had happened by then.
+    async fn moment(&self) -> Result<(i64, bool), Fault> {
+        let changes = self.applied().await?;
+        let at = self.cluster().await?.at;
+        let level = match self.own_history().await {
+            Ok(Some(history)) => history.covers(changes, LEVEL_MAX).await,
+            Ok(None) => true,
+            Err(_away) => false,
+        };
+        Ok((at, level))
+    }
+
+    /// Acts on the tasks of a page, or counts them, and moves `place` behind them. An error is nobody's
+    /// own: the tasks beyond would meet it, too.
+    async fn act_on_some(
+        &self,
+        call: Call,
+        request: &v1::ActOnTasksRequest,
+        (which, place, size): (&Which, &mut String, u32),
+        seen: &mut Seen,
+        answer: &mut v1::ActOnTasksResponse,
+    ) -> Result<(), Fault> {
+        let found = match which {
+            Which::Named(ids) => self.named(ids, place, size).await?,
+            Which::Matching { filter, level } => self.matching(filter, *level, place, size).await?,
+        };
+        *place = found.next;
+        answer.partial |= found.partial;
+        for missing in found.missing {
+            match &missing.error {
+                Some(fault) if request.retry && is_gone(request, fault) => answer.done += 1,
+                Some(_) | None => refuse(answer, missing),
+            }
+        }
+        let mut deeds = Vec::new();
+        for task in found.tasks {
+            if matches!(which, Which::Matching { .. }) && is_idle(request.act(), &task) {
+                continue;
+            }
+            // Whoever has not looked before means what is there now.
+            let is_known = task.revision <= 1 || seen.names(&task);
+            let changed = |as_of| changed_after((request.act(), is_known), &task, as_of);
+            if request.as_of.is_some_and(changed) || seen.is_edited(&task) {
+                answer.left += 1;
+                continue;
+            }
+            if request.dry_run {
+                seen.add(&task);
+            }
+            answer.count += 1;
+            if answer.first.len() < NAMED_MAX {
+                answer.first.push(task.id.clone());
+            }
+            if !request.dry_run {
+                let lived = task.finished_at.is_none();
+                deeds.push(async move { (lived, self.patiently(call, request, task).await) });
+            }
+        }
+        let mut trouble = None;
+        for (lived, (id, done)) in join_all(deeds).await {
+            let Err(fault) = done else {
+                answer.done += 1;
+                continue;
+            };
+            // It has ended between the look and the deed.
+            if lived && fault.is(Reason::Terminal) {
+                answer.left += 1;
+                continue;
+            }
+            // "Nothing was done" is not said where one task may have been.
+            if passes(&fault).is_some() && !trouble.as_ref().is_some_and(is_unknown) {
+                trouble = Some(fault.clone());
+            }
+            refuse(answer, v1::RefusedTask { id, error: Some(fault.0) });
+        }
+        trouble.map_or(Ok(()), Err)
+    }
+
+    async fn named(&self, ids: &[String], place: &str, size: u32) -> Result<Found, Fault> {
+        let from: u32 = if place.is_empty() { 0 } else { place.parse().map_err(|_| foreign())? };
+        let next = ids.len().min(size.saturating_add(from) as usize);
+        let some = ids.get(from as usize..next).ok_or_else(foreign)?;
+        let looks: Vec<_> = some.iter().map(|id| self.view(id, false)).collect();
+        let mut looks = stream::iter(looks).buffered(AT_ONCE as usize).zip(stream::iter(some));
+        let mut found = Found::default();
+        while let Some((view, id)) = looks.next().await {
+            match view {
+                Ok(view) => {
+                    found.tasks.push(views::task(TaskView { payload: Bytes::new(), ..view }))
+                }
+                Err(fault)
+                    if matches!(fault.code(), Code::NotFound | Code::PermissionDenied)
+                        || fault.is(Reason::HistoryGap) =>
+                {
+                    found.missing.push(v1::RefusedTask { id: id.clone(), error: Some(fault.0) });
+                }
+                Err(fault) => return Err(fault),
+            }
+        }
+        if next < ids.len() {
+            found.next = next.to_string();
+        }
+        Ok(found)
+    }
+
+    async fn matching(
+        &self,
+        filter: &v1::ListTasksRequest,
+        level: bool,
+        place: &str,
+        size: u32,
+    ) -> Result<Found, Fault> {
+        let page_token = place.to_owned();
+        let list = v1::ListTasksRequest { page_token, page_size: Some(size), ..filter.clone() };
+        let page = self.page_of_tasks(list, Some(level)).await?;
+        let (tasks, next, partial) = (page.tasks, page.next_page_token, page.partial);
+        Ok(Found { tasks, next, partial, missing: Vec::new() })
+    }
+
+    /// Acts on one task, again and again while nobody leads: a repeat is known by its request id.
+    async fn patiently(
+        &self,
+        call: Call,
+        request: &v1::ActOnTasksRequest,
+        task: v1::Task,
+    ) -> (String, Result<(), Fault>) {
+        let (begun, mut again) = (Instant::now(), request.retry);
+        loop {
+            let fault = match self.act_on_one(call, request, &task, again).await {
+                Ok(()) => return (task.id, Ok(())),
+                // An earlier sending has deleted it, and its answer was lost.
+                Err(fault) if again && is_gone(request, &fault.0) => return (task.id, Ok(())),
+                Err(fault) => fault,
+            };
+            match passes(&fault) {
+                Some(wait) if begun.elapsed() < PATIENCE => {
+                    again |= is_unknown(&fault);
+                    sleep(wait).await;
+                }
+                // An earlier sending may have been done, and nobody is there to ask.
+                Some(_) if again => return (task.id, Err(Fault::outcome_unknown())),
+                Some(_) | None => return (task.id, Err(fault)),
+            }
+        }
+    }
+
+    async fn act_on_one(
+        &self,
+        call: Call,
+        request: &v1::ActOnTasksRequest,
+        task: &v1::Task,
+        retry: bool,
+    ) -> Result<(), Fault> {
+        let id = task.id.clone();
+        // Another creation of the id is another task, to which nothing was done before.
+        let request_id = format!("{}.{:x}", request.request_id, task.incarnation);
+        let done = match request.act() {
+            Act::Unspecified => return Err(no_act()),
+            Act::Cancel => {
+                let cancel = v1::CancelTaskRequest { id, run: None, request_id, retry };
+                self.cancel_task(call, cancel).await
+            }
+            Act::Retry => {
+                let again = v1::RetryTaskRequest { id, request_id, retry, ..Default::default() };
+                self.retry_task(call, again).await
+            }
+            Act::Delete => {
+                let cancel = request.cancel;
+                self.delete_task(call, v1::DeleteTaskRequest { id, cancel }).await
+            }
+            Act::Pause => {
+                let note = request.note.clone();
+                self.pause_task(call, v1::PauseTaskRequest { id, note }).await
+            }
+            Act::Resume => {
+                let missed = request.missed;
+                self.resume_task(call, v1::ResumeTaskRequest { id, missed }).await
+            }
+        };
+        done.map(drop)
+    }
+}
+
+/// After which time another try may help: nobody leads, or the history database is away. What lasts
+/// longer than a task waits is its own: as many of its runs are unfinished as may be.
+fn passes(fault: &Fault) -> Option<Duration> {
+    let wait = Duration::from_millis(fault.0.retry_after?.unsigned_abs());
+    (wait < PATIENCE).then_some(wait)
+}
+
+fn is_unknown(fault: &Fault) -> bool {
+    fault.is(Reason::OutcomeUnknown)
+}
+
+fn foreign() -> Fault {
+    let hint = "resend the request without the page token; completed changes are kept";
+    Fault::invalid("page_token", "does not match this request", hint)
+}
+
+fn no_act() -> Fault {
+    Fault::invalid(
+        "act",
+        "the action is missing or unknown",
+        "use cancel, retry, delete, pause or resume",
+    )
+}
+
+/// Whether a task is not what it was at `as_of`. A schedule changes with each of its runs: of it only
+/// its creation counts here, and [`Seen`] knows of edits. What is to stop may have begun meanwhile: those
+/// that are cancelled make room for the next, and these are meant too, where it `is_known` that nobody has
+/// edited them.
+fn changed_after((act, is_known): (Act, bool), task: &v1::Task, as_of: i64) -> bool {
+    let schedule = task.every.is_some() || task.cron_expr.is_some();
+    let by_itself = match act {
+        Act::Cancel | Act::Pause | Act::Resume => is_known,
+        Act::Unspecified | Act::Retry | Act::Delete => false,
+    };
+    task.created_at > as_of || !schedule && !by_itself && task.updated_at > as_of
+}
+
+/// Whether a filter that is silent about it did not mean this task: there is nothing to do.
+fn is_idle(act: Act, task: &v1::Task) -> bool {
+    match act {
+        Act::Pause => task.paused.is_some(),
+        Act::Resume => {
+            let is_schedule = task.every.is_some() || task.cron_expr.is_some();
+            task.paused.is_none() && !(is_schedule && task.status() == TaskStatus::Cancelled)
+        }
+        // A step runs again with its task.
+        Act::Retry => steps::named_by(&task.id).is_some(),
+        Act::Unspecified | Act::Cancel | Act::Delete => false,
+    }
+}
+
+/// Which tasks a request names. One that names none by mistake would mean all of them.
+fn which(request: &mut v1::ActOnTasksRequest) -> Result<Which, Fault> {
+    let mut filter = request.filter.take().unwrap_or_default();
+    let ids = std::mem::take(&mut request.ids);
+    let bare = v1::ListTasksRequest {
+        order_by: String::new(),
+        page_size: None,
+        page_token: String::new(),
+        stale: false,
+        view: 0,
+        ..filter.clone()
+    };
+    if bare != filter {
+        let hint = "omit order_by, page_size, page_token, stale and view";
+        return Err(Fault::invalid("filter", "a bulk action does not support list options", hint));
+    }
+    let said = [!ids.is_empty(), filter != v1::ListTasksRequest::default(), request.all];
+    match said {
+        [false, false, false] => {
+            let hint = "add a filter such as a status or a queue, or set `all`";
+            return Err(Fault::invalid("filter", "is empty and would match every task", hint));
+        }
+        [true, false, false] if ids.len() > limits::BATCH_TASKS_MAX => {
+            let detail = format!("too many ids ({})", ids.len());
+            let hint = format!("send at most {}", limits::BATCH_TASKS_MAX);
+            return Err(Fault::invalid("ids", detail, hint));
+        }
+        [true, false, false] => return Ok(Which::Named(ids)),
+        [false, true, false] | [false, false, true] => {}
+        [true, _, _] | [_, true, true] => {
+            let detail = "`filter`, `ids` and `all` cannot be combined";
+            return Err(Fault::invalid("filter", detail, "set exactly one of them"));
+        }
+    }
+    let schedules = filter.recurring || filter.failing;
+    if filter.status.is_empty() {
+        // A schedule that has failed goes on: it has no such status.
+        filter.failing |= schedules && request.act() == Act::Retry;
+        filter.status = match request.act() {
+            Act::Unspecified => return Err(no_act()),
+            Act::Cancel | Act::Pause | Act::Resume => {
+                vec![TaskStatus::Pending.into(), TaskStatus::Running.into()]
+            }
+            Act::Retry if !schedules => vec![TaskStatus::Failed.into()],
+            Act::Retry | Act::Delete => Vec::new(),
+        };
+    }
+    // Schedules come in no order.
+    filter.order_by = if schedules { "" } else { "created_at" }.to_owned();
+    // What the first look has waited for is enough for all pages.
+    filter.stale = true;
+    filter.view = v1::View::Brief.into();
+    Ok(Which::Matching { filter: Box::new(filter), level: false })
+}
+
+/// Whether a task is not there any more that was to be deleted.
+fn is_gone(request: &v1::ActOnTasksRequest, error: &v1::Error) -> bool {
+    request.act() == Act::Delete && error.reason == Reason::NotFound.word()
+}
+
+/// Counts a refusal, and names the first ones.
+fn refuse(answer: &mut v1::ActOnTasksResponse, refused: v1::RefusedTask) {
+    answer.refused += 1;
+    if answer.faults.len() < NAMED_MAX {
+        answer.faults.push(refused);
+    }
+}

@@ -1,0 +1,139 @@
+//! Keeps the batches of one `SubmitStream` in the order in which they were sent.
+//!
+//! Batches are validated concurrently. Each then waits for its predecessor's turn to end, enters the
+//! leader's queue, and ends its own turn without waiting for the commit, so several are in flight. A
+//! follower forwards them over one stream to the leader, which orders them in the same way.
+
+use dtask_client::api::Fault;
+use dtask_proto::v1;
+use futures_util::stream;
+use tokio::sync::{mpsc, oneshot};
+use tonic::Streaming;
+
+use crate::service::Calls;
+use crate::service::forward::{Kind, Line, Tasks, marked};
+
+/// Gives each batch of a stream its turn.
+#[derive(Default)]
+pub(crate) struct BatchOrder {
+    last: Option<oneshot::Receiver<Route>>,
+}
+
+/// A batch's position in its stream. If it is dropped before it ends, the batch has failed, and the
+/// batches behind it fail without being submitted.
+pub(crate) struct BatchTurn {
+    previous: Option<oneshot::Receiver<Route>>,
+    route: Route,
+    next: Option<oneshot::Sender<Route>>,
+}
+
+/// How the previous batch reached the leader.
+#[derive(Default)]
+enum Route {
+    /// No batch has been forwarded yet.
+    #[default]
+    Local,
+    /// Over a stream to the leader at this address.
+    Stream(Box<str>, Relay),
+    /// One call at a time, because no stream could be opened to this address.
+    Calls(Box<str>),
+}
+
+/// A stream to the leader.
+struct Relay {
+    /// Limited by the number of batches that the client's stream has in flight.
+    requests: mpsc::UnboundedSender<v1::SubmitTasksRequest>,
+    /// Yields the responses once every earlier batch has read its own.
+    responses: oneshot::Receiver<Responses>,
+}
+
+type Responses = Box<(Streaming<v1::SubmitTasksResponse>, Line)>;
+
+impl BatchOrder {
+    /// The turn of the stream's next batch.
+    pub(crate) fn next_turn(&mut self) -> BatchTurn {
+        let (next, last) = oneshot::channel();
+        BatchTurn { previous: self.last.replace(last), route: Route::Local, next: Some(next) }
+    }
+}
+
+impl BatchTurn {
+    /// Waits until every earlier batch is queued at the leader.
+    ///
+    /// # Errors
+    /// An earlier batch has failed, which ends the stream.
+    pub(super) async fn wait(&mut self) -> Result<(), Fault> {
+        if let Some(previous) = self.previous.take() {
+            self.route = previous
+                .await
+                .map_err(|_| Fault::busy("an earlier batch in this stream failed"))?;
+        }
+        Ok(())
+    }
+
+    /// Lets the next batch proceed. Call it after [`Self::wait`].
+    pub(super) fn end(&mut self) {
+        if let Some(next) = self.next.take() {
+            // There may be no next batch.
+            let _unused = next.send(std::mem::take(&mut self.route));
+        }
+    }
+}
+
+impl Calls {
+    /// Forwards a batch of a stream to the leader at `address`. It must be the batch's turn.
+    pub(super) async fn forward_in_order(
+        &self,
+        address: Box<str>,
+        request: v1::SubmitTasksRequest,
+        turn: &mut BatchTurn,
+    ) -> Result<v1::SubmitTasksResponse, Fault> {
+        let relay = match std::mem::take(&mut turn.route) {
+            Route::Stream(to, relay) if to == address && !relay.requests.is_closed() => Some(relay),
+            Route::Calls(to) if to == address => None,
+            Route::Local | Route::Stream(..) | Route::Calls(_) => self.open_relay(&address).await,
+        };
+        let Some(Relay { requests, responses }) = relay else {
+            turn.route = Route::Calls(address.clone());
+            return self.forward_batch(&address, request).await;
+        };
+        requests.send(request).map_err(|_| Fault::no_leader())?;
+        let (pass_on, rest) = oneshot::channel();
+        turn.route = Route::Stream(address, Relay { requests, responses: rest });
+        turn.end();
+        let mut responses = responses.await.map_err(|_| Fault::outcome_unknown())?;
+        match responses.0.message().await {
+            Ok(Some(response)) => {
+                // There may be no next batch.
+                let _unused = pass_on.send(responses);
+                Ok(response)
+            }
+            Ok(None) => Err(Fault::outcome_unknown()),
+            Err(status) => Err(Fault::from_status(&status).unwrap_or_else(Fault::outcome_unknown)),
+        }
+    }
+
+    /// Forwards a batch in a call of its own.
+    pub(super) async fn forward_batch(
+        &self,
+        address: &str,
+        request: v1::SubmitTasksRequest,
+    ) -> Result<v1::SubmitTasksResponse, Fault> {
+        let submit = |mut client: Tasks| async move { client.submit_tasks(marked(request)).await };
+        self.leaders.call(address, Kind::Write, submit).await
+    }
+
+    /// `None` if this node or the leader has no capacity for another stream, or the leader is
+    /// unreachable.
+    async fn open_relay(&self, address: &str) -> Option<Relay> {
+        let (requests, queued) = mpsc::unbounded_channel();
+        let queued = stream::unfold(queued, |mut queued| async move {
+            queued.recv().await.map(|request: v1::SubmitTasksRequest| (request, queued))
+        });
+        let open = |mut client: Tasks| async move { client.submit_stream(marked(queued)).await };
+        let opened = Box::pin(self.leaders.stream(address, open)).await.ok()?;
+        let (first, responses) = oneshot::channel();
+        first.send(Box::new(opened)).ok()?;
+        Some(Relay { requests, responses })
+    }
+}

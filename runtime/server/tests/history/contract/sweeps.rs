@@ -1,0 +1,101 @@
+//! What history forgets.
+
+use dtask_core::spec::conditions::KEEP_FOREVER;
+use dtask_core::spec::{Conditions, Event, Needs, OnFailure};
+use dtask_core::state::Retention;
+use dtask_server::history::DefaultSweep;
+
+use super::*;
+
+pub(crate) async fn what_has_outlived_its_retain_is_forgotten_and_nothing_else<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    let mut batch = db.lives(1, 2_500);
+    for row in batch.tasks.iter_mut().skip(1) {
+        let conditions = Conditions {
+            retain_ms: Some(match row.number {
+                2 => 86_400_000,
+                number => 3_600_000 + number % 100,
+            }),
+            needs: Needs { require: vec!["a=b".into()], more_slots: 3, ..Needs::default() },
+            notify: vec![(Event::Late, "http://x".into())],
+            on_failure: OnFailure::Only,
+            ..Conditions::default()
+        };
+        std::sync::Arc::make_mut(&mut row.view.profile).conditions = conditions.boxed();
+    }
+    // The third goes on, and its second run is its latest.
+    let third = &mut batch.tasks[2].view;
+    (third.finished_at, third.runs_count) = (None, 2);
+    for run in [1, 2] {
+        let view = RunView {
+            run: RunNumber(run),
+            finished_at: Some(at(4)),
+            ..third.last_run.clone().expect("it has run")
+        };
+        batch.runs.push(RunRow {
+            payload: dtask_core::state::OwnPayload::Unrecorded,
+            number: 3,
+            task_id: third.id.clone(),
+            incarnation: 3,
+            queue: "default".into(),
+            view,
+        });
+    }
+    db.writer.store(&batch).await.expect("stored");
+    let counts = "SELECT (SELECT count(*) FROM tasks), (SELECT count(*) FROM runs), (SELECT count(*) FROM execution_logs)";
+    // A hundred different ones take three slices, also when nothing is due.
+    for more in [true, true, false] {
+        assert_eq!(db.writer.sweep(at(3_600)).await.expect("swept"), more);
+    }
+    assert_eq!(db.backend.numbers(counts).await, [2_500, 2, 2_500]);
+    assert!(db.writer.sweep(at(7_200)).await.expect("swept"), "it takes several slices");
+    while db.writer.sweep(at(7_200)).await.expect("swept") {}
+    assert_eq!(db.backend.numbers(counts).await, [3, 1, 2]);
+    assert_eq!(db.reader().task("task-000002").await, Ok(Some(batch.tasks[1].view.clone())));
+}
+
+pub(crate) async fn default_retention_spares_own_retentions_and_earlier_history<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    // Task N and its attempt finish at second N / 10.
+    let mut batch = db.lives(1, 4_500);
+    for (task, attempt) in batch.tasks.iter().zip(&mut batch.attempts) {
+        attempt.view.finished_at = task.view.finished_at;
+    }
+    for (place, retain_ms) in [(2_000, KEEP_FOREVER), (2_001, 86_400_000)] {
+        let conditions = Conditions { retain_ms: Some(retain_ms), ..Conditions::default() };
+        std::sync::Arc::make_mut(&mut batch.tasks[place].view.profile).conditions =
+            conditions.boxed();
+    }
+    // A step from before its workflow was set to be kept forever, and a step of another workflow.
+    for (step, workflow) in [(2_010, 2_000), (2_011, 2_020)] {
+        let id: Box<str> = format!("{}~1~a", batch.tasks[workflow].view.id).into();
+        batch.attempts[step].task_id = id.clone();
+        batch.tasks[step].view.id = id;
+    }
+    // One task has runs from before and after the default was set, and one still has a later run.
+    (batch.tasks[2_003].view.finished_at, batch.tasks[2_003].view.runs_count) = (None, 3);
+    for task in &batch.tasks[2_002..2_004] {
+        for (run, second) in [(1, 50), (2, 150)] {
+            let last = task.view.last_run.clone().expect("it has run");
+            batch.runs.push(RunRow {
+                payload: dtask_core::state::OwnPayload::Unrecorded,
+                number: task.number,
+                task_id: task.view.id.clone(),
+                incarnation: task.view.serial,
+                queue: "default".into(),
+                view: RunView { run: RunNumber(run), finished_at: Some(at(second)), ..last },
+            });
+        }
+    }
+    db.writer.store(&batch).await.expect("stored");
+    let counts = "SELECT (SELECT count(*) FROM tasks), (SELECT count(*) FROM runs), \
+                  (SELECT count(*) FROM execution_logs)";
+    // Tasks 4,000 to 4,500 have not expired, and tasks 1 to 999 finished before second 100.
+    for (since, left) in [(100, [999 + 5 + 501, 2, 999 + 3 + 501]), (0, [4 + 501, 0, 3 + 501])] {
+        let retention = Retention { retain_ms: 3_600_000, since: at(since) };
+        let mut pass = DefaultSweep { retention, after: "it's \\".into() };
+        while db.writer.sweep_default(at(4_000), &mut pass).await.expect("swept") {}
+        while db.writer.sweep(at(4_000)).await.expect("swept") {}
+        assert_eq!(db.backend.numbers(counts).await, left);
+    }
+}

@@ -1,0 +1,279 @@
+//! The host of the Worker machine: feeds what has arrived, ends the turn, performs effects.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::pin::pin;
+
+use dtask_client::clock::{Clock, SystemClock};
+use dtask_core::id::Token;
+use dtask_core::limits;
+use dtask_core::machine::Driver;
+use dtask_core::spec::AttemptOutcome;
+use dtask_core::time::Now;
+use dtask_core::worker::{
+    AttemptProblem, Effect, Farewell, Input, Note, Signal, Worker, WorkerConfig as MachineConfig,
+};
+use tokio::sync::mpsc;
+use tracing::subscriber::NoSubscriber;
+use tracing::{info, warn};
+
+use super::handlers::Handlers;
+use super::runner::{Begun, Control, Events};
+use super::search::Search;
+use super::session::Session;
+use super::{Drained, WorkConfig, WorkError};
+
+/// Inputs on their way to the machine. Full slows handlers that write and the reading of frames,
+/// never the machine.
+const INBOX_MAX: usize = 1_024;
+/// Inputs of one turn: a turn stays short, and frames of many attempts leave together.
+const TURN_INPUTS_MAX: usize = 1_024;
+
+/// Works until `shutdown` resolves and the drain is over; an heir until it has been heard.
+pub(super) async fn run(
+    config: WorkConfig,
+    heir: bool,
+    shutdown: impl Future<Output = ()>,
+) -> Result<Drained, WorkError> {
+    let (sender, mut inbox) = mpsc::channel(INBOX_MAX);
+    let mut host = Host::new(config, heir, sender);
+    let mut shutdown = pin!(shutdown);
+    let mut draining = false;
+    loop {
+        let now = host.clock.now();
+        host.driver.wake(now);
+        host.perform(now);
+        host.driver.flush(now);
+        host.perform(now);
+        if let Some(alarm) = &mut host.handlers.alarm {
+            alarm.turned(&host.running);
+        }
+        if let Some(farewell) = host.farewell.take() {
+            return host.leave(farewell);
+        }
+        let now = host.clock.now();
+        let sleep = host.driver.sleep(now).unwrap_or(limits::LEASE_HEARTBEAT);
+        let sleep = host.search.look().map_or(sleep, |look| look.min(sleep));
+        tokio::select! {
+            biased;
+            () = &mut shutdown, if !draining => {
+                draining = true;
+                info!(
+                    within = ?host.drain_timeout,
+                    "draining: accepting no new attempts and waiting for running ones to finish"
+                );
+                let within = host.drain_timeout;
+                host.driver.feed(host.clock.now(), Input::Drain { within });
+            }
+            input = inbox.recv() => {
+                // One yield lets everything that is ready arrive, so that it shares the turn.
+                tokio::task::yield_now().await;
+                let now = host.clock.now();
+                host.take(now, input);
+                for _ in 1..TURN_INPUTS_MAX {
+                    let Ok(input) = inbox.try_recv() else { break };
+                    host.take(now, Some(input));
+                }
+            }
+            () = tokio::time::sleep(sleep) => {}
+        }
+    }
+}
+
+/// The machine and what its effects need.
+struct Host {
+    clock: SystemClock,
+    driver: Driver<Worker>,
+    drain_timeout: std::time::Duration,
+    handlers: Handlers,
+    /// Running attempts; each ends with its `Ended`. Dropped, it kills them.
+    running: BTreeMap<Token, Box<dyn Control>>,
+    session: Option<Session>,
+    search: Search,
+    inbox: mpsc::Sender<Input>,
+    farewell: Option<Farewell>,
+}
+
+impl Host {
+    fn new(config: WorkConfig, heir: bool, inbox: mpsc::Sender<Input>) -> Self {
+        let boxed = |list: Vec<String>| list.into_iter().map(Into::into).collect();
+        let machine = Worker::new(MachineConfig {
+            name: config.name.into(),
+            instance: config.instance,
+            slots: config.slots,
+            kinds: config.handlers.kinds(),
+            queues: boxed(config.queues),
+            labels: boxed(config.labels),
+            servers: boxed(config.servers),
+            lease: config.lease,
+            heir,
+        })
+        .with_kill_grace(config.handlers.grace.kill);
+        Self {
+            clock: Default::default(),
+            driver: Driver::new(machine),
+            drain_timeout: config.drain_timeout,
+            handlers: config.handlers,
+            running: BTreeMap::new(),
+            session: None,
+            search: Search::begin(),
+            inbox,
+            farewell: None,
+        }
+    }
+
+    fn take(&mut self, now: Now, input: Option<Input>) {
+        let Some(input) = input else { return };
+        if let Input::Ended { token, .. } = &input {
+            self.running.remove(token);
+        }
+        self.driver.feed(now, input);
+        self.perform(now);
+    }
+
+    /// Performs effects until there are none: an attempt that ends where it begins is fed back at
+    /// once, so that its report leaves in the same turn.
+    fn perform(&mut self, now: Now) {
+        loop {
+            let effects: Vec<Effect> = self.driver.effects().collect();
+            if effects.is_empty() {
+                return;
+            }
+            for effect in effects {
+                self.perform_one(now, effect);
+            }
+        }
+    }
+
+    fn perform_one(&mut self, now: Now, effect: Effect) {
+        match effect {
+            Effect::Connect { connection, server } => {
+                let findings = self.search.findings.clone();
+                self.session =
+                    Some(Session::open(connection, server, findings, self.inbox.clone()));
+            }
+            Effect::Disconnect { connection } => {
+                self.session.take_if(|session| session.connection() == connection);
+            }
+            Effect::Send { connection, session, frame } => {
+                let stuck = self
+                    .session
+                    .as_ref()
+                    .filter(|open| open.connection() == connection)
+                    .is_some_and(|open| !open.send(session, frame));
+                if stuck {
+                    self.session = None;
+                    self.driver.feed(now, Input::Disconnected { connection });
+                }
+            }
+            Effect::Guard { until } => {
+                self.handlers.guard(until);
+                if let Some(alarm) = &mut self.handlers.alarm {
+                    alarm.guard(until);
+                }
+            }
+            Effect::StartHandler(assignment) => {
+                let token = assignment.token;
+                let events = Events::new(token, self.inbox.clone());
+                match self.handlers.begin(assignment, events) {
+                    Begun::Ended(ending) => {
+                        self.driver.feed(now, Input::Ended { token, ending });
+                    }
+                    Begun::Running(control) => {
+                        self.running.insert(token, control);
+                    }
+                }
+            }
+            Effect::SignalHandler { token, signal } => {
+                if let (Signal::Kill, Some(alarm)) = (signal, &mut self.handlers.alarm) {
+                    alarm.killed(token);
+                }
+                if let Some(control) = self.running.get_mut(&token) {
+                    control.signal(signal);
+                }
+            }
+            Effect::Allow { token, weight } => {
+                if let Some(control) = self.running.get_mut(&token) {
+                    control.allow(weight);
+                }
+            }
+            Effect::Note(note) => {
+                self.search.follow(&note);
+                log(&note);
+            }
+            Effect::Done(farewell) => self.farewell = Some(farewell),
+        }
+    }
+
+    fn leave(self, farewell: Farewell) -> Result<Drained, WorkError> {
+        match farewell {
+            Farewell::Drained => {
+                self.handlers.settled();
+                Ok(Drained { unacknowledged: 0 })
+            }
+            Farewell::Unacknowledged { results } => {
+                warn!(
+                    results,
+                    "exiting with results that no leader acknowledged; those attempts will count \
+                     as lost when their leases expire"
+                );
+                Ok(Drained { unacknowledged: results })
+            }
+            Farewell::Refused { reason } => Err(WorkError::Refused { reason: reason.into() }),
+        }
+    }
+}
+
+fn log(note: &Note) {
+    match note {
+        Note::Joined { server, session } => info!(%server, %session, "connected to the leader"),
+        Note::Parted { server, why } => warn!(%server, why, "disconnected from the leader"),
+        Note::Fenced { token } => warn!(%token, "lease expired; stopping the handler"),
+        Note::Aborted { token } => warn!(
+            %token,
+            "the attempt is no longer assigned to this worker; stopping the handler"
+        ),
+        Note::Dismissed => info!(
+            "the leader asked this worker to drain; finishing running attempts before exiting"
+        ),
+        Note::Declined { token, why } => info!(
+            %token, why,
+            "declined an attempt and returned it to the leader"
+        ),
+        Note::Problem(problem) => log_problem(problem),
+    }
+}
+
+fn log_problem(problem: &AttemptProblem) {
+    let AttemptProblem { token, attempt, outcome, error } = problem;
+    let message = match outcome {
+        AttemptOutcome::Succeeded => "attempt succeeded with a warning",
+        AttemptOutcome::TimedOut => "attempt failed: timed out",
+        AttemptOutcome::Lost => "attempt failed: lease lost",
+        AttemptOutcome::Failed | AttemptOutcome::Cancelled | AttemptOutcome::Interrupted => {
+            "attempt failed"
+        }
+    };
+    // A program that embeds the worker may have installed no subscriber. It must still hear of failures.
+    // The simulator has none either, and fails attempts on purpose.
+    if !cfg!(madsim) && tracing::dispatcher::get_default(tracing::Dispatch::is::<NoSubscriber>) {
+        let (task, kind, run, number) =
+            (&attempt.task_id, &attempt.kind, attempt.run, attempt.number);
+        let _nowhere_to_report = writeln!(
+            std::io::stderr(),
+            "dtask: task {task} (type {kind}, run {run}, attempt {number}): {message}: {error:?}"
+        );
+        return;
+    }
+    // Text fields are logged as strings, so that line breaks and control characters are escaped.
+    warn!(
+        task = &*attempt.task_id,
+        r#type = &*attempt.kind,
+        step = Some(&*attempt.step).filter(|step| !step.is_empty()),
+        run = attempt.run.0,
+        attempt = attempt.number,
+        %token,
+        error = &**error,
+        "{message}"
+    );
+}

@@ -1,0 +1,70 @@
+//! Where a worker's requests may go.
+
+use std::str::FromStr;
+
+use dtask_client::api::http::address;
+use dtask_client::percent;
+use url::Url;
+
+/// The beginning of the URLs that the operator allows: scheme, host, port, and whole segments of
+/// the path.
+#[derive(Clone, Debug)]
+pub struct UrlPrefix(Url);
+
+impl FromStr for UrlPrefix {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let url = address(None, text).map_err(|wrong| format!("the URL {wrong}"))?;
+        if text.contains(['?', '#', '*']) {
+            return Err(
+                "a URL prefix cannot contain ?, # or *; give only a scheme, host, port and path"
+                    .to_owned(),
+            );
+        }
+        Ok(Self(url))
+    }
+}
+
+impl UrlPrefix {
+    pub(super) fn covers(&self, url: &Url) -> bool {
+        let own = self.0.path().trim_end_matches('/');
+        let below = |rest: &str| rest.is_empty() || rest.starts_with('/') && !climbs(rest);
+        self.0.origin() == url.origin()
+            && (own.is_empty() || url.path().strip_prefix(own).is_some_and(below))
+    }
+}
+
+/// Parsing has resolved plain dots; some servers also take `..%2f` and `..;` for a step up, and behind
+/// a proxy a path may be decoded twice.
+fn climbs(path: &str) -> bool {
+    let (path, _) = percent::decode(path);
+    let (path, _) = percent::decode(&String::from_utf8_lossy(&path));
+    path.split(|byte| b"/\\".contains(byte)).any(|segment| segment.starts_with(b".."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_is_compared_as_a_url_and_not_as_text() {
+        let prefix: UrlPrefix = "https://a.example/hooks/".parse().expect("well formed");
+        for (url, allowed) in [
+            ("https://a.example/hooks", true),
+            ("https://A.example:443/hooks/x%2Fy?z=../..", true),
+            ("http://a.example/hooks", false),
+            ("https://a.example:444/hooks", false),
+            ("https://a.example.evil.example/hooks", false),
+            ("https://a.example/hooks-admin", false),
+            ("https://a.example/hooks/../admin", false),
+            ("https://a.example/hooks/%2e%2E/admin", false),
+            ("https://a.example/hooks/..%2fadmin", false),
+            ("https://a.example/hooks/x%5c..%5c..%5cadmin", false),
+            ("https://a.example/hooks/..;/admin", false),
+            ("https://a.example/hooks/%252e%252e/admin", false),
+        ] {
+            assert_eq!(prefix.covers(&url.parse().expect("a URL")), allowed, "{url}");
+        }
+    }
+}

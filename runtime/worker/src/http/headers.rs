@@ -1,0 +1,99 @@
+//! What a request tells of its attempt, and how its receiver knows who has sent it.
+
+use std::fmt::Write as _;
+
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
+use dtask_client::api::when;
+use dtask_core::frame::Assignment;
+use hyper::HeaderMap;
+use hyper::header::HeaderName;
+use ring::{digest, hmac};
+
+use crate::environment::{task_env, trace_headers};
+
+/// The shortest secret that Standard Webhooks allows.
+const SECRET_BYTES_MIN: usize = 24;
+
+/// Reads secrets, one a line: base64, perhaps behind `whsec_`.
+pub(super) fn secrets(text: &str) -> Result<Vec<hmac::Key>, String> {
+    let keys = text.split_whitespace().map(|word| {
+        let secret = BASE64_STANDARD.decode(word.strip_prefix("whsec_").unwrap_or(word)).ok()?;
+        (secret.len() >= SECRET_BYTES_MIN).then(|| hmac::Key::new(hmac::HMAC_SHA256, &secret))
+    });
+    keys.collect::<Option<Vec<_>>>().filter(|keys| !keys.is_empty()).ok_or_else(|| {
+        format!(
+            "each line must be a base64-encoded secret of at least {SECRET_BYTES_MIN} bytes; \
+             generate one with `openssl rand -base64 32`"
+        )
+    })
+}
+
+/// The worker's own headers for a request with this body.
+pub(super) fn own(assignment: &Assignment, body: &[u8], keys: &[hmac::Key]) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    let mut set = |name: &str, value: &[u8]| {
+        if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), printable(value).parse()) {
+            headers.insert(name, value);
+        }
+    };
+    set("user-agent", concat!("dtask/", env!("CARGO_PKG_VERSION")).as_bytes());
+    for (name, value) in task_env(assignment).filter(|(_, value)| !value.is_empty()) {
+        set(&name.replace('_', "-"), value.as_encoded_bytes());
+    }
+    let Assignment { task_id, run, step, scheduled_for, .. } = assignment;
+    // The moment tells it from an earlier task of the same id.
+    let (colon, due) = (if step.is_empty() { "" } else { ":" }, scheduled_for.as_micros());
+    let once = format!("{task_id}:{run}{colon}{step}@{due}");
+    // Not quoted: a change would defeat deduplication of retries across an upgrade (decision 24).
+    set("idempotency-key", once.as_bytes());
+    if !keys.is_empty() {
+        // Hashed, since a dot in an id would let one signed text be read in two ways.
+        let hash = digest::digest(&digest::SHA256, once.as_bytes());
+        let id = format!("msg_{}", BASE64_URL_SAFE_NO_PAD.encode(&hash.as_ref()[..18]));
+        let second = (when::now().as_micros() / 1_000_000).to_string();
+        set("webhook-signature", signature(keys, &id, &second, body).as_bytes());
+        set("webhook-id", id.as_bytes());
+        set("webhook-timestamp", second.as_bytes());
+    }
+    // These are printable already, and must not be percent-encoded.
+    for (name, value) in trace_headers(assignment) {
+        if let Ok(value) = value.parse() {
+            headers.insert(name, value);
+        }
+    }
+    headers
+}
+
+fn signature(keys: &[hmac::Key], id: &str, second: &str, body: &[u8]) -> String {
+    let signed = [id.as_bytes(), second.as_bytes(), body].join(&b'.');
+    let each = keys.iter().map(|key| BASE64_STANDARD.encode(hmac::sign(key, &signed)));
+    each.map(|tag| format!("v1,{tag}")).collect::<Vec<_>>().join(" ")
+}
+
+/// Names may hold anything, headers may not: the rest is percent-encoded.
+fn printable(value: &[u8]) -> String {
+    value.iter().fold(String::new(), |mut text, &byte| {
+        if (b' '..=b'~').contains(&byte) && byte != b'%' {
+            text.push(byte.into());
+        } else {
+            let _ = write!(text, "%{byte:02X}");
+        }
+        text
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_example_of_standard_webhooks_is_signed_as_there() {
+        let keys = secrets("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").expect("24 bytes");
+        let body = br#"{"test": 2432232314}"#;
+        assert_eq!(
+            signature(&keys, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", body),
+            "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
+        );
+        assert!(secrets("c2hvcnQ=").is_err() && secrets("\n").is_err());
+    }
+}

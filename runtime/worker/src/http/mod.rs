@@ -1,0 +1,297 @@
+//! The type `http`: a request that the caller sends as payload (docs/guides/handlers.md).
+//!
+//! `allow` says where it may go, `headers` what the worker adds, `send` carries it. This file
+//! follows redirects and judges the answer.
+
+mod allow;
+mod headers;
+mod resolve;
+mod retry_after;
+mod runner;
+mod send;
+
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use dtask_client::api::http::{EXAMPLE, Payload, Target, address, parse};
+use dtask_client::cause::cause;
+use dtask_core::frame::Assignment;
+use dtask_core::limits;
+use dtask_core::spec::secret::URL_PREFIX;
+use dtask_core::worker::Ending;
+use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION};
+use hyper::{Method, StatusCode};
+use ring::hmac;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::RootCertStore;
+use tokio_util::sync::CancellationToken;
+use url::Url;
+
+pub use allow::UrlPrefix;
+pub(super) use runner::HttpRunner;
+
+use super::process::result_of;
+use super::runner::Log;
+use super::secrets::{Mask, Secrets};
+use resolve::Call;
+use send::Response;
+
+/// Redirects that one attempt follows.
+const REDIRECTS_MAX: usize = 5;
+/// How long to wait for the body of a failure response, which only goes to the log.
+const ERROR_BODY_WAIT: Duration = Duration::from_secs(2);
+
+/// How a worker makes requests.
+pub struct Requests {
+    allowed: Vec<UrlPrefix>,
+    keys: Vec<hmac::Key>,
+    tls: TlsConnector,
+}
+
+impl Requests {
+    /// Requests go to these and nowhere else, unsigned.
+    pub fn to(allowed: Vec<UrlPrefix>) -> Self {
+        Self { allowed, keys: Vec::new(), tls: send::believing(RootCertStore::empty()) }
+    }
+
+    /// Signs them with each of these secrets, one a line.
+    ///
+    /// # Errors
+    /// In words: a line is no secret.
+    pub fn signed(self, secrets: &str) -> Result<Self, String> {
+        Ok(Self { keys: headers::secrets(secrets)?, ..self })
+    }
+
+    /// Believes these authorities (PEM) beside the public ones.
+    ///
+    /// # Errors
+    /// In words: they are no certificates.
+    pub fn believing(self, authorities: &str) -> Result<Self, String> {
+        Ok(Self {
+            tls: send::believing(dtask_client::credentials::keys::trusted(authorities)?),
+            ..self
+        })
+    }
+
+    /// Makes the attempt's request. Returns promptly when `stop` is cancelled.
+    async fn run(
+        &self,
+        assignment: &Assignment,
+        secrets: &Secrets,
+        log: &Log,
+        stop: &CancellationToken,
+    ) -> Ending {
+        let payload = match parse(&assignment.payload) {
+            Ok(payload) => payload,
+            Err(wrong) => {
+                let error =
+                    format!("invalid payload for an http task: {wrong}; expected {EXAMPLE}");
+                return Ending::failure(error, false);
+            }
+        };
+        let (call, mask) = match resolve::secrets(payload, secrets) {
+            Ok(resolved) => resolved,
+            Err(unavailable) => return unavailable.into(),
+        };
+        let ending = self.exchange(assignment, call, &mask, log, stop).await;
+        let error = mask.text(&ending.error).into();
+        log.write(mask.note()).await;
+        Ending { error, ..ending }
+    }
+
+    /// Sends the request, and follows redirects.
+    async fn exchange(
+        &self,
+        assignment: &Assignment,
+        Call { payload: mut call, mut url }: Call,
+        mask: &Mask,
+        log: &Log,
+        stop: &CancellationToken,
+    ) -> Ending {
+        if call.upstreams {
+            call.body = with_upstreams(&call.body, &assignment.upstreams);
+        }
+        let (first_origin, mut keys) = (url.origin(), &self.keys[..]);
+        for _ in 0..=REDIRECTS_MAX {
+            // Errors reach logs and notifications, and the path of a webhook is often its secret.
+            let host = match &call.target {
+                Target::Url(_) => url.origin().ascii_serialization(),
+                Target::Secret(name) => format!("{URL_PREFIX}{name}"),
+            };
+            if !self.allowed.iter().any(|prefix| prefix.covers(&url)) {
+                let error = format!(
+                    "URL_NOT_ALLOWED: the URL at {host} does not match any --allow-http prefix of \
+                     this worker; check the path too"
+                );
+                // A notification cannot choose its queue, and another worker may allow its URL.
+                return Ending::failure(error, is_notification(assignment));
+            }
+            if url.origin() != first_origin {
+                // This also holds after a redirect back, because the other origin chose that URL.
+                keys = &[];
+            }
+            let headers = headers::own(assignment, &call.body, keys);
+            let sent = stop.run_until_cancelled(send::send(&self.tls, &url, &call, headers)).await;
+            let response = match sent {
+                Some(Ok(response)) => response,
+                Some(Err(error)) => {
+                    let error = format!("no response from {host}: {}", cause(&*error));
+                    return Ending::failure(error, true);
+                }
+                None => {
+                    return Ending::failure(
+                        "the request was aborted because the attempt was stopped",
+                        true,
+                    );
+                }
+            };
+            let status = response.head.status;
+            let summary = format!("{host} returned {status}");
+            log.write(format!("{}: {summary}\n", call.method).into()).await;
+            let expected = &call.expect_status;
+            if expected.contains(&status.as_u16()) || expected.is_empty() && status.is_success() {
+                return success(response, &summary, mask, log, stop).await;
+            }
+            let followed = match status.as_u16() {
+                301..=303 => call.method.is_safe(),
+                code => matches!(code, 307 | 308),
+            };
+            let Some(location) = response.head.headers.get(LOCATION).filter(|_| followed) else {
+                let ending = failure(&response, &call.method, assignment.attempt > 1, summary);
+                log_error_body(response, mask, log, stop).await;
+                return ending;
+            };
+            if let Err(wrong) = follow(&mut call, &mut url, status, location) {
+                return Ending::failure(
+                    format!("cannot follow a redirect: its Location {wrong}"),
+                    false,
+                );
+            }
+        }
+        Ending::failure(
+            format!("more than {REDIRECTS_MAX} redirects; use the final URL in the task"),
+            false,
+        )
+    }
+}
+
+/// Only the ids of steps and notifications contain a `~`.
+fn is_notification(assignment: &Assignment) -> bool {
+    assignment.step.is_empty() && assignment.task_id.contains('~')
+}
+
+/// Reads the result after a success status. The server has done the work, so the attempt succeeds
+/// whatever happens to the body. A partial body is never used as the result.
+async fn success(
+    mut response: Response,
+    summary: &str,
+    mask: &Mask,
+    log: &Log,
+    stop: &CancellationToken,
+) -> Ending {
+    let (mut body, limit) = (Vec::new(), limits::RESULT_BYTES_MAX);
+    let result = match stop.run_until_cancelled(response.read(&mut body, limit)).await {
+        // Encoding text as a JSON string can make it longer.
+        Some(Ok(())) => (body.len() <= limit)
+            .then(|| result_of(mask.all(body.into()).into()))
+            .filter(|result| result.len() <= limit)
+            .ok_or_else(|| format!("exceeds the result limit of {limit} bytes")),
+        Some(Err(error)) => Err(format!("is incomplete ({})", cause(&*error))),
+        None => Err("was still incomplete when the attempt timed out or was stopped".to_owned()),
+    };
+    let ending = match result {
+        Ok(result) => Ending::success(result),
+        Err(problem) => {
+            let note = format!("{summary}, but the response body {problem}; the result is empty");
+            log.write(format!("[dtask: {note}]\n").into()).await;
+            Ending { error: note.into(), ..Ending::success(Bytes::new()) }
+        }
+    };
+    Ending { conclusive: true, ..ending }
+}
+
+/// Decides whether an unexpected status is retried. `repeat` is true from the second attempt on.
+fn failure(response: &Response, method: &Method, repeat: bool, summary: String) -> Ending {
+    let status = response.head.status.as_u16();
+    let never_resend = |reason: String| Ending {
+        conclusive: true,
+        ..Ending::failure(
+            format!("{summary}; {reason}. If this is a success, add {status} to expect_status"),
+            false,
+        )
+    };
+    let retryable = match status {
+        200..=299 if !method.is_safe() => {
+            return never_resend(format!("the {method} was accepted and is not sent again"));
+        }
+        // These redirects permit a GET of the new URL, which may be a login page that answers 200.
+        301..=303 if !method.is_safe() => {
+            return never_resend(format!(
+                "a {method} follows only 307 and 308 redirects, so check the URL and credentials"
+            ));
+        }
+        // The server may still be processing an earlier request with the same idempotency key.
+        409 => repeat,
+        408 | 425 | 429 => true,
+        400..=499 => false,
+        _ => true,
+    };
+    let retry_after = retry_after::delay(&response.head.headers, SystemTime::now());
+    Ending { retry_after: retry_after.filter(|_| retryable), ..Ending::failure(summary, retryable) }
+}
+
+/// Logs the start of the body of a failure response.
+async fn log_error_body(mut response: Response, mask: &Mask, log: &Log, stop: &CancellationToken) {
+    let mut body = Vec::new();
+    let read = response.read(&mut body, limits::ERROR_BYTES_MAX);
+    // The status has decided the outcome, so a broken or slow body only shortens the log.
+    let read = stop.run_until_cancelled(tokio::time::timeout(ERROR_BODY_WAIT, read)).await;
+    let is_whole = matches!(read, Some(Ok(Ok(())))) && body.len() <= limits::ERROR_BYTES_MAX;
+    // A body that was cut short can end inside a secret, so an undecided end is dropped.
+    let mut body = match is_whole {
+        true => mask.all(body.into()),
+        false => mask.chunk(&mut Bytes::new(), body.into()),
+    };
+    body.truncate(limits::ERROR_BYTES_MAX);
+    log.write(body).await;
+}
+
+/// Turns a request into the one that a redirect asks for.
+fn follow(
+    call: &mut Payload,
+    current: &mut Url,
+    status: StatusCode,
+    location: &HeaderValue,
+) -> Result<(), String> {
+    let url = address(Some(current), &location_text(location.as_bytes()))?;
+    let kind = call.headers.remove(CONTENT_TYPE);
+    if url.origin() != current.origin() {
+        // Any of them may be a password.
+        call.headers.clear();
+    }
+    if status == StatusCode::SEE_OTHER && call.method != Method::HEAD {
+        (call.method, call.body) = (Method::GET, Bytes::new());
+    } else if let Some(kind) = kind {
+        call.headers.insert(CONTENT_TYPE, kind);
+    }
+    *current = url;
+    Ok(())
+}
+
+/// Decodes a `Location` as UTF-8, and percent-encodes the bytes that are not valid UTF-8.
+fn location_text(location: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in location.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|byte| format!("%{byte:02X}")));
+    }
+    text
+}
+
+/// Adds a last field to a JSON object, and leaves the others as they were written.
+fn with_upstreams(object: &[u8], upstreams: &[u8]) -> Bytes {
+    let open = object.strip_suffix(b"}").unwrap_or(object).trim_ascii();
+    let comma: &[u8] = if open == b"{" { b"" } else { b"," };
+    let upstreams = if upstreams.is_empty() { b"{}" } else { upstreams };
+    [open, comma, b"\"upstreams\":", upstreams, b"}"].concat().into()
+}

@@ -1,0 +1,128 @@
+//! One request over one connection, which ends with the future: nothing of a stopped attempt goes on.
+
+use std::error::Error;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtask_client::api::http::Payload;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper::header::HOST;
+use hyper::http::response::Parts;
+use hyper::{HeaderMap, Request};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tower::Service as _;
+use url::{Position, Url};
+
+/// How long a host may take to let somebody in. Its answer may take as long as the task's timeout.
+const CONNECT_MAX: Duration = Duration::from_secs(10);
+
+type Broken = Box<dyn Error + Send + Sync>;
+
+/// A connection, encrypted or not.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// Believes the public authorities, and these.
+pub(super) fn believing(mut authorities: RootCertStore) -> TlsConnector {
+    authorities.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
+    let config = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("ring has ciphers for the default versions")
+        .with_root_certificates(authorities)
+        .with_no_client_auth();
+    Arc::new(config).into()
+}
+
+/// A response whose body has not been read yet. Dropping it closes the connection.
+pub(super) struct Response {
+    pub(super) head: Parts,
+    body: Incoming,
+    connection: Connection,
+}
+
+impl Response {
+    /// Appends the body to `data`, until the body ends or `data` is longer than `limit`.
+    pub(super) async fn read(&mut self, data: &mut Vec<u8>, limit: usize) -> Result<(), Broken> {
+        let headers = &self.head.headers;
+        let framed =
+            headers.contains_key("content-length") || headers.contains_key("transfer-encoding");
+        while data.len() <= limit
+            && let Some(frame) = self.connection.drive(self.body.frame()).await
+        {
+            match frame {
+                Ok(frame) => data.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                Err(error) if framed => return Err(error.into()),
+                // The body ends with the connection, which many servers close without `close_notify`.
+                Err(_) => break,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Hyper's future that performs the I/O of a connection; `None` once it has completed.
+struct Connection(Option<Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>>);
+
+impl Connection {
+    /// Performs I/O until `wanted` resolves.
+    async fn drive<T>(&mut self, wanted: impl Future<Output = T>) -> T {
+        let mut wanted = std::pin::pin!(wanted);
+        if let Some(connection) = &mut self.0 {
+            tokio::select! {
+                biased;
+                output = &mut wanted => return output,
+                _ = connection => self.0 = None,
+            }
+        }
+        // Hyper has delivered all data, or the error.
+        wanted.await
+    }
+}
+
+/// Sends a request and waits for the status and headers of the response. The payload's headers
+/// override `headers`.
+pub(super) async fn send(
+    tls: &TlsConnector,
+    url: &Url,
+    call: &Payload,
+    mut headers: HeaderMap,
+) -> Result<Response, Broken> {
+    headers.extend(call.headers.clone());
+    headers.insert(HOST, url.authority().parse()?);
+    if !call.method.is_safe() {
+        // Also when it is zero: some servers insist.
+        headers.insert(hyper::header::CONTENT_LENGTH, call.body.len().into());
+    }
+    let mut request = Request::new(Full::<Bytes>::new(call.body.clone()));
+    *request.method_mut() = call.method.clone();
+    *request.uri_mut() = url[Position::BeforePath..Position::AfterQuery].parse()?;
+    *request.headers_mut() = headers;
+    let stream = tokio::time::timeout(CONNECT_MAX, connect(tls, url)).await;
+    let stream = stream.map_err(|_| format!("cannot connect within {CONNECT_MAX:?}"))??;
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let mut connection = Connection(Some(Box::pin(connection)));
+    let (head, body) = connection.drive(sender.send_request(request)).await?.into_parts();
+    Ok(Response { head, body, connection })
+}
+
+async fn connect(tls: &TlsConnector, url: &Url) -> Result<Box<dyn Stream>, Broken> {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    let stream = tcp.call(url[..Position::BeforePath].parse()?).await?.into_inner();
+    if url.scheme() == "http" {
+        return Ok(Box::new(stream));
+    }
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    Ok(Box::new(tls.connect(ServerName::try_from(host.to_owned())?, stream).await?))
+}
