@@ -25,9 +25,9 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+use calls::Calls;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
-use client::Calls;
 use dtask_client::api::when::now;
 use dtask_client::credentials::access::Access;
 use dtask_client::credentials::identity::{self, Identity};
