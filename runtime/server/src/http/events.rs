@@ -27,7 +27,7 @@ pub(super) async fn follow(
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     request.after = last.or(request.after);
     let has_cursor = request.after.is_some();
-    let reader = surface.calls.0.watch_events(request).await.map_err(Problem)?;
+    let reader = surface.calls.watch_events(request).await.map_err(Problem)?;
     // An id without data dispatches no event, but lets a client resume before the first event.
     let start = (!has_cursor).then(|| Event::default().id(reader.cursor().to_string()));
     let some = stream::unfold(reader, |mut reader| async move {

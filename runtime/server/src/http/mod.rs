@@ -52,7 +52,7 @@ use self::origin::Names;
 #[cfg(not(madsim))]
 use crate::edge::connections;
 use crate::edge::listener::Socket;
-use crate::service::{Boxed, Calls};
+use crate::service::Calls;
 
 /// A silent HTTP/2 connection is probed this often.
 #[cfg(not(madsim))]
@@ -65,13 +65,13 @@ const COMPRESSOR_BYTES: usize = 256 << 10;
 /// What every route has.
 #[derive(Clone)]
 pub struct Surface {
-    calls: Boxed,
+    calls: Arc<Calls>,
     names: Names,
 }
 
 /// The routes over the calls of a node that goes by `names`.
 pub fn router(calls: Arc<Calls>, names: Names) -> Router {
-    let surface = Surface { calls: Boxed(calls), names };
+    let surface = Surface { calls, names };
     let router = routes::router()
         .merge(page::routes())
         .fallback(edge::no_such_path)

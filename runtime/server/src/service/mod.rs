@@ -4,7 +4,6 @@
 //! A call is put to this node; what only the leader may do is forwarded to it, once, with the
 //! message as the caller sent it (P3.6). What is no longer in memory is read from history (P8.7).
 
-mod boxed;
 mod cluster;
 mod forward;
 mod key;
@@ -49,7 +48,6 @@ pub use writes::submit::fresh_id;
 pub(crate) use writes::submit::{batch_bytes, share_is_spent};
 
 pub use crate::edge::auth::FORWARDED;
-pub use boxed::Boxed;
 
 /// What is known of a call beside its message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
