@@ -1,5 +1,5 @@
 //! How fast PostgreSQL finds the API's pages in a long history:
-//! `cargo run --release -p dtask-runtime --example history_pages -- URL [MILLIONS]`.
+//! `cargo run --release -p dtask-server --example history_pages -- URL [MILLIONS]`.
 //!
 //! Fills an empty database with that many million tasks (10 unless told) and as many executions and runs,
 //! all made by the server, and prints what EXPLAIN (ANALYZE, BUFFERS) says of each filter and page.

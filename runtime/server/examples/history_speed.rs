@@ -1,5 +1,5 @@
 //! How fast history stores task lives (a row of `tasks` and one of `execution_logs` each):
-//! `cargo run --release -p dtask-runtime --example history_speed -- [LIVES] [BATCH]`.
+//! `cargo run --release -p dtask-server --example history_speed -- [LIVES] [BATCH]`.
 //!
 //! Once with time-ordered ids, as our clients make them, and once with random ones.
 

@@ -1,4 +1,4 @@
-//! Measures the log store: `cargo run --release -p dtask-runtime --example log -- [DIRECTORY]`.
+//! Measures the log store: `cargo run --release -p dtask-server --example log -- [DIRECTORY]`.
 //!
 //! For each size, records one at a time (each waits for its fsync), then with 64 under way, as a
 //! busy leader has them. The last column is the mean time of a write.

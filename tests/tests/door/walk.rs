@@ -37,7 +37,7 @@ fn ways() -> Vec<Way> {
             }
         }
     }
-    let (_, routes) = text(&root().join("runtime/process/src/http/routes.rs"));
+    let (_, routes) = text(&root().join("runtime/server/src/http/routes.rs"));
     for route in routes.split("    Route::").skip(1) {
         if let [_, line, _, call, ..] = route.split('"').collect::<Vec<_>>()[..]
             && let Some((method, path)) = line.split_once(' ')
@@ -50,7 +50,7 @@ fn ways() -> Vec<Way> {
 
 /// For each call the least role, or `node`, and whether it is about everything.
 fn needs() -> BTreeMap<String, (String, bool)> {
-    let (_, source) = text(&root().join("runtime/src/door/roles.rs"));
+    let (_, source) = text(&root().join("runtime/server/src/edge/auth/roles.rs"));
     let (mut needs, mut calls, mut everything) = (BTreeMap::new(), Vec::new(), false);
     for word in source.split(|c: char| !c.is_alphanumeric() && c != ':') {
         match word.split_once("::") {
