@@ -4,6 +4,7 @@
 //! answers to effects come back as inputs through the node's inbox, but for the durable number,
 //! which has a way of its own that nothing can delay.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +16,8 @@ use dtask_core::state::outbox::{AttemptRow, HistoryBatch, RunRow};
 use dtask_core::state::view::{TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
 use futures_util::future::BoxFuture;
+
+use crate::edge::auth::Share;
 
 /// A node's log and snapshot files. Calls return at once. Records are written in their order and
 /// snapshot files in theirs, apart from each other: a record that names a file comes only after
@@ -358,6 +361,11 @@ pub struct StoredTask {
 /// The reader of the history database; any node reads. Called from the second runtime and from
 /// the node's own, so it does its work on threads of its own.
 pub trait HistoryRead: Send + Sync + 'static {
+    /// A reader of the same database whose concurrent queries count against an access token's
+    /// quota. `None` if this reader has no connections to ration.
+    fn with_quota(&self, _quota: &Arc<Share>) -> Option<Arc<dyn HistoryRead>> {
+        None
+    }
     /// Waits until the cursor covers change `number`; false when `within` passes first (P8.7).
     fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool>;
     /// Whose database it is, and its epoch: which of theirs.

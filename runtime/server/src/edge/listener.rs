@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use dtask_client::api::Fault;
 use tokio::sync::Semaphore;
 
-use super::auth::Door;
+use super::auth::{Door, RequestContext};
 
 /// Where a node listens: bound already, so that a taken port is told before anything starts.
 #[cfg(not(madsim))]
@@ -43,4 +44,16 @@ pub fn outgoing(socket: &Socket) -> Arc<Semaphore> {
         let _ = socket;
         Arc::new(Semaphore::new(Semaphore::MAX_PERMITS))
     }
+}
+
+/// The context that the edge has attached to a gRPC request.
+#[cfg(not(madsim))]
+pub(crate) fn grpc_context<T>(request: &tonic::Request<T>) -> Result<RequestContext, Fault> {
+    let call = request.extensions().get::<Arc<super::connections::Call>>();
+    call.map(|call| call.context().clone()).ok_or_else(super::auth::unauthenticated)
+}
+
+#[cfg(madsim)]
+pub(crate) fn grpc_context<T>(_: &tonic::Request<T>) -> Result<RequestContext, Fault> {
+    Ok(RequestContext::anonymous())
 }

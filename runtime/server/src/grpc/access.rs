@@ -6,12 +6,12 @@ use dtask_proto::v1;
 use dtask_proto::v1::access_service_server::AccessService;
 use tonic::Request;
 
-use super::{Answer, answer};
-use crate::service::{Call, Calls};
+use super::{Answer, answer, api, unary};
+use crate::service::Service;
 
 /// `AccessService` of one node.
 #[derive(Clone)]
-pub struct AccessEdge(pub Arc<Calls>);
+pub struct AccessEdge(pub Arc<Service>);
 
 #[tonic::async_trait]
 impl AccessService for AccessEdge {
@@ -19,22 +19,21 @@ impl AccessService for AccessEdge {
         &self,
         request: Request<v1::CreateTokenRequest>,
     ) -> Answer<v1::CreateTokenResponse> {
-        let call = Call::from(request.metadata());
-        answer(self.0.create_token(call, request.into_inner()).await)
+        unary!(self.0, request, create_token)
     }
 
     async fn list_tokens(
         &self,
-        _: Request<v1::ListTokensRequest>,
+        request: Request<v1::ListTokensRequest>,
     ) -> Answer<v1::ListTokensResponse> {
-        answer(self.0.tokens().await)
+        let api = api(&self.0, &request)?;
+        answer(&api, api.tokens().await)
     }
 
     async fn revoke_token(
         &self,
         request: Request<v1::RevokeTokenRequest>,
     ) -> Answer<v1::AccessToken> {
-        let call = Call::from(request.metadata());
-        answer(self.0.revoke_token(call, request.into_inner()).await)
+        unary!(self.0, request, revoke_token)
     }
 }

@@ -19,13 +19,33 @@ pub use peer::PeerEdge;
 pub use session::SessionEdge;
 pub use task::TaskEdge;
 
-use dtask_client::api::Fault;
-use tonic::{Response, Status};
+use std::sync::Arc;
 
-use crate::service::shortened;
+use dtask_client::api::Fault;
+use tonic::{Request, Response, Status};
+
+use crate::edge::auth::FORWARDED;
+use crate::edge::listener;
+use crate::service::{Api, Service};
 
 type Answer<T> = Result<Response<T>, Status>;
 
-fn answer<T: 'static>(result: Result<T, Fault>) -> Answer<T> {
-    result.map(shortened).map(Response::new).map_err(Fault::into_status)
+/// The API in the context that the edge has attached to `request`.
+fn api<T>(service: &Arc<Service>, request: &Request<T>) -> Result<Api, Fault> {
+    let mut context = listener::grpc_context(request)?;
+    context.forwarded = request.metadata().get(FORWARDED).is_some_and(|mark| mark == "1");
+    Ok(service.api(context))
 }
+
+fn answer<T: 'static>(api: &Api, result: Result<T, Fault>) -> Answer<T> {
+    Ok(Response::new(api.localize(result?)))
+}
+
+/// Serves a unary request with the [`Api`] method that takes its message.
+macro_rules! unary {
+    ($service:expr, $request:expr, $method:ident) => {{
+        let api = super::api(&$service, &$request)?;
+        super::answer(&api, api.$method($request.into_inner()).await)
+    }};
+}
+use unary;

@@ -13,14 +13,14 @@ use dtask_proto::v1::peer_service_server::PeerService;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::answer;
+use super::unary;
 use crate::host::inbox::NodeHandle;
-use crate::service::{Call, Calls};
+use crate::service::Service;
 
 /// `PeerService` of one node.
 #[derive(Clone)]
 pub struct PeerEdge {
-    calls: Arc<Calls>,
+    service: Arc<Service>,
     node: NodeHandle,
     /// Bytes that pieces of snapshots may still take up on their way to the disk.
     room: Arc<Semaphore>,
@@ -66,16 +66,15 @@ impl PeerService for PeerEdge {
         &self,
         request: Request<v1::JoinRequest>,
     ) -> Result<Response<v1::JoinResponse>, Status> {
-        let call = Call::from(request.metadata());
-        answer(self.calls.join(call, request.into_inner()).await)
+        unary!(self.service, request, join)
     }
 }
 
 impl PeerEdge {
     /// Speaks for the peers to the node behind `calls`.
-    pub fn new(calls: Arc<Calls>) -> Self {
-        let node = calls.node().clone();
-        Self { calls, node, room: Arc::new(Semaphore::new(limits::SNAPSHOT_AHEAD_BYTES_MAX)) }
+    pub fn new(service: Arc<Service>) -> Self {
+        let node = service.node().clone();
+        Self { service, node, room: Arc::new(Semaphore::new(limits::SNAPSHOT_AHEAD_BYTES_MAX)) }
     }
 
     /// Waits until the disk has taken enough of what came before. The stream waits too, and by it the
@@ -120,8 +119,8 @@ mod tests {
     #[test]
     fn pieces_come_in_only_as_fast_as_they_are_let_go() {
         let (node, _inbox) = inbox();
-        let calls = Calls::new(node, Arc::new(NodeStatus::new(NodeId(1))), None);
-        let edge = PeerEdge::new(Arc::new(calls));
+        let service = Service::new(node, Arc::new(NodeStatus::new(NodeId(1))), None);
+        let edge = PeerEdge::new(Arc::new(service));
         let piece = Bytes::from(vec![7; limits::SNAPSHOT_PIECE_BYTES]);
         let hold = || edge.hold(piece.clone()).now_or_never();
         let mut held: Vec<Bytes> = std::iter::from_fn(hold).collect();

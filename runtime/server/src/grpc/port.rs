@@ -32,8 +32,7 @@ use super::{
 #[cfg(not(madsim))]
 use crate::edge::connections;
 use crate::edge::listener::Socket;
-use crate::host::inbox::NodeHandle;
-use crate::service::Calls;
+use crate::service::{Api, Service};
 
 /// A silent connection is probed this often, so that a vanished caller does not wait for ever.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
@@ -41,10 +40,10 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 const STREAMS_MAX: u32 = 10_000;
 
 /// Serves until dropped.
-pub fn serve(socket: Socket, node: NodeHandle, calls: Arc<Calls>) -> BoxFuture<'static, ()> {
+pub fn serve(socket: Socket, service: Arc<Service>) -> BoxFuture<'static, ()> {
     // Boxed: so it is compiled here, beside the crate that awaits it and not in it.
     Box::pin(async move {
-        if let Err(error) = accept(services(node, calls.clone()), socket, &calls).await {
+        if let Err(error) = accept(services(service.clone()), socket, &service.anonymous()).await {
             tracing::error!(error = ?error, "the gRPC server failed");
         }
     })
@@ -72,7 +71,7 @@ fn server() -> Port {
     Server::builder()
 }
 
-fn services(node: NodeHandle, calls: Arc<Calls>) -> Services {
+fn services(service: Arc<Service>) -> Services {
     let max = limits::MESSAGE_BYTES_MAX;
     let server = server()
         .initial_stream_window_size(WINDOW_BYTES)
@@ -80,11 +79,11 @@ fn services(node: NodeHandle, calls: Arc<Calls>) -> Services {
         .max_frame_size(FRAME_BYTES)
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .max_concurrent_streams(STREAMS_MAX);
-    let tasks = TaskServiceServer::new(TaskEdge(calls.clone()))
+    let tasks = TaskServiceServer::new(TaskEdge(service.clone()))
         .max_decoding_message_size(max)
         .max_encoding_message_size(max);
     #[cfg(not(madsim))]
-    let services = begin(server, tasks, calls.clone());
+    let services = begin(server, tasks, service.clone());
     // The simulated transport carries nothing but gRPC.
     #[cfg(madsim)]
     let services = {
@@ -92,19 +91,19 @@ fn services(node: NodeHandle, calls: Arc<Calls>) -> Services {
         server.add_service(tasks)
     };
     #[cfg(not(madsim))]
-    let services = services.add_service(AccessServiceServer::new(AccessEdge(calls.clone())));
+    let services = services.add_service(AccessServiceServer::new(AccessEdge(service.clone())));
     services
-        .add_service(ClusterServiceServer::new(ClusterEdge(calls.clone())))
-        .add_service(QueueServiceServer::new(QueueEdge(calls.clone())))
-        .add_service(OverviewServiceServer::new(OverviewEdge(calls.clone())))
-        .add_service(WorkerAdminServiceServer::new(WorkerAdminEdge(calls.clone())))
+        .add_service(ClusterServiceServer::new(ClusterEdge(service.clone())))
+        .add_service(QueueServiceServer::new(QueueEdge(service.clone())))
+        .add_service(OverviewServiceServer::new(OverviewEdge(service.clone())))
+        .add_service(WorkerAdminServiceServer::new(WorkerAdminEdge(service.clone())))
         .add_service(
-            WorkerServiceServer::new(SessionEdge(node))
+            WorkerServiceServer::new(SessionEdge(service.clone()))
                 .max_decoding_message_size(max)
                 .max_encoding_message_size(max),
         )
         .add_service(
-            PeerServiceServer::new(PeerEdge::new(calls))
+            PeerServiceServer::new(PeerEdge::new(service))
                 .max_decoding_message_size(max)
                 .max_encoding_message_size(max),
         )
@@ -113,7 +112,7 @@ fn services(node: NodeHandle, calls: Arc<Calls>) -> Services {
 /// The first service, and a word for those who came for HTTP. `Watch` lets them no further: a web
 /// page could send a call by HTTP/1.
 #[cfg(not(madsim))]
-fn begin(server: Port, tasks: TaskServiceServer<TaskEdge>, calls: Arc<Calls>) -> Services {
+fn begin(server: Port, tasks: TaskServiceServer<TaskEdge>, service: Arc<Service>) -> Services {
     use axum::extract::Request;
     use axum::http::StatusCode;
     use axum::http::header::CONTENT_TYPE;
@@ -124,7 +123,7 @@ fn begin(server: Port, tasks: TaskServiceServer<TaskEdge>, calls: Arc<Calls>) ->
         if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
             return tonic::Status::unimplemented("unknown gRPC service").into_http();
         }
-        let at = calls.other_port(|node| node.http).await;
+        let at = service.anonymous().other_port(|node| node.http).await;
         let text = format!("this is the node's gRPC port; the HTTP API and web UI are at {at}\n");
         (StatusCode::MISDIRECTED_REQUEST, text).into_response()
     };
@@ -136,7 +135,7 @@ fn begin(server: Port, tasks: TaskServiceServer<TaskEdge>, calls: Arc<Calls>) ->
 async fn accept(
     services: Services,
     socket: Socket,
-    calls: &Calls,
+    service: &Api,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let (reporter, health_service) = tonic_health::server::health_reporter();
     health::report(&reporter, false).await;
@@ -171,7 +170,7 @@ async fn accept(
     tokio::select! {
         served = served => Ok(served?),
         () = room.send_away() => Ok(()),
-        never = health::follow(&reporter, calls) => match never {},
+        never = health::follow(&reporter, service) => match never {},
     }
 }
 
@@ -180,7 +179,7 @@ async fn accept(
 async fn accept(
     services: Services,
     socket: Socket,
-    _: &Calls,
+    _: &Api,
 ) -> Result<(), tonic::transport::Error> {
     services.serve(socket).await
 }

@@ -19,9 +19,11 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::edge::auth::{self, Tab, Weight};
+use super::api;
+use crate::edge::auth::{RequestContext, Weight};
 use crate::host::inbox::NodeHandle;
 use crate::host::session::Hearing;
+use crate::service::Service;
 
 /// How long a session keeps its connection without a word.
 const HELLO_MAX: Duration = Duration::from_secs(10);
@@ -30,21 +32,9 @@ const HELLO_MAX: Duration = Duration::from_secs(10);
 const ITEMS_OF_TURN: usize = 512;
 const ITEMS_FREE: usize = 16;
 
-/// A token's name, and what it allows.
-type Holder = (Box<str>, Pass);
-
-/// As whom a worker came in.
-struct Scope {
-    /// Its namespace.
-    home: Option<Arc<str>>,
-    token: Option<Box<str>>,
-    pass: Option<Pass>,
-    tab: Option<Arc<Tab>>,
-}
-
 /// `WorkerService` of one node.
 #[derive(Clone)]
-pub struct SessionEdge(pub NodeHandle);
+pub struct SessionEdge(pub Arc<Service>);
 
 #[tonic::async_trait]
 impl WorkerService for SessionEdge {
@@ -55,11 +45,13 @@ impl WorkerService for SessionEdge {
         request: Request<Streaming<v1::WorkerToLeader>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let stopping = |_| Status::unavailable("the node is shutting down");
-        let (token, pass) = pass(&request)?.unzip();
-        let scope = Scope { home: auth::namespace(), token, pass, tab: auth::tab() };
-        let (session, frames) = self.0.open_session().await.map_err(stopping)?;
+        let api = api(&self.0, &request)?;
+        api.still_welcome()?;
+        let quota = api.context().quota.clone();
+        let (session, frames) = api.node().open_session(quota).await.map_err(stopping)?;
         let (refuse, refused) = oneshot::channel();
-        tokio::spawn(listen(self.0.clone(), session, request.into_inner(), scope, refuse));
+        let (node, context) = (api.node().clone(), api.context().clone());
+        tokio::spawn(listen(node, session, request.into_inner(), context, refuse));
         Ok(Response::new(Box::pin(Said { frames, refused: Some(refused) })))
     }
 }
@@ -69,10 +61,10 @@ async fn listen(
     node: NodeHandle,
     session: SessionId,
     mut frames: Streaming<v1::WorkerToLeader>,
-    Scope { home, token, pass, tab }: Scope,
+    context: RequestContext,
     refuse: oneshot::Sender<LeaderFrame>,
 ) {
-    let mut greeted = false;
+    let (mut greeted, token) = (false, context.token());
     loop {
         let next = frames.message();
         let next =
@@ -111,16 +103,21 @@ async fn listen(
         };
         greeted = true;
         if let WorkerFrame::Hello(hello) = &mut frame
-            && let Err(reason) = place(hello, home.as_deref(), pass.as_ref())
+            && let Err(reason) =
+                place(hello, context.namespace.as_deref(), token.map(|it| &it.pass))
         {
             let _gone = refuse.send(LeaderFrame::Refused { reason: reason.into() });
             break;
         }
-        if let (WorkerFrame::Hello(hello), Some(token)) = (&frame, &token) {
+        if let (WorkerFrame::Hello(hello), Some(token)) = (&frame, token) {
             // A worker calls itself what it likes: after a theft this tells whose it was.
-            tracing::info!(worker = &*hello.name, token = &**token, "worker authenticated");
+            tracing::info!(
+                worker = &*hello.name,
+                token = &*token.asker.name,
+                "worker authenticated"
+            );
         }
-        if let (Some(tab), items @ 1..) = (&tab, effort(&frame)) {
+        if let (Some(tab), items @ 1..) = (&context.quota, effort(&frame)) {
             let _read = Weight::on(Some(tab), items * size_of::<Report>());
             tab.share.pace(items.div_ceil(ITEMS_OF_TURN)).await;
         }
@@ -164,18 +161,6 @@ fn belongs(
         | WorkerFrame::Progress(_)
         | WorkerFrame::Draining => greeted && named == Some(session),
     }
-}
-
-/// What the token of whoever has connected allows; `None` when it is not asked for.
-#[cfg(not(madsim))]
-fn pass<T>(request: &Request<T>) -> Result<Option<Holder>, Status> {
-    let call = request.extensions().get::<Arc<crate::edge::connections::Call>>();
-    Ok(call.map(|call| call.pass()).transpose()?.flatten())
-}
-
-#[cfg(madsim)]
-const fn pass<T>(_: &Request<T>) -> Result<Option<Holder>, Status> {
-    Ok(None)
 }
 
 /// A worker in a namespace serves queues that are there: those that it or its token names, or else all.

@@ -14,9 +14,9 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinHandle};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Answer, answer};
-use crate::edge::auth::{self, Weight};
-use crate::service::{BatchOrder, Call, Calls, batch_bytes, share_is_spent, shortened};
+use super::{Answer, api, unary};
+use crate::edge::auth::Weight;
+use crate::service::{BatchOrder, Service, batch_bytes, share_is_spent};
 
 /// Batches of one `SubmitStream` that are under way at once: enough to keep the log busy while
 /// answers travel, few enough that one loader cannot fill the inbox.
@@ -29,7 +29,7 @@ const STREAM_BYTES_MAX: usize = limits::REQUESTS_BYTES_MAX / 2 - limits::MESSAGE
 
 /// `TaskService` over a node's calls.
 #[derive(Clone)]
-pub struct TaskEdge(pub Arc<Calls>);
+pub struct TaskEdge(pub Arc<Service>);
 
 /// What a message has before it on the wire.
 const MESSAGE_HEAD_BYTES: usize = 5;
@@ -72,16 +72,14 @@ impl TaskService for TaskEdge {
         &self,
         request: Request<v1::SubmitTaskRequest>,
     ) -> Answer<v1::SubmitTaskResponse> {
-        let call = Call::from(request.metadata());
-        answer(self.0.submit_task(call, request.into_inner()).await)
+        unary!(self.0, request, submit_task)
     }
 
     async fn submit_tasks(
         &self,
         request: Request<v1::SubmitTasksRequest>,
     ) -> Answer<v1::SubmitTasksResponse> {
-        let call = Call::from(request.metadata());
-        answer(self.0.submit_tasks(call, request.into_inner()).await)
+        unary!(self.0, request, submit_tasks)
     }
 
     type SubmitStreamStream =
@@ -91,21 +89,21 @@ impl TaskService for TaskEdge {
         &self,
         request: Request<Streaming<v1::SubmitTasksRequest>>,
     ) -> Answer<Self::SubmitStreamStream> {
-        let call = Call::from(request.metadata());
-        let calls = self.0.clone();
+        let api = api(&self.0, &request)?;
+        let quota = api.context().quota.clone();
         let done = done_with(&request);
         // Those that are let in need room for their batches.
-        if auth::tab().is_some_and(|tab| tab.share.is_half_spent()) {
+        if quota.as_ref().is_some_and(|tab| tab.share.is_half_spent()) {
             return Err(share_is_spent().into_status());
         }
         let room = Arc::new(Semaphore::new(STREAM_BYTES_MAX));
         let batches = request.into_inner().then(move |batch| {
-            let room = room.clone();
+            let (room, quota) = (room.clone(), quota.clone());
             async move {
                 let batch = batch?;
                 // Once they are read, small tasks weigh many times their bytes.
                 let read = batch_bytes(&batch);
-                let _while_it_waits = Weight::on(auth::tab().as_ref(), read);
+                let _while_it_waits = Weight::on(quota.as_ref(), read);
                 let bytes = batch.encoded_len().max(read).min(STREAM_BYTES_MAX);
                 let place = room.acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
                 let place = place.await.map_err(|_| Fault::stopping().into_status())?;
@@ -113,24 +111,27 @@ impl TaskService for TaskEdge {
             }
         });
         // What its caller sends while it is held back lies in the connection's window.
-        let window = Weight::on(auth::tab().as_ref(), WINDOW_BYTES as usize);
+        let window = Weight::on(api.context().quota.as_ref(), WINDOW_BYTES as usize);
         let mut order = BatchOrder::default();
         let answers = batches.map(move |batch| {
             let _as_long_as_the_stream = &window;
-            let (calls, done, turn) = (calls.clone(), done.clone(), order.next_turn());
+            let (api, done, turn) = (api.clone(), done.clone(), order.next_turn());
             // By itself: the stream stands still while its caller does not read, and a batch that stood
             // still in its turn would keep everybody's from coming.
-            let mut batch = Batch(tokio::spawn(auth::for_him(async move {
+            let mut batch = Batch(tokio::spawn(async move {
                 let (batch, _place) = batch?;
                 let bytes = MESSAGE_HEAD_BYTES + batch.encoded_len();
-                let answer = calls.submit_in_order(call, batch, turn).await;
+                let answer = api.submit_in_order(batch, turn).await;
                 done(bytes);
-                let answer = answer.map(shortened).map_err(Fault::into_status)?;
+                let answer = api.localize(answer.map_err(Fault::into_status)?);
                 let held = answer.results.len() * size_of::<v1::SubmitResult>();
-                let weight =
-                    auth::tab().map(|tab| Weight::on(Some(&tab), held + answer.encoded_len()));
+                let weight = api
+                    .context()
+                    .quota
+                    .as_ref()
+                    .map(|tab| Weight::on(Some(tab), held + answer.encoded_len()));
                 Ok((answer, weight))
-            })));
+            }));
             async move { batch.answer().await }
         });
         let answers = answers.buffered(STREAM_BATCHES_MAX).map(|answer| {
@@ -142,102 +143,92 @@ impl TaskService for TaskEdge {
     }
 
     async fn get_task(&self, request: Request<v1::GetTaskRequest>) -> Answer<v1::Task> {
-        answer(self.0.task(request.into_inner()).await)
+        unary!(self.0, request, task)
     }
 
     async fn get_graph(&self, request: Request<v1::GetGraphRequest>) -> Answer<v1::Graph> {
-        answer(self.0.graph(request.into_inner()).await)
+        unary!(self.0, request, graph)
     }
 
     async fn get_status(
         &self,
         request: Request<v1::GetTaskRequest>,
     ) -> Answer<v1::GetStatusResponse> {
-        answer(self.0.task_status(request.into_inner()).await)
+        unary!(self.0, request, task_status)
     }
 
     async fn list_tasks(
         &self,
         request: Request<v1::ListTasksRequest>,
     ) -> Answer<v1::ListTasksResponse> {
-        answer(self.0.tasks(request.into_inner()).await)
+        unary!(self.0, request, tasks)
     }
 
     async fn update_task(&self, request: Request<v1::UpdateTaskRequest>) -> Answer<v1::Task> {
-        let call = Call::from(request.metadata());
-        answer(self.0.update_task(call, request.into_inner()).await)
+        unary!(self.0, request, update_task)
     }
 
     async fn pause_task(&self, request: Request<v1::PauseTaskRequest>) -> Answer<v1::Task> {
-        let call = Call::from(request.metadata());
-        answer(self.0.pause_task(call, request.into_inner()).await)
+        unary!(self.0, request, pause_task)
     }
 
     async fn backfill_task(&self, request: Request<v1::BackfillTaskRequest>) -> Answer<v1::Task> {
-        let call = Call::from(request.metadata());
-        answer(self.0.backfill_task(call, request.into_inner()).await)
+        unary!(self.0, request, backfill_task)
     }
 
     async fn resume_task(&self, request: Request<v1::ResumeTaskRequest>) -> Answer<v1::Task> {
-        let call = Call::from(request.metadata());
-        answer(self.0.resume_task(call, request.into_inner()).await)
+        unary!(self.0, request, resume_task)
     }
 
     async fn cancel_task(&self, request: Request<v1::CancelTaskRequest>) -> Answer<v1::Task> {
-        let call = Call::from(request.metadata());
-        answer(self.0.cancel_task(call, request.into_inner()).await)
+        unary!(self.0, request, cancel_task)
     }
 
     async fn trigger_task(&self, request: Request<v1::TriggerTaskRequest>) -> Answer<v1::Task> {
-        let call = Call::from(request.metadata());
-        answer(self.0.trigger_task(call, request.into_inner()).await)
+        unary!(self.0, request, trigger_task)
     }
 
     async fn retry_task(&self, request: Request<v1::RetryTaskRequest>) -> Answer<v1::Task> {
-        let call = Call::from(request.metadata());
-        answer(self.0.retry_task(call, request.into_inner()).await)
+        unary!(self.0, request, retry_task)
     }
 
     async fn delete_task(&self, request: Request<v1::DeleteTaskRequest>) -> Answer<v1::Task> {
-        let call = Call::from(request.metadata());
-        answer(self.0.delete_task(call, request.into_inner()).await)
+        unary!(self.0, request, delete_task)
     }
 
     async fn act_on_tasks(
         &self,
         request: Request<v1::ActOnTasksRequest>,
     ) -> Answer<v1::ActOnTasksResponse> {
-        let call = Call::from(request.metadata());
-        answer(self.0.act_on_tasks(call, request.into_inner()).await)
+        unary!(self.0, request, act_on_tasks)
     }
 
     async fn wait_task(
         &self,
         request: Request<v1::WaitTaskRequest>,
     ) -> Answer<v1::WaitTaskResponse> {
-        let call = Call::from(request.metadata());
-        answer(self.0.wait_task(call, request.into_inner()).await)
+        unary!(self.0, request, wait_task)
     }
 
     async fn list_runs(
         &self,
         request: Request<v1::ListRunsRequest>,
     ) -> Answer<v1::ListRunsResponse> {
-        answer(self.0.runs(request.into_inner()).await)
+        unary!(self.0, request, runs)
     }
 
     async fn list_executions(
         &self,
         request: Request<v1::ListExecutionsRequest>,
     ) -> Answer<v1::ListExecutionsResponse> {
-        answer(self.0.executions(request.into_inner()).await)
+        unary!(self.0, request, executions)
     }
 
     async fn get_execution(
         &self,
         request: Request<v1::GetExecutionRequest>,
     ) -> Answer<v1::Execution> {
-        answer(self.0.execution(request.into_inner()).await)
+        unary!(self.0, request, execution)
     }
 
     type StreamLogsStream = Pin<Box<dyn Stream<Item = Result<v1::LogChunk, Status>> + Send>>;
@@ -246,8 +237,7 @@ impl TaskService for TaskEdge {
         &self,
         request: Request<v1::StreamLogsRequest>,
     ) -> Answer<Self::StreamLogsStream> {
-        let call = Call::from(request.metadata());
-        let reader = self.0.logs(call, request.into_inner()).await.map_err(Fault::into_status)?;
+        let reader = api(&self.0, &request)?.logs(request.into_inner()).await?;
         let chunks = stream::unfold(reader, |mut reader| async move {
             let chunk = reader.next().await?;
             Some((chunk.map_err(Fault::into_status), reader))
@@ -262,7 +252,7 @@ impl TaskService for TaskEdge {
         &self,
         request: Request<v1::WatchEventsRequest>,
     ) -> Answer<Self::WatchEventsStream> {
-        let reader = self.0.watch_events(request.into_inner()).await.map_err(Fault::into_status)?;
+        let reader = api(&self.0, &request)?.watch_events(request.into_inner()).await?;
         let events =
             stream::unfold(
                 reader,
@@ -277,9 +267,8 @@ impl TaskService for TaskEdge {
         &self,
         request: Request<Streaming<v1::AttachLogsRequest>>,
     ) -> Answer<Self::AttachLogsStream> {
-        let call = Call::from(request.metadata());
         let done = done_with(&request);
-        let reader = self.0.attach(call, request.into_inner()).await.map_err(Fault::into_status)?;
+        let reader = api(&self.0, &request)?.attach(request.into_inner()).await?;
         let chunks = stream::unfold(reader, move |mut reader| {
             let done = done.clone();
             async move {

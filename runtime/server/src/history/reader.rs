@@ -19,7 +19,7 @@ use super::rows::Columns;
 use super::spans::Words;
 use super::sql::Sql;
 use super::{claim, losses, overviews, queries, rows};
-use crate::edge::auth;
+use crate::edge::auth::Share;
 use crate::ports::{
     ActQuery, ActedRow, BadRunQuery, Changes, ExecutionQuery, Found, HistoryAway, HistoryRead,
     HourQuery, HourRow, Loss, LossQuery, Rows, RunQuery, StoredTask, TaskLabel, TaskQuery,
@@ -70,6 +70,14 @@ pub trait Source: fmt::Debug + Clone + Send + Sync + 'static {
 #[derive(Debug)]
 pub struct Reader<S> {
     source: S,
+    shared: Arc<Shared>,
+    /// The access token's quota that limits this reader's concurrent queries.
+    quota: Option<Arc<Share>>,
+}
+
+/// The part of a reader that its copies for access tokens share.
+#[derive(Debug)]
+struct Shared {
     /// Sleeps and connections live here, whichever runtime asks. Ended without waiting, since a
     /// runtime may not be dropped inside another.
     runtime: Option<Runtime>,
@@ -95,12 +103,13 @@ impl<S: Source> Reader<S> {
             source()
         };
         let (has_rejected, has_minutes) = Default::default();
-        Ok(Self { source, runtime: Some(runtime), has_rejected, has_minutes })
+        let shared = Arc::new(Shared { runtime: Some(runtime), has_rejected, has_minutes });
+        Ok(Self { source, shared, quota: None })
     }
 
     /// Runs a read on the reader's own threads.
     fn on_own_threads(&self, read: BoxFuture<'static, ()>) {
-        if let Some(runtime) = &self.runtime {
+        if let Some(runtime) = &self.shared.runtime {
             runtime.spawn(read);
         }
     }
@@ -108,9 +117,9 @@ impl<S: Source> Reader<S> {
     /// Not generic, so that the way to a database is compiled once and not for each question.
     fn ask(&self, queries: Vec<Sql>, is_wanted: Weak<()>, hear: Box<dyn FnOnce(Tables) + Send>) {
         let source = self.source.clone();
-        let tab = auth::tab();
+        let quota = self.quota.clone();
         self.on_own_threads(Box::pin(async move {
-            let turn = OptionFuture::from(tab.as_ref().map(|tab| tab.share.turn_at_history()));
+            let turn = OptionFuture::from(quota.as_deref().map(Share::turn_at_history));
             match tokio::time::timeout(TURN_MAX, turn).await {
                 Ok(_turn) if is_wanted.strong_count() > 0 => hear(source.ask_each(queries).await),
                 Ok(_) => {}
@@ -166,7 +175,7 @@ impl<S: Source> Reader<S> {
     }
 
     async fn has_rejected(&self) -> Result<bool, HistoryAway> {
-        self.has_table("dtask_rejected", &self.has_rejected).await
+        self.has_table("dtask_rejected", &self.shared.has_rejected).await
     }
 
     fn first<T: Send + 'static>(
@@ -179,7 +188,7 @@ impl<S: Source> Reader<S> {
     }
 }
 
-impl<S> Drop for Reader<S> {
+impl Drop for Shared {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -188,6 +197,11 @@ impl<S> Drop for Reader<S> {
 }
 
 impl<S: Source> HistoryRead for Reader<S> {
+    fn with_quota(&self, quota: &Arc<Share>) -> Option<Arc<dyn HistoryRead>> {
+        let (source, shared) = (self.source.clone(), self.shared.clone());
+        Some(Arc::new(Self { source, shared, quota: Some(quota.clone()) }))
+    }
+
     fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool> {
         let source = self.source.clone();
         let (tell, covered) = oneshot::channel();
@@ -309,7 +323,7 @@ impl<S: Source> HistoryRead for Reader<S> {
 
     fn hours(&self, query: HourQuery) -> Rows<'_, Vec<HourRow>> {
         Box::pin(async move {
-            let is_migrated = self.has_table(MINUTES.name, &self.has_minutes).await?;
+            let is_migrated = self.has_table(MINUTES.name, &self.shared.has_minutes).await?;
             if query.by_minute && !is_migrated {
                 let why =
                     "it has no statistics by minute until an upgraded node has been the leader";

@@ -16,7 +16,7 @@ use dtask_core::pass::Asker;
 use tokio::sync::{mpsc, oneshot};
 
 use super::session::{Hearing, Saying, session};
-use crate::edge::auth::{self, Tab, Weight};
+use crate::edge::auth::{Tab, Weight};
 
 /// Inputs that wait for the node: some milliseconds of its work.
 pub const INBOX_MAX: usize = 8_192;
@@ -173,12 +173,13 @@ impl NodeHandle {
         reply.map_err(|_| Gone)
     }
 
-    /// Puts a question that is answered piece by piece. Dropping the answer withdraws it.
-    pub async fn follow(&self, request: Request) -> Result<Pieces, Gone> {
+    /// Puts a question that is answered piece by piece. Dropping the answer withdraws it. Unread
+    /// pieces are charged to `tab`.
+    pub async fn follow(&self, request: Request, tab: Option<Arc<Tab>>) -> Result<Pieces, Gone> {
         let ticket = self.next_ticket();
         let ahead = if request == Request::Backup { COPY_PIECES_MAX } else { READER_PIECES_MAX };
         let (sender, receiver) = mpsc::channel(ahead);
-        let answer = Answer::Pieces(Reader { pieces: sender, tab: auth::tab() });
+        let answer = Answer::Pieces(Reader { pieces: sender, tab });
         let ask = Arrival::Ask { ticket, request, by: None, answer };
         self.arrivals.send(ask).await.map_err(|_| Gone)?;
         Ok(Pieces { handle: self.clone(), ticket, receiver, first: None })
@@ -196,8 +197,8 @@ impl NodeHandle {
     }
 
     /// Registers a worker's connection; the frames that the node says to it arrive at the receiver.
-    pub async fn open_session(&self) -> Result<(SessionId, Hearing), Gone> {
-        let (frames, receiver) = session(auth::tab());
+    pub async fn open_session(&self, tab: Option<Arc<Tab>>) -> Result<(SessionId, Hearing), Gone> {
+        let (frames, receiver) = session(tab);
         let session = SessionId(self.shared.session.fetch_add(1, Ordering::Relaxed) + 1);
         let opened = Arrival::SessionOpened { session, frames };
         self.arrivals.send(opened).await.map_err(|_| Gone)?;

@@ -6,7 +6,7 @@ use dtask_client::api::{Fault, Reason};
 use dtask_proto::v1;
 use tonic::Code;
 
-use super::Surface;
+use crate::service::Api;
 
 /// A task's `ETag`. An absent part matches any value, so the default is `*`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,8 +41,8 @@ fn tags(headers: &HeaderMap, name: &HeaderName) -> Vec<Tag> {
     lines.flat_map(|line| line.split(',')).filter_map(|entry| Tag::parse(entry.trim())).collect()
 }
 
-async fn current(surface: &Surface, id: &str) -> Result<v1::Task, Fault> {
-    surface.calls.task(v1::GetTaskRequest { id: id.to_owned(), stale: false }).await
+async fn current(api: &Api, id: &str) -> Result<v1::Task, Fault> {
+    api.task(v1::GetTaskRequest { id: id.to_owned(), stale: false }).await
 }
 
 /// The tag of `If-Match` that an update must find. The leader compares it atomically with the
@@ -50,11 +50,7 @@ async fn current(surface: &Surface, id: &str) -> Result<v1::Task, Fault> {
 ///
 /// # Errors
 /// The header contains no task tag, or the task cannot be read.
-pub(super) async fn if_match(
-    surface: &Surface,
-    id: &str,
-    headers: &HeaderMap,
-) -> Result<Tag, Fault> {
+pub(super) async fn if_match(api: &Api, id: &str, headers: &HeaderMap) -> Result<Tag, Fault> {
     if !headers.contains_key(IF_MATCH) {
         return Ok(Tag::default());
     }
@@ -65,7 +61,7 @@ pub(super) async fn if_match(
         }
         [only] => Ok(only),
         ref several @ [first, ..] => {
-            let task = current(surface, id).await?;
+            let task = current(api, id).await?;
             Ok(several.iter().copied().find(|tag| tag.matches(&task)).unwrap_or(first))
         }
     }
@@ -76,16 +72,12 @@ pub(super) async fn if_match(
 ///
 /// # Errors
 /// The task matches, or it cannot be read.
-pub(super) async fn if_none_match(
-    surface: &Surface,
-    id: &str,
-    headers: &HeaderMap,
-) -> Result<(), Fault> {
+pub(super) async fn if_none_match(api: &Api, id: &str, headers: &HeaderMap) -> Result<(), Fault> {
     let tags = tags(headers, &IF_NONE_MATCH);
     if tags.is_empty() {
         return Ok(());
     }
-    let task = current(surface, id).await?;
+    let task = current(api, id).await?;
     if !tags.iter().any(|tag| tag.matches(&task)) {
         return Ok(());
     }

@@ -1,11 +1,12 @@
 //! What every answer has: the node's headers, a request id, and refusals as
 //! `application/problem+json` (RFC 9457).
 
-use axum::extract::{Request, State};
+use axum::extract::{FromRequestParts, Request, State};
 use axum::http::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, IF_MATCH, RETRY_AFTER,
     WWW_AUTHENTICATE,
 };
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -14,8 +15,8 @@ use serde::Serialize;
 use tonic::Code;
 
 use super::Surface;
-use crate::edge::auth;
-use crate::service::shortened;
+use crate::edge::auth::{RequestContext, unauthenticated};
+use crate::service::Api;
 
 /// The longest request id that is taken over from a caller.
 const REQUEST_ID_MAX: usize = 128;
@@ -26,7 +27,7 @@ const COMPRESSED: [&str; 6] = ["gzip", "x-gzip", "deflate", "br", "zstd", "compr
 
 /// A refused request. It becomes a body in [`dress`], which knows the request's id.
 #[derive(Clone, Debug)]
-pub(super) struct Problem(pub(super) Fault);
+pub struct Problem(pub(super) Fault);
 
 impl From<Fault> for Problem {
     fn from(fault: Fault) -> Self {
@@ -45,20 +46,32 @@ impl IntoResponse for Problem {
     }
 }
 
+/// Extracts the API in the context that the edge has attached to the request. Public routes have no
+/// context, so a handler that needs one fails there instead of running unrestricted.
+impl FromRequestParts<Surface> for Api {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, surface: &Surface) -> Result<Self, Problem> {
+        let context = parts.extensions.remove::<RequestContext>().ok_or_else(unauthenticated)?;
+        Ok(surface.service.api(context))
+    }
+}
+
 /// What a route answers.
 pub(super) type Answer = Result<Response, Problem>;
 
 /// A message as JSON.
-pub(super) fn answer(message: &(impl Serialize + Clone + 'static)) -> Answer {
-    answer_with(StatusCode::OK, message)
+pub(super) fn answer(api: &Api, message: &(impl Serialize + Clone + 'static)) -> Answer {
+    answer_with(api, StatusCode::OK, message)
 }
 
 /// A message as JSON under another status.
 pub(super) fn answer_with(
+    api: &Api,
     status: StatusCode,
     message: &(impl Serialize + Clone + 'static),
 ) -> Answer {
-    let short = auth::namespace().map(|_| shortened(message.clone()));
+    let short = api.context().namespace.as_ref().map(|_| api.localize(message.clone()));
     let body = serde_json::to_vec(short.as_ref().unwrap_or(message))
         .map_err(|error| Fault::internal(format!("cannot serialize the response: {error}")))?;
     Ok((status, [(CONTENT_TYPE, "application/json")], body).into_response())
@@ -119,7 +132,7 @@ pub(super) async fn dress(
         }
         render(&mut response, &fault, &request_id);
     }
-    let status = surface.calls.status();
+    let status = surface.service.status();
     let leader = status.leader().map_or_else(String::new, |id| id.to_string());
     let headers = response.headers_mut();
     for (name, value) in [
@@ -161,7 +174,7 @@ fn is_grpc(headers: &HeaderMap) -> bool {
 /// should go, in its own way.
 #[cfg(not(madsim))]
 async fn misdirected(surface: &Surface) -> Response {
-    let at = surface.calls.other_port(|node| node.grpc).await;
+    let at = surface.service.anonymous().other_port(|node| node.grpc).await;
     Fault::new(
         Code::FailedPrecondition,
         Reason::WrongPort,

@@ -3,31 +3,27 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 
-use super::edge::{Answer, Problem};
+use super::edge::Answer;
+use super::input;
 use super::input::Pairs;
-use super::{Surface, input};
+use crate::service::Api;
 
 /// A silent stream says this often that it lives, or proxies cut it.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 /// An event's id is its cursor: a browser that has lost its stream names the last one by itself.
-pub(super) async fn follow(
-    State(surface): State<Surface>,
-    headers: HeaderMap,
-    pairs: Pairs,
-) -> Answer {
+pub(super) async fn follow(api: Api, headers: HeaderMap, pairs: Pairs) -> Answer {
     let mut request: v1::WatchEventsRequest = input::query(&pairs, &[])?;
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     request.after = last.or(request.after);
     let has_cursor = request.after.is_some();
-    let reader = surface.calls.watch_events(request).await.map_err(Problem)?;
+    let reader = api.watch_events(request).await?;
     // An id without data dispatches no event, but lets a client resume before the first event.
     let start = (!has_cursor).then(|| Event::default().id(reader.cursor().to_string()));
     let some = stream::unfold(reader, |mut reader| async move {

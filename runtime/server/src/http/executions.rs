@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::sse::{Event, KeepAlive, Sse};
@@ -14,12 +13,11 @@ use dtask_proto::v1;
 use futures_util::{Stream, StreamExt as _, stream};
 use serde_json::Value;
 
-use super::edge::{Answer, Problem, answer};
+use super::edge::{Answer, answer};
+use super::input;
 use super::input::{Pairs, Path};
 use super::tasks::run_number;
-use super::{Surface, input};
-use crate::edge::auth;
-use crate::service::{Call, LogReader};
+use crate::service::{Api, LogReader};
 
 /// A silent stream says this often that it lives, or proxies cut it.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
@@ -32,86 +30,61 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// A piece of a log, or why there is no further one.
 type Piece = Result<v1::LogChunk, Fault>;
 
-pub(super) async fn graph(
-    State(surface): State<Surface>,
-    Path(id): Path<String>,
-    pairs: Pairs,
-) -> Answer {
+pub(super) async fn graph(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
     let request: v1::GetGraphRequest = input::query(&pairs, &[("id", id.into())])?;
-    answer(&surface.calls.graph(request).await.map_err(Problem)?)
+    answer(&api, &api.graph(request).await?)
 }
 
-pub(super) async fn runs(
-    State(surface): State<Surface>,
-    Path(id): Path<String>,
-    pairs: Pairs,
-) -> Answer {
+pub(super) async fn runs(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
     let request: v1::ListRunsRequest = input::query(&pairs, &[("task_id", id.into())])?;
-    answer(&surface.calls.runs(request).await.map_err(Problem)?)
+    answer(&api, &api.runs(request).await?)
 }
 
-pub(super) async fn run(
-    State(surface): State<Surface>,
-    Path((id, run)): Path<(String, String)>,
-    pairs: Pairs,
-) -> Answer {
+pub(super) async fn run(api: Api, Path((id, run)): Path<(String, String)>, pairs: Pairs) -> Answer {
     let number = run_number(&run)?;
     let request: v1::ListRunsRequest = input::query(&pairs, &[("task_id", id.into())])?;
-    let run = surface.calls.run(&request.task_id, number, request.stale).await;
-    answer(&run.map_err(Problem)?)
+    let run = api.run(&request.task_id, number, request.stale).await;
+    answer(&api, &run?)
 }
 
-pub(super) async fn of_task(
-    State(surface): State<Surface>,
-    Path(id): Path<String>,
-    pairs: Pairs,
-) -> Answer {
+pub(super) async fn of_task(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
     let request: v1::ListExecutionsRequest = input::query(&pairs, &[("task_id", id.into())])?;
-    answer(&surface.calls.executions(request).await.map_err(Problem)?)
+    answer(&api, &api.executions(request).await?)
 }
 
-pub(super) async fn list(State(surface): State<Surface>, pairs: Pairs) -> Answer {
+pub(super) async fn list(api: Api, pairs: Pairs) -> Answer {
     let request: v1::ListExecutionsRequest = input::query(&pairs, &[])?;
-    answer(&surface.calls.executions(request).await.map_err(Problem)?)
+    answer(&api, &api.executions(request).await?)
 }
 
-pub(super) async fn look(
-    State(surface): State<Surface>,
-    Path(id): Path<String>,
-    pairs: Pairs,
-) -> Answer {
+pub(super) async fn look(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
     let id = execution_id(&id)?;
     let request: v1::GetExecutionRequest = input::query(&pairs, &[("id", id.into())])?;
-    answer(&surface.calls.execution(request).await.map_err(Problem)?)
+    answer(&api, &api.execution(request).await?)
 }
 
 pub(super) async fn logs(
-    State(surface): State<Surface>,
+    api: Api,
     Path(id): Path<String>,
     headers: HeaderMap,
     pairs: Pairs,
 ) -> Answer {
     let id = execution_id(&id)?;
-    read_logs(&surface, &headers, &pairs, &[("execution_id", id.into())]).await
+    read_logs(api, &headers, &pairs, &[("execution_id", id.into())]).await
 }
 
 pub(super) async fn task_logs(
-    State(surface): State<Surface>,
+    api: Api,
     Path(id): Path<String>,
     headers: HeaderMap,
     pairs: Pairs,
 ) -> Answer {
-    read_logs(&surface, &headers, &pairs, &[("task_id", id.into())]).await
+    read_logs(api, &headers, &pairs, &[("task_id", id.into())]).await
 }
 
 /// Plain text when the attempt has ended (or with `follow=false`), server-sent events while it
 /// runs. `Last-Event-ID` resumes.
-async fn read_logs(
-    surface: &Surface,
-    headers: &HeaderMap,
-    pairs: &Pairs,
-    path: &[(&str, Value)],
-) -> Answer {
+async fn read_logs(api: Api, headers: &HeaderMap, pairs: &Pairs, path: &[(&str, Value)]) -> Answer {
     let mut path = path.to_vec();
     if !pairs.0.as_deref().unwrap_or("").contains("follow") {
         path.push(("follow", true.into()));
@@ -122,12 +95,10 @@ async fn read_logs(
         request.offset = offset;
     }
     let may_start_early = request.follow && accepts_events(headers);
-    let calls = surface.calls.clone();
-    let open = async move { calls.logs(Call::default(), request).await };
-    let mut open = Box::pin(auth::for_him(open));
+    let mut open = Box::pin(async move { api.logs(request).await });
     let mut reader = tokio::select! {
         biased;
-        reader = &mut open => reader.map_err(Problem)?,
+        reader = &mut open => reader?,
         () = tokio::time::sleep(SILENCE_MAX), if may_start_early => {
             return Ok(event_stream(stream::once(open).flat_map(|reader| match reader {
                 Ok(reader) => events(None, reader).left_stream(),
@@ -145,7 +116,7 @@ async fn read_logs(
         }
     }
     while let Some(chunk) = reader.next().await {
-        print(&mut text, &chunk.map_err(Problem)?);
+        print(&mut text, &chunk?);
     }
     Ok(plain(text))
 }

@@ -49,10 +49,11 @@ use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Pr
 #[cfg(not(madsim))]
 use self::edge::Problem;
 use self::origin::Names;
+use crate::edge::auth::RequestContext;
 #[cfg(not(madsim))]
 use crate::edge::connections;
 use crate::edge::listener::Socket;
-use crate::service::Calls;
+use crate::service::Service;
 
 /// A silent HTTP/2 connection is probed this often.
 #[cfg(not(madsim))]
@@ -65,13 +66,13 @@ const COMPRESSOR_BYTES: usize = 256 << 10;
 /// What every route has.
 #[derive(Clone)]
 pub struct Surface {
-    calls: Arc<Calls>,
+    service: Arc<Service>,
     names: Names,
 }
 
 /// The routes over the calls of a node that goes by `names`.
-pub fn router(calls: Arc<Calls>, names: Names) -> Router {
-    let surface = Surface { calls, names };
+pub fn router(service: Arc<Service>, names: Names) -> Router {
+    let surface = Surface { service, names };
     let router = routes::router()
         .merge(page::routes())
         .fallback(edge::no_such_path)
@@ -95,9 +96,10 @@ fn squeeze() -> CompressionLayer<impl Predicate> {
 
 /// A request shows who asks, waits for room and is weighed like one of gRPC.
 #[cfg(not(madsim))]
-async fn let_in(request: Request, next: Next) -> Response {
+async fn let_in(mut request: Request, next: Next) -> Response {
     let Some(guest) = request.extensions().get::<Arc<connections::Guest>>().cloned() else {
         // Tests ask without a connection.
+        request.extensions_mut().insert(RequestContext::anonymous());
         return next.run(request).await;
     };
     // What everybody may ask is answered in any crowd, and keeps no place in one.
@@ -124,8 +126,9 @@ async fn let_in(request: Request, next: Next) -> Response {
     {
         return Problem(crowded.into()).into_response();
     }
+    request.extensions_mut().insert(visit);
     let request = request.map(|body| Body::new(connections::Received::new(body, call.clone())));
-    let answer = visit.asks(next.run(request)).await;
+    let answer = next.run(request).await;
     match call.refused().or_else(|| call.work().err()) {
         Some(crowded) => Problem(crowded.into()).into_response(),
         None => answer.map(|body| Body::new(connections::Answered::new(body, call, beside))),
@@ -134,7 +137,8 @@ async fn let_in(request: Request, next: Next) -> Response {
 
 /// In simulation there is room for everybody.
 #[cfg(madsim)]
-async fn let_in(request: Request, next: Next) -> Response {
+async fn let_in(mut request: Request, next: Next) -> Response {
+    request.extensions_mut().insert(RequestContext::anonymous());
     next.run(request).await
 }
 
@@ -142,7 +146,7 @@ async fn let_in(request: Request, next: Next) -> Response {
 #[cfg(not(madsim))]
 pub async fn serve(
     socket: Socket,
-    calls: Arc<Calls>,
+    service: Arc<Service>,
     names: Names,
     mut shutdown: watch::Receiver<bool>,
 ) -> std::io::Result<()> {
@@ -152,7 +156,7 @@ pub async fn serve(
     use tower::ServiceExt as _;
 
     let listener = tokio::net::TcpListener::from_std(socket.listener)?;
-    let routes = router(calls, names);
+    let routes = router(service, names);
     let mut server = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
     server.http1().timer(TokioTimer::new()).header_read_timeout(HEADERS_MAX);
     server.http2().timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE);
@@ -187,7 +191,7 @@ pub async fn serve(
 #[cfg(madsim)]
 pub async fn serve(
     socket: Socket,
-    calls: Arc<Calls>,
+    service: Arc<Service>,
     names: Names,
     mut shutdown: watch::Receiver<bool>,
 ) -> std::io::Result<()> {
@@ -195,7 +199,7 @@ pub async fn serve(
     use hyper_util::service::TowerToHyperService;
 
     let listener = tokio::net::TcpListener::bind(socket).await?;
-    let routes = router(calls, names);
+    let routes = router(service, names);
     loop {
         let (stream, _) = tokio::select! {
             biased;

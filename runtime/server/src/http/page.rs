@@ -129,7 +129,7 @@ mod tests {
     use crate::host::inbox::inbox;
     use crate::host::status::NodeStatus;
     use crate::http::origin::Names;
-    use crate::service::Calls;
+    use crate::service::Service;
 
     /// Everything, as it is sent: more than this is another kind of page.
     const ALL_BYTES_MAX: usize = 76 * 1024;
@@ -138,10 +138,11 @@ mod tests {
 
     async fn ask(path: &str, encoding: &str) -> Response {
         let (handle, _inbox) = inbox();
-        let calls = Calls::new(handle, Arc::new(NodeStatus::new(NodeId(1))), None);
+        let service = Service::new(handle, Arc::new(NodeStatus::new(NodeId(1))), None);
         let request = Request::get(path).header("accept-encoding", encoding);
         let request = request.body(Body::empty()).expect("it is well formed");
-        let answer = crate::http::router(Arc::new(calls), Names::default()).oneshot(request).await;
+        let answer =
+            crate::http::router(Arc::new(service), Names::default()).oneshot(request).await;
         answer.expect("it answers")
     }
 

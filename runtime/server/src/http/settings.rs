@@ -1,23 +1,22 @@
 //! The routes of the cluster-wide settings.
 
 use axum::body::Body;
-use axum::extract::State;
 use dtask_client::api::json;
 use dtask_proto::v1;
 
-use super::edge::{Answer, Problem, answer};
+use super::edge::{Answer, answer};
+use super::input;
 use super::tasks::ACT;
-use super::{Surface, input};
-use crate::service::Call;
+use crate::service::Api;
 
-pub(super) async fn read(State(surface): State<Surface>) -> Answer {
-    answer(&surface.calls.settings().await.map_err(Problem)?)
+pub(super) async fn read(api: Api) -> Answer {
+    answer(&api, &api.settings().await?)
 }
 
 /// A field that is `null` returns to its default.
-pub(super) async fn update(State(surface): State<Surface>, body: Body) -> Answer {
+pub(super) async fn update(api: Api, body: Body) -> Answer {
     let body = input::text(body, ACT).await?;
     let (mut request, nulls): (v1::UpdateSettingsRequest, _) = json::read_partly(&body)?;
     request.reset.extend(nulls);
-    answer(&surface.calls.update_settings(Call::default(), request).await.map_err(Problem)?)
+    answer(&api, &api.update_settings(request).await?)
 }

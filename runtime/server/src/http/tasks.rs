@@ -1,7 +1,6 @@
 //! `/v1/tasks`: submit, look, list, act, wait.
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::header::{ALLOW, ETAG, LOCATION};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
@@ -11,10 +10,10 @@ use dtask_proto::json::names;
 use dtask_proto::v1;
 use serde_json::Value;
 
-use super::edge::{Answer, Problem, answer, answer_with, no_such_method};
+use super::edge::{Answer, answer, answer_with, no_such_method};
 use super::input::{Pairs, Path, Sending, Wanted};
-use super::{Surface, conditions, input};
-use crate::service::{Call, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_MANY_MAX, shortened};
+use super::{conditions, input};
+use crate::service::{Api, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_MANY_MAX};
 
 /// A body with one task: its payload as JSON text, escaped at worst sixfold.
 const TASK: Wanted = Wanted {
@@ -38,29 +37,25 @@ pub(super) const ACT: Wanted = Wanted {
     for_a_list: "send a JSON object or an empty body",
 };
 
-pub(super) async fn submit(
-    State(surface): State<Surface>,
-    headers: HeaderMap,
-    body: Body,
-) -> Answer {
+pub(super) async fn submit(api: Api, headers: HeaderMap, body: Body) -> Answer {
     let mut task = json::read_task(&input::text(body, TASK).await?)?;
     super::trace::inherit(&headers, std::slice::from_mut(&mut task));
     let mut request = v1::SubmitTaskRequest { task: Some(Box::new(task)), ..Default::default() };
     Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    let calls = &surface.calls;
-    let accepted = calls.submit_task(Call::default(), request).await.map_err(Problem)?;
+
+    let accepted = api.submit_task(request).await?;
     let status = if accepted.created { StatusCode::CREATED } else { StatusCode::OK };
-    let location = format!("/v1/tasks/{}", shortened(accepted.clone()).id.replace('/', "%2F"));
+    let location = format!("/v1/tasks/{}", api.localize(accepted.clone()).id.replace('/', "%2F"));
     let look = v1::GetTaskRequest { id: accepted.id.clone(), stale: false };
     // Accepted is accepted: when the task cannot be read at once, what is known of it is the answer.
-    let task = calls.task(look).await.unwrap_or_else(|_| v1::Task {
+    let task = api.task(look).await.unwrap_or_else(|_| v1::Task {
         id: accepted.id,
         status: accepted.status,
         created_at: accepted.created_at,
         next_run_at: accepted.next_run_at,
         ..v1::Task::default()
     });
-    let mut response = answer_with(status, &task)?;
+    let mut response = answer_with(&api, status, &task)?;
     if let Ok(location) = HeaderValue::from_str(&location) {
         response.headers_mut().insert(LOCATION, location);
     }
@@ -70,7 +65,7 @@ pub(super) async fn submit(
 /// What is done to many tasks stands in the place of an id. It hides no task that has the word for
 /// its id: one task takes no POST.
 pub(super) async fn many(
-    State(surface): State<Surface>,
+    api: Api,
     Path(word): Path<String>,
     method: Method,
     uri: Uri,
@@ -78,9 +73,9 @@ pub(super) async fn many(
     body: Body,
 ) -> Response {
     match word.as_str() {
-        "batch" => submit_batch(&surface, &headers, body).await.into_response(),
+        "batch" => submit_batch(&api, &headers, body).await.into_response(),
         word => match names::number::<v1::Act>(word) {
-            Ok(act) => act_on_many(&surface, act, &headers, body).await.into_response(),
+            Ok(act) => act_on_many(&api, act, &headers, body).await.into_response(),
             Err(_) => {
                 let allowed = [(ALLOW, "GET,HEAD,PATCH,PUT,DELETE")];
                 (allowed, no_such_method(method, uri).await).into_response()
@@ -89,7 +84,7 @@ pub(super) async fn many(
     }
 }
 
-async fn act_on_many(surface: &Surface, act: i32, headers: &HeaderMap, body: Body) -> Answer {
+async fn act_on_many(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> Answer {
     let mut request: v1::ActOnTasksRequest = input::message(body, MANY).await?;
     if request.act != 0 && request.act != act {
         return Err(Fault::invalid(
@@ -102,51 +97,47 @@ async fn act_on_many(surface: &Surface, act: i32, headers: &HeaderMap, body: Bod
     request.act = act;
     let sending = Sending::read(headers, REQUEST_ID_OF_MANY_MAX)?;
     sending.mark(&mut request.request_id, &mut request.retry);
-    answer(&surface.calls.act_on_tasks(Call::default(), request).await.map_err(Problem)?)
+    answer(api, &api.act_on_tasks(request).await?)
 }
 
-async fn submit_batch(surface: &Surface, headers: &HeaderMap, body: Body) -> Answer {
+async fn submit_batch(api: &Api, headers: &HeaderMap, body: Body) -> Answer {
     let mut request: v1::SubmitTasksRequest = input::message(body, BATCH).await?;
     super::trace::inherit(headers, &mut request.tasks);
     let sending = Sending::read(headers, REQUEST_ID_OF_BATCH_MAX)?;
     sending.mark(&mut request.request_id, &mut request.retry);
-    answer(&surface.calls.submit_tasks(Call::default(), request).await.map_err(Problem)?)
+    answer(api, &api.submit_tasks(request).await?)
 }
 
-pub(super) async fn list(State(surface): State<Surface>, pairs: Pairs) -> Answer {
+pub(super) async fn list(api: Api, pairs: Pairs) -> Answer {
     let request: v1::ListTasksRequest = input::query(&pairs, &[])?;
-    answer(&surface.calls.tasks(request).await.map_err(Problem)?)
+    answer(&api, &api.tasks(request).await?)
 }
 
-pub(super) async fn look(
-    State(surface): State<Surface>,
-    Path(id): Path<String>,
-    pairs: Pairs,
-) -> Answer {
+pub(super) async fn look(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
     let request: v1::GetTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    tagged(surface.calls.task(request).await)
+    tagged(&api, api.task(request).await)
 }
 
 /// The whole spec anew.
 pub(super) async fn replace(
-    State(surface): State<Surface>,
+    api: Api,
     Path(id): Path<String>,
     headers: HeaderMap,
     body: Body,
 ) -> Answer {
     let task = json::read_task(&input::text(body, TASK).await?)?;
-    edit(&surface, id, &headers, task, Edit::Whole).await
+    edit(&api, id, &headers, task, Edit::Whole).await
 }
 
 /// Some fields of it.
 pub(super) async fn change(
-    State(surface): State<Surface>,
+    api: Api,
     Path(id): Path<String>,
     headers: HeaderMap,
     body: Body,
 ) -> Answer {
     let (task, reset) = json::read_changes(&input::text(body, TASK).await?)?;
-    edit(&surface, id, &headers, task, Edit::Fields { reset }).await
+    edit(&api, id, &headers, task, Edit::Fields { reset }).await
 }
 
 enum Edit {
@@ -155,7 +146,7 @@ enum Edit {
 }
 
 async fn edit(
-    surface: &Surface,
+    api: &Api,
     id: String,
     headers: &HeaderMap,
     mut task: v1::TaskSpec,
@@ -163,44 +154,36 @@ async fn edit(
 ) -> Answer {
     input::of_path("id", &mut task.id, id)?;
     let conditions::Tag { incarnation, revision } =
-        conditions::if_match(surface, &task.id, headers).await?;
-    conditions::if_none_match(surface, &task.id, headers).await?;
+        conditions::if_match(api, &task.id, headers).await?;
+    conditions::if_none_match(api, &task.id, headers).await?;
     let (replace, reset) = match how {
         Edit::Whole => (true, Vec::new()),
         Edit::Fields { reset } => (false, reset),
     };
     let request = v1::UpdateTaskRequest { task: Some(task), reset, replace, revision, incarnation };
-    let mut edited = surface.calls.update_task(Call::default(), request).await;
+    let mut edited = api.update_task(request).await;
     if let Err(Fault(error)) = &mut edited
         && error.reason == Reason::NotFound.word()
     {
         error.detail = format!("{}; to create a task, use POST /v1/tasks", error.detail);
     }
-    tagged(edited)
+    tagged(api, edited)
 }
 
-pub(super) async fn pause(
-    State(surface): State<Surface>,
-    Path(id): Path<String>,
-    body: Body,
-) -> Answer {
+pub(super) async fn pause(api: Api, Path(id): Path<String>, body: Body) -> Answer {
     let mut request: v1::PauseTaskRequest = input::message(body, ACT).await?;
     input::of_path("id", &mut request.id, id)?;
-    tagged(surface.calls.pause_task(Call::default(), request).await)
+    tagged(&api, api.pause_task(request).await)
 }
 
-pub(super) async fn resume(
-    State(surface): State<Surface>,
-    Path(id): Path<String>,
-    body: Body,
-) -> Answer {
+pub(super) async fn resume(api: Api, Path(id): Path<String>, body: Body) -> Answer {
     let mut request: v1::ResumeTaskRequest = input::message(body, ACT).await?;
     input::of_path("id", &mut request.id, id)?;
-    tagged(surface.calls.resume_task(Call::default(), request).await)
+    tagged(&api, api.resume_task(request).await)
 }
 
 pub(super) async fn backfill(
-    State(surface): State<Surface>,
+    api: Api,
     Path(id): Path<String>,
     headers: HeaderMap,
     body: Body,
@@ -208,41 +191,37 @@ pub(super) async fn backfill(
     let mut request: v1::BackfillTaskRequest = input::message(body, ACT).await?;
     input::of_path("id", &mut request.id, id)?;
     Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&surface.calls.backfill_task(Call::default(), request).await.map_err(Problem)?)
+    answer(&api, &api.backfill_task(request).await?)
 }
 
 /// A task with its `ETag`, which `If-Match` takes: which creation of the id it is, and its revision.
-fn tagged(task: Result<v1::Task, Fault>) -> Answer {
-    let task = task.map_err(Problem)?;
-    let mut response = answer(&task)?;
+fn tagged(api: &Api, task: Result<v1::Task, Fault>) -> Answer {
+    let task = task?;
+    let mut response = answer(api, &task)?;
     if let Ok(tag) = HeaderValue::from_str(&format!("\"{}.{}\"", task.incarnation, task.revision)) {
         response.headers_mut().insert(ETAG, tag);
     }
     Ok(response)
 }
 
-pub(super) async fn status(
-    State(surface): State<Surface>,
-    Path(id): Path<String>,
-    pairs: Pairs,
-) -> Answer {
+pub(super) async fn status(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
     let request: v1::GetTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    answer(&surface.calls.task_status(request).await.map_err(Problem)?)
+    answer(&api, &api.task_status(request).await?)
 }
 
 pub(super) async fn delete(
-    State(surface): State<Surface>,
+    api: Api,
     Path(id): Path<String>,
     pairs: Pairs,
     headers: HeaderMap,
 ) -> Answer {
     let request: v1::DeleteTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    conditions::if_none_match(&surface, &request.id, &headers).await?;
-    answer(&surface.calls.delete_task(Call::default(), request).await.map_err(Problem)?)
+    conditions::if_none_match(&api, &request.id, &headers).await?;
+    answer(&api, &api.delete_task(request).await?)
 }
 
 pub(super) async fn cancel(
-    State(surface): State<Surface>,
+    api: Api,
     Path(id): Path<String>,
     pairs: Pairs,
     headers: HeaderMap,
@@ -251,11 +230,11 @@ pub(super) async fn cancel(
     nothing_but(body, &[]).await?;
     let mut request: v1::CancelTaskRequest = input::query(&pairs, &[("id", id.into())])?;
     Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&surface.calls.cancel_task(Call::default(), request).await.map_err(Problem)?)
+    answer(&api, &api.cancel_task(request).await?)
 }
 
 pub(super) async fn cancel_run(
-    State(surface): State<Surface>,
+    api: Api,
     Path((id, run)): Path<(String, String)>,
     headers: HeaderMap,
     body: Body,
@@ -264,11 +243,11 @@ pub(super) async fn cancel_run(
     let run = Some(run_number(&run)?);
     let mut request = v1::CancelTaskRequest { id, run, ..Default::default() };
     Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&surface.calls.cancel_task(Call::default(), request).await.map_err(Problem)?)
+    answer(&api, &api.cancel_task(request).await?)
 }
 
 pub(super) async fn trigger(
-    State(surface): State<Surface>,
+    api: Api,
     Path(id): Path<String>,
     headers: HeaderMap,
     body: Body,
@@ -276,11 +255,11 @@ pub(super) async fn trigger(
     let mut request: v1::TriggerTaskRequest = input::message(body, TASK).await?;
     input::of_path("id", &mut request.id, id)?;
     Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&surface.calls.trigger_task(Call::default(), request).await.map_err(Problem)?)
+    answer(&api, &api.trigger_task(request).await?)
 }
 
 pub(super) async fn retry(
-    State(surface): State<Surface>,
+    api: Api,
     Path(id): Path<String>,
     pairs: Pairs,
     headers: HeaderMap,
@@ -292,11 +271,11 @@ pub(super) async fn retry(
     request.run = request.run.or(said.run);
     request.all_steps |= said.all_steps;
     Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&surface.calls.retry_task(Call::default(), request).await.map_err(Problem)?)
+    answer(&api, &api.retry_task(request).await?)
 }
 
 pub(super) async fn retry_run(
-    State(surface): State<Surface>,
+    api: Api,
     Path((id, run)): Path<(String, String)>,
     headers: HeaderMap,
     body: Body,
@@ -305,16 +284,12 @@ pub(super) async fn retry_run(
     input::of_path("id", &mut request.id, id)?;
     request.run = Some(run_number(&run)?);
     Sending::read(&headers, ID_MAX)?.mark(&mut request.request_id, &mut request.retry);
-    answer(&surface.calls.retry_task(Call::default(), request).await.map_err(Problem)?)
+    answer(&api, &api.retry_task(request).await?)
 }
 
-pub(super) async fn wait(
-    State(surface): State<Surface>,
-    Path(id): Path<String>,
-    pairs: Pairs,
-) -> Answer {
+pub(super) async fn wait(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
     let request: v1::WaitTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    answer(&surface.calls.wait_task(Call::default(), request).await.map_err(Problem)?)
+    answer(&api, &api.wait_task(request).await?)
 }
 
 /// A run's number in a path.

@@ -14,7 +14,7 @@ use tower::ServiceExt;
 
 use crate::host::inbox::{Answer, Arrival, Inbox, inbox};
 use crate::host::status::NodeStatus;
-use crate::service::Calls;
+use crate::service::Service;
 
 /// A node that refuses what is marked as sent before as forgotten, and all else as too much.
 async fn node(mut inbox: Inbox) {
@@ -42,13 +42,13 @@ async fn node(mut inbox: Inbox) {
 async fn post(path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Value {
     let (handle, inbox) = inbox();
     tokio::spawn(node(inbox));
-    let calls = Calls::new(handle, Arc::new(NodeStatus::new(NodeId(1))), None);
+    let service = Service::new(handle, Arc::new(NodeStatus::new(NodeId(1))), None);
     let mut request = HttpRequest::post(path).header("content-type", "application/json");
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
     let request = request.body(body.into()).expect("it is well formed");
-    let answer = super::router(Arc::new(calls), super::origin::Names::default())
+    let answer = super::router(Arc::new(service), super::origin::Names::default())
         .oneshot(request)
         .await
         .expect("it answers");
@@ -111,8 +111,8 @@ async fn list_in_place_of_a_task_is_shown_where_many_go() {
 async fn whatever_the_document_names_is_served() {
     let document = super::openapi::document();
     let (handle, _) = inbox();
-    let calls = Arc::new(Calls::new(handle, Arc::new(NodeStatus::new(NodeId(1))), None));
-    let router = super::router(calls, super::origin::Names::default());
+    let service = Arc::new(Service::new(handle, Arc::new(NodeStatus::new(NodeId(1))), None));
+    let router = super::router(service, super::origin::Names::default());
     let mut seen = 0;
     for (path, methods) in document["paths"].as_object().expect("paths") {
         for method in methods.as_object().expect("methods").keys() {

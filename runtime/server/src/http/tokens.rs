@@ -1,19 +1,18 @@
 //! Tokens, and the page's log-in: a token that was shown once lies in a cookie that no script can read.
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::header::{AUTHORIZATION, SET_COOKIE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse as _;
 use dtask_client::api::Fault;
 use dtask_proto::v1;
 
-use super::edge::{Answer, Problem, answer, answer_with};
+use super::edge::{Answer, answer, answer_with};
+use super::input;
 use super::input::Path;
 use super::tasks::ACT;
-use super::{Surface, input};
 use crate::edge::auth::COOKIE;
-use crate::service::Call;
+use crate::service::Api;
 
 /// A working day.
 const KEPT_SECONDS: u32 = 12 * 60 * 60;
@@ -22,29 +21,25 @@ const KEPT_SECONDS: u32 = 12 * 60 * 60;
 const NO_REPLAY: &str = "Idempotency-Key has no effect on this call, because a token's secret is not \
                          stored; if the first response was lost, revoke the token and create it again";
 
-pub(super) async fn list(State(surface): State<Surface>) -> Answer {
-    answer(&surface.calls.tokens().await.map_err(Problem)?)
+pub(super) async fn list(api: Api) -> Answer {
+    answer(&api, &api.tokens().await?)
 }
 
-pub(super) async fn create(
-    State(surface): State<Surface>,
-    headers: HeaderMap,
-    body: Body,
-) -> Answer {
+pub(super) async fn create(api: Api, headers: HeaderMap, body: Body) -> Answer {
     let request: v1::CreateTokenRequest = input::message(body, ACT).await?;
-    let mut made = surface.calls.create_token(Call::default(), request).await;
+    let mut made = api.create_token(request).await;
     if let Err(Fault(error)) = &mut made
         && headers.contains_key("idempotency-key")
         && error.errors.iter().any(|wrong| wrong.field == "name")
     {
         error.detail = format!("{}. {NO_REPLAY}", error.detail);
     }
-    answer_with(StatusCode::CREATED, &made.map_err(Problem)?)
+    answer_with(&api, StatusCode::CREATED, &made?)
 }
 
-pub(super) async fn revoke(State(surface): State<Surface>, Path(name): Path<String>) -> Answer {
+pub(super) async fn revoke(api: Api, Path(name): Path<String>) -> Answer {
     let request = v1::RevokeTokenRequest { name };
-    answer(&surface.calls.revoke_token(Call::default(), request).await.map_err(Problem)?)
+    answer(&api, &api.revoke_token(request).await?)
 }
 
 /// Whoever comes here has shown a valid token: the door has seen to that.

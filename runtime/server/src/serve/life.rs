@@ -21,7 +21,7 @@ use crate::host::turns;
 use crate::host::turns::{Ended, HostParts};
 use crate::http::origin::Names;
 use crate::ports::{Disk, History, HistoryRead};
-use crate::service::Calls;
+use crate::service::Service;
 
 /// How long answers that are already written may take to leave a node that stops.
 pub(super) const LAST_WORDS: Duration = Duration::from_millis(100);
@@ -76,12 +76,12 @@ where
     let reporter = status.clone();
     history.report_to(Box::new(move |trouble| reporter.troubles().tell(trouble)));
     let streams = listener::outgoing(&life.grpc);
-    let calls = || {
-        let calls = Calls::new(handle.clone(), status.clone(), read.clone());
-        Arc::new(calls.with_streams(streams.clone()))
+    let service = || {
+        let service = Service::new(handle.clone(), status.clone(), read.clone());
+        Arc::new(service.with_streams(streams.clone()))
     };
-    let http = serve_http(life.http, life.names, calls())?;
-    let server = tokio::spawn(port::serve(life.grpc, handle.clone(), calls()));
+    let http = serve_http(life.http, life.names, service())?;
+    let server = tokio::spawn(port::serve(life.grpc, service()));
     #[cfg(not(madsim))]
     tokio::spawn(super::watch::watch(handle.clone(), status.clone(), life.history_unsaid));
     let ended = turns::run(HostParts {
@@ -105,11 +105,15 @@ where
 
 /// HTTP on a thread of its own; it ends when the returned sender is dropped.
 #[cfg(not(madsim))]
-fn serve_http(socket: Socket, names: Names, calls: Arc<Calls>) -> io::Result<watch::Sender<bool>> {
+fn serve_http(
+    socket: Socket,
+    names: Names,
+    service: Arc<Service>,
+) -> io::Result<watch::Sender<bool>> {
     let (stop, stopping) = watch::channel(false);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("http".to_owned()).spawn(move || {
-        runtime.block_on(until_stopped(socket, names, calls, stopping));
+        runtime.block_on(until_stopped(socket, names, service, stopping));
         runtime.shutdown_timeout(LAST_WORDS);
     })?;
     Ok(stop)
@@ -117,19 +121,23 @@ fn serve_http(socket: Socket, names: Names, calls: Arc<Calls>) -> io::Result<wat
 
 /// The simulator has one thread.
 #[cfg(madsim)]
-fn serve_http(socket: Socket, names: Names, calls: Arc<Calls>) -> io::Result<watch::Sender<bool>> {
+fn serve_http(
+    socket: Socket,
+    names: Names,
+    service: Arc<Service>,
+) -> io::Result<watch::Sender<bool>> {
     let (stop, stopping) = watch::channel(false);
-    tokio::spawn(until_stopped(socket, names, calls, stopping));
+    tokio::spawn(until_stopped(socket, names, service, stopping));
     Ok(stop)
 }
 
 async fn until_stopped(
     socket: Socket,
     names: Names,
-    calls: Arc<Calls>,
+    service: Arc<Service>,
     stopping: watch::Receiver<bool>,
 ) {
-    let served = crate::http::serve(socket, calls, names, stopping).await;
+    let served = crate::http::serve(socket, service, names, stopping).await;
     // What was answered still has to leave; open event streams do not keep a node that stops.
     tokio::time::sleep(LAST_WORDS).await;
     if let Err(error) = served {

@@ -5,17 +5,15 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use dtask_client::api::{Fault, Reason};
-use dtask_client::net::{self, Channel};
+use dtask_client::net::{Channel, ClientConfig};
 use dtask_core::ask::{Reply, Request as Ask};
 use dtask_core::limits;
 use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tonic::metadata::MetadataValue;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Response, Status};
 
-use super::FORWARDED;
 use crate::host::inbox::NodeHandle;
 
 /// A client of the leader's `TaskService`.
@@ -37,6 +35,7 @@ pub(super) enum Kind {
 #[derive(Debug)]
 pub(super) struct Leaders {
     node: NodeHandle,
+    client: ClientConfig,
     channels: Mutex<HashMap<Box<str>, Channel>>,
     /// Places for connections that streams have for themselves.
     streams: Arc<Semaphore>,
@@ -51,8 +50,8 @@ pub struct Line {
 
 impl Leaders {
     /// None yet.
-    pub(super) fn new(node: NodeHandle, streams: Arc<Semaphore>) -> Self {
-        Self { node, channels: Mutex::default(), streams }
+    pub(super) fn new(node: NodeHandle, client: ClientConfig, streams: Arc<Semaphore>) -> Self {
+        Self { node, client, channels: Mutex::default(), streams }
     }
 
     /// Calls the `TaskService` of the leader at `address`.
@@ -136,7 +135,7 @@ impl Leaders {
     /// The leader may advertise an address at which another cluster lives, with the same key: a file of
     /// options was copied. What is asked here must not be done there.
     async fn connect(&self, address: &str) -> Result<Channel, Fault> {
-        let channel = net::connect(address).await.map_err(|_| Fault::no_leader())?;
+        let channel = self.client.connect(address).await.map_err(|_| Fault::no_leader())?;
         let mut client = ClusterServiceClient::new(channel.clone());
         let there = client.get_cluster(v1::GetClusterRequest {}).await;
         let there = there.map_err(|_| Fault::no_leader())?.into_inner().cluster_id;
@@ -178,13 +177,4 @@ pub(super) fn tasks(channel: Channel) -> Tasks {
     TaskServiceClient::new(channel)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX)
-}
-
-/// The message with the mark that it came from another node.
-pub(super) fn marked<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
-    #[cfg(not(madsim))]
-    crate::edge::auth::sign(request.metadata_mut());
-    request
 }

@@ -18,20 +18,20 @@ mod turns;
 mod whose;
 mod writes;
 
-use std::sync::Arc;
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
 
 use dtask_client::api::{Fault, Reason};
 use dtask_client::net::Channel;
 use dtask_core::ask::{Rejection, Reply, Request};
 use dtask_core::pass::Asker;
 use tokio::sync::Semaphore;
-use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
 use forward::{Kind, Leaders, Tasks, tasks};
 
 use crate::convert::rejected;
-use crate::edge::auth::{self, Share};
+use crate::edge::auth::{RequestContext, Share};
 use crate::host::inbox::{Gone, NodeHandle};
 use crate::host::memory;
 use crate::host::status::NodeStatus;
@@ -39,7 +39,6 @@ use crate::ports::HistoryRead;
 
 pub use cluster::backup::BackupReader;
 pub use key::{ID_MAX, REQUEST_ID_OF_BATCH_MAX};
-pub use names::shortened;
 pub use reads::events::EventReader;
 pub use reads::logs::LogReader;
 pub use writes::many::REQUEST_ID_OF_MANY_MAX;
@@ -47,24 +46,9 @@ pub(crate) use writes::order::BatchOrder;
 pub use writes::submit::fresh_id;
 pub(crate) use writes::submit::{batch_bytes, share_is_spent};
 
-pub use crate::edge::auth::FORWARDED;
-
-/// What is known of a call beside its message.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Call {
-    /// Another node forwarded it: it goes no further.
-    pub forwarded: bool,
-}
-
-impl From<&MetadataMap> for Call {
-    fn from(metadata: &MetadataMap) -> Self {
-        Self { forwarded: metadata.get(FORWARDED).is_some_and(|mark| mark == "1") }
-    }
-}
-
-/// The calls of one node. Connections to the leader belong to the runtime that first forwards:
-/// each runtime has a `Calls` of its own.
-pub struct Calls {
+/// The state that API requests to one node share. Connections to the leader belong to the tokio
+/// runtime that opened them, so each runtime has its own `Service`.
+pub struct Service {
     node: NodeHandle,
     status: Arc<NodeStatus>,
     history: Option<Arc<dyn HistoryRead>>,
@@ -75,6 +59,24 @@ pub struct Calls {
     turns: turns::Turns,
     /// Places for readers of events.
     event_readers: Arc<Semaphore>,
+}
+
+/// The API operations, bound to the context of one request. They cannot be called without a
+/// context, and a clone that moves into a stream or a spawned task keeps it.
+#[derive(Clone)]
+pub struct Api {
+    service: Arc<Service>,
+    context: RequestContext,
+    /// The history reader that is limited by the caller's quota, created on first use.
+    limited_history: OnceLock<Option<Arc<dyn HistoryRead>>>,
+}
+
+impl Deref for Api {
+    type Target = Service;
+
+    fn deref(&self) -> &Service {
+        &self.service
+    }
 }
 
 /// Why a question has no answer here.
@@ -102,7 +104,7 @@ impl No {
     }
 }
 
-impl Calls {
+impl Service {
     /// The calls of the node behind `node`. Without `history` finished tasks are known only for
     /// as long as they are in memory.
     pub fn new(
@@ -110,7 +112,9 @@ impl Calls {
         status: Arc<NodeStatus>,
         history: Option<Arc<dyn HistoryRead>>,
     ) -> Self {
-        let leaders = Leaders::new(node.clone(), Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
+        let client = status.door().client().clone();
+        let leaders =
+            Leaders::new(node.clone(), client, Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
         let event_readers = Arc::new(Semaphore::new(reads::events::READERS_MAX));
         let (whose, counts) = (whose::Whose::default(), overview::counts::Kept::default());
         let (successes, turns) = (overview::reading::Successes::default(), turns::Turns::default());
@@ -120,7 +124,8 @@ impl Calls {
     /// Bounds the connections that it makes for streams.
     #[must_use]
     pub fn with_streams(self, places: Arc<Semaphore>) -> Self {
-        Self { leaders: Leaders::new(self.node.clone(), places), ..self }
+        let client = self.status.door().client().clone();
+        Self { leaders: Leaders::new(self.node.clone(), client, places), ..self }
     }
 
     /// What the node last said of itself.
@@ -131,6 +136,35 @@ impl Calls {
     /// The way into the node.
     pub const fn node(&self) -> &NodeHandle {
         &self.node
+    }
+
+    /// The API for a request that the edge has admitted.
+    pub fn api(self: &Arc<Self>, context: RequestContext) -> Api {
+        Api { service: self.clone(), context, limited_history: OnceLock::new() }
+    }
+
+    /// The API for readiness checks and other public requests, which have no caller.
+    pub fn anonymous(self: &Arc<Self>) -> Api {
+        self.api(RequestContext::anonymous())
+    }
+}
+
+impl Api {
+    pub(crate) const fn context(&self) -> &RequestContext {
+        &self.context
+    }
+
+    /// Fails if the caller's access token has been revoked or has expired. Call it after a read:
+    /// the node may have applied the revocation together with the data.
+    pub(crate) fn still_welcome(&self) -> Result<(), Fault> {
+        self.status.door().look_again(&self.context.caller)
+    }
+
+    /// Wraps a message for forwarding to the leader on the caller's behalf.
+    fn signed<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        self.context.mark_forwarded(request.metadata_mut());
+        request
     }
 
     /// What became of a write to a task: this node's answer, or else the leader's, which is asked by
@@ -165,9 +199,8 @@ impl Calls {
     }
 
     /// Who asks, as the log names him. What changes something is nobody's only where the door stands open.
-    #[cfg(not(madsim))]
     fn who(&self, request: &Request) -> Result<Option<Arc<Asker>>, Fault> {
-        let by = auth::asker();
+        let by = self.context.principal();
         if by.is_none() && request.is_change() && self.status.door().locks().is_some() {
             return Err(Fault::internal(
                 "internal error: a write request on a secured cluster has no authenticated \
@@ -175,11 +208,6 @@ impl Calls {
             ));
         }
         Ok(by)
-    }
-
-    #[cfg(madsim)]
-    const fn who(&self, _: &Request) -> Result<Option<Arc<Asker>>, Fault> {
-        Ok(None)
     }
 
     /// A question of a hundred bytes may be answered with a megabyte, which the node's thread puts together.
@@ -201,13 +229,36 @@ impl Calls {
         futures_util::future::join(self.node.ask_for(by, request), looked).await.0
     }
 
-    /// Puts a question to this node.
-    async fn put(&self, call: Call, request: Request) -> Result<Reply, No> {
+    /// Sends a request that any node can serve to this node.
+    async fn ask_here(&self, request: Request) -> Result<Reply, Fault> {
+        self.put(request).await.map_err(|no| match no {
+            No::Refused(fault) => fault,
+            No::AskLeader(_) => Fault::no_leader(),
+        })
+    }
+
+    /// The leader's address, if another node leads.
+    async fn leader_address(&self) -> Option<Box<str>> {
+        // Only the leader serves this request, so a follower replies with the leader's address.
+        match self.put_as(false, Request::Workers).await {
+            Err(No::AskLeader(address)) => Some(address),
+            Ok(_) | Err(No::Refused(_)) => None,
+        }
+    }
+
+    /// Sends a request to this node on the caller's behalf, and checks that the caller may see the
+    /// reply.
+    fn put(&self, request: Request) -> impl Future<Output = Result<Reply, No>> {
+        self.put_as(self.context.forwarded, request)
+    }
+
+    /// Like [`Self::put`]. If `forwarded`, the result is never a redirect to the leader.
+    async fn put_as(&self, forwarded: bool, request: Request) -> Result<Reply, No> {
         has_memory_for(&request)?;
         let (by, reads) = (self.who(&request)?, !request.is_change());
         // The replies to these are small.
         let is_light = matches!(request, Request::Claim { .. } | Request::Cluster);
-        let reply = match if is_light { None } else { auth::tab() } {
+        let reply = match self.context.quota.as_ref().filter(|_| !is_light) {
             Some(tab) => Box::pin(self.ask_in_turn(&tab.share, by, request)).await,
             None => self.node.ask_for(by, request).await,
         };
@@ -215,10 +266,10 @@ impl Calls {
             self.still_welcome()?;
         }
         match reply.map_err(|gone| No::Refused(gone.into()))? {
-            Reply::Rejected(rejection) => Err(refusal(call, rejection)),
+            Reply::Rejected(rejection) => Err(refusal(forwarded, rejection)),
             reply => {
                 if let Reply::Task(task) | Reply::Attempts { task, .. } = &reply {
-                    self.shown(task)?;
+                    self.context.check_visible(task)?;
                 }
                 Ok(reply)
             }
@@ -232,10 +283,10 @@ fn has_memory_for(request: &Request) -> Result<(), Fault> {
 }
 
 /// A forwarded call that meets no leader here goes no further: the sender tries again.
-fn refusal(call: Call, rejection: Rejection) -> No {
+fn refusal(forwarded: bool, rejection: Rejection) -> No {
     match rejection {
         Rejection::NotLeader { leader: Some((_, address)) }
-            if !call.forwarded && !address.is_empty() =>
+            if !forwarded && !address.is_empty() =>
         {
             No::AskLeader(address)
         }

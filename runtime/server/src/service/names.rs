@@ -9,52 +9,53 @@ use std::any::Any;
 use dtask_core::namespace;
 use dtask_proto::v1;
 
-use super::fresh_id;
-use crate::edge::auth;
+use super::{Api, fresh_id};
 
-/// Makes ids, request ids or queues whole. What was left out stays so.
-pub(super) fn lengthen(names: &mut [&mut String]) {
-    let Some(home) = auth::namespace() else { return };
-    for name in names.iter_mut().filter(|name| !name.is_empty()) {
-        **name = namespace::whole(&home, name);
-    }
-}
-
-/// The same for tasks, whose queues, steps and upstreams follow their ids. An id that is left out is made of
-/// the request's, if there is one.
-pub(super) fn lengthen_tasks(request_id: &mut String, tasks: &mut [v1::TaskSpec]) {
-    let Some(home) = auth::namespace() else { return };
-    lengthen(&mut [request_id]);
-    for task in tasks {
-        if task.id.is_empty() && request_id.is_empty() {
-            task.id = fresh_id();
+impl Api {
+    /// Qualifies task ids, request ids or queue names. Empty names stay empty.
+    pub(super) fn qualify(&self, names: &mut [&mut String]) {
+        let Some(home) = &self.context.namespace else { return };
+        for name in names.iter_mut().filter(|name| !name.is_empty()) {
+            **name = namespace::whole(home, name);
         }
-        lengthen(&mut [&mut task.id]);
-        lengthen_text(&home, &mut task.name);
+    }
+
+    /// Qualifies the ids and names of new tasks. Their queues, steps and upstream tasks take the
+    /// namespace from the id. A missing id is generated here, unless it derives from `request_id`.
+    pub(super) fn qualify_tasks(&self, request_id: &mut String, tasks: &mut [v1::TaskSpec]) {
+        let Some(home) = &self.context.namespace else { return };
+        self.qualify(&mut [request_id]);
+        for task in tasks {
+            if task.id.is_empty() && request_id.is_empty() {
+                task.id = fresh_id();
+            }
+            self.qualify(&mut [&mut task.id]);
+            qualify_text(home, &mut task.name);
+        }
+    }
+
+    pub(super) fn qualify_filter(&self, list: &mut v1::ListTasksRequest) {
+        let Some(home) = &self.context.namespace else { return };
+        self.qualify(&mut [&mut list.queue]);
+        qualify_text(home, &mut list.name);
+        qualify_text(home, &mut list.prefix);
+    }
+
+    /// Converts the names in a response to local names, and drops other namespaces' entries.
+    pub(crate) fn localize<T: Any>(&self, mut response: T) -> T {
+        if let Some(home) = &self.context.namespace {
+            Home(home).answer(&mut response);
+        }
+        response
     }
 }
 
-/// The same for what a list asks for.
-pub(super) fn lengthen_filter(list: &mut v1::ListTasksRequest) {
-    let Some(home) = auth::namespace() else { return };
-    lengthen(&mut [&mut list.queue]);
-    lengthen_text(&home, &mut list.name);
-    lengthen_text(&home, &mut list.prefix);
-}
-
-/// A task's name stands beside ids in one index. It is any text, so it is never taken for a whole one.
-fn lengthen_text(home: &str, text: &mut String) {
+/// Task names share an index with ids, so they are qualified too. A name is arbitrary text, and is
+/// never treated as already qualified.
+fn qualify_text(home: &str, text: &mut String) {
     if !text.is_empty() {
         *text = format!("{home}/{text}");
     }
-}
-
-/// An answer as its caller is to hear it.
-pub fn shortened<T: Any>(mut answer: T) -> T {
-    if let Some(home) = auth::namespace() {
-        Home(&home).answer(&mut answer);
-    }
-    answer
 }
 
 /// The namespace of whoever asks.

@@ -258,15 +258,15 @@ async fn empty_node(mut inbox: Inbox, deleted: &[&str]) {
     }
 }
 
-fn calls(history: Moving) -> Calls {
+fn calls(history: Moving) -> Api {
     calls_after(history, &[])
 }
 
-fn calls_after(history: Moving, deleted: &'static [&'static str]) -> Calls {
+fn calls_after(history: Moving, deleted: &'static [&'static str]) -> Api {
     let (node, inbox) = inbox();
     tokio::spawn(empty_node(inbox, deleted));
     let status = Arc::new(NodeStatus::new(NodeId(1)));
-    Calls::new(node, status, Some(Arc::new(history)))
+    Arc::new(Service::new(node, status, Some(Arc::new(history)))).anonymous()
 }
 
 #[tokio::test]
@@ -349,7 +349,7 @@ async fn a_task_whose_end_is_lost_in_a_gap_is_not_waited_for() {
         ..Moving::default()
     };
     let wait = v1::WaitTaskRequest { id: "a".into(), ..Default::default() };
-    let fault = calls(lost()).wait_task(Call::default(), wait).await.expect_err("nobody knows");
+    let fault = calls(lost()).wait_task(wait).await.expect_err("nobody knows");
     assert_eq!(fault.0.reason, "HISTORY_GAP");
     let (row, before_gap) = calls(lost()).ended_row("a", 9).await.expect("the leader judges it");
     assert_eq!((row.status, before_gap), (TaskStatus::Running, true));
@@ -358,7 +358,7 @@ async fn a_task_whose_end_is_lost_in_a_gap_is_not_waited_for() {
 async fn cancel(end: TaskStatus) -> Result<v1::Task, Fault> {
     let history = Moving { read: true.into(), end: Some(end), ..Moving::default() };
     let request = v1::CancelTaskRequest { id: "a".to_owned(), ..Default::default() };
-    calls(history).cancel_task(Call::default(), request).await
+    calls(history).cancel_task(request).await
 }
 
 #[tokio::test]
@@ -377,7 +377,7 @@ async fn a_cancel_after_another_end_is_told_which() {
 /// Its disks were restored since, or the cluster was made anew.
 #[tokio::test]
 async fn reader_that_has_seen_more_than_this_cluster_is_told_that_it_missed_some() {
-    let calls = Arc::new(calls(Moving::default()));
+    let calls = calls(Moving::default());
     for (seen, told) in [(9, None), (10, Some((9, true)))] {
         let request = v1::WatchEventsRequest { after: Some(seen) };
         let mut reader = calls.watch_events(request).await.expect("there is a place");

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::reads::one::LEVEL_MAX;
-use super::{Call, Calls, No, odd};
+use super::{Api, odd};
 use crate::ports::{HistoryAway, HistoryRead};
 
 /// For how long a look holds: somebody may put another database in the place of ours.
@@ -29,7 +29,7 @@ impl Whose {
     }
 }
 
-impl Calls {
+impl Api {
     /// The history database, if there is one, once it has every change that has left this node's
     /// memory. A lagging standby or a restored backup is unavailable until it has caught up. Call this
     /// after looking in memory.
@@ -44,20 +44,26 @@ impl Calls {
         Err(Fault::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000))
     }
 
+    /// The history reader, limited by the caller's quota. Unlike [`Self::history`], this does not
+    /// check the database.
+    pub(super) fn history_reader(&self) -> Option<&dyn HistoryRead> {
+        let history = self.history.as_deref()?;
+        let limit = || history.with_quota(&self.context.quota.as_ref()?.share);
+        Some(self.limited_history.get_or_init(limit).as_deref().unwrap_or(history))
+    }
+
     /// The cluster as this node sees it.
     pub(super) async fn own_view(&self) -> Result<Box<ClusterView>, Fault> {
-        match self.put(Call::default(), Request::Cluster).await {
-            Ok(Reply::Cluster(view)) => Ok(view),
-            Ok(reply) => Err(odd(&reply)),
-            Err(No::Refused(fault)) => Err(fault),
-            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        match self.ask_here(Request::Cluster).await? {
+            Reply::Cluster(view) => Ok(view),
+            reply => Err(odd(&reply)),
         }
     }
 
     /// The history database, if there is one. One that is away, that nobody has claimed, or that is
     /// another cluster's is unavailable: it proves nothing of our tasks (P8.6, P9.2).
     pub(super) async fn own_history(&self) -> Result<Option<&dyn HistoryRead>, Fault> {
-        let Some(history) = self.history.as_deref() else { return Ok(None) };
+        let Some(history) = self.history_reader() else { return Ok(None) };
         let seen = self.whose.seen();
         if seen.is_some_and(|at| at.elapsed() < HOLDS) {
             return Ok(Some(history));

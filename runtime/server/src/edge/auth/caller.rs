@@ -1,115 +1,106 @@
-//! As whom somebody came in. It goes with a call through the node, and with what the node asks the leader
-//! in the caller's name.
+//! The identity, namespace and quota of a request. The edge builds a [`RequestContext`] when it
+//! admits a request, and every API operation runs with one.
 
-use std::fmt::Write as _;
 use std::sync::{Arc, LazyLock};
 
 use dtask_core::pass::{Asker, Pass, Role};
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 
-use super::{Tab, Visit};
+use super::share::Tab;
 
-/// Who asks.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Caller {
-    /// The door stands open: nobody is asked.
-    #[default]
-    Anybody,
-    /// Somebody who has the cluster's key.
-    Key,
-    /// Whoever has a certain token.
-    Holder(Arc<Holder>),
-}
-
-/// Somebody who has a token, as the node that he asks knows him.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Holder {
-    /// The name and the hash of his token.
-    pub(crate) asker: Arc<Asker>,
-    /// What he may do.
-    pub(crate) pass: Pass,
-}
-
-/// What somebody has shown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shown {
-    /// The cluster's key.
-    Key,
-    /// The token of this hash.
-    Token([u8; 32]),
-}
-
-tokio::task_local! {
-    static NOW: Visit;
-}
+/// The gRPC metadata key that marks a request as forwarded by another node.
+pub const FORWARDED: &str = "dtask-forwarded";
+/// The gRPC metadata key under which a forwarding node names the original caller.
+pub(super) const CALLER_HEADER: &str = "dtask-caller";
+/// Stands for the cluster key in [`CALLER_HEADER`] and in logs.
+const KEY: &str = "key";
 
 static KEY_HOLDER: LazyLock<Arc<Asker>> =
     LazyLock::new(|| Arc::new(Asker { name: Box::default(), hash: None }));
 
-/// In whose name a node asks another.
-pub(super) const IN_THE_NAME_OF: &str = "dtask-caller";
-/// Whoever has the cluster's key.
-const KEY: &str = "key";
-
-/// Who asks now.
-pub(super) fn now() -> Caller {
-    NOW.try_with(|visit| visit.caller.clone()).unwrap_or_default()
+/// Everything that is known about a request apart from its message.
+///
+/// It deliberately has no `Default`: work that outlives its handler must clone the context, and so
+/// keeps the caller's restrictions.
+#[derive(Clone, Debug)]
+pub struct RequestContext {
+    pub(crate) caller: Caller,
+    /// `None` if the request and its response use qualified names, as forwarded requests do.
+    pub(crate) namespace: Option<Arc<str>>,
+    /// Another node forwarded the request, so it must not be forwarded again (P3.6). Any gRPC
+    /// client can set this, and it grants nothing.
+    pub(crate) forwarded: bool,
+    /// The account that the request's memory is charged to. `None` if the caller has no quota.
+    pub(crate) quota: Option<Arc<Tab>>,
 }
 
-/// In which namespace he asks.
-pub fn namespace() -> Option<Arc<str>> {
-    NOW.try_with(|visit| visit.namespace.clone()).unwrap_or_default()
+/// The authenticated sender of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Caller {
+    /// No credentials were checked: the cluster is unauthenticated, or the request is public.
+    Anybody,
+    /// A node or administrator that has the cluster key or a node certificate.
+    Key,
+    /// A client with a valid access token.
+    Holder(Arc<Holder>),
 }
 
-/// Where it is noted what his call holds, if he has a share.
-pub(crate) fn tab() -> Option<Arc<Tab>> {
-    NOW.try_with(|visit| visit.tab.clone()).unwrap_or_default()
+/// An access token's identity and permissions, as this node knows them.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Holder {
+    pub(crate) asker: Arc<Asker>,
+    pub(crate) pass: Pass,
 }
 
-/// Lets a task of its own go on in the name of whoever asks now.
-pub fn for_him<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    NOW.try_with(Visit::clone).unwrap_or_default().asks(work)
+/// The credential that a request presents, before it is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shown {
+    Key,
+    /// The SHA-256 hash of an access token.
+    Token([u8; 32]),
 }
 
-/// Who asks now, as the log names him.
-pub fn asker() -> Option<Arc<Asker>> {
-    match now() {
-        Caller::Anybody => None,
-        Caller::Key => Some(KEY_HOLDER.clone()),
-        Caller::Holder(holder) => Some(holder.asker.clone()),
-    }
-}
-
-/// Whoever asks now, if he may not look at everything.
-pub fn confined() -> Option<Arc<Holder>> {
-    match now() {
-        Caller::Holder(holder) if holder.pass.is_confined() => Some(holder),
-        Caller::Anybody | Caller::Key | Caller::Holder(_) => None,
-    }
-}
-
-/// The role of the current caller's access token, or `None` if the caller uses no token.
-pub fn caller_role() -> Option<Role> {
-    match now() {
-        Caller::Holder(holder) => Some(holder.pass.role),
-        Caller::Anybody | Caller::Key => None,
-    }
-}
-
-impl Visit {
-    /// What is done by `work` is done in his name.
-    pub fn asks<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        NOW.scope(self, work)
+impl RequestContext {
+    /// A context without a namespace or quota.
+    pub(crate) const fn new(caller: Caller) -> Self {
+        Self { caller, namespace: None, forwarded: false, quota: None }
     }
 
-    /// The same for a moment's work.
-    pub(crate) fn asks_now<T>(&self, work: impl FnOnce() -> T) -> T {
-        NOW.sync_scope(self.clone(), work)
+    /// The context of a request whose credentials are not checked. On a secured cluster it can read
+    /// everything and write nothing.
+    pub(crate) const fn anonymous() -> Self {
+        Self::new(Caller::Anybody)
+    }
+
+    /// The caller as the Raft log records it.
+    pub(crate) fn principal(&self) -> Option<Arc<Asker>> {
+        match &self.caller {
+            Caller::Anybody => None,
+            Caller::Key => Some(KEY_HOLDER.clone()),
+            Caller::Holder(holder) => Some(holder.asker.clone()),
+        }
+    }
+
+    /// The caller's access token, if it presented one.
+    pub(crate) fn token(&self) -> Option<&Holder> {
+        match &self.caller {
+            Caller::Holder(holder) => Some(holder),
+            Caller::Anybody | Caller::Key => None,
+        }
+    }
+
+    /// Marks an outgoing request as forwarded, and names the caller. A secured node refuses a
+    /// forwarded request that names no caller (P12.5).
+    pub(crate) fn mark_forwarded(&self, metadata: &mut MetadataMap) {
+        metadata.insert(FORWARDED, MetadataValue::from_static("1"));
+        if let Some(word) = self.caller.word().and_then(|word| word.parse().ok()) {
+            metadata.insert(CALLER_HEADER, word);
+        }
     }
 }
 
 impl Caller {
-    /// As the audit names him.
+    /// The name under which the caller appears in logs.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
             Self::Anybody => None,
@@ -118,48 +109,29 @@ impl Caller {
         }
     }
 
-    /// Whether he can take tokens back.
+    /// Whether the caller can revoke access tokens.
     pub(crate) fn administers(&self) -> bool {
         *self == Self::Key || matches!(self, Self::Holder(it) if it.pass.role == Role::Admin)
     }
 
+    /// The value of [`CALLER_HEADER`] for this caller.
     fn word(&self) -> Option<String> {
         match self {
             Self::Anybody => None,
             Self::Key => Some(KEY.to_owned()),
-            Self::Holder(holder) => holder.asker.hash.map(|hash| hex(&hash)),
+            Self::Holder(holder) => holder.asker.hash.map(hex::encode),
         }
     }
 }
 
 impl Shown {
-    /// As another node wrote it.
+    /// Parses the value of [`CALLER_HEADER`].
     pub(super) fn read(word: &str) -> Option<Self> {
         if word == KEY {
             return Some(Self::Key);
         }
         let mut hash = [0; 32];
-        if word.len() != 2 * hash.len() || !word.is_ascii() {
-            return None;
-        }
-        for (place, byte) in hash.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&word[2 * place..2 * place + 2], 16).ok()?;
-        }
-        Some(Self::Token(hash))
-    }
-}
-
-fn hex(hash: &[u8; 32]) -> String {
-    hash.iter().fold(String::new(), |mut word, byte| {
-        let _ = write!(word, "{byte:02x}");
-        word
-    })
-}
-
-/// Says in whose name a request goes to another node. One that says nothing is refused there.
-pub fn sign(metadata: &mut MetadataMap) {
-    if let Some(word) = now().word().and_then(|word| word.parse().ok()) {
-        metadata.insert(IN_THE_NAME_OF, word);
+        hex::decode_to_slice(word, &mut hash).ok().map(|()| Self::Token(hash))
     }
 }
 
@@ -170,7 +142,7 @@ mod tests {
     #[test]
     fn caller_is_read_as_it_was_written() {
         assert_eq!(Caller::Key.word().as_deref().and_then(Shown::read), Some(Shown::Key));
-        assert_eq!(Shown::read(&hex(&[0xa7; 32])), Some(Shown::Token([0xa7; 32])));
+        assert_eq!(Shown::read(&hex::encode([0xa7; 32])), Some(Shown::Token([0xa7; 32])));
         for word in ["", "admin", &"g".repeat(64), &"é".repeat(32)] {
             assert_eq!(Shown::read(word), None, "{word}");
         }

@@ -7,7 +7,7 @@ use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, COOKIE as COOKIES, HeaderValue};
 use tonic::Code;
 
-use super::caller::{Holder, IN_THE_NAME_OF, Shown};
+use super::caller::{CALLER_HEADER, Holder, Shown};
 use super::{Caller, Door, Needs};
 
 /// Where a browser keeps the token of whoever has logged in. Its prefix binds it to this host and to
@@ -51,8 +51,8 @@ impl Door {
     }
 
     /// Judges whoever asks once more: the node that let him in may have caught up since.
-    pub(crate) fn look_again(&self) -> Result<(), Fault> {
-        if self.still_admits(&super::caller::now()) { Ok(()) } else { Err(unauthenticated()) }
+    pub(crate) fn look_again(&self, caller: &Caller) -> Result<(), Fault> {
+        if self.still_admits(caller) { Ok(()) } else { Err(unauthenticated()) }
     }
 
     /// Whether whoever came in so may stay.
@@ -71,7 +71,7 @@ impl Door {
 fn who(shows_key: bool, passed_on: bool, headers: &HeaderMap) -> Option<Shown> {
     if shows_key && passed_on {
         // Upholds P12.5: a node that does not say in whose name is not taken to ask in its own.
-        return headers.get(IN_THE_NAME_OF).and_then(text).and_then(Shown::read);
+        return headers.get(CALLER_HEADER).and_then(text).and_then(Shown::read);
     }
     let bearer = headers.get(AUTHORIZATION).and_then(text).map(|said| {
         let (kind, token) = said.split_once(' ').unwrap_or_default();

@@ -4,11 +4,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use dtask_client::credentials::moment::clock;
 use dtask_client::credentials::proof::{Papers, judge, names_a_node};
 use dtask_client::credentials::shown::{Shown, read_pair};
 use dtask_client::credentials::tls::NODE;
 use dtask_client::credentials::tls::{VERSIONS, provider};
+use dtask_client::credentials::trust::clock;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_rustls::LazyConfigAcceptor;

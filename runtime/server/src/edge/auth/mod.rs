@@ -7,14 +7,12 @@
 
 #![cfg_attr(madsim, allow(dead_code, reason = "simulated nodes stand in the open"))]
 
-#[cfg(not(madsim))]
 mod caller;
-#[cfg(not(madsim))]
 mod gate;
 #[cfg(not(madsim))]
 mod locks;
-#[cfg(not(madsim))]
 mod roles;
+mod scope;
 mod share;
 #[cfg(all(test, not(madsim)))]
 mod tests;
@@ -25,50 +23,21 @@ mod visit;
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use dtask_client::ClientConfig;
 use dtask_core::pass::Passes;
 #[cfg(not(madsim))]
 use dtask_core::pass::{Asker, Pass};
 use tokio::sync::watch;
 
-#[cfg(not(madsim))]
 use caller::Holder;
-#[cfg(not(madsim))]
-pub use caller::for_him;
-#[cfg(not(madsim))]
-pub(crate) use caller::tab;
-#[cfg(not(madsim))]
-pub use caller::{Caller, asker, caller_role, confined, namespace, sign};
-#[cfg(not(madsim))]
+pub use caller::{Caller, FORWARDED, RequestContext};
 pub use gate::{COOKIE, outside, unauthenticated};
 #[cfg(not(madsim))]
 pub use locks::{Locks, Outer};
-#[cfg(not(madsim))]
 pub use roles::{Needs, needs};
 #[cfg_attr(madsim, allow(unused_imports, reason = "simulated nodes have no room"))]
-pub(crate) use share::{Share, Tab, Weight};
-#[cfg(not(madsim))]
-pub(crate) use visit::Visit;
-
-/// Simulated callers say whole names.
-#[cfg(madsim)]
-pub const fn namespace() -> Option<Arc<str>> {
-    None
-}
-
-/// Nor are they weighed.
-#[cfg(madsim)]
-pub(crate) const fn tab() -> Option<Arc<Tab>> {
-    None
-}
-
-/// Nor has any of them a name.
-#[cfg(madsim)]
-pub const fn for_him<F>(work: F) -> F {
-    work
-}
-
-/// The metadata that marks a call as forwarded by another node.
-pub const FORWARDED: &str = "dtask-forwarded";
+pub(crate) use share::Weight;
+pub use share::{Share, Tab};
 
 /// Who comes in to one node.
 #[derive(Debug)]
@@ -76,6 +45,8 @@ pub struct Door {
     /// `None`: it stands open.
     #[cfg(not(madsim))]
     locks: Option<Locks>,
+    /// The node's own credentials, for its connections to other nodes.
+    client: ClientConfig,
     known: RwLock<Known>,
     /// Told when somebody is turned away, or let in.
     changed: watch::Sender<()>,
@@ -98,6 +69,7 @@ impl Door {
         Arc::new(Self {
             #[cfg(not(madsim))]
             locks: None,
+            client: ClientConfig::default(),
             known: RwLock::default(),
             changed: watch::Sender::new(()),
         })
@@ -105,9 +77,13 @@ impl Door {
 
     /// One that asks everybody.
     #[cfg(not(madsim))]
-    pub fn closed(locks: Locks) -> Arc<Self> {
+    pub fn closed(locks: Locks, client: ClientConfig) -> Arc<Self> {
         let (known, changed) = (RwLock::default(), watch::Sender::new(()));
-        Arc::new(Self { locks: Some(locks), known, changed })
+        Arc::new(Self { locks: Some(locks), client, known, changed })
+    }
+
+    pub const fn client(&self) -> &ClientConfig {
+        &self.client
     }
 
     #[cfg(not(madsim))]

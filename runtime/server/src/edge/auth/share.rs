@@ -15,7 +15,7 @@ const HISTORY_QUESTIONS_MAX: usize = 2;
 
 /// Of one token, over all its connections.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub struct Share {
     /// Bytes of requests that are being received or answered.
     pub(crate) requests: AtomicUsize,
     /// Places for logs and events that are followed.
@@ -33,7 +33,7 @@ pub(crate) struct Share {
 
 /// What one connection holds of it.
 #[derive(Debug)]
-pub(crate) struct Tab {
+pub struct Tab {
     pub(crate) share: Arc<Share>,
     held: AtomicUsize,
 }

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use dtask_client::credentials::identity;
 use dtask_client::credentials::keys::Keys;
 use dtask_client::credentials::proof::Papers;
-use dtask_client::credentials::tls::NODE;
+use dtask_client::credentials::tls::{ClientTls, NODE};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
@@ -19,8 +18,8 @@ fn keys(texts: &[&str]) -> Keys {
 async fn meets(node: Keys, authority: &str, shown: Option<Keys>) -> Option<bool> {
     let papers = |keys| Papers::of(keys).expect("the key is good");
     let locks = Locks::new(papers(node), Outer::default()).expect("the key is good");
-    let shown = shown.map(|keys| papers(keys).inner);
-    let config = identity::config(authority, shown).expect("the authority is one");
+    let shown = shown.map(|keys| papers(keys).inner as _);
+    let config = ClientTls::new(authority, shown).expect("the authority is one").config;
     let (near, far) = tokio::io::duplex(1 << 16);
     let name = ServerName::try_from(NODE).expect("it is a name");
     let call = TlsConnector::from(Arc::clone(&config)).connect(name, near);
@@ -81,7 +80,7 @@ fn only_a_key_file_that_root_owns_may_be_readable_by_its_group() {
 fn what_is_derived_from_the_key_is_judged_without_a_clock() {
     let key = Keys::fresh().expect("there is randomness");
     let authority = keys(&[&key]).authorities().expect("the key is good");
-    let clock = dtask_client::credentials::moment::clock(&authority).expect("the authority is one");
+    let clock = dtask_client::credentials::trust::clock(&authority).expect("the authority is one");
     assert_eq!(clock.current_time().map(|now| now.as_secs()), Some(2_000_000_000));
 }
 
@@ -93,7 +92,7 @@ async fn handshakes_let_other_tasks_go_on() {
 
     let key = Keys::fresh().expect("there is randomness");
     let papers = Papers::of(keys(&[&key])).expect("the key is good");
-    let config = identity::config(&papers.authorities, None).expect("the authority is one");
+    let config = ClientTls::new(&papers.authorities, None).expect("the authority is one").config;
     let locks = Arc::new(Locks::new(papers, Outer::default()).expect("the key is good"));
     let (name, mut words) = (ServerName::try_from(NODE).expect("it is a name"), Vec::new());
     let caller = tokio_rustls::rustls::ClientConnection::new(config, name);

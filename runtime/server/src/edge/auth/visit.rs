@@ -3,25 +3,15 @@
 use std::sync::Arc;
 
 use dtask_client::api::Fault;
-use dtask_client::credentials::identity::NAMESPACE;
+use dtask_client::credentials::config::NAMESPACE;
 use dtask_core::pass::Role;
 use dtask_core::spec::home::check_namespace;
 use hyper::HeaderMap;
 
-use super::{Caller, Needs, Tab, outside};
+use super::{Caller, Needs, RequestContext, outside};
 use crate::convert::spec::wrong_fields;
 
-/// Who asks, and where.
-#[derive(Clone, Debug, Default)]
-pub struct Visit {
-    pub(crate) caller: Caller,
-    /// `None`: he says and hears whole names, as a node does that passes a call on.
-    pub(crate) namespace: Option<Arc<str>>,
-    /// `None`: he has no share, and may take what there is.
-    pub(crate) tab: Option<Arc<Tab>>,
-}
-
-impl Visit {
+impl RequestContext {
     /// Of somebody who was let in with these headers.
     pub(crate) fn of(caller: Caller, needs: Needs, headers: &HeaderMap) -> Result<Self, Fault> {
         let said = headers.get(NAMESPACE).filter(|said| !said.is_empty());
@@ -47,6 +37,6 @@ impl Visit {
             }
             namespace = (!own.is_empty()).then(|| own.into());
         }
-        Ok(Self { caller, namespace, tab: None })
+        Ok(Self { namespace, ..Self::new(caller) })
     }
 }

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use dtask_client::api::Fault;
 use dtask_core::limits::{BODY_MAX, MESSAGE_BYTES_MAX, PLAIN_REQUEST_BYTES_MAX};
-use dtask_core::pass::{Pass, Role};
+use dtask_core::pass::Role;
 use dtask_proto::Rpc;
 use futures_util::future::BoxFuture;
 use hyper::body::{Body, Frame, SizeHint};
@@ -27,7 +27,7 @@ use tower::{Layer, Service};
 use super::messages::Messages;
 use super::shares::lock;
 use super::{Crowded, Guest};
-use crate::edge::auth::{self, Caller, Needs, Tab, Visit, Weight};
+use crate::edge::auth::{self, Needs, RequestContext, Tab, Weight};
 
 /// What a call takes of memory by itself: its task, its stream, its headers.
 const CALL_BYTES: usize = 8 << 10;
@@ -74,7 +74,7 @@ impl From<Rpc> for Kind {
 pub struct Call {
     guest: Arc<Guest>,
     /// In whose name it is.
-    visit: Visit,
+    context: RequestContext,
     kind: Kind,
     /// Where its answers are noted until they have left.
     tab: Option<Arc<Tab>>,
@@ -92,51 +92,46 @@ impl Call {
     ///
     /// # Errors
     /// Its token holds or follows as much as it may.
-    pub fn new(guest: Arc<Guest>, kind: Kind, visit: Visit) -> Result<Arc<Self>, Crowded> {
+    pub fn new(
+        guest: Arc<Guest>,
+        kind: Kind,
+        context: RequestContext,
+    ) -> Result<Arc<Self>, Crowded> {
         if kind != Kind::Machine
-            && visit.tab.as_ref().is_some_and(|tab| tab.share.is_nearly_spent())
+            && context.quota.as_ref().is_some_and(|tab| tab.share.is_nearly_spent())
         {
             return Err(Crowded::Held);
         }
-        let streams = visit.tab.as_ref().filter(|_| kind == Kind::Stream);
+        let streams = context.quota.as_ref().filter(|_| kind == Kind::Stream);
         let place = streams.map(|tab| tab.share.streams.clone().try_acquire_owned()).transpose();
         let place = place.map_err(|_| Crowded::Streams(guest.room.streams_max()))?;
-        Ok(Self::with(guest, kind, visit, place))
+        Ok(Self::with(guest, kind, context, place))
     }
 
     fn with(
         guest: Arc<Guest>,
         kind: Kind,
-        mut visit: Visit,
+        mut context: RequestContext,
         _place: Option<OwnedSemaphorePermit>,
     ) -> Arc<Self> {
         // A node that passes calls on weighs them itself, and all but streams share its connection.
         let is_own = kind == Kind::Stream || !guest.shows_key.load(Ordering::Relaxed);
         if !is_own {
             // What it holds here counts against its share, and never ends that connection.
-            visit.tab = visit.tab.map(|tab| Tab::new(tab.share.clone()));
+            context.quota = context.quota.map(|tab| Tab::new(tab.share.clone()));
         }
-        let tab = visit.tab.clone().filter(|_| is_own);
+        let tab = context.quota.clone().filter(|_| is_own);
         let held = Mutex::new(Weight::on(tab.as_ref(), CALL_BYTES));
         let (works, bytes, refused) = Default::default();
-        Arc::new(Self { guest, visit, kind, tab, held, _place, works, bytes, refused })
+        Arc::new(Self { guest, context, kind, tab, held, _place, works, bytes, refused })
     }
 
     fn is_caller(&self) -> bool {
         self.kind != Kind::Machine
     }
 
-    /// Who asks and what he may do, if he has shown a token.
-    ///
-    /// # Errors
-    /// It was taken back since.
-    pub(crate) fn pass(&self) -> Result<Option<(Box<str>, Pass)>, Fault> {
-        let Caller::Holder(holder) = &self.visit.caller else { return Ok(None) };
-        if self.guest.room.door().still_admits(&self.visit.caller) {
-            Ok(Some((holder.asker.name.clone(), holder.pass.clone())))
-        } else {
-            Err(auth::unauthenticated())
-        }
+    pub(crate) const fn context(&self) -> &RequestContext {
+        &self.context
     }
 
     /// It is whole, or answered: its connection stays until it is over.
@@ -144,7 +139,7 @@ impl Call {
         if self.works.swap(true, Ordering::Relaxed) {
             return Ok(());
         }
-        self.guest.work(self.is_caller(), &self.visit.caller).map_err(|crowded| {
+        self.guest.work(self.is_caller(), &self.context.caller).map_err(|crowded| {
             self.works.store(false, Ordering::Relaxed);
             self.refuse(crowded)
         })
@@ -159,7 +154,7 @@ impl Call {
     pub(crate) fn release(&self, bytes: usize) {
         let take = |held: usize| Some(held.saturating_sub(bytes));
         let held = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
-        self.guest.room.release(held.unwrap_or_default().min(bytes), &self.visit);
+        self.guest.room.release(held.unwrap_or_default().min(bytes), &self.context);
     }
 
     /// A message of so many bytes begins.
@@ -190,14 +185,14 @@ impl Call {
 
     fn weigh(&self, bytes: usize) -> Result<(), Crowded> {
         if self.is_caller() {
-            self.guest.room.weigh(bytes, &self.visit).map_err(|crowded| self.refuse(crowded))?;
+            self.guest.room.weigh(bytes, &self.context).map_err(|crowded| self.refuse(crowded))?;
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
         }
         Ok(())
     }
 
     fn refuse(&self, crowded: Crowded) -> Crowded {
-        if let Some(token) = self.visit.caller.name().filter(|_| self.guest.room.may_tell()) {
+        if let Some(token) = self.context.caller.name().filter(|_| self.guest.room.may_tell()) {
             tracing::warn!(
                 token,
                 ?crowded,
@@ -210,7 +205,7 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        self.guest.room.release(*self.bytes.get_mut(), &self.visit);
+        self.guest.room.release(*self.bytes.get_mut(), &self.context);
         if *self.works.get_mut() {
             self.guest.rest(self.is_caller());
         }
@@ -273,7 +268,8 @@ where
         if this.body.is_end_stream() {
             this.call.work().map_err(full)?;
         }
-        if let Some(tab) = this.call.visit.tab.as_ref().filter(|_| said.whole > READ_AT_ONCE_BYTES)
+        if let Some(tab) =
+            this.call.context.quota.as_ref().filter(|_| said.whole > READ_AT_ONCE_BYTES)
         {
             // By itself: a stream that stands still must not keep the turn.
             let (share, turns) = (tab.share.clone(), said.whole.div_ceil(TURN_BYTES));
@@ -332,9 +328,8 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Answered<B> {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        // A stream may have to ask the leader anew.
         let this = self.get_mut();
-        let frame = this.call.visit.asks_now(|| Pin::new(&mut this.body).poll_frame(context));
+        let frame = Pin::new(&mut this.body).poll_frame(context);
         let Some(tab) = &this.call.tab else { return frame };
         let weigh = |bytes: Bytes| {
             this.beside.at_least(bytes.len());
@@ -399,12 +394,12 @@ where
         // What answers HTTP/1 says where HTTP is, and nothing else.
         let needs = rpc.map_or(Needs::Role(Role::Read), auth::needs);
         let admitted = if request.version() < Version::HTTP_2 {
-            Ok(Visit::default())
+            Ok(RequestContext::anonymous())
         } else {
             guest.admit(needs, &request)
         };
-        let call = admitted.and_then(|visit| {
-            let call = Call::new(guest.clone(), kind, visit)?;
+        let call = admitted.and_then(|context| {
+            let call = Call::new(guest.clone(), kind, context)?;
             if kind == Kind::Machine {
                 call.work()?;
             }
@@ -414,7 +409,7 @@ where
             Ok(call) => call,
             Err(fault) => {
                 guest.knocks();
-                let call = Call::with(guest, kind, Visit::default(), None);
+                let call = Call::with(guest, kind, RequestContext::anonymous(), None);
                 return Box::pin(async move {
                     let answer = fault.into_status().into_http();
                     Ok(answer.map(|body| Answered::new(body, call, 0)))
@@ -425,7 +420,7 @@ where
         let messages = Some(Messages::default());
         let received = |body| Received { messages, ..Received::new(body, call.clone()) };
         let request = request.map(received).map(tonic::body::Body::new);
-        let answer = call.visit.clone().asks(self.0.call(request));
+        let answer = self.0.call(request);
         Box::pin(async move {
             let answer = answer.await?;
             let answer = match call.refused().or_else(|| call.work().err()) {

@@ -32,7 +32,7 @@ use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, Semaphore};
 use tonic::Code;
 
-use crate::edge::auth::{Caller, Door, FORWARDED, Needs, Share, Tab, Visit};
+use crate::edge::auth::{Caller, Door, FORWARDED, Needs, RequestContext, Share, Tab};
 
 pub use calls::{Answered, Call, Kind, Received, Watch};
 pub use guarded::{accept, accept_admin, greet};
@@ -275,21 +275,22 @@ impl Room {
     }
 
     /// Takes `bytes` of a request in.
-    fn weigh(&self, bytes: usize, visit: &Visit) -> Result<(), Crowded> {
+    fn weigh(&self, bytes: usize, context: &RequestContext) -> Result<(), Crowded> {
         let add = |to: &AtomicUsize| to.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let (all, share) =
-            (add(&self.bytes), visit.tab.as_ref().map(|tab| add(&tab.share.requests)));
-        let most = REQUESTS_BYTES_MAX + if visit.caller.administers() { BYTES_RESERVED } else { 0 };
+            (add(&self.bytes), context.quota.as_ref().map(|tab| add(&tab.share.requests)));
+        let most =
+            REQUESTS_BYTES_MAX + if context.caller.administers() { BYTES_RESERVED } else { 0 };
         if all <= most && share <= Some(SHARE_BYTES_MAX) {
             return Ok(());
         }
-        self.release(bytes, visit);
+        self.release(bytes, context);
         Err(if all <= most { Crowded::Share } else { Crowded::Bytes })
     }
 
-    fn release(&self, bytes: usize, visit: &Visit) {
+    fn release(&self, bytes: usize, context: &RequestContext) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        if let Some(tab) = &visit.tab {
+        if let Some(tab) = &context.quota {
             tab.share.requests.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
@@ -344,18 +345,22 @@ impl Guest {
     }
 
     /// Who has come in over this connection.
-    pub fn admit<B>(&self, needs: Needs, request: &hyper::Request<B>) -> Result<Visit, Fault> {
+    pub fn admit<B>(
+        &self,
+        needs: Needs,
+        request: &hyper::Request<B>,
+    ) -> Result<RequestContext, Fault> {
         let (headers, method, path) = (request.headers(), request.method(), request.uri().path());
         let path = &path[..path.floor_char_boundary(200)];
         let shows_key = self.shows_key.load(Ordering::Relaxed);
         // Only a node passes calls on, whatever others say.
         let passed_on = shows_key && headers.contains_key(FORWARDED);
         let caller = self.room.door.admit((shows_key, passed_on), needs, headers);
-        let visit = caller.and_then(|caller| match passed_on {
-            true => Ok(Visit { caller, ..Visit::default() }),
-            false => Visit::of(caller, needs, headers),
+        let context = caller.and_then(|caller| match passed_on {
+            true => Ok(RequestContext::new(caller)),
+            false => RequestContext::of(caller, needs, headers),
         });
-        let mut visit = visit.inspect_err(|fault| {
+        let mut context = context.inspect_err(|fault| {
             // The CLI asks for the settings with every submit, also with a restricted token.
             let is_routine = fault.code() == tonic::Code::PermissionDenied
                 && path == "/dtask.v1.ClusterService/GetSettings";
@@ -363,8 +368,8 @@ impl Guest {
                 tracing::warn!(%method, path, why = fault.0.detail, "request denied");
             }
         })?;
-        visit.tab = self.tab(&visit.caller);
-        let caller = &visit.caller;
+        context.quota = self.tab(&context.caller);
+        let caller = &context.caller;
         let grave = matches!(needs, Needs::Everything(Role::Operate | Role::Admin));
         if let Some(actor) = caller.name().filter(|_| grave && !passed_on) {
             tracing::info!(actor, %method, path, "cluster-wide request authorized");
@@ -375,7 +380,7 @@ impl Guest {
                 callers.push(caller.clone());
             }
         }
-        Ok(visit)
+        Ok(context)
     }
 
     fn leave(&self) {

@@ -12,8 +12,8 @@ fn holder(name: &str, role: Role) -> Caller {
     Caller::Holder(door.holder(&[1; 32]).expect("it was just learnt"))
 }
 
-fn visit(guest: &Guest, caller: &Caller) -> Visit {
-    Visit { caller: caller.clone(), namespace: None, tab: guest.tab(caller) }
+fn context(guest: &Guest, caller: &Caller) -> RequestContext {
+    RequestContext { quota: guest.tab(caller), ..RequestContext::new(caller.clone()) }
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn a_token_follows_so_much_and_no_more_until_a_stream_ends() {
     let room = Room::new(CONNECTIONS_MIN, Door::open());
     let [thief, other] = ["thief", "other"].map(|name| holder(name, Role::Read));
     let guest = room.enter().1;
-    let follow = |caller| Call::new(guest.clone(), Kind::Stream, visit(&guest, caller));
+    let follow = |caller| Call::new(guest.clone(), Kind::Stream, context(&guest, caller));
     let mut streams: Vec<_> = std::iter::from_fn(|| follow(&thief).ok()).take(99).collect();
     assert_eq!(streams.len(), room.callers_max() / 2);
     assert!(follow(&other).is_ok());
@@ -51,7 +51,7 @@ fn no_token_leaves_others_without_bytes_or_an_administrator_without_a_place() {
     let room = Room::new(CONNECTIONS_MIN, Door::open());
     let [thief, other] = ["thief", "other"].map(|name| holder(name, Role::Worker));
     let admin = holder("ops", Role::Admin);
-    let weigh = |bytes, caller| room.weigh(bytes, &visit(&room.enter().1, caller));
+    let weigh = |bytes, caller| room.weigh(bytes, &context(&room.enter().1, caller));
     assert_eq!(weigh(SHARE_BYTES_MAX, &thief), Ok(()));
     assert_eq!(weigh(1, &thief), Err(Crowded::Share));
     assert_eq!(weigh(SHARE_BYTES_MAX, &other), Ok(()));

@@ -241,7 +241,7 @@ async fn dead_disk_is_seen_while_there_is_always_more_to_do() {
 #[tokio::test]
 async fn sessions_frames_end_when_the_worker_has_gone() {
     let running = start();
-    let (session, frames) = running.node.open_session().await.expect("the host runs");
+    let (session, frames) = running.node.open_session(None).await.expect("the host runs");
     running.node.tell(Input::WorkerGone { session }).await.expect("the host runs");
     assert_eq!(frames.recv().await, None);
 }

@@ -6,15 +6,15 @@ use dtask_core::ask::{Reply, Request};
 
 use crate::convert::rejected;
 use crate::host::inbox::Pieces;
-use crate::service::{Calls, odd};
+use crate::service::{Api, odd};
 
 /// A backup on its way to its caller.
 pub struct BackupReader(Option<Pieces>);
 
-impl Calls {
+impl Api {
     /// Takes a backup of this node's state, which has caught up with the cluster's first.
     pub async fn backup(&self) -> Result<BackupReader, Fault> {
-        let mut pieces = self.node.follow(Request::Backup).await?;
+        let mut pieces = self.node.follow(Request::Backup, self.context.quota.clone()).await?;
         match pieces.next().await {
             Some(Reply::Rejected(why)) => Err(rejected(why)),
             Some(first) => {

@@ -9,46 +9,34 @@ use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::peer_service_client::PeerServiceClient;
 
-use crate::service::forward::marked;
-use crate::service::{Call, Calls, No, odd};
+use crate::service::{Api, No, odd};
 
-impl Calls {
+impl Api {
     /// Lets a node with an empty disk into the cluster.
-    pub async fn join(
-        &self,
-        call: Call,
-        request: v1::JoinRequest,
-    ) -> Result<v1::JoinResponse, Fault> {
-        let joined = self.let_in(call, &request).await;
-        let forward =
-            |channel| async move { PeerServiceClient::new(channel).join(marked(request)).await };
+    pub async fn join(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, Fault> {
+        let joined = self.let_in(&request).await;
+        let forward = |channel| async move {
+            PeerServiceClient::new(channel).join(self.signed(request)).await
+        };
         self.or_leader_over(joined, forward).await
     }
 
     /// Removes a node; answered when it may be switched off.
-    pub async fn remove_node(
-        &self,
-        call: Call,
-        request: v1::RemoveNodeRequest,
-    ) -> Result<v1::Cluster, Fault> {
+    pub async fn remove_node(&self, request: v1::RemoveNodeRequest) -> Result<v1::Cluster, Fault> {
         let wish = MemberWish::Remove { node: NodeId(request.id) };
-        let removed = self.change_members(call, Request::Members(wish)).await;
+        let removed = self.change_members(Request::Members(wish)).await;
         let forward = |channel| async move {
-            ClusterServiceClient::new(channel).remove_node(marked(request)).await
+            ClusterServiceClient::new(channel).remove_node(self.signed(request)).await
         };
         self.shown_here(self.or_leader_over(removed, forward).await).await
     }
 
     /// Lets so many nodes vote.
-    pub async fn set_seats(
-        &self,
-        call: Call,
-        request: v1::SetSeatsRequest,
-    ) -> Result<v1::Cluster, Fault> {
+    pub async fn set_seats(&self, request: v1::SetSeatsRequest) -> Result<v1::Cluster, Fault> {
         let wish = MemberWish::Seats { count: request.seats };
-        let set = self.change_members(call, Request::Members(wish)).await;
+        let set = self.change_members(Request::Members(wish)).await;
         let forward = |channel| async move {
-            ClusterServiceClient::new(channel).set_seats(marked(request)).await
+            ClusterServiceClient::new(channel).set_seats(self.signed(request)).await
         };
         self.shown_here(self.or_leader_over(set, forward).await).await
     }
@@ -56,25 +44,24 @@ impl Calls {
     /// Lets another node lead.
     pub async fn transfer_leader(
         &self,
-        call: Call,
         request: v1::TransferLeaderRequest,
     ) -> Result<v1::Cluster, Fault> {
         let to = request.id.map(NodeId);
-        let transferred = self.change_members(call, Request::Transfer { to }).await;
+        let transferred = self.change_members(Request::Transfer { to }).await;
         let forward = |channel| async move {
-            ClusterServiceClient::new(channel).transfer_leader(marked(request)).await
+            ClusterServiceClient::new(channel).transfer_leader(self.signed(request)).await
         };
         self.shown_here(self.or_leader_over(transferred, forward).await).await
     }
 
-    async fn change_members(&self, call: Call, request: Request) -> Result<v1::Cluster, No> {
-        match self.put(call, request).await? {
+    async fn change_members(&self, request: Request) -> Result<v1::Cluster, No> {
+        match self.put(request).await? {
             Reply::Applied { .. } => Ok(self.cluster().await?),
             reply => Err(odd(&reply).into()),
         }
     }
 
-    async fn let_in(&self, call: Call, request: &v1::JoinRequest) -> Result<v1::JoinResponse, No> {
+    async fn let_in(&self, request: &v1::JoinRequest) -> Result<v1::JoinResponse, No> {
         let v1::JoinRequest { incarnation, grpc, http, level_from, level_to, was } = request;
         if !address::is_one(grpc) {
             let detail =
@@ -86,7 +73,7 @@ impl Calls {
         let member = Box::new(Member { grpc, http, levels });
         let (incarnation, was) = (Incarnation(*incarnation), NodeId(*was));
         let wish = MemberWish::Join { incarnation, was, member };
-        match self.put(call, Request::Members(wish)).await? {
+        match self.put(Request::Members(wish)).await? {
             Reply::Joined(joined) => {
                 let founder = |(id, life): (NodeId, Incarnation)| v1::PeerFounder {
                     id: id.0,

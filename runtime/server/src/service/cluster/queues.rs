@@ -14,45 +14,40 @@ use crate::convert::edit::check_note;
 use crate::convert::limits::limits;
 use crate::convert::spec::wrong_fields;
 use crate::convert::views;
-use crate::service::forward::marked;
 use crate::service::writes::edit::missed;
-use crate::service::{Call, Calls, No, names, odd};
+use crate::service::{Api, No, odd};
 
-impl Calls {
+impl Api {
     /// Queues that are paused or limited, or have ready or running runs.
     pub async fn queues(
         &self,
         request: v1::ListQueuesRequest,
     ) -> Result<v1::ListQueuesResponse, Fault> {
-        match self.put(Call::default(), Request::Queues { stale: request.stale }).await {
-            Ok(Reply::Queues(queues)) => {
+        match self.ask_here(Request::Queues { stale: request.stale }).await? {
+            Reply::Queues(queues) => {
                 // The one without a name is the cluster, which says so itself.
                 let queues = queues.into_iter().filter(|queue| !queue.name.is_empty());
                 // Only the leader knows the workers. Without one, the queues are listed without them.
-                let known =
-                    if request.stale { None } else { self.workers(Call::default()).await.ok() };
+                let known = if request.stale { None } else { self.list_workers(false).await.ok() };
                 let queues = queues.map(|queue| match &known {
                     Some(known) => with_workers(queue, &known.workers),
                     None => views::queue(queue),
                 });
                 Ok(v1::ListQueuesResponse { queues: queues.collect() })
             }
-            Ok(reply) => Err(odd(&reply)),
-            Err(No::Refused(fault)) => Err(fault),
-            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+            reply => Err(odd(&reply)),
         }
     }
 
     /// Lets a queue start nothing.
     pub async fn pause_queue(
         &self,
-        call: Call,
         mut request: v1::PauseQueueRequest,
     ) -> Result<v1::Queue, Fault> {
-        names::lengthen(&mut [&mut request.name]);
-        let paused = self.set_queue(call, &request.name, Some(&request.note)).await;
+        self.qualify(&mut [&mut request.name]);
+        let paused = self.set_queue(&request.name, Some(&request.note)).await;
         let forward = |channel| async move {
-            QueueServiceClient::new(channel).pause_queue(marked(request)).await
+            QueueServiceClient::new(channel).pause_queue(self.signed(request)).await
         };
         self.or_leader_over(paused, forward).await
     }
@@ -60,13 +55,12 @@ impl Calls {
     /// Lets a queue go on.
     pub async fn resume_queue(
         &self,
-        call: Call,
         mut request: v1::ResumeQueueRequest,
     ) -> Result<v1::Queue, Fault> {
-        names::lengthen(&mut [&mut request.name]);
-        let resumed = self.set_queue(call, &request.name, None).await;
+        self.qualify(&mut [&mut request.name]);
+        let resumed = self.set_queue(&request.name, None).await;
         let forward = |channel| async move {
-            QueueServiceClient::new(channel).resume_queue(marked(request)).await
+            QueueServiceClient::new(channel).resume_queue(self.signed(request)).await
         };
         self.or_leader_over(resumed, forward).await
     }
@@ -74,13 +68,12 @@ impl Calls {
     /// Bounds how many attempts of a queue run at once, or start in a while.
     pub async fn limit_queue(
         &self,
-        call: Call,
         mut request: v1::LimitQueueRequest,
     ) -> Result<v1::Queue, Fault> {
-        names::lengthen(&mut [&mut request.name]);
-        let limited = self.set_limit(call, &request).await;
+        self.qualify(&mut [&mut request.name]);
+        let limited = self.set_limit(&request).await;
         let forward = |channel| async move {
-            QueueServiceClient::new(channel).limit_queue(marked(request)).await
+            QueueServiceClient::new(channel).limit_queue(self.signed(request)).await
         };
         self.or_leader_over(limited, forward).await
     }
@@ -88,12 +81,11 @@ impl Calls {
     /// Lets nothing start and nothing fire.
     pub async fn pause_cluster(
         &self,
-        call: Call,
         request: v1::PauseClusterRequest,
     ) -> Result<v1::Cluster, Fault> {
-        let paused = self.cluster_after(self.set_valve(call, "", Some(&request.note)).await).await;
+        let paused = self.cluster_after(self.set_valve("", Some(&request.note)).await).await;
         let forward = |channel| async move {
-            ClusterServiceClient::new(channel).pause_cluster(marked(request)).await
+            ClusterServiceClient::new(channel).pause_cluster(self.signed(request)).await
         };
         self.shown_here(self.or_leader_over(paused, forward).await).await
     }
@@ -101,16 +93,15 @@ impl Calls {
     /// Lets the cluster go on.
     pub async fn resume_cluster(
         &self,
-        call: Call,
         request: v1::ResumeClusterRequest,
     ) -> Result<v1::Cluster, Fault> {
         let resumed = match missed(request.missed, Missed::Run)? {
-            Missed::Run => self.set_valve(call, "", None).await,
-            Missed::Skip => self.ask_about_queue(call, Request::SkipAhead).await,
+            Missed::Run => self.set_valve("", None).await,
+            Missed::Skip => self.ask_about_queue(Request::SkipAhead).await,
         };
         let resumed = self.cluster_after(resumed).await;
         let forward = |channel| async move {
-            ClusterServiceClient::new(channel).resume_cluster(marked(request)).await
+            ClusterServiceClient::new(channel).resume_cluster(self.signed(request)).await
         };
         self.shown_here(self.or_leader_over(resumed, forward).await).await
     }
@@ -122,26 +113,21 @@ impl Calls {
         done: Result<v1::Cluster, Fault>,
     ) -> Result<v1::Cluster, Fault> {
         let told = done?;
-        match self.put(Call::default(), Request::Barrier).await {
+        match self.put(Request::Barrier).await {
             Ok(_) => self.cluster().await,
             Err(_) => Ok(told),
         }
     }
 
-    async fn set_queue(
-        &self,
-        call: Call,
-        name: &str,
-        pause: Option<&str>,
-    ) -> Result<v1::Queue, No> {
+    async fn set_queue(&self, name: &str, pause: Option<&str>) -> Result<v1::Queue, No> {
         check_queue(name)?;
-        self.set_valve(call, name, pause).await
+        self.set_valve(name, pause).await
     }
 
-    async fn set_limit(&self, call: Call, asked: &v1::LimitQueueRequest) -> Result<v1::Queue, No> {
+    async fn set_limit(&self, asked: &v1::LimitQueueRequest) -> Result<v1::Queue, No> {
         check_queue(&asked.name)?;
         let (queue, new) = (asked.name.as_str().into(), limits(asked)?);
-        self.ask_about_queue(call, Request::Limit { queue, new }).await
+        self.ask_about_queue(Request::Limit { queue, new }).await
     }
 
     async fn cluster_after(&self, valve: Result<v1::Queue, No>) -> Result<v1::Cluster, No> {
@@ -150,19 +136,14 @@ impl Calls {
     }
 
     /// The empty name is the whole cluster.
-    async fn set_valve(
-        &self,
-        call: Call,
-        queue: &str,
-        pause: Option<&str>,
-    ) -> Result<v1::Queue, No> {
+    async fn set_valve(&self, queue: &str, pause: Option<&str>) -> Result<v1::Queue, No> {
         check_note(pause.unwrap_or_default())?;
         let question = Request::Valve { queue: queue.into(), pause: pause.map(Into::into) };
-        self.ask_about_queue(call, question).await
+        self.ask_about_queue(question).await
     }
 
-    async fn ask_about_queue(&self, call: Call, question: Request) -> Result<v1::Queue, No> {
-        match self.put(call, question).await? {
+    async fn ask_about_queue(&self, question: Request) -> Result<v1::Queue, No> {
+        match self.put(question).await? {
             Reply::Queues(mut queues) if queues.len() == 1 => Ok(views::queue(queues.remove(0))),
             reply => Err(odd(&reply).into()),
         }

@@ -9,23 +9,20 @@ use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 
 use crate::convert::spec::wrong_fields;
-use crate::service::forward::marked;
-use crate::service::{Call, Calls, No, odd};
+use crate::service::{Api, No, odd};
 
-impl Calls {
+impl Api {
     /// Returns the settings.
     pub async fn settings(&self) -> Result<v1::Settings, Fault> {
-        match self.ask_for_settings(Call::default(), Request::Settings { stale: false }).await {
-            Ok(settings) => Ok(settings),
-            Err(No::Refused(fault)) => Err(fault),
-            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        match self.ask_here(Request::Settings { stale: false }).await? {
+            Reply::Settings(row) => Ok(view(&row)),
+            reply => Err(odd(&reply)),
         }
     }
 
     /// Changes the settings that the request names, and returns all of them.
     pub async fn update_settings(
         &self,
-        call: Call,
         request: v1::UpdateSettingsRequest,
     ) -> Result<v1::Settings, Fault> {
         let draft = SettingsDraft {
@@ -38,15 +35,15 @@ impl Calls {
             reset: &request.reset,
         };
         let update = draft.check().map_err(|wrong| wrong_fields(&[wrong]))?;
-        let updated = self.ask_for_settings(call, Request::UpdateSettings(Box::new(update))).await;
+        let updated = self.ask_for_settings(Request::UpdateSettings(Box::new(update))).await;
         let forward = |channel| async move {
-            ClusterServiceClient::new(channel).update_settings(marked(request)).await
+            ClusterServiceClient::new(channel).update_settings(self.signed(request)).await
         };
         self.or_leader_over(updated, forward).await
     }
 
-    async fn ask_for_settings(&self, call: Call, request: Request) -> Result<v1::Settings, No> {
-        match self.put(call, request).await? {
+    async fn ask_for_settings(&self, request: Request) -> Result<v1::Settings, No> {
+        match self.put(request).await? {
             Reply::Settings(row) => Ok(view(&row)),
             reply => Err(odd(&reply).into()),
         }

@@ -13,31 +13,27 @@ use dtask_proto::v1::access_service_client::AccessServiceClient;
 use tonic::Code;
 
 use crate::convert::spec::wrong_fields;
-use crate::edge::auth;
-use crate::service::forward::marked;
-use crate::service::{Call, Calls, No, names, odd};
+use crate::service::{Api, No, odd};
 
-impl Calls {
+impl Api {
     /// Makes a token. Its text is told here and nowhere else.
     pub async fn create_token(
         &self,
-        call: Call,
         mut request: v1::CreateTokenRequest,
     ) -> Result<v1::CreateTokenResponse, Fault> {
-        if request.queues.is_empty() && auth::namespace().is_some() {
+        if request.queues.is_empty() && self.context.namespace.is_some() {
             request.queues.push(namespace::ALL.into());
         }
-        names::lengthen(&mut Vec::from_iter(&mut request.queues));
-        let made = self.make_token(call, &request).await;
+        self.qualify(&mut Vec::from_iter(&mut request.queues));
+        let made = self.make_token(&request).await;
         let forward = |channel| async move {
-            AccessServiceClient::new(channel).create_token(marked(request)).await
+            AccessServiceClient::new(channel).create_token(self.signed(request)).await
         };
         self.or_leader_over(made, forward).await
     }
 
     async fn make_token(
         &self,
-        call: Call,
         request: &v1::CreateTokenRequest,
     ) -> Result<v1::CreateTokenResponse, No> {
         let Some(locks) = self.status.door().locks() else { return Err(stands_open().into()) };
@@ -48,7 +44,7 @@ impl Calls {
             Pass { hash: dtask_client::credentials::token::sha256(&secret), ..asked_for(request)? };
         let name = &request.name;
         let question = Request::Pass { name: (**name).into(), pass: Some(Box::new(pass.clone())) };
-        match self.put(call, question).await.map_err(named_before)? {
+        match self.put(question).await.map_err(named_before)? {
             Reply::Applied { .. } => {}
             reply => return Err(odd(&reply).into()),
         }
@@ -72,24 +68,23 @@ impl Calls {
     /// Takes a token back.
     pub async fn revoke_token(
         &self,
-        call: Call,
         request: v1::RevokeTokenRequest,
     ) -> Result<v1::AccessToken, Fault> {
-        let gone = self.take_back(call, &request.name).await;
+        let gone = self.take_back(&request.name).await;
         let forward = |channel| async move {
-            AccessServiceClient::new(channel).revoke_token(marked(request)).await
+            AccessServiceClient::new(channel).revoke_token(self.signed(request)).await
         };
         self.or_leader_over(gone, forward).await
     }
 
-    async fn take_back(&self, call: Call, name: &str) -> Result<v1::AccessToken, No> {
+    async fn take_back(&self, name: &str) -> Result<v1::AccessToken, No> {
         self.applied().await?;
         let passes = self.status.door().passes();
         let Some(pass) = passes.get(name) else {
             let detail = format!("access token {name:?} not found");
             return Err(Fault::new(Code::NotFound, Reason::NotFound, detail).into());
         };
-        match self.put(call, Request::Pass { name: name.into(), pass: None }).await? {
+        match self.put(Request::Pass { name: name.into(), pass: None }).await? {
             Reply::Applied { .. } => Ok(view(name, pass)),
             reply => Err(odd(&reply).into()),
         }

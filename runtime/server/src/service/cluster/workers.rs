@@ -11,18 +11,26 @@ use dtask_proto::v1::worker_admin_service_client::WorkerAdminServiceClient;
 use tokio::time::{Instant, sleep};
 
 use crate::convert::views;
-use crate::service::forward::{Kind, marked};
-use crate::service::{Call, Calls, No, odd};
+use crate::service::forward::Kind;
+use crate::service::{Api, No, odd};
 
 /// How long a worker may take to say that it has heard: several round trips, and an election.
 const HEARD_MAX: Duration = Duration::from_secs(10);
 /// How often it is looked whether it has: about a round trip.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-impl Calls {
+impl Api {
     /// Connected workers, as the leader knows them.
-    pub async fn workers(&self, call: Call) -> Result<v1::ListWorkersResponse, Fault> {
-        match self.put(call, Request::Workers).await {
+    pub async fn workers(&self) -> Result<v1::ListWorkersResponse, Fault> {
+        self.list_workers(self.context.forwarded).await
+    }
+
+    /// Fetches the workers from the leader, unless the request was `forwarded` to this node.
+    pub(super) async fn list_workers(
+        &self,
+        forwarded: bool,
+    ) -> Result<v1::ListWorkersResponse, Fault> {
+        match self.put_as(forwarded, Request::Workers).await {
             Ok(Reply::Workers(workers)) => {
                 let workers = workers.into_iter().map(views::worker).collect();
                 Ok(v1::ListWorkersResponse { workers })
@@ -31,7 +39,7 @@ impl Calls {
             Err(No::Refused(fault)) => Err(fault),
             Err(No::AskLeader(address)) => {
                 let list = |channel| async move {
-                    client(channel).list_workers(marked(v1::ListWorkersRequest {})).await
+                    client(channel).list_workers(self.signed(v1::ListWorkersRequest {})).await
                 };
                 let mut list = self.leaders.call_over(&address, Kind::Read, list).await?;
                 // A leader of an earlier release does not report the slots.
@@ -47,18 +55,18 @@ impl Calls {
     /// said until they have heard.
     pub async fn drain_worker(
         &self,
-        call: Call,
         request: v1::DrainWorkerRequest,
     ) -> Result<v1::ListWorkersResponse, Fault> {
-        let told = self.dismiss(call, &request.name).await;
-        let forward = |channel| async move { client(channel).drain_worker(marked(request)).await };
+        let told = self.dismiss(&request.name).await;
+        let forward =
+            |channel| async move { client(channel).drain_worker(self.signed(request)).await };
         self.or_leader_over(told, forward).await
     }
 
-    async fn dismiss(&self, call: Call, name: &str) -> Result<v1::ListWorkersResponse, No> {
+    async fn dismiss(&self, name: &str) -> Result<v1::ListWorkersResponse, No> {
         let (begun, mut seen) = (Instant::now(), Vec::new());
         loop {
-            let workers = match self.put(call, Request::Dismiss { worker: name.into() }).await? {
+            let workers = match self.put(Request::Dismiss { worker: name.into() }).await? {
                 Reply::Workers(workers) => workers,
                 reply => return Err(odd(&reply).into()),
             };

@@ -7,9 +7,9 @@ use dtask_proto::v1;
 
 use crate::ports::{ActQuery, ActedRow};
 use crate::service::page::{Place, cut};
-use crate::service::{Calls, page};
+use crate::service::{Api, page};
 
-impl Calls {
+impl Api {
     /// A page of what callers did.
     pub async fn acts(
         &self,

@@ -18,7 +18,7 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::fires::Ahead;
-use crate::service::Calls;
+use crate::service::Api;
 
 /// A minute, in milliseconds.
 const MINUTE: i64 = 60_000;
@@ -58,7 +58,7 @@ impl Stretches {
     }
 }
 
-impl Calls {
+impl Api {
     /// Counts fire times.
     pub async fn count_fires(
         &self,
@@ -75,7 +75,7 @@ impl Calls {
         }
         let _survey = self.turns.survey().await;
         let mut counts = Counts::new(stretches);
-        let mut ahead = Ahead { calls: self, stale: request.stale, place: None, looked: 0 };
+        let mut ahead = Ahead { api: self, stale: request.stale, place: None, looked: 0 };
         loop {
             let (tasks, capped) = ahead.fetch(1_000).await?;
             tasks.into_iter().for_each(|task| counts.add(task));

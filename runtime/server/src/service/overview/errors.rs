@@ -10,7 +10,7 @@ use dtask_proto::v1;
 
 use crate::convert::why;
 use crate::ports::ExecutionQuery;
-use crate::service::Calls;
+use crate::service::Api;
 use crate::service::reads::search::{Found, Span, within};
 
 /// Failed attempts that one answer looks at.
@@ -21,7 +21,7 @@ const NAMED_MAX: usize = 20;
 const FAILED: [AttemptOutcome; 3] =
     [AttemptOutcome::Failed, AttemptOutcome::TimedOut, AttemptOutcome::Lost];
 
-impl Calls {
+impl Api {
     /// The newest failures, those with the same error together.
     pub async fn errors(
         &self,

@@ -26,7 +26,7 @@ use dtask_proto::v1;
 use crate::convert::spec::{clocks, wrong_fields};
 use crate::service::page::Place;
 use crate::service::turns::Turns;
-use crate::service::{Call, Calls, No, odd, page};
+use crate::service::{Api, odd, page};
 
 /// Tasks that one call may name.
 const TASKS_MAX: usize = 100;
@@ -39,7 +39,7 @@ const COUNT_DEFAULT: u32 = 5;
 /// Fire times of an expression, at most.
 const COUNT_MAX: u32 = 1_000;
 
-impl Calls {
+impl Api {
     /// A page of fire times.
     pub async fn fires(
         &self,
@@ -58,7 +58,7 @@ impl Calls {
         let to = to.map(Timestamp::from_micros);
         let _survey = self.turns.survey().await;
         let mut coming = Coming { from, ..Coming::default() };
-        let mut ahead = Ahead { calls: self, stale: request.stale, place: None, looked: 0 };
+        let mut ahead = Ahead { api: self, stale: request.stale, place: None, looked: 0 };
         let mut more = request.task_id.is_empty();
         if !more {
             let named = self.live_tasks(&request.task_id, request.stale).await?;
@@ -108,11 +108,9 @@ impl Calls {
         let ids = Some(ids.iter().map(|id| id.as_str().into()).collect());
         let (filter, cursor, limit) = (Box::<TaskFilter>::default(), 0, STEP);
         let question = Request::Tasks { ids, filter, cursor, limit, stale };
-        match self.put(Call::default(), question).await {
-            Ok(Reply::Tasks { tasks, .. }) => Ok(tasks),
-            Ok(reply) => Err(odd(&reply)),
-            Err(No::Refused(fault)) => Err(fault),
-            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        match self.ask_here(question).await? {
+            Reply::Tasks { tasks, .. } => Ok(tasks),
+            reply => Err(odd(&reply)),
         }
     }
 
@@ -153,7 +151,7 @@ impl Calls {
 
 /// The tasks of the node in the order of their next moments, fetched in steps.
 pub(super) struct Ahead<'c> {
-    pub(in crate::service) calls: &'c Calls,
+    pub(in crate::service) api: &'c Api,
     pub(in crate::service) stale: bool,
     /// Where the latest step ended.
     pub(in crate::service) place: Option<Moment>,
@@ -167,16 +165,14 @@ impl Ahead<'_> {
         let limit = if self.looked == 0 { page as u32 + 1 } else { STEP };
         let (filter, after, stale) = (Box::<TaskFilter>::default(), self.place, self.stale);
         let question = Request::Upcoming { filter, after, limit, stale };
-        match self.calls.put(Call::default(), question).await {
-            Ok(Reply::Upcoming { tasks, next, capped }) => {
+        match self.api.ask_here(question).await? {
+            Reply::Upcoming { tasks, next, capped } => {
                 self.looked += limit as usize;
                 // What this node has applied stays applied.
                 (self.place, self.stale) = (next, true);
                 Ok((tasks, capped))
             }
-            Ok(reply) => Err(odd(&reply)),
-            Err(No::Refused(fault)) => Err(fault),
-            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+            reply => Err(odd(&reply)),
         }
     }
 }

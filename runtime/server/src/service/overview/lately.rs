@@ -15,7 +15,7 @@ use crate::convert::spec::statuses;
 use crate::convert::views;
 use crate::ports::{BadRunQuery, Occasion};
 use crate::service::page::{Place, cut};
-use crate::service::{Calls, page};
+use crate::service::{Api, page};
 
 /// Tasks that one call may name.
 const TASKS_MAX: usize = 100;
@@ -29,7 +29,7 @@ const BAD: [TaskStatus; 3] = [TaskStatus::Failed, TaskStatus::Cancelled, TaskSta
 /// Runs of a task by its serial and their number.
 type Strip = BTreeMap<(u64, RunNumber), RunView>;
 
-impl Calls {
+impl Api {
     /// The latest runs of some tasks: one question to the database, whatever their number.
     pub async fn latest_runs(
         &self,

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::due::success_due;
 use crate::convert::views;
 use crate::host::metrics::{Format, MemberHealth, Reading};
-use crate::service::{Call, Calls, No, odd};
+use crate::service::{Api, No, odd};
 
 /// Queues that have a metric of their own: names are the callers', and each is a series.
 const QUEUES_MAX: usize = 100;
@@ -47,7 +47,7 @@ pub(in crate::service) struct Successes(Mutex<Option<(Instant, Latest)>>);
 /// Schedules by how much they matter, then by their ids, with their times.
 type Ranked = BTreeMap<(u8, String), Times>;
 
-impl Calls {
+impl Api {
     /// The content type and the body of `/metrics`, for a request with these `Accept` headers.
     pub async fn metrics_page(&self, accept: &[&str]) -> Result<(&'static str, String), Fault> {
         let format = Format::negotiate(accept.iter().copied());
@@ -95,7 +95,7 @@ impl Calls {
 
     /// What only the leader tells, or a sum over nodes would count it several times.
     async fn read_as_leader(&self, reading: &mut Reading) -> Result<(), Fault> {
-        let workers = match self.put(Call::default(), Request::Workers).await {
+        let workers = match self.put(Request::Workers).await {
             Ok(Reply::Workers(workers)) => workers,
             Ok(reply) => return Err(odd(&reply)),
             // It has stepped down since.
@@ -171,15 +171,6 @@ impl Calls {
             }
         }
         Ok(())
-    }
-
-    /// What this node answers by itself.
-    async fn ask_here(&self, question: Request) -> Result<Reply, Fault> {
-        match self.put(Call::default(), question).await {
-            Ok(reply) => Ok(reply),
-            Err(No::Refused(fault)) => Err(fault),
-            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
-        }
     }
 }
 

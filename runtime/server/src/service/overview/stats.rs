@@ -8,7 +8,7 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
 use crate::ports::{HourQuery, HourRow, MINUTES_KEPT};
-use crate::service::Calls;
+use crate::service::Api;
 
 /// A minute, in microseconds.
 const MINUTE: i64 = 60_000_000;
@@ -20,7 +20,7 @@ const ROWS_MAX: usize = 50_000;
 /// The key of a response row: its start time, and its status and queue if it is grouped by them.
 type Bucket = (i64, Option<Box<str>>, Option<Box<str>>);
 
-impl Calls {
+impl Api {
     /// Returns the statistics of finished attempts and skipped runs.
     pub async fn stats(&self, request: v1::GetStatsRequest) -> Result<v1::GetStatsResponse, Fault> {
         let step = request.step.unwrap_or(HOUR / 1_000);

@@ -10,18 +10,18 @@ use dtask_proto::v1;
 use dtask_proto::v1::overview_service_client::OverviewServiceClient;
 
 use crate::convert::{REMEDY, behind};
-use crate::service::forward::{Kind, marked};
-use crate::service::{Call, Calls, No, odd};
+use crate::service::forward::Kind;
+use crate::service::{Api, No, odd};
 
 /// How long the leader may take: a frozen one leads on, by others' word, until they elect another.
 const LEADER_MAX: Duration = Duration::from_secs(2);
 /// How far a clock may be off, in milliseconds.
 const CLOCK_OFF_MAX: u64 = 1_000;
 
-impl Calls {
+impl Api {
     /// All troubles, those of tasks first.
-    pub async fn troubles(&self, call: Call) -> Result<v1::ListTroublesResponse, Fault> {
-        let silent = match self.put(call, Request::Troubles).await {
+    pub async fn troubles(&self) -> Result<v1::ListTroublesResponse, Fault> {
+        let silent = match self.put(Request::Troubles).await {
             Ok(Reply::Troubles { troubles, capped }) => {
                 let troubles = troubles.into_iter().map(shown).collect();
                 let told = v1::ListTroublesResponse { at: 0, troubles, capped };
@@ -32,7 +32,7 @@ impl Calls {
                 let list = |channel| async move {
                     let mut client = OverviewServiceClient::new(channel)
                         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
-                    client.list_troubles(marked(v1::ListTroublesRequest {})).await
+                    client.list_troubles(self.signed(v1::ListTroublesRequest {})).await
                 };
                 let asked = self.leaders.call_over(&address, Kind::Read, list);
                 match tokio::time::timeout(LEADER_MAX, asked).await {
@@ -41,7 +41,7 @@ impl Calls {
                 }
             }
             // Whoever was sent here by another node lets that one speak.
-            Err(No::Refused(fault)) if call.forwarded => return Err(fault),
+            Err(No::Refused(fault)) if self.context.forwarded => return Err(fault),
             Err(No::Refused(_)) => "the cluster has no leader".to_owned(),
         };
         let message = format!(

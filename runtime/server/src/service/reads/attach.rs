@@ -16,8 +16,8 @@ use tonic::Streaming;
 use super::logs::chunk;
 use crate::convert::rejected;
 use crate::host::inbox::Pieces;
-use crate::service::forward::{Line, Tasks, marked};
-use crate::service::{Call, Calls, No, names, odd};
+use crate::service::forward::{Line, Tasks};
+use crate::service::{Api, No, odd};
 
 /// How far a reader has come, by his latest word.
 type Said = watch::Receiver<u64>;
@@ -39,11 +39,10 @@ pub enum Attachment {
     Ended(Option<v1::LogChunk>),
 }
 
-impl Calls {
+impl Api {
     /// Attaches a reader to an attempt's output.
     pub async fn attach(
         &self,
-        call: Call,
         mut said: Streaming<v1::AttachLogsRequest>,
     ) -> Result<Attachment, Fault> {
         let Ok(Some(mut first)) = said.message().await else {
@@ -54,28 +53,31 @@ impl Calls {
             ));
         };
         let said = listen(said);
-        names::lengthen(&mut [&mut first.task_id]);
+        self.qualify(&mut [&mut first.task_id]);
         self.may_look_at(&first.task_id).await?;
         let (token, place) = (first.execution_id.map(Token), first.offset);
         let id = first.task_id.as_str().into();
         let question = Request::Follow { id, token, offset: place, attached: true };
-        let mut pieces = self.node.follow(question).await?;
+        let mut pieces = self.node.follow(question, self.context.quota.clone()).await?;
         // The first answer says where the output is.
         match pieces.next().await {
-            Some(Reply::Rejected(rejection)) => match crate::service::refusal(call, rejection) {
-                No::AskLeader(address) => {
-                    let said = stream::unfold(said, |mut said| async move {
-                        said.changed().await.ok()?;
-                        let offset = *said.borrow_and_update();
-                        Some((v1::AttachLogsRequest { offset, ..Default::default() }, said))
-                    });
-                    let said = stream::once(ready(first)).chain(said);
-                    let read = |mut to: Tasks| async move { to.attach_logs(marked(said)).await };
-                    let stream = self.leaders.stream(&address, read).await?;
-                    Ok(Attachment::Leader(Box::new(stream)))
+            Some(Reply::Rejected(rejection)) => {
+                match crate::service::refusal(self.context.forwarded, rejection) {
+                    No::AskLeader(address) => {
+                        let said = stream::unfold(said, |mut said| async move {
+                            said.changed().await.ok()?;
+                            let offset = *said.borrow_and_update();
+                            Some((v1::AttachLogsRequest { offset, ..Default::default() }, said))
+                        });
+                        let said = stream::once(ready(first)).chain(said);
+                        let read =
+                            |mut to: Tasks| async move { to.attach_logs(self.signed(said)).await };
+                        let stream = self.leaders.stream(&address, read).await?;
+                        Ok(Attachment::Leader(Box::new(stream)))
+                    }
+                    No::Refused(fault) => Err(fault),
                 }
-                No::Refused(fault) => Err(fault),
-            },
+            }
             Some(Reply::NotLive { .. }) => self.ended_before(&first, token).await,
             Some(piece) => {
                 // It may have moved while it was waited for.

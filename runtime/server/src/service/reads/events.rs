@@ -1,7 +1,6 @@
 //! Following what changes: events are read from the history database, in the order of the change numbers,
 //! so that any node goes on where another one ended.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use dtask_client::api::{Fault, Reason};
@@ -12,8 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 use tonic::Code;
 
-use crate::edge::auth;
-use crate::service::Calls;
+use crate::service::Api;
 
 /// Readers of events on one node: each asks the database ten times a second.
 pub(in crate::service) const READERS_MAX: usize = 100;
@@ -24,7 +22,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Events on their way to their reader.
 pub struct EventReader {
-    calls: Arc<Calls>,
+    api: Api,
     after: u64,
     /// It has to be told that it missed some.
     missed: bool,
@@ -32,16 +30,21 @@ pub struct EventReader {
     _places: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
 }
 
-impl Calls {
+impl Api {
     /// Begins to follow what changes.
     pub async fn watch_events(
-        self: &Arc<Self>,
+        &self,
         request: v1::WatchEventsRequest,
     ) -> Result<EventReader, Fault> {
         if self.history.is_none() {
             return Err(Fault::no_history());
         }
-        let own = auth::tab().map(|tab| tab.share.events.clone().try_acquire_owned()).transpose();
+        let own = self
+            .context
+            .quota
+            .as_ref()
+            .map(|tab| tab.share.events.clone().try_acquire_owned())
+            .transpose();
         let (Ok(place), Ok(own)) = (self.event_readers.clone().try_acquire_owned(), own) else {
             let detail = format!(
                 "too many event streams (the limit is {READERS_MAX} per node and \
@@ -57,7 +60,7 @@ impl Calls {
             (Some(seen), Ok(_) | Err(_)) => (seen, false),
             (None, last) => (last?, false),
         };
-        Ok(EventReader { calls: self.clone(), after, missed, _places: (place, own) })
+        Ok(EventReader { api: self.clone(), after, missed, _places: (place, own) })
     }
 }
 
@@ -84,7 +87,7 @@ impl EventReader {
 
     /// What the next transaction has changed, if there is one.
     async fn look(&mut self) -> Result<Option<Vec<v1::Event>>, Away> {
-        let history = self.calls.own_history().await.map_err(|_| Away)?.ok_or(Away)?;
+        let history = self.api.own_history().await.map_err(|_| Away)?.ok_or(Away)?;
         let Some(changes) = history.changes(self.after).await.map_err(|_| Away)? else {
             return Ok(None);
         };

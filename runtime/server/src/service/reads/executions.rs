@@ -18,15 +18,15 @@ use super::search::{Found, Span, within};
 use super::stored::Losses;
 use crate::ports::{ExecutionQuery, LossQuery, TaskLabel};
 use crate::service::page::{LOOKUPS_AT_ONCE, Place, Weight, cut};
-use crate::service::{Calls, names, page};
+use crate::service::{Api, page};
 
-impl Calls {
+impl Api {
     /// A page of executions, of one task or of all.
     pub async fn executions(
         &self,
         mut request: v1::ListExecutionsRequest,
     ) -> Result<v1::ListExecutionsResponse, Fault> {
-        names::lengthen(&mut [&mut request.task_id, &mut request.queue]);
+        self.qualify(&mut [&mut request.task_id, &mut request.queue]);
         let limit = page::size(request.page_size)?;
         let newest_first = page::newest_first(&request.order_by, "id", false)?;
         let full = page::is_full(request.view)?;
@@ -46,7 +46,7 @@ impl Calls {
         let mut only = None;
         match &query.task_id {
             Some(id) => only = self.may_look_at(id).await?,
-            None => query.queue = self.narrow_executions(query.queue.take())?,
+            None => query.queue = self.context.restrict_executions(query.queue.take())?,
         }
         let live = match &query.task_id {
             Some(id) => {
@@ -101,7 +101,7 @@ impl Calls {
                 let ids = rows.iter().map(|row| &*row.task_id).collect();
                 self.labels(history, ids, &mut partial).await
             }
-            (own, _) => own.into_iter().collect::<Labels>(),
+            (own, _) => Labels::visible(&self.context, own),
         };
         let lookups: Vec<_> = rows.into_iter().map(|row| self.listed(row, full)).collect();
         let mut lookups = stream::iter(lookups).buffered(LOOKUPS_AT_ONCE);

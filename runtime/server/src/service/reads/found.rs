@@ -6,7 +6,7 @@ use dtask_proto::v1;
 
 use super::list::Walk;
 use crate::ports::Found;
-use crate::service::Calls;
+use crate::service::Api;
 use crate::service::page::Place;
 
 /// The id or name under which a task is listed: the first in sort order that starts with `prefix`.
@@ -14,7 +14,7 @@ pub(super) fn first_match<'a>(prefix: &str, task: &'a TaskView) -> Option<&'a st
     [&*task.id, &*task.name].into_iter().filter(|word| word.starts_with(prefix)).min()
 }
 
-impl Calls {
+impl Api {
     /// A page of them, in the order of the word that begins so. While the database is away, what is in
     /// memory.
     pub(in crate::service) async fn found(
@@ -30,7 +30,7 @@ impl Calls {
             Some(_) | None => None,
         };
         // The token of a page names its last row, before any filter.
-        if self.would_find_others() {
+        if self.context.prefix_may_exceed_scope() {
             return self.walk(walk, 0).await;
         }
         let Some((history, unstored)) = self.listable(&walk, level).await? else {

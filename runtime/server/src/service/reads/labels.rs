@@ -9,23 +9,24 @@ use dtask_core::state::outbox::AttemptRow;
 use dtask_proto::v1;
 
 use crate::convert::views;
+use crate::edge::auth::RequestContext;
 use crate::ports::{HistoryRead, TaskLabel};
-use crate::service::Calls;
-use crate::service::reach::may_see;
+use crate::service::Api;
 
 /// Labels by task id. It holds only tasks that the caller's token covers.
 #[derive(Debug, Default)]
 pub(in crate::service) struct Labels(BTreeMap<Box<str>, TaskLabel>);
 
-impl FromIterator<TaskLabel> for Labels {
-    fn from_iter<I: IntoIterator<Item = TaskLabel>>(labels: I) -> Self {
+impl Labels {
+    pub(super) fn visible(
+        context: &RequestContext,
+        labels: impl IntoIterator<Item = TaskLabel>,
+    ) -> Self {
         // A task may have moved to another queue since an attempt that the token may list.
-        let visible = labels.into_iter().filter(|label| may_see(&label.queue, &label.kind));
+        let visible = labels.into_iter().filter(|label| context.may_see(&label.queue, &label.kind));
         Self(visible.map(|label| (label.id.clone(), label)).collect())
     }
-}
 
-impl Labels {
     /// The label of a task, unless its id now belongs to another incarnation.
     pub(in crate::service) fn of(&self, id: &str, incarnation: u64) -> Option<&TaskLabel> {
         self.0.get(id).filter(|label| label.incarnation == incarnation)
@@ -43,7 +44,7 @@ impl Labels {
     }
 }
 
-impl Calls {
+impl Api {
     /// Reads the labels of some tasks. If the read fails, there are none and `partial` is set.
     pub(in crate::service) async fn labels(
         &self,
@@ -52,6 +53,6 @@ impl Calls {
         partial: &mut bool,
     ) -> Labels {
         let labels = history.labels(ids.into_iter().map(Into::into).collect()).await;
-        self.rows(labels, partial).into_iter().collect()
+        Labels::visible(&self.context, self.rows(labels, partial))
     }
 }

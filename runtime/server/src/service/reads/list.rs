@@ -20,7 +20,7 @@ use super::unstored::Unstored;
 use crate::convert::{spec, views};
 use crate::ports::{HistoryRead, TaskQuery};
 use crate::service::page::{LOOKUPS_AT_ONCE, Place, Weight, cut};
-use crate::service::{Call, Calls, No, names, odd, page};
+use crate::service::{Api, odd, page};
 
 /// How long one call looks for live tasks that match; then the caller goes on from there.
 pub(super) const WALK_MAX: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ pub(in crate::service) struct Walk {
 /// Rows that are asked for before the page is weighed again: with their tags they may have 16 KiB each.
 pub(super) const WALKED_AT_ONCE: u32 = 128;
 
-impl Calls {
+impl Api {
     /// A page of tasks.
     pub async fn tasks(
         &self,
@@ -62,10 +62,10 @@ impl Calls {
         mut request: v1::ListTasksRequest,
         level: Option<bool>,
     ) -> Result<v1::ListTasksResponse, Fault> {
-        names::lengthen_filter(&mut request);
+        self.qualify_filter(&mut request);
         let limit = page::size(request.page_size)?;
         let mut filter = spec::task_filter(&request)?;
-        self.narrow(&mut filter)?;
+        self.context.restrict_filter(&mut filter)?;
         let planned = filter.is_of_schedules() && request.order_by == BY_NEXT_RUN;
         let newest_first = planned || page::newest_first(&request.order_by, "created_at", true)?;
         check_prefix(&request)?;
@@ -205,14 +205,12 @@ impl Calls {
                 limit,
                 stale,
             };
-            let found = match self.put(Call::default(), question).await {
-                Ok(Reply::Tasks { tasks: found, next: on, .. }) => {
+            let found = match self.ask_here(question).await? {
+                Reply::Tasks { tasks: found, next: on, .. } => {
                     next = on;
                     found
                 }
-                Ok(reply) => return Err(odd(&reply)),
-                Err(No::Refused(fault)) => return Err(fault),
-                Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+                reply => return Err(odd(&reply)),
             };
             let mut heavy = false;
             for row in found {
@@ -258,12 +256,10 @@ impl Calls {
     }
 
     async fn with_payload(&self, row: &TaskView) -> Result<TaskView, Fault> {
-        match self.put(Call::default(), Request::Task { id: row.id.clone(), stale: true }).await {
-            Ok(Reply::Task(view)) => return Ok(*view),
-            Ok(Reply::NotLive { .. }) => {}
-            Ok(reply) => return Err(odd(&reply)),
-            Err(No::Refused(fault)) => return Err(fault),
-            Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+        match self.ask_here(Request::Task { id: row.id.clone(), stale: true }).await? {
+            Reply::Task(view) => return Ok(*view),
+            Reply::NotLive { .. } => {}
+            reply => return Err(odd(&reply)),
         }
         // A stored row that is as new as the listed one needs no further check, which saves two queries.
         if let Some(history) = self.own_history().await?
@@ -271,7 +267,7 @@ impl Calls {
             && whole.status.is_terminal()
             && (whole.serial, whole.updated_at) >= (row.serial, row.updated_at)
         {
-            return self.shown(&whole).map(|()| whole);
+            return self.context.check_visible(&whole).map(|()| whole);
         }
         self.stored(&row.id).await
     }
@@ -290,11 +286,9 @@ impl Calls {
         let filter_none = Box::default();
         let question =
             Request::Tasks { ids: Some(ids), filter: filter_none, cursor: 0, limit, stale: true };
-        let (live, deleted) = match self.put(Call::default(), question).await {
-            Ok(Reply::Tasks { tasks, deleted, .. }) => (tasks, deleted),
-            Ok(reply) => return Err(odd(&reply)),
-            Err(No::Refused(fault)) => return Err(fault),
-            Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+        let (live, deleted) = match self.ask_here(question).await? {
+            Reply::Tasks { tasks, deleted, .. } => (tasks, deleted),
+            reply => return Err(odd(&reply)),
         };
         let live: BTreeMap<Box<str>, TaskView> =
             live.into_iter().map(|task| (task.id.clone(), task)).collect();

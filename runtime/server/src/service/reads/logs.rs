@@ -14,8 +14,8 @@ use tonic::Streaming;
 
 use crate::convert::rejected;
 use crate::host::inbox::Pieces;
-use crate::service::forward::{Line, Tasks, marked};
-use crate::service::{Call, Calls, No, names, odd};
+use crate::service::forward::{Line, Tasks};
+use crate::service::{Api, No, odd};
 
 /// A reader that does not follow is given what the worker holds: what comes within this.
 const HELD_MAX: Duration = Duration::from_millis(500);
@@ -46,14 +46,10 @@ enum Source {
     Kept(Option<v1::LogChunk>),
 }
 
-impl Calls {
+impl Api {
     /// Opens an attempt's log.
-    pub async fn logs(
-        &self,
-        call: Call,
-        mut request: v1::StreamLogsRequest,
-    ) -> Result<LogReader, Fault> {
-        names::lengthen(&mut [&mut request.task_id]);
+    pub async fn logs(&self, mut request: v1::StreamLogsRequest) -> Result<LogReader, Fault> {
+        self.qualify(&mut [&mut request.task_id]);
         let meant = self.meant(&mut request).await?;
         self.may_look_at(&request.task_id).await?;
         let token = match meant {
@@ -66,15 +62,15 @@ impl Calls {
             |source| LogReader { source, follow, place: offset, given: (Instant::now(), 0) };
         let question =
             Request::Follow { id: request.task_id.as_str().into(), token, offset, attached: false };
-        let mut pieces = self.node.follow(question).await?;
+        let mut pieces = self.node.follow(question, self.context.quota.clone()).await?;
         // The first answer says where the log is; only then is it known what to do.
         let wait = if follow { FOLLOW_MAX } else { HELD_MAX };
         match tokio::time::timeout(wait, pieces.next()).await {
             Ok(Some(Reply::Rejected(rejection))) => {
-                match crate::service::refusal(call, rejection) {
+                match crate::service::refusal(self.context.forwarded, rejection) {
                     No::AskLeader(address) => {
                         let read = |mut client: Tasks| async move {
-                            client.stream_logs(marked(request)).await
+                            client.stream_logs(self.signed(request)).await
                         };
                         let stream = self.leaders.stream(&address, read).await?;
                         Ok(reader(Source::Leader(Box::new(stream))))
@@ -123,12 +119,10 @@ impl Calls {
         run: Option<RunNumber>,
     ) -> Result<Option<AttemptView>, Fault> {
         let question = Request::Attempts { id: task_id.into(), whole: None, stale: false };
-        let (serial, live) = match self.put(Call::default(), question).await {
-            Ok(Reply::Attempts { task, attempts, .. }) => (Some(task.serial), attempts),
-            Ok(Reply::NotLive { .. }) => (None, Vec::new()),
-            Ok(reply) => return Err(odd(&reply)),
-            Err(No::Refused(fault)) => return Err(fault),
-            Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+        let (serial, live) = match self.ask_here(question).await? {
+            Reply::Attempts { task, attempts, .. } => (Some(task.serial), attempts),
+            Reply::NotLive { .. } => (None, Vec::new()),
+            reply => return Err(odd(&reply)),
         };
         let fits = |view: &AttemptView| run.is_none_or(|run| view.run == run);
         let newest = live.into_iter().filter(fits).max_by_key(|view| view.token);

@@ -14,7 +14,7 @@ use super::labels::Labels;
 use super::stored::rejected;
 use crate::convert::{behind, views};
 use crate::ports::{HistoryRead, LossQuery};
-use crate::service::{Call, Calls, No, names, odd};
+use crate::service::{Api, odd};
 
 /// How long a read waits for the history database to come level (P8.7).
 pub(in crate::service) const LEVEL_MAX: Duration = Duration::from_secs(2);
@@ -25,10 +25,10 @@ pub(super) const REASON_MAX: Duration = Duration::from_secs(1);
 /// How far this node may lag and still be ready.
 const READY_MAX: Duration = Duration::from_secs(5);
 
-impl Calls {
+impl Api {
     /// One task.
     pub async fn task(&self, mut request: v1::GetTaskRequest) -> Result<v1::Task, Fault> {
-        names::lengthen(&mut [&mut request.id]);
+        self.qualify(&mut [&mut request.id]);
         let mut task = views::task(self.view(&request.id, request.stale).await?);
         if task.status() == v1::TaskStatus::Ready && task.wait.is_none() && !request.stale {
             task.wait = self.why_ready(request.id).await;
@@ -41,7 +41,7 @@ impl Calls {
         &self,
         mut request: v1::GetTaskRequest,
     ) -> Result<v1::GetStatusResponse, Fault> {
-        names::lengthen(&mut [&mut request.id]);
+        self.qualify(&mut [&mut request.id]);
         let mut status = views::task_status(self.view(&request.id, request.stale).await?);
         if status.status() == v1::TaskStatus::Ready && status.wait.is_none() && !request.stale {
             status.wait = self.why_ready(request.id).await;
@@ -51,12 +51,10 @@ impl Calls {
 
     /// State first, then history (P8.7).
     pub(in crate::service) async fn view(&self, id: &str, stale: bool) -> Result<TaskView, Fault> {
-        match self.put(Call::default(), Request::Task { id: id.into(), stale }).await {
-            Ok(Reply::Task(view)) => Ok(*view),
-            Ok(Reply::NotLive { .. }) => self.stored(id).await,
-            Ok(reply) => Err(odd(&reply)),
-            Err(No::Refused(fault)) => Err(fault),
-            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        match self.ask_here(Request::Task { id: id.into(), stale }).await? {
+            Reply::Task(view) => Ok(*view),
+            Reply::NotLive { .. } => self.stored(id).await,
+            reply => Err(odd(&reply)),
         }
     }
 
@@ -106,11 +104,9 @@ impl Calls {
     /// Waits until this node has applied what was committed when the call came; tells the last change
     /// that exists then.
     pub(in crate::service) async fn applied(&self) -> Result<u64, Fault> {
-        match self.put(Call::default(), Request::Barrier).await {
-            Ok(Reply::Applied { changes, .. }) => Ok(changes),
-            Ok(reply) => Err(odd(&reply)),
-            Err(No::Refused(fault)) => Err(fault),
-            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+        match self.ask_here(Request::Barrier).await? {
+            Reply::Applied { changes, .. } => Ok(changes),
+            reply => Err(odd(&reply)),
         }
     }
 
@@ -126,7 +122,7 @@ impl Calls {
             Some(history) => history.labels(vec![task_id.clone()]).await,
             None => Ok(Vec::new()),
         };
-        let labels: Labels = labels.map_err(|away| self.away(&away))?.into_iter().collect();
+        let labels = Labels::visible(&self.context, labels.map_err(|away| self.away(&away))?);
         let mut execution = labels.execution(row);
         self.add_progress(&task_id, std::slice::from_mut(&mut execution), request.stale).await;
         Ok(execution)
@@ -171,7 +167,7 @@ impl Calls {
     /// An attempt that is in memory, whole.
     async fn live_attempt(&self, task_id: &str, token: Token) -> Option<AttemptView> {
         let question = Request::Attempts { id: task_id.into(), whole: Some(token), stale: true };
-        match self.put(Call::default(), question).await {
+        match self.put(question).await {
             Ok(Reply::Attempts { attempts, .. }) => {
                 attempts.into_iter().find(|live| live.token == token)
             }
@@ -214,25 +210,19 @@ impl Calls {
 
     /// The cluster as this node sees it, at once.
     pub async fn cluster(&self) -> Result<v1::Cluster, Fault> {
-        match self.put(Call::default(), Request::Cluster).await {
-            Ok(Reply::Cluster(view)) => {
+        match self.ask_here(Request::Cluster).await? {
+            Reply::Cluster(view) => {
                 let mut cluster = views::cluster(*view);
                 cluster.troubles.extend(self.status().troubles().list());
-                #[cfg(not(madsim))]
-                {
-                    cluster.closed = self.status().door().locks().is_some();
-                    cluster.caller_role =
-                        crate::edge::auth::caller_role().map(|role| role.name().into());
-                }
+                cluster.closed = self.status().door().locks().is_some();
+                cluster.caller_role = self.context.token().map(|it| it.pass.role.name().into());
                 // P9.5: without a database what has ended stays for a while, and waits for nothing.
                 if self.history.is_none() {
                     cluster.history_age = 0;
                 }
                 Ok(cluster)
             }
-            Ok(reply) => Err(odd(&reply)),
-            Err(No::Refused(fault)) => Err(fault),
-            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+            reply => Err(odd(&reply)),
         }
     }
 
@@ -258,11 +248,9 @@ impl Calls {
             });
             return Err(Fault::new(Code::Unavailable, Reason::HistoryUnavailable, detail));
         }
-        let barrier = self.put(Call::default(), Request::Barrier);
+        let barrier = self.ask_here(Request::Barrier);
         match tokio::time::timeout(READY_MAX, barrier).await {
-            Ok(Ok(_)) => Ok(trouble),
-            Ok(Err(No::Refused(fault))) => Err(fault),
-            Ok(Err(No::AskLeader(_))) => Err(Fault::no_leader()),
+            Ok(reply) => reply.map(|_| trouble),
             Err(_) => {
                 let detail =
                     format!("this node is more than {} s behind the leader", READY_MAX.as_secs());

@@ -7,9 +7,9 @@ use dtask_proto::v1;
 use super::list::Walk;
 use crate::convert::views;
 use crate::service::page::{Place, Weight};
-use crate::service::{Call, Calls, No, odd};
+use crate::service::{Api, odd};
 
-impl Calls {
+impl Api {
     /// A page of schedules by their next fire time. Those whose clocks stand come last, in no order.
     pub(in crate::service) async fn planned(
         &self,
@@ -31,14 +31,12 @@ impl Calls {
             let limit = if full { 1 } else { (most - tasks.len()) as u32 };
             let filter = Box::new(walk.filter.clone());
             let question = Request::Upcoming { filter, after, limit, stale };
-            let found = match self.put(Call::default(), question).await {
-                Ok(Reply::Upcoming { tasks: found, next, .. }) => {
+            let found = match self.ask_here(question).await? {
+                Reply::Upcoming { tasks: found, next, .. } => {
                     after = next;
                     found
                 }
-                Ok(reply) => return Err(odd(&reply)),
-                Err(No::Refused(fault)) => return Err(fault),
-                Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+                reply => return Err(odd(&reply)),
             };
             let mut heavy = false;
             for row in found {

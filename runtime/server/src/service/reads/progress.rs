@@ -7,12 +7,12 @@ use dtask_core::ask::{Reply, Request};
 use dtask_proto::v1::{self, ExecutionStatus};
 
 use super::one::REASON_MAX;
-use crate::service::forward::{Kind, Tasks, marked};
-use crate::service::{Call, Calls, No};
+use crate::service::Api;
+use crate::service::forward::{Kind, Tasks};
 
 type ByExecution = BTreeMap<u64, v1::Progress>;
 
-impl Calls {
+impl Api {
     /// Fills in the progress of executions of one task.
     pub(super) async fn add_progress(&self, id: &str, all: &mut [v1::Execution], stale: bool) {
         if all.iter().all(|execution| execution.status() != ExecutionStatus::Running) {
@@ -31,7 +31,7 @@ impl Calls {
 
     async fn own_progress(&self, id: &str) -> Option<ByExecution> {
         let question = Request::Attempts { id: id.into(), whole: None, stale: true };
-        let Ok(Reply::Attempts { progress, .. }) = self.put(Call::default(), question).await else {
+        let Ok(Reply::Attempts { progress, .. }) = self.put(question).await else {
             return None;
         };
         let each = progress.into_iter().map(|it| {
@@ -43,10 +43,7 @@ impl Calls {
 
     /// The leader is asked for a stale answer, and so it asks nobody else.
     async fn leaders_progress(&self, id: &str) -> Option<ByExecution> {
-        // Whatever only the leader answers tells where it is.
-        let Err(No::AskLeader(leader)) = self.put(Call::default(), Request::Workers).await else {
-            return None;
-        };
+        let leader = self.leader_address().await?;
         let request = v1::ListExecutionsRequest {
             task_id: id.to_owned(),
             status: vec![ExecutionStatus::Running.into()],
@@ -55,7 +52,8 @@ impl Calls {
             view: v1::View::Brief.into(),
             ..v1::ListExecutionsRequest::default()
         };
-        let ask = |mut client: Tasks| async move { client.list_executions(marked(request)).await };
+        let ask =
+            |mut client: Tasks| async move { client.list_executions(self.signed(request)).await };
         let asked = self.leaders.call(&leader, Kind::Read, ask);
         let list = tokio::time::timeout(REASON_MAX, asked).await.ok()?.ok()?;
         Some(list.executions.into_iter().filter_map(|it| Some((it.id, it.progress?))).collect())

@@ -2,27 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::ask::Request;
 use dtask_proto::v1::{self, WaitCode};
 use futures_util::future::join_all;
 
 use super::one::REASON_MAX;
-use crate::service::forward::{Kind, Tasks, marked};
-use crate::service::{Call, Calls, No};
+use crate::service::Api;
+use crate::service::forward::{Kind, Tasks};
 
 /// Questions to the leader for one page; tasks of further sorts are shown without a reason.
 const SORTS_MAX: usize = 32;
 
-impl Calls {
+impl Api {
     /// Of one task. The leader is asked for a stale answer, from its memory, and so it asks nobody else. One
     /// that says nothing leaves the answer as it is.
     pub(super) async fn why_ready(&self, id: String) -> Option<v1::Wait> {
-        // Whatever only the leader answers tells where it is.
-        let Err(No::AskLeader(leader)) = self.put(Call::default(), Request::Workers).await else {
-            return None;
-        };
+        let leader = self.leader_address().await?;
         let request = v1::GetTaskRequest { id, stale: true };
-        let ask = |mut client: Tasks| async move { client.get_status(marked(request)).await };
+        let ask = |mut client: Tasks| async move { client.get_status(self.signed(request)).await };
         let asked = self.leaders.call(&leader, Kind::Read, ask);
         tokio::time::timeout(REASON_MAX, asked).await.ok()?.ok()?.wait
     }

@@ -13,7 +13,7 @@ use super::stored::{Losses, rejected};
 use crate::convert::views;
 use crate::ports::{HistoryAway, HistoryRead, LossQuery, RunQuery};
 use crate::service::page::{Place, cut};
-use crate::service::{Call, Calls, No, names, odd, page};
+use crate::service::{Api, odd, page};
 
 /// What memory holds of one task.
 pub(in crate::service) struct Live {
@@ -22,13 +22,13 @@ pub(in crate::service) struct Live {
     pub(super) attempts: Vec<AttemptView>,
 }
 
-impl Calls {
+impl Api {
     /// A page of a task's runs.
     pub async fn runs(
         &self,
         mut request: v1::ListRunsRequest,
     ) -> Result<v1::ListRunsResponse, Fault> {
-        names::lengthen(&mut [&mut request.task_id]);
+        self.qualify(&mut [&mut request.task_id]);
         let limit = page::size(request.page_size)?;
         let newest_first = page::newest_first(&request.order_by, "run", false)?;
         let token = std::mem::take(&mut request.page_token);
@@ -97,7 +97,7 @@ impl Calls {
     /// One run of a task's newest life: three reads by key at most, however many runs it has had.
     pub async fn run(&self, task_id: &str, number: u32, stale: bool) -> Result<v1::Run, Fault> {
         let task_id = &mut task_id.to_owned();
-        names::lengthen(&mut [task_id]);
+        self.qualify(&mut [task_id]);
         let task_id = task_id.as_str();
         self.may_look_at(task_id).await?;
         let number = RunNumber(number);
@@ -204,14 +204,12 @@ impl Calls {
         stale: bool,
     ) -> Result<Option<Live>, Fault> {
         let question = Request::Attempts { id: id.into(), whole: None, stale };
-        match self.put(Call::default(), question).await {
-            Ok(Reply::Attempts { task, runs, attempts, .. }) => {
+        match self.ask_here(question).await? {
+            Reply::Attempts { task, runs, attempts, .. } => {
                 Ok(Some(Live { task: *task, runs, attempts }))
             }
-            Ok(Reply::NotLive { .. }) => Ok(None),
-            Ok(reply) => Err(odd(&reply)),
-            Err(No::Refused(fault)) => Err(fault),
-            Err(No::AskLeader(_)) => Err(Fault::no_leader()),
+            Reply::NotLive { .. } => Ok(None),
+            reply => Err(odd(&reply)),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Reads of tasks that have left memory, and the checks that keep them from giving a wrong answer.
 //!
 //! The history database proves something only if its cursor covers every change that has left this
-//! node's memory, which [`Calls::history`] checks, and if it did not reject the row in question.
+//! node's memory, which [`Api::history`] checks, and if it did not reject the row in question.
 
 use dtask_client::api::{Fault, Reason};
 use dtask_core::id::{RunNumber, Token};
@@ -9,13 +9,13 @@ use dtask_core::state::view::{AttemptView, TaskView};
 use tonic::Code;
 
 use crate::ports::{HistoryRead, Loss, LossQuery, Lost, StoredTask};
-use crate::service::Calls;
+use crate::service::Api;
 
 /// The rejected rows of one task.
 #[derive(Debug, Default)]
 pub(in crate::service) struct Losses(Vec<Loss>);
 
-impl Calls {
+impl Api {
     /// A task that is not in memory. A task leaves memory only once it is stored, so a task that an
     /// up-to-date database neither has nor rejected does not exist (P8.6).
     pub(in crate::service) async fn stored(&self, id: &str) -> Result<TaskView, Fault> {
@@ -39,7 +39,7 @@ impl Calls {
         }
         losses.check_task()?;
         let view = task.ok_or_else(missing)?;
-        self.shown(&view)?;
+        self.context.check_visible(&view)?;
         let execution = execution.filter(|row| losses.is_empty() && row.incarnation == view.serial);
         Ok((view, execution.map(|row| row.view)))
     }

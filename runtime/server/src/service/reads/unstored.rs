@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::list::{WALK_MAX, WALKED_AT_ONCE, Walk};
 use crate::ports::{HistoryRead, LossQuery};
-use crate::service::{Call, Calls, No, odd};
+use crate::service::{Api, odd};
 
 /// The tasks for which a page of the database cannot be trusted.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(super) struct Unstored {
     pub(super) rejected: BTreeSet<Box<str>>,
 }
 
-impl Calls {
+impl Api {
     /// Finds out what the database lacks. `None` when it cannot be read.
     pub(super) async fn unstored(
         &self,
@@ -60,14 +60,12 @@ impl Calls {
             );
             let (ids, limit) = (ids.clone(), WALKED_AT_ONCE);
             let question = Request::Tasks { ids, filter, cursor, limit, stale: true };
-            let live = match self.put(Call::default(), question).await {
-                Ok(Reply::Tasks { tasks, next: cursor, .. }) => {
+            let live = match self.ask_here(question).await? {
+                Reply::Tasks { tasks, next: cursor, .. } => {
                     next = cursor;
                     tasks
                 }
-                Ok(reply) => return Err(odd(&reply)),
-                Err(No::Refused(fault)) => return Err(fault),
-                Err(No::AskLeader(_)) => return Err(Fault::no_leader()),
+                reply => return Err(odd(&reply)),
             };
             for task in live.into_iter().filter(|task| walk.filter.matches(&task.glance())) {
                 rows.extend(key(&task).map(|key| (key, task)));

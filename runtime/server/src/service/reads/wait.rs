@@ -11,20 +11,19 @@ use dtask_proto::v1;
 
 use crate::convert::rejected;
 use crate::convert::views;
-use crate::service::forward::{Kind, Tasks, marked};
-use crate::service::{Call, Calls, No, names, odd};
+use crate::service::forward::{Kind, Tasks};
+use crate::service::{Api, No, odd};
 
 /// The timeout of a request that has none. It is below the idle timeout of common proxies.
 const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 
-impl Calls {
+impl Api {
     /// Waits until a task's latest run, or a certain one, has ended.
     pub async fn wait_task(
         &self,
-        call: Call,
         mut request: v1::WaitTaskRequest,
     ) -> Result<v1::WaitTaskResponse, Fault> {
-        names::lengthen(&mut [&mut request.id]);
+        self.qualify(&mut [&mut request.id]);
         let timeout = request.timeout.map_or(WAIT_DEFAULT, |millis| {
             Duration::from_millis(u64::try_from(millis).unwrap_or(0))
         });
@@ -32,8 +31,8 @@ impl Calls {
         self.has_run(&request.id, request.run, false).await?;
         let id: Box<str> = request.id.as_str().into();
         let question = Request::Wait { id: id.clone(), run: request.run.map(RunNumber) };
-        let waited = tokio::time::timeout(timeout, self.put(call, question)).await;
-        if let Some(tab) = crate::edge::auth::tab() {
+        let waited = tokio::time::timeout(timeout, self.put(question)).await;
+        if let Some(tab) = &self.context.quota {
             // Thousands of waits may end at once, each with a megabyte.
             tab.share.pace(1).await;
         }
@@ -59,7 +58,7 @@ impl Calls {
             Ok(Err(No::Refused(fault))) => Err(fault),
             Ok(Err(No::AskLeader(address))) => {
                 let wait =
-                    |mut client: Tasks| async move { client.wait_task(marked(request)).await };
+                    |mut client: Tasks| async move { client.wait_task(self.signed(request)).await };
                 self.leaders.call(&address, Kind::Read, wait).await
             }
             Err(_) => {

@@ -53,18 +53,18 @@ fn calls(
     tasks: Vec<TaskView>,
     history: Option<Arc<dyn HistoryRead>>,
     refuse: impl FnMut(&str) -> Option<Rejection> + Send + 'static,
-) -> Calls {
+) -> Api {
     let (handle, inbox) = inbox();
     tokio::spawn(node(inbox, tasks, refuse));
-    Calls::new(handle, Arc::new(NodeStatus::new(NodeId(1))), history)
+    Arc::new(Service::new(handle, Arc::new(NodeStatus::new(NodeId(1))), history)).anonymous()
 }
 
 fn all(act: Act) -> v1::ActOnTasksRequest {
     v1::ActOnTasksRequest { act: act.into(), all: true, ..Default::default() }
 }
 
-async fn act(calls: &Calls, request: v1::ActOnTasksRequest) -> v1::ActOnTasksResponse {
-    calls.act_on_tasks(Call::default(), request).await.expect("it acts")
+async fn act(calls: &Api, request: v1::ActOnTasksRequest) -> v1::ActOnTasksResponse {
+    calls.act_on_tasks(request).await.expect("it acts")
 }
 
 #[tokio::test]

@@ -17,53 +17,46 @@ use tonic::Code;
 
 use crate::convert::spec::{wrong_fields, wrong_payload};
 use crate::convert::views;
-use crate::service::forward::{Tasks, marked};
+use crate::service::forward::Tasks;
 use crate::service::reads::one::LEVEL_MAX;
-use crate::service::{Call, Calls, No, names, odd};
+use crate::service::{Api, No, odd};
 
 /// How often history is read for one call: each time others may have acted on the task meanwhile.
 const LOOKS_MAX: u32 = 3;
 
-impl Calls {
+impl Api {
     /// Ends a task, or one run of it.
-    pub async fn cancel_task(
-        &self,
-        call: Call,
-        mut request: v1::CancelTaskRequest,
-    ) -> Result<v1::Task, Fault> {
-        names::lengthen(&mut [&mut request.id, &mut request.request_id]);
-        let cancelled = self.cancel(call, &request).await;
-        let forward = |mut client: Tasks| async move { client.cancel_task(marked(request)).await };
+    pub async fn cancel_task(&self, mut request: v1::CancelTaskRequest) -> Result<v1::Task, Fault> {
+        self.qualify(&mut [&mut request.id, &mut request.request_id]);
+        let cancelled = self.cancel(&request).await;
+        let forward =
+            |mut client: Tasks| async move { client.cancel_task(self.signed(request)).await };
         self.or_leader(cancelled, forward).await
     }
 
     /// Adds a run now.
     pub async fn trigger_task(
         &self,
-        call: Call,
         mut request: v1::TriggerTaskRequest,
     ) -> Result<v1::Task, Fault> {
-        names::lengthen(&mut [&mut request.id, &mut request.request_id]);
+        self.qualify(&mut [&mut request.id, &mut request.request_id]);
         let own =
             Own { overlap: request.overlap, payload: request.payload.clone(), all_steps: true };
         let asked = (&*request.request_id, request.retry);
-        let run = self.rerun(call, &request.id, (Wish::Trigger, own), asked).await;
-        let forward = |mut client: Tasks| async move { client.trigger_task(marked(request)).await };
+        let run = self.rerun(&request.id, (Wish::Trigger, own), asked).await;
+        let forward =
+            |mut client: Tasks| async move { client.trigger_task(self.signed(request)).await };
         self.or_leader(run, forward).await
     }
 
     /// Adds a run now that repeats one that has ended.
-    pub async fn retry_task(
-        &self,
-        call: Call,
-        mut request: v1::RetryTaskRequest,
-    ) -> Result<v1::Task, Fault> {
-        names::lengthen(&mut [&mut request.id, &mut request.request_id]);
+    pub async fn retry_task(&self, mut request: v1::RetryTaskRequest) -> Result<v1::Task, Fault> {
+        self.qualify(&mut [&mut request.id, &mut request.request_id]);
         let wish = request.run.map_or(Wish::RetryLatest, |run| Wish::Retry(RunNumber(run)));
         let own =
             Own { overlap: 0, payload: request.payload.clone(), all_steps: request.all_steps };
         let asked = (&*request.request_id, request.retry);
-        let mut run = self.rerun(call, &request.id, (wish, own), asked).await;
+        let mut run = self.rerun(&request.id, (wish, own), asked).await;
         // Whoever names a run that never was is told which there are.
         if let Err(No::Refused(fault)) = &run
             && fault.0.errors.iter().any(|wrong| wrong.field == "run")
@@ -71,30 +64,26 @@ impl Calls {
         {
             run = Err(fault.into());
         }
-        let forward = |mut client: Tasks| async move { client.retry_task(marked(request)).await };
+        let forward =
+            |mut client: Tasks| async move { client.retry_task(self.signed(request)).await };
         self.or_leader(run, forward).await
     }
 
     /// Removes a task.
-    pub async fn delete_task(
-        &self,
-        call: Call,
-        mut request: v1::DeleteTaskRequest,
-    ) -> Result<v1::Task, Fault> {
-        names::lengthen(&mut [&mut request.id]);
+    pub async fn delete_task(&self, mut request: v1::DeleteTaskRequest) -> Result<v1::Task, Fault> {
+        self.qualify(&mut [&mut request.id]);
         let (id, cancel) = (&*request.id, request.cancel);
         let question = |past| Request::Delete { id: id.into(), cancel, past };
         let remedy = "cancel it first, or cancel and delete it in one step with `--cancel` or \
                       `?cancel=true`";
-        let deleted =
-            self.act(call, id, question).await.map_err(|no| no.with(Reason::Running, remedy));
-        let forward = |mut client: Tasks| async move { client.delete_task(marked(request)).await };
+        let deleted = self.act(id, question).await.map_err(|no| no.with(Reason::Running, remedy));
+        let forward =
+            |mut client: Tasks| async move { client.delete_task(self.signed(request)).await };
         self.or_leader(deleted, forward).await
     }
 
     async fn rerun(
         &self,
-        call: Call,
         id: &str,
         (wish, own): (Wish, Own),
         (request_id, retry): (&str, bool),
@@ -122,7 +111,7 @@ impl Calls {
         // The leader knows recent runs. For an older one it refuses, and is asked again with the stored run.
         let mut stored_run = None;
         for _ in 0..=LOOKS_MAX {
-            match self.act(call, id, |past| question(past, stored_run.clone())).await {
+            match self.act(id, |past| question(past, stored_run.clone())).await {
                 Err(No::Refused(fault)) if fault.is(Reason::RunInputUnknown) => {
                     match Box::pin(self.stored_run(id, wish)).await? {
                         found if found == stored_run => return Err(fault.into()),
@@ -196,13 +185,12 @@ impl Calls {
     /// Asks, and when the task has left memory asks again with what history tells (P8.5).
     pub(super) async fn act(
         &self,
-        call: Call,
         id: &str,
         question: impl Fn(Option<Box<StoredTask>>) -> Request,
     ) -> Result<v1::Task, No> {
         let mut past = None;
         for _ in 0..=LOOKS_MAX {
-            let (stored, as_of) = match self.put(call, question(past.take())).await? {
+            let (stored, as_of) = match self.put(question(past.take())).await? {
                 Reply::Task(view) => return Ok(views::task(*view)),
                 Reply::Repeated { stored } => {
                     return Ok(views::task(self.repeated(id, stored).await?));
@@ -227,7 +215,7 @@ impl Calls {
         let view = self.stored(id).await?;
         // It may have been restored just before that look, and its gap not have been named yet.
         self.level_with(stored).await?;
-        let before_gap = match &self.history {
+        let before_gap = match self.history_reader() {
             Some(history) => history.is_before_gap(id).await.map_err(|away| self.away(&away))?,
             None => false,
         };
@@ -241,7 +229,7 @@ impl Calls {
     /// P8.6: a database that is away, or that was restored from an older backup and has not come
     /// level, proves nothing.
     async fn level_with(&self, stored: u64) -> Result<(), Fault> {
-        match &self.history {
+        match self.history_reader() {
             Some(history) if !history.covers(stored, LEVEL_MAX).await => {
                 Err(Fault::history_unavailable())
             }
@@ -249,37 +237,27 @@ impl Calls {
         }
     }
 
-    async fn cancel(&self, call: Call, request: &v1::CancelTaskRequest) -> Result<v1::Task, No> {
+    async fn cancel(&self, request: &v1::CancelTaskRequest) -> Result<v1::Task, No> {
         let question = Request::Cancel {
             id: request.id.as_str().into(),
             run: request.run.map(RunNumber),
             request: checked(&request.request_id)?,
             retry: request.retry,
         };
-        match self.act_on_live(call, &request.id, question).await {
+        match self.act_on_live(&request.id, question).await {
             Err(No::Refused(fault)) => Ok(self.cancelled_before(request, fault).await?),
             done => done,
         }
     }
 
     /// Asks for what can be done only to a task that has not ended.
-    pub(super) async fn act_on_live(
-        &self,
-        call: Call,
-        id: &str,
-        question: Request,
-    ) -> Result<v1::Task, No> {
-        self.live_view(call, id, question).await.map(views::task)
+    pub(super) async fn act_on_live(&self, id: &str, question: Request) -> Result<v1::Task, No> {
+        self.live_view(id, question).await.map(views::task)
     }
 
     /// The same, with the task as the node tells of it.
-    pub(super) async fn live_view(
-        &self,
-        call: Call,
-        id: &str,
-        question: Request,
-    ) -> Result<TaskView, No> {
-        match self.put(call, question).await {
+    pub(super) async fn live_view(&self, id: &str, question: Request) -> Result<TaskView, No> {
+        match self.put(question).await {
             Ok(Reply::Task(view)) => Ok(*view),
             Ok(Reply::Repeated { stored }) => Ok(self.repeated(id, stored).await?),
             Ok(Reply::NotLive { .. }) => Err(self.not_live(id).await.into()),

@@ -15,9 +15,9 @@ use dtask_proto::v1;
 use super::act::checked;
 use crate::convert::spec::wrong_fields;
 use crate::convert::views;
-use crate::service::forward::{Tasks, marked};
+use crate::service::forward::Tasks;
 use crate::service::turns::Turns;
-use crate::service::{Call, Calls, No, names};
+use crate::service::{Api, No};
 
 /// Fire times between which others get their turn: this may be the thread of the node.
 const TURN: u32 = 100;
@@ -30,21 +30,20 @@ struct Fires {
     last: Timestamp,
 }
 
-impl Calls {
+impl Api {
     /// Runs fire times of the past once more, or stops that.
     pub async fn backfill_task(
         &self,
-        call: Call,
         mut request: v1::BackfillTaskRequest,
     ) -> Result<v1::Task, Fault> {
-        names::lengthen(&mut [&mut request.id, &mut request.request_id]);
-        let begun = self.backfill(call, &request).await;
+        self.qualify(&mut [&mut request.id, &mut request.request_id]);
+        let begun = self.backfill(&request).await;
         let forward =
-            |mut client: Tasks| async move { client.backfill_task(marked(request)).await };
+            |mut client: Tasks| async move { client.backfill_task(self.signed(request)).await };
         self.or_leader(begun, forward).await
     }
 
-    async fn backfill(&self, call: Call, asked: &v1::BackfillTaskRequest) -> Result<v1::Task, No> {
+    async fn backfill(&self, asked: &v1::BackfillTaskRequest) -> Result<v1::Task, No> {
         let range = range(asked)?;
         let request = checked(&asked.request_id)?;
         let question = |range| Request::Backfill {
@@ -54,11 +53,11 @@ impl Calls {
             retry: asked.retry,
         };
         let Some(range) = range else {
-            return self.act_on_live(call, &asked.id, question(None)).await;
+            return self.act_on_live(&asked.id, question(None)).await;
         };
         self.may_look_at(&asked.id).await?;
         let look = question(Some(Stretch { dry_run: true, ..range }));
-        let mut task = self.live_view(call, &asked.id, look).await?;
+        let mut task = self.live_view(&asked.id, look).await?;
         let mut counted = fires(&task, &self.turns).await;
         if let Some(Fires { count, last }) = counted
             && count > limits::BACKFILL_FIRES_MAX
@@ -66,7 +65,7 @@ impl Calls {
             return Err(too_many(last).into());
         }
         if !asked.dry_run {
-            task = self.live_view(call, &asked.id, question(Some(range))).await?;
+            task = self.live_view(&asked.id, question(Some(range))).await?;
             // A fire time that has passed meanwhile is one of them.
             counted = fires(&task, &self.turns).await;
         }

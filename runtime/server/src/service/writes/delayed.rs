@@ -4,18 +4,17 @@
 use dtask_client::api::{Fault, Reason};
 use dtask_proto::v1;
 
-use crate::service::{Call, Calls};
+use crate::service::Api;
 
 /// The stored task's delay may differ from the requested one by 10%, within these limits. That covers
 /// the clock difference between client and leader, and the time that the first submit took.
 const TOLERANCE_MS_MIN: u64 = 2_000;
 const TOLERANCE_MS_MAX: u64 = 60_000;
 
-impl Calls {
+impl Api {
     /// Submits a task whose `at` lies `delay_ms` after the client's current time.
     pub(super) async fn submit_delayed(
         &self,
-        call: Call,
         mut request: v1::SubmitTaskRequest,
         delay_ms: i64,
     ) -> Result<v1::SubmitTaskResponse, Fault> {
@@ -23,7 +22,7 @@ impl Calls {
             let hint = "set task.at to the current time plus the delay";
             return Err(self.refused(Fault::invalid("delay", "requires task.at", hint)));
         }
-        let conflict = match self.submit_once(call, request.clone()).await {
+        let conflict = match self.submit_once(request.clone()).await {
             Err(fault) if fault.is(Reason::IdConflict) => fault,
             result => return result,
         };
@@ -36,7 +35,7 @@ impl Calls {
         // recorded with the request's own `at`.
         spec.at = Some(at);
         request.request_id.clear();
-        self.submit_once(call, request).await
+        self.submit_once(request).await
     }
 }
 

@@ -13,28 +13,24 @@ use crate::convert::edit::{check_note, edited, spec_of};
 use crate::convert::rejected;
 use crate::convert::spec::new_task;
 use crate::convert::views;
-use crate::service::forward::{Tasks, marked};
-use crate::service::{Call, Calls, No, names};
+use crate::service::forward::Tasks;
+use crate::service::{Api, No};
 
 /// How often one edit is written: each time somebody else was faster.
 const EDITS_MAX: u32 = 8;
 
-impl Calls {
+impl Api {
     /// Changes a task.
-    pub async fn update_task(
-        &self,
-        call: Call,
-        mut request: v1::UpdateTaskRequest,
-    ) -> Result<v1::Task, Fault> {
-        names::lengthen_tasks(&mut String::new(), request.task.as_mut_slice());
+    pub async fn update_task(&self, mut request: v1::UpdateTaskRequest) -> Result<v1::Task, Fault> {
+        self.qualify_tasks(&mut String::new(), request.task.as_mut_slice());
         let remedy = "submit a new task, or restart a cancelled schedule with `dtask task resume`";
-        let updated =
-            self.update(call, &request).await.map_err(|no| no.with(Reason::Terminal, remedy));
-        let forward = |mut client: Tasks| async move { client.update_task(marked(request)).await };
+        let updated = self.update(&request).await.map_err(|no| no.with(Reason::Terminal, remedy));
+        let forward =
+            |mut client: Tasks| async move { client.update_task(self.signed(request)).await };
         self.or_leader(updated, forward).await
     }
 
-    async fn update(&self, call: Call, request: &v1::UpdateTaskRequest) -> Result<v1::Task, No> {
+    async fn update(&self, request: &v1::UpdateTaskRequest) -> Result<v1::Task, No> {
         let id = request.task.as_ref().map_or("", |task| &*task.id);
         for _ in 0..EDITS_MAX {
             let held = views::task(self.view(id, false).await?);
@@ -51,7 +47,7 @@ impl Calls {
             }
             let seen = Seen { serial: Some(Serial(held.incarnation)), revision: Some(is) };
             let question = Request::Update { task: Box::new(task), seen };
-            match self.act_on_live(call, id, question).await {
+            match self.act_on_live(id, question).await {
                 Err(No::Refused(fault)) if fault.is(Reason::RevisionMismatch) => {}
                 done => return done,
             }
@@ -60,37 +56,31 @@ impl Calls {
     }
 
     /// Holds a task's runs and stops its clock.
-    pub async fn pause_task(
-        &self,
-        call: Call,
-        mut request: v1::PauseTaskRequest,
-    ) -> Result<v1::Task, Fault> {
-        names::lengthen(&mut [&mut request.id]);
+    pub async fn pause_task(&self, mut request: v1::PauseTaskRequest) -> Result<v1::Task, Fault> {
+        self.qualify(&mut [&mut request.id]);
         let (id, note) = (&*request.id, &*request.note);
         let question = Request::Pause { id: id.into(), note: note.into() };
         let paused = match check_note(note) {
-            Ok(()) => self.act_on_live(call, id, question).await,
+            Ok(()) => self.act_on_live(id, question).await,
             Err(wrong) => Err(wrong.into()),
         };
-        let forward = |mut client: Tasks| async move { client.pause_task(marked(request)).await };
+        let forward =
+            |mut client: Tasks| async move { client.pause_task(self.signed(request)).await };
         self.or_leader(paused, forward).await
     }
 
     /// Resumes a paused task, or revives a cancelled schedule.
-    pub async fn resume_task(
-        &self,
-        call: Call,
-        mut request: v1::ResumeTaskRequest,
-    ) -> Result<v1::Task, Fault> {
-        names::lengthen(&mut [&mut request.id]);
+    pub async fn resume_task(&self, mut request: v1::ResumeTaskRequest) -> Result<v1::Task, Fault> {
+        self.qualify(&mut [&mut request.id]);
         let id = &*request.id;
         let resumed = match missed(request.missed, Missed::Skip) {
             Ok(missed) => {
-                self.act(call, id, |past| Request::Resume { id: id.into(), missed, past }).await
+                self.act(id, |past| Request::Resume { id: id.into(), missed, past }).await
             }
             Err(wrong) => Err(wrong.into()),
         };
-        let forward = |mut client: Tasks| async move { client.resume_task(marked(request)).await };
+        let forward =
+            |mut client: Tasks| async move { client.resume_task(self.signed(request)).await };
         self.or_leader(resumed, forward).await
     }
 }

@@ -8,9 +8,9 @@ use dtask_proto::v1;
 use tonic::Code;
 
 use crate::convert::views;
-use crate::service::Calls;
+use crate::service::Api;
 
-impl Calls {
+impl Api {
     /// `fault` is why the cancel found nothing to end.
     pub(super) async fn cancelled_before(
         &self,

@@ -19,7 +19,7 @@ use super::seen::Seen;
 use crate::convert::views;
 use crate::service::key::{ID_MAX, Idempotency};
 use crate::service::reads::one::LEVEL_MAX;
-use crate::service::{Call, Calls, fresh_id, names};
+use crate::service::{Api, fresh_id};
 
 /// How many tasks are acted on at a time: what arrives together shares a sync of the log, and leaves
 /// most of the leader's inbox to others.
@@ -58,15 +58,14 @@ struct Found {
     partial: bool,
 }
 
-impl Calls {
+impl Api {
     /// Acts on all tasks that a filter or a list names, or counts them.
     pub async fn act_on_tasks(
         &self,
-        call: Call,
         mut request: v1::ActOnTasksRequest,
     ) -> Result<v1::ActOnTasksResponse, Fault> {
-        names::lengthen(&mut [&mut request.request_id]);
-        names::lengthen(&mut Vec::from_iter(&mut request.ids));
+        self.qualify(&mut [&mut request.request_id]);
+        self.qualify(&mut Vec::from_iter(&mut request.ids));
         let Idempotency(key) = Idempotency::check(&request.request_id, REQUEST_ID_OF_MANY_MAX)?;
         request.request_id = key.unwrap_or_else(fresh_id);
         let mut which = which(&mut request)?;
@@ -92,7 +91,7 @@ impl Calls {
         loop {
             let size = page.min(wanted - looked);
             let some = (&which, &mut place, size);
-            let some = self.act_on_some(call, &request, some, &mut seen, &mut answer).await;
+            let some = self.act_on_some(&request, some, &mut seen, &mut answer).await;
             let trouble = some.is_err();
             // What is done is told. Whoever goes on hears of the trouble if it lasts.
             if answer.done == 0 {
@@ -129,7 +128,6 @@ impl Calls {
     /// own: the tasks beyond would meet it, too.
     async fn act_on_some(
         &self,
-        call: Call,
         request: &v1::ActOnTasksRequest,
         (which, place, size): (&Which, &mut String, u32),
         seen: &mut Seen,
@@ -168,7 +166,7 @@ impl Calls {
             }
             if !request.dry_run {
                 let lived = task.finished_at.is_none();
-                deeds.push(async move { (lived, self.patiently(call, request, task).await) });
+                deeds.push(async move { (lived, self.patiently(request, task).await) });
             }
         }
         let mut trouble = None;
@@ -235,13 +233,12 @@ impl Calls {
     /// Acts on one task, again and again while nobody leads: a repeat is known by its request id.
     async fn patiently(
         &self,
-        call: Call,
         request: &v1::ActOnTasksRequest,
         task: v1::Task,
     ) -> (String, Result<(), Fault>) {
         let (begun, mut again) = (Instant::now(), request.retry);
         loop {
-            let fault = match self.act_on_one(call, request, &task, again).await {
+            let fault = match self.act_on_one(request, &task, again).await {
                 Ok(()) => return (task.id, Ok(())),
                 // An earlier sending has deleted it, and its answer was lost.
                 Err(fault) if again && is_gone(request, &fault.0) => return (task.id, Ok(())),
@@ -261,7 +258,6 @@ impl Calls {
 
     async fn act_on_one(
         &self,
-        call: Call,
         request: &v1::ActOnTasksRequest,
         task: &v1::Task,
         retry: bool,
@@ -273,23 +269,23 @@ impl Calls {
             Act::Unspecified => return Err(no_act()),
             Act::Cancel => {
                 let cancel = v1::CancelTaskRequest { id, run: None, request_id, retry };
-                self.cancel_task(call, cancel).await
+                self.cancel_task(cancel).await
             }
             Act::Retry => {
                 let again = v1::RetryTaskRequest { id, request_id, retry, ..Default::default() };
-                self.retry_task(call, again).await
+                self.retry_task(again).await
             }
             Act::Delete => {
                 let cancel = request.cancel;
-                self.delete_task(call, v1::DeleteTaskRequest { id, cancel }).await
+                self.delete_task(v1::DeleteTaskRequest { id, cancel }).await
             }
             Act::Pause => {
                 let note = request.note.clone();
-                self.pause_task(call, v1::PauseTaskRequest { id, note }).await
+                self.pause_task(v1::PauseTaskRequest { id, note }).await
             }
             Act::Resume => {
                 let missed = request.missed;
-                self.resume_task(call, v1::ResumeTaskRequest { id, missed }).await
+                self.resume_task(v1::ResumeTaskRequest { id, missed }).await
             }
         };
         done.map(drop)

@@ -10,8 +10,8 @@ use futures_util::stream;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
 
-use crate::service::Calls;
-use crate::service::forward::{Kind, Line, Tasks, marked};
+use crate::service::Api;
+use crate::service::forward::{Kind, Line, Tasks};
 
 /// Gives each batch of a stream its turn.
 #[derive(Default)]
@@ -80,7 +80,7 @@ impl BatchTurn {
     }
 }
 
-impl Calls {
+impl Api {
     /// Forwards a batch of a stream to the leader at `address`. It must be the batch's turn.
     pub(super) async fn forward_in_order(
         &self,
@@ -119,7 +119,8 @@ impl Calls {
         address: &str,
         request: v1::SubmitTasksRequest,
     ) -> Result<v1::SubmitTasksResponse, Fault> {
-        let submit = |mut client: Tasks| async move { client.submit_tasks(marked(request)).await };
+        let submit =
+            |mut client: Tasks| async move { client.submit_tasks(self.signed(request)).await };
         self.leaders.call(address, Kind::Write, submit).await
     }
 
@@ -130,7 +131,8 @@ impl Calls {
         let queued = stream::unfold(queued, |mut queued| async move {
             queued.recv().await.map(|request: v1::SubmitTasksRequest| (request, queued))
         });
-        let open = |mut client: Tasks| async move { client.submit_stream(marked(queued)).await };
+        let open =
+            |mut client: Tasks| async move { client.submit_stream(self.signed(queued)).await };
         let opened = Box::pin(self.leaders.stream(address, open)).await.ok()?;
         let (first, responses) = oneshot::channel();
         first.send(Box::new(opened)).ok()?;

@@ -14,12 +14,12 @@ use dtask_core::state::view::TaskView;
 use dtask_proto::v1::{self, TaskStatus};
 
 use crate::convert::spec::wrong_fields;
-use crate::service::{Calls, names};
+use crate::service::Api;
 
-impl Calls {
+impl Api {
     /// The steps of a run, and how each stands.
     pub async fn graph(&self, mut request: v1::GetGraphRequest) -> Result<v1::Graph, Fault> {
-        names::lengthen(&mut [&mut request.id]);
+        self.qualify(&mut [&mut request.id]);
         let task = self.view(&request.id, false).await?;
         if let Some(graph) = self.begun(&task, request.run).await? {
             return Ok(graph);

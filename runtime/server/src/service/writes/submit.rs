@@ -11,11 +11,11 @@ use tonic::Code;
 
 use super::order::BatchTurn;
 use crate::convert::{spec, views};
-use crate::edge::auth::{self, Weight};
-use crate::service::forward::{Kind, marked};
+use crate::edge::auth::{RequestContext, Weight};
+use crate::service::forward::Kind;
 use crate::service::key::{ID_MAX, Idempotency, REQUEST_ID_OF_BATCH_MAX};
 use crate::service::turns::takes_a_turn;
-use crate::service::{Call, Calls, No, has_memory_for, names, odd, refusal};
+use crate::service::{Api, No, has_memory_for, odd, refusal};
 
 /// Wrong tasks of a batch whose faults are all told; of further ones the first is.
 const TOLD_IN_FULL_MAX: usize = 100;
@@ -27,26 +27,24 @@ fn untraced(spec: &v1::TaskSpec) -> v1::TaskSpec {
     v1::TaskSpec { traceparent: String::new(), tracestate: String::new(), ..spec.clone() }
 }
 
-impl Calls {
+impl Api {
     /// Accepts one task.
     pub async fn submit_task(
         &self,
-        call: Call,
         mut request: v1::SubmitTaskRequest,
     ) -> Result<v1::SubmitTaskResponse, Fault> {
         match request.delay.take() {
-            Some(delay_ms) => Box::pin(self.submit_delayed(call, request, delay_ms)).await,
-            None => self.submit_once(call, request).await,
+            Some(delay_ms) => Box::pin(self.submit_delayed(request, delay_ms)).await,
+            None => self.submit_once(request).await,
         }
     }
 
     pub(super) async fn submit_once(
         &self,
-        call: Call,
         mut request: v1::SubmitTaskRequest,
     ) -> Result<v1::SubmitTaskResponse, Fault> {
         let draft: &mut v1::TaskSpec = request.task.get_or_insert_default();
-        names::lengthen_tasks(&mut request.request_id, std::slice::from_mut(draft));
+        self.qualify_tasks(&mut request.request_id, std::slice::from_mut(draft));
         let key =
             Idempotency::check(&request.request_id, ID_MAX).map_err(|fault| self.refused(fault))?;
         key.name(None, draft);
@@ -65,8 +63,8 @@ impl Calls {
             }
             spec::take_task(&mut draft).map_err(|fault| self.refused(fault))?
         };
-        let results = match self.claim(call, &key, content).await {
-            Ok(before) => self.accept(call, vec![task], retry || before, None).await,
+        let results = match self.claim(&key, content).await {
+            Ok(before) => self.accept(vec![task], retry || before, None).await,
             Err(no) => Err(no),
         };
         match results {
@@ -81,7 +79,7 @@ impl Calls {
             Err(No::AskLeader(address)) => {
                 let Some(request) = again else { return Err(self.refused(Fault::no_leader())) };
                 let submit = |mut client: crate::service::forward::Tasks| async move {
-                    client.submit_task(marked(request)).await
+                    client.submit_task(self.signed(request)).await
                 };
                 self.leaders.call(&address, Kind::Write, submit).await
             }
@@ -91,33 +89,30 @@ impl Calls {
     /// Accepts many tasks, each by itself.
     pub async fn submit_tasks(
         &self,
-        call: Call,
         request: v1::SubmitTasksRequest,
     ) -> Result<v1::SubmitTasksResponse, Fault> {
-        self.submit_batch(call, request, None).await
+        self.submit_batch(request, None).await
     }
 
     /// Accepts a batch of a stream, after the batches that were sent before it.
     pub(crate) async fn submit_in_order(
         &self,
-        call: Call,
         request: v1::SubmitTasksRequest,
         mut turn: BatchTurn,
     ) -> Result<v1::SubmitTasksResponse, Fault> {
-        let response = self.submit_batch(call, request, Some(&mut turn)).await?;
+        let response = self.submit_batch(request, Some(&mut turn)).await?;
         turn.end();
         Ok(response)
     }
 
     async fn submit_batch(
         &self,
-        call: Call,
         mut request: v1::SubmitTasksRequest,
         mut turn: Option<&mut BatchTurn>,
     ) -> Result<v1::SubmitTasksResponse, Fault> {
         check_size(&request).map_err(|fault| self.refused(fault))?;
-        let _weight = weigh(&request).map_err(|fault| self.refused(fault))?;
-        names::lengthen_tasks(&mut request.request_id, &mut request.tasks);
+        let _weight = weigh(&self.context, &request).map_err(|fault| self.refused(fault))?;
+        self.qualify_tasks(&mut request.request_id, &mut request.tasks);
         let key = Idempotency::check(&request.request_id, REQUEST_ID_OF_BATCH_MAX)
             .map_err(|fault| self.refused(fault))?;
         for (place, task) in request.tasks.iter_mut().enumerate() {
@@ -130,14 +125,14 @@ impl Calls {
             retry: false,
         });
         let (tasks, results) = self.drafts(request.tasks).await?;
-        let claimed = self.claim(call, &key, content).await;
+        let claimed = self.claim(&key, content).await;
         if let Some(turn) = &mut turn {
             turn.wait().await?;
         }
         // A batch that may have to be forwarded keeps its turn until it is.
         let local_turn = turn.as_deref_mut().filter(|_| again.is_none());
         let answers = match claimed {
-            Ok(before) => self.accept(call, tasks, request.retry || before, local_turn).await,
+            Ok(before) => self.accept(tasks, request.retry || before, local_turn).await,
             Err(no) => Err(no),
         };
         let answers = match answers {
@@ -215,9 +210,9 @@ impl Calls {
     /// Puts the request's id on record, if it has one, before its tasks are created (P8.3). When
     /// this node stops between the two a repeat creates them. Tells whether the id came before: then
     /// this is a re-send.
-    async fn claim(&self, call: Call, key: &Idempotency, content: u64) -> Result<bool, No> {
+    async fn claim(&self, key: &Idempotency, content: u64) -> Result<bool, No> {
         let Some(request) = key.0.as_deref() else { return Ok(false) };
-        match self.put(call, Request::Claim { request: request.into(), content }).await? {
+        match self.put(Request::Claim { request: request.into(), content }).await? {
             Reply::Claimed { before } => Ok(before),
             reply => Err(No::Refused(odd(&reply))),
         }
@@ -227,7 +222,6 @@ impl Calls {
     /// tells (P18.6).
     async fn accept(
         &self,
-        call: Call,
         tasks: Vec<NewTask>,
         retry: bool,
         turn: Option<&mut BatchTurn>,
@@ -237,7 +231,7 @@ impl Calls {
         let mut followers: Vec<_> = followers.map(|(place, task)| (place, task.clone())).collect();
         // A batch that may have to be proposed again keeps its turn until it is accepted.
         let turn = turn.filter(|_| followers.is_empty());
-        let mut results = self.propose(call, tasks, retry, turn).await?;
+        let mut results = self.propose(tasks, retry, turn).await?;
         loop {
             followers
                 .retain(|(place, _)| results.get(*place) == Some(&Err(Rejection::UpstreamUnknown)));
@@ -247,7 +241,7 @@ impl Calls {
             let (places, mut tasks): (Vec<usize>, Vec<NewTask>) = followers.into_iter().unzip();
             let again = Box::pin(async {
                 match self.recall(&mut tasks).await? {
-                    true => self.propose(call, tasks.clone(), retry, None).await.map(Some),
+                    true => self.propose(tasks.clone(), retry, None).await.map(Some),
                     false => Ok(None),
                 }
             });
@@ -271,7 +265,6 @@ impl Calls {
     /// Ends `turn` as soon as the tasks are in the node's queue.
     async fn propose(
         &self,
-        call: Call,
         tasks: Vec<NewTask>,
         retry: bool,
         turn: Option<&mut BatchTurn>,
@@ -285,7 +278,7 @@ impl Calls {
         let queued = || turn.into_iter().for_each(BatchTurn::end);
         let reply = self.node.ask_and_then(self.who(&request)?, request, queued).await;
         match reply.map_err(Fault::from)? {
-            Reply::Rejected(rejection) => Err(refusal(call, rejection)),
+            Reply::Rejected(rejection) => Err(refusal(self.context.forwarded, rejection)),
             Reply::Submitted(results) => {
                 let metrics = self.status.metrics();
                 metrics.committed(began.elapsed());
@@ -338,10 +331,10 @@ fn check_size(request: &v1::SubmitTasksRequest) -> Result<(), Fault> {
     Err(Fault::new(Code::InvalidArgument, Reason::BatchTooLarge, detail))
 }
 
-fn weigh(request: &v1::SubmitTasksRequest) -> Result<Weight, Fault> {
-    match auth::tab() {
+fn weigh(context: &RequestContext, request: &v1::SubmitTasksRequest) -> Result<Weight, Fault> {
+    match &context.quota {
         Some(tab) if tab.share.is_nearly_spent() => Err(share_is_spent()),
-        Some(tab) => Ok(Weight::on(Some(&tab), batch_bytes(request))),
+        Some(tab) => Ok(Weight::on(Some(tab), batch_bytes(request))),
         None => Ok(Weight::default()),
     }
 }

@@ -1,0 +1,88 @@
+//! Read checks for access tokens that are limited to some queues or task types (P12.4). Such a
+//! token can read a task in its scope, and lists that are filtered to its scope.
+
+use dtask_client::api::Fault;
+use dtask_core::ask::TaskFilter;
+use dtask_core::namespace;
+use dtask_core::state::view::TaskView;
+
+use super::caller::{Holder, RequestContext};
+use super::gate::outside;
+
+impl RequestContext {
+    /// The caller's access token, if it is limited to some queues or task types.
+    pub(crate) fn scoped_token(&self) -> Option<&Holder> {
+        self.token().filter(|holder| holder.pass.is_confined())
+    }
+
+    /// Whether the caller may read tasks of this queue and type.
+    pub(crate) fn may_see(&self, queue: &str, kind: &str) -> bool {
+        self.scoped_token().is_none_or(|holder| holder.pass.sees(queue, kind))
+    }
+
+    /// Fails unless the caller may read this task and all its steps. Call it on the reply, because
+    /// the task may have moved to another queue since the request arrived.
+    pub(crate) fn check_visible(&self, task: &TaskView) -> Result<(), Fault> {
+        let Some(holder) = self.scoped_token() else { return Ok(()) };
+        let sees = |queue: &str, kind: &str| holder.pass.sees(queue, kind);
+        if dtask_core::spec::steps::each_class(&task.profile, &task.payload, sees) {
+            return Ok(());
+        }
+        Err(outside(holder, "it cannot access this task"))
+    }
+
+    /// Whether a search by id prefix could match tasks outside the caller's scope.
+    pub(crate) fn prefix_may_exceed_scope(&self) -> bool {
+        self.scoped_token().is_some_and(|it| {
+            !it.pass.only_kinds().is_empty()
+                || self.all_queues().is_none_or(|all| !it.pass.covers_queue(&all))
+        })
+    }
+
+    /// Restricts a list to the caller's namespace and scope. If the token allows several queues or
+    /// types, the filter must already name one of them.
+    pub(crate) fn restrict_filter(&self, filter: &mut TaskFilter) -> Result<(), Fault> {
+        let holder = self.scoped_token();
+        if filter.queue.is_none() && holder.is_none_or(|it| it.pass.queues.is_empty()) {
+            filter.queue = self.all_queues().map(Into::into);
+        }
+        let Some(holder) = holder else { return Ok(()) };
+        let within = |wanted: &mut Option<Box<str>>, own: &[Box<str>]| match (&wanted, own) {
+            (_, []) => true,
+            (Some(wanted), own) => own.contains(wanted),
+            (None, [only]) => {
+                *wanted = Some(only.clone());
+                true
+            }
+            (None, _) => false,
+        };
+        let named = filter.queue.as_ref().is_some_and(|it| holder.pass.covers_queue(it));
+        let queue = named || within(&mut filter.queue, &holder.pass.queues);
+        if within(&mut filter.kind, holder.pass.only_kinds()) && queue {
+            return Ok(());
+        }
+        Err(outside(holder, "filter the list by a queue and type that the token allows"))
+    }
+
+    /// Returns the queue filter for a list of all tasks' executions. Their rows have no task type,
+    /// so a token that is limited to types is refused.
+    pub(crate) fn restrict_executions(
+        &self,
+        queue: Option<Box<str>>,
+    ) -> Result<Option<Box<str>>, Fault> {
+        let mut filter = TaskFilter { queue, ..TaskFilter::default() };
+        self.restrict_filter(&mut filter)?;
+        match (filter.kind, self.scoped_token()) {
+            (Some(_), Some(holder)) => Err(outside(
+                holder,
+                "it is restricted to task types, so it can list only the executions of one task",
+            )),
+            _ => Ok(filter.queue),
+        }
+    }
+
+    /// The pattern that matches every queue in the request's namespace.
+    fn all_queues(&self) -> Option<String> {
+        self.namespace.as_ref().map(|home| namespace::whole(home, namespace::ALL))
+    }
+}
