@@ -1,17 +1,13 @@
 //! The gRPC services of a node: the schema's calls over `calls`, worker sessions, peers' streams.
 
-#[cfg(not(madsim))]
 mod access;
 mod cluster;
-#[cfg(not(madsim))]
-mod health;
 mod overview;
 mod peer;
 pub mod port;
 mod session;
 mod task;
 
-#[cfg(not(madsim))]
 pub use access::AccessEdge;
 pub use cluster::{ClusterEdge, QueueEdge, WorkerAdminEdge};
 pub use overview::OverviewEdge;

@@ -21,6 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::api;
 use crate::edge::auth::{RequestContext, Weight};
+use crate::edge::listener;
 use crate::host::inbox::NodeHandle;
 use crate::host::session::Hearing;
 use crate::service::Service;
@@ -191,15 +192,9 @@ fn confine(hello: &mut Hello, pass: &Pass) -> Result<(), String> {
     if hello.queues.is_empty() {
         hello.queues.clone_from(&pass.queues);
     }
-    #[cfg(not(madsim))]
-    {
-        // Whoever finds another worker's instance in a backup cannot name it.
-        let hash = dtask_client::credentials::token::sha256(&format!(
-            "{:x?} {}",
-            pass.hash, hello.instance.0
-        ));
-        hello.instance.0 = u64::from_le_bytes(std::array::from_fn(|place| hash[place])) >> 2 | 1;
-    }
+    // Whoever finds another worker's instance in a backup cannot name it.
+    let hash = listener::sha256(&format!("{:x?} {}", pass.hash, hello.instance.0));
+    hello.instance.0 = u64::from_le_bytes(std::array::from_fn(|place| hash[place])) >> 2 | 1;
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{Answer, api, unary};
 use crate::edge::auth::Weight;
+use crate::edge::listener;
 use crate::service::{BatchOrder, Service, batch_bytes, share_is_spent};
 
 /// Batches of one `SubmitStream` that are under way at once: enough to keep the log busy while
@@ -33,23 +34,6 @@ pub struct TaskEdge(pub Arc<Service>);
 
 /// What a message has before it on the wire.
 const MESSAGE_HEAD_BYTES: usize = 5;
-
-/// Tells the node that so many bytes of a stream's requests are answered.
-type Done = Arc<dyn Fn(usize) + Send + Sync>;
-
-#[cfg(not(madsim))]
-fn done_with<T>(request: &Request<T>) -> Done {
-    match request.extensions().get::<Arc<crate::edge::connections::Call>>().cloned() {
-        Some(call) => Arc::new(move |bytes| call.release(bytes)),
-        None => Arc::new(|_| {}),
-    }
-}
-
-/// In simulation nothing is weighed.
-#[cfg(madsim)]
-fn done_with<T>(_: &Request<T>) -> Done {
-    Arc::new(|_| {})
-}
 
 /// A batch of a stream on its way. It ends with the stream: nobody would hear what became of it.
 struct Batch<T>(JoinHandle<T>);
@@ -91,7 +75,7 @@ impl TaskService for TaskEdge {
     ) -> Answer<Self::SubmitStreamStream> {
         let api = api(&self.0, &request)?;
         let quota = api.context().quota.clone();
-        let done = done_with(&request);
+        let done = listener::request_releaser(&request);
         // Those that are let in need room for their batches.
         if quota.as_ref().is_some_and(|tab| tab.share.is_half_spent()) {
             return Err(share_is_spent().into_status());
@@ -267,7 +251,7 @@ impl TaskService for TaskEdge {
         &self,
         request: Request<Streaming<v1::AttachLogsRequest>>,
     ) -> Answer<Self::AttachLogsStream> {
-        let done = done_with(&request);
+        let done = listener::request_releaser(&request);
         let reader = api(&self.0, &request)?.attach(request.into_inner()).await?;
         let chunks = stream::unfold(reader, move |mut reader| {
             let done = done.clone();

@@ -110,9 +110,16 @@ pub(super) async fn dress(
     request: Request,
     next: Next,
 ) -> Response {
+    // A gRPC client that was given this port gets the right address in a form that it can read.
     #[cfg(not(madsim))]
-    if is_grpc(request.headers()) {
-        return misdirected(&surface).await;
+    if let Some(kind) = request.headers().get(CONTENT_TYPE)
+        && kind.as_bytes().starts_with(b"application/grpc")
+    {
+        let at = surface.service.anonymous().other_port(|node| node.grpc).await;
+        let detail = format!("this is the node's HTTP port; its gRPC address is {at}");
+        return Fault::new(Code::FailedPrecondition, Reason::WrongPort, detail)
+            .into_status()
+            .into_http();
     }
     let request_id = request_id(request.headers());
     let compression = compression(request.headers());
@@ -163,25 +170,6 @@ fn compression(headers: &HeaderMap) -> Option<&'static str> {
     declared.find_map(|name| {
         COMPRESSED.into_iter().find(|known| name.trim().eq_ignore_ascii_case(known))
     })
-}
-
-#[cfg(not(madsim))]
-fn is_grpc(headers: &HeaderMap) -> bool {
-    headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
-}
-
-/// A gRPC client (a command, a worker, another node) that was given this port is told where it
-/// should go, in its own way.
-#[cfg(not(madsim))]
-async fn misdirected(surface: &Surface) -> Response {
-    let at = surface.service.anonymous().other_port(|node| node.grpc).await;
-    Fault::new(
-        Code::FailedPrecondition,
-        Reason::WrongPort,
-        format!("this is the node's HTTP port; its gRPC address is {at}"),
-    )
-    .into_status()
-    .into_http()
 }
 
 fn render(response: &mut Response, fault: &Fault, request_id: &str) {

@@ -1,20 +1,13 @@
 //! What there is over HTTP, in one table: the router is built of it, and `/openapi.json` written.
 
 use axum::Router;
-#[cfg(not(madsim))]
 use axum::extract::{MatchedPath, Request};
-#[cfg(not(madsim))]
 use axum::http::Method;
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
-#[cfg(not(madsim))]
 use dtask_core::pass::Role;
-#[cfg(not(madsim))]
 use dtask_proto::Rpc;
 
-#[cfg(not(madsim))]
-use super::tokens;
-use super::{Surface, cluster, events, executions, openapi, overview, settings, tasks};
-#[cfg(not(madsim))]
+use super::{Surface, cluster, events, executions, openapi, overview, settings, tasks, tokens};
 use crate::edge::auth::{self, Needs};
 
 /// A method of a path.
@@ -71,7 +64,6 @@ impl Route {
 }
 
 /// What a request takes, and the call that it makes; `None` when everybody may ask.
-#[cfg(not(madsim))]
 pub(super) fn needs(request: &Request) -> Option<(Needs, Option<Rpc>)> {
     let (mut method, path) = (request.method(), request.uri().path());
     if method == Method::HEAD {
@@ -145,15 +137,10 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("GET /v1/workers", "ListWorkers", || get(cluster::workers)),
     Route::new("POST /v1/workers/{name}/drain", "DrainWorker", || post(cluster::drain_worker))
         .body(),
-    #[cfg(not(madsim))]
     Route::new("GET /v1/tokens", "ListTokens", || get(tokens::list)),
-    #[cfg(not(madsim))]
     Route::new("POST /v1/tokens", "CreateToken", || post(tokens::create)).body(),
-    #[cfg(not(madsim))]
     Route::new("DELETE /v1/tokens/{name}", "RevokeToken", || delete(tokens::revoke)),
-    #[cfg(not(madsim))]
     Route::new("POST /v1/login", "", || post(tokens::log_in)),
-    #[cfg(not(madsim))]
     Route::new("POST /v1/logout", "", || post(tokens::log_out)),
     Route::new("GET /v1/cluster", "GetCluster", || get(cluster::cluster)),
     Route::new("POST /v1/cluster/pause", "PauseCluster", || post(cluster::pause)).body(),

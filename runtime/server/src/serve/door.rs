@@ -5,17 +5,17 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::sync::Arc;
 
-use dtask_client::admin_socket;
-use dtask_client::credentials::identity::Identity;
 use dtask_client::credentials::proof::Proof;
+use dtask_client::{ClientConfig, admin_socket};
 
 use super::config::{ServeConfig, ServeError};
-use crate::edge::auth::{Door, Locks, Outer};
+use crate::edge::auth::Door;
+use crate::edge::auth::locks::{Locks, Outer};
 
 /// Stands in the directory of a node whose door is closed.
 pub(super) const MARK: &str = "closed";
 
-/// Makes it, and lets this process show the key wherever it connects.
+/// Creates the node's authentication layer, which also holds its credentials for outgoing connections.
 pub(super) fn of(config: &ServeConfig) -> Result<Arc<Door>, ServeError> {
     let option = config.proof.as_ref().map_or("--cluster-key", Proof::option);
     let wrong = |detail| ServeError::Option { option, detail };
@@ -33,14 +33,14 @@ pub(super) fn of(config: &ServeConfig) -> Result<Arc<Door>, ServeError> {
         return Ok(Door::open());
     };
     let papers = proof.read().map_err(wrong)?;
-    Identity::of(&papers).map_err(wrong)?.show();
+    let client = ClientConfig::default().with_credentials(&papers).map_err(wrong)?;
     let outer = Outer { names: names(config), own: config.own_certificate.clone() };
     let locks = Locks::new(papers, outer).map_err(|detail| match config.own_certificate {
         Some(_) => ServeError::Option { option: "--tls-cert", detail },
         None => wrong(detail),
     })?;
     set(&mark).map_err(|error| ServeError::Data(format!("{}: {error}", mark.display())))?;
-    Ok(Door::closed(locks))
+    Ok(Door::closed(locks, client))
 }
 
 /// Not every file system has sockets, and a node serves without one: the key opens the same.

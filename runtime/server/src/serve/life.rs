@@ -137,7 +137,7 @@ async fn until_stopped(
     service: Arc<Service>,
     stopping: watch::Receiver<bool>,
 ) {
-    let served = crate::http::serve(socket, service, names, stopping).await;
+    let served = listener::serve_http(socket, crate::http::router(service, names), stopping).await;
     // What was answered still has to leave; open event streams do not keep a node that stops.
     tokio::time::sleep(LAST_WORDS).await;
     if let Err(error) = served {

@@ -1,7 +1,6 @@
 //! Judging a call where it arrives: before a byte of its body is read.
 
 use dtask_client::api::{Fault, Reason, when};
-use dtask_client::credentials::token;
 use dtask_core::pass::Role;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, COOKIE as COOKIES, HeaderValue};
@@ -9,6 +8,7 @@ use tonic::Code;
 
 use super::caller::{CALLER_HEADER, Holder, Shown};
 use super::{Caller, Door, Needs};
+use crate::edge::listener;
 
 /// Where a browser keeps the token of whoever has logged in. Its prefix binds it to this host and to
 /// encrypted connections.
@@ -83,7 +83,7 @@ fn who(shows_key: bool, passed_on: bool, headers: &HeaderMap) -> Option<Shown> {
         pairs.find_map(|pair| pair.trim().strip_prefix(COOKIE)?.strip_prefix('='))
     };
     match bearer.or_else(cookie) {
-        Some(token) => Some(Shown::Token(token::sha256(token))),
+        Some(token) => Some(Shown::Token(listener::sha256(token))),
         None => shows_key.then_some(Shown::Key),
     }
 }
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn whoever_shows_a_token_is_no_more_than_it_says() {
-        let holder = Some(Shown::Token(token::sha256("t")));
+        let holder = Some(Shown::Token(listener::sha256("t")));
         for shows_key in [false, true] {
             for said in [("authorization", "Bearer t"), ("authorization", "bearer  t")] {
                 assert_eq!(who(shows_key, false, &headers(&[said])), holder);

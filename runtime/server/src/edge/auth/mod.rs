@@ -5,12 +5,10 @@
 //! it arrives, and once more by the leader when another node passes it on: that one may not have heard yet
 //! that a token was taken back.
 
-#![cfg_attr(madsim, allow(dead_code, reason = "simulated nodes stand in the open"))]
-
 mod caller;
 mod gate;
 #[cfg(not(madsim))]
-mod locks;
+pub mod locks;
 mod roles;
 mod scope;
 mod share;
@@ -19,23 +17,18 @@ mod tests;
 #[cfg(not(madsim))]
 mod visit;
 
-#[cfg(not(madsim))]
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use dtask_client::ClientConfig;
-use dtask_core::pass::Passes;
-#[cfg(not(madsim))]
-use dtask_core::pass::{Asker, Pass};
+use dtask_core::pass::{Asker, Pass, Passes};
 use tokio::sync::watch;
 
+use super::listener::Locks;
 use caller::Holder;
 pub use caller::{Caller, FORWARDED, RequestContext};
 pub use gate::{COOKIE, outside, unauthenticated};
-#[cfg(not(madsim))]
-pub use locks::{Locks, Outer};
 pub use roles::{Needs, needs};
-#[cfg_attr(madsim, allow(unused_imports, reason = "simulated nodes have no room"))]
 pub(crate) use share::Weight;
 pub use share::{Share, Tab};
 
@@ -43,7 +36,6 @@ pub use share::{Share, Tab};
 #[derive(Debug)]
 pub struct Door {
     /// `None`: it stands open.
-    #[cfg(not(madsim))]
     locks: Option<Locks>,
     /// The node's own credentials, for its connections to other nodes.
     client: ClientConfig,
@@ -57,7 +49,6 @@ pub struct Door {
 struct Known {
     by_name: Passes,
     /// The same by the hashes of their tokens.
-    #[cfg(not(madsim))]
     by_hash: HashMap<[u8; 32], Arc<Holder>>,
     /// Something was heard.
     learned: bool,
@@ -67,7 +58,6 @@ impl Door {
     /// One that stands open.
     pub fn open() -> Arc<Self> {
         Arc::new(Self {
-            #[cfg(not(madsim))]
             locks: None,
             client: ClientConfig::default(),
             known: RwLock::default(),
@@ -76,7 +66,6 @@ impl Door {
     }
 
     /// One that asks everybody.
-    #[cfg(not(madsim))]
     pub fn closed(locks: Locks, client: ClientConfig) -> Arc<Self> {
         let (known, changed) = (RwLock::default(), watch::Sender::new(()));
         Arc::new(Self { locks: Some(locks), client, known, changed })
@@ -86,20 +75,17 @@ impl Door {
         &self.client
     }
 
-    #[cfg(not(madsim))]
     pub const fn locks(&self) -> Option<&Locks> {
         self.locks.as_ref()
     }
 
     /// From now on the holders of these passes come in, and nobody else.
     pub(crate) fn learn(&self, passes: Passes) {
-        #[cfg(not(madsim))]
         let holder = |name: &str, pass: &Pass| {
             let asker = Arc::new(Asker { name: name.into(), hash: Some(pass.hash) });
             (pass.hash, Arc::new(Holder { asker, pass: pass.clone() }))
         };
         let known = Known {
-            #[cfg(not(madsim))]
             by_hash: passes.iter().map(|(name, pass)| holder(name, pass)).collect(),
             by_name: passes,
             learned: true,
@@ -108,7 +94,6 @@ impl Door {
         self.changed.send_replace(());
     }
 
-    #[cfg(not(madsim))]
     fn has_learned(&self) -> bool {
         self.known.read().unwrap_or_else(PoisonError::into_inner).learned
     }
@@ -124,7 +109,6 @@ impl Door {
     }
 
     /// Whoever has the token of this hash.
-    #[cfg(not(madsim))]
     pub(crate) fn holder(&self, hash: &[u8; 32]) -> Option<Arc<Holder>> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known.by_hash.get(hash).cloned()

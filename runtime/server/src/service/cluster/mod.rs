@@ -5,6 +5,5 @@ mod members;
 mod queues;
 mod served;
 mod settings;
-#[cfg(not(madsim))]
 mod tokens;
 mod workers;

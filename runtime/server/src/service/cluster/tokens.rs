@@ -13,6 +13,7 @@ use dtask_proto::v1::access_service_client::AccessServiceClient;
 use tonic::Code;
 
 use crate::convert::spec::wrong_fields;
+use crate::edge::listener;
 use crate::service::{Api, No, odd};
 
 impl Api {
@@ -37,11 +38,10 @@ impl Api {
         request: &v1::CreateTokenRequest,
     ) -> Result<v1::CreateTokenResponse, No> {
         let Some(locks) = self.status.door().locks() else { return Err(stands_open().into()) };
-        let secret = dtask_client::credentials::token::fresh_token().ok_or_else(|| {
+        let secret = listener::fresh_token().ok_or_else(|| {
             Fault::internal("cannot generate a token: the random number generator failed")
         })?;
-        let pass =
-            Pass { hash: dtask_client::credentials::token::sha256(&secret), ..asked_for(request)? };
+        let pass = Pass { hash: listener::sha256(&secret), ..asked_for(request)? };
         let name = &request.name;
         let question = Request::Pass { name: (**name).into(), pass: Some(Box::new(pass.clone())) };
         match self.put(question).await.map_err(named_before)? {

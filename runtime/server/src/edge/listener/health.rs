@@ -10,8 +10,6 @@ use dtask_proto::v1;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use crate::service::Api;
-
 /// The empty name stands for the whole server.
 const SERVICES: [&str; 9] = [
     "",
@@ -39,10 +37,13 @@ pub(super) async fn report(reporter: &HealthReporter, ready: bool) {
 }
 
 /// Reports each change of readiness until it is dropped. The node starts as not ready.
-pub(super) async fn follow(reporter: &HealthReporter, api: &Api) -> Infallible {
+pub(super) async fn follow<F: Future<Output = bool>>(
+    reporter: &HealthReporter,
+    is_ready: impl Fn() -> F,
+) -> Infallible {
     let mut was_ready = false;
     loop {
-        let ready = api.ready().await.is_ok();
+        let ready = is_ready().await;
         if std::mem::replace(&mut was_ready, ready) != ready {
             report(reporter, ready).await;
         }

@@ -1,0 +1,113 @@
+//! The HTTP port on real sockets: the accept loop, admission of requests, and compression.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, HttpBody as _};
+use axum::extract::Request;
+use axum::http::header::ACCEPT_ENCODING;
+use axum::middleware::Next;
+use axum::response::Response;
+use dtask_client::api::Fault;
+use dtask_core::limits::HEADERS_MAX;
+use dtask_proto::Rpc;
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::sync::watch;
+use tower::ServiceExt as _;
+use tower_http::compression::CompressionLayer;
+use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate as _};
+
+use super::Socket;
+use super::drain::Rest;
+use crate::edge::auth::{Needs, RequestContext};
+use crate::edge::connections::{self, Answered, Call, Guest, Kind, Received};
+
+/// The interval between pings on an idle HTTP/2 connection.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// The memory that compressing one response takes.
+const COMPRESSOR_BYTES: usize = 256 << 10;
+
+/// Compresses responses, which shrinks lists and the web UI's files to a quarter. Logs and events are
+/// exempt, because clients read them line by line.
+pub(crate) fn compress(router: Router) -> Router {
+    let streams = NotForContentType::const_new("text/plain");
+    router.layer(CompressionLayer::new().compress_when(DefaultPredicate::new().and(streams)))
+}
+
+/// Authorizes a request, counts it against the same limits as a gRPC request, and runs it with its
+/// [`RequestContext`]. `route` is the required permission and the matching RPC, or `None` for a
+/// public route.
+pub(crate) async fn admit_http(
+    route: Option<(Needs, Option<Rpc>)>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Fault> {
+    let Some(connection) = request.extensions().get::<Arc<Guest>>().cloned() else {
+        // Only tests call the router without a connection.
+        request.extensions_mut().insert(RequestContext::anonymous());
+        return Ok(next.run(request).await);
+    };
+    // Public routes are served even under overload, and do not protect their connection.
+    let Some((needs, rpc)) = route else { return Ok(next.run(request).await) };
+    let context = connection.admit(needs, &request)?;
+    let kind = match rpc.map(Kind::from) {
+        Some(Kind::Stream) => Kind::Stream,
+        // Each route limits the size of its own body.
+        _ if request.uri().path().starts_with("/v1/") => Kind::Laden,
+        _ => Kind::Machine,
+    };
+    let call = Call::new(connection, kind, context.clone())?;
+    let compressed = kind != Kind::Stream && request.headers().contains_key(ACCEPT_ENCODING);
+    let overhead = if compressed { COMPRESSOR_BYTES } else { 0 };
+    if request.body().is_end_stream() {
+        call.work()?;
+    }
+    request.extensions_mut().insert(context);
+    let request = request.map(|body| Body::new(Received::new(body, call.clone())));
+    let response = next.run(request).await;
+    match call.refused().or_else(|| call.work().err()) {
+        Some(overloaded) => Err(overloaded.into()),
+        None => Ok(response.map(|body| Body::new(Answered::new(body, call, overhead)))),
+    }
+}
+
+/// Accepts connections until `shutdown` becomes true. Requests in progress continue until the runtime
+/// ends.
+pub(crate) async fn serve_http(
+    socket: Socket,
+    router: Router,
+    mut shutdown: watch::Receiver<bool>,
+) -> std::io::Result<()> {
+    let listener = tokio::net::TcpListener::from_std(socket.listener)?;
+    let mut server = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
+    server.http1().timer(TokioTimer::new()).header_read_timeout(HEADERS_MAX);
+    server.http2().timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE);
+    loop {
+        let stream = tokio::select! {
+            biased;
+            _or_dropped = shutdown.wait_for(|stop| *stop) => return Ok(()),
+            stream = connections::accept(&listener, &socket.room) => stream,
+        };
+        let (router, server) = (router.clone(), server.clone());
+        tokio::spawn(async move {
+            let Some(stream) = connections::greet(stream).await else { return };
+            let connection = stream.guest().clone();
+            let service =
+                hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
+                    // A load balancer may keep its connection: over HTTP/1 it has only one probe in
+                    // flight at a time.
+                    let is_probe = ["/healthz", "/readyz"].contains(&request.uri().path());
+                    if !is_probe || request.version() >= hyper::Version::HTTP_2 {
+                        connection.knocks();
+                    }
+                    request.extensions_mut().insert(connection.clone());
+                    router.clone().oneshot(request.map(|body| Body::new(Rest::new(body))))
+                });
+            if let Err(error) = server.serve_connection(TokioIo::new(stream), service).await {
+                tracing::debug!(%error, "HTTP connection failed");
+            }
+        });
+    }
+}

@@ -1,0 +1,39 @@
+//! Serves gRPC and HTTP on real sockets, behind TLS, authentication and connection limits.
+//!
+//! Under madsim, `simulated.rs` replaces this module and provides the same items.
+
+mod drain;
+mod grpc;
+mod health;
+mod http;
+
+use std::sync::Arc;
+
+pub(crate) use dtask_client::credentials::token::{fresh_token, sha256};
+use tokio::sync::Semaphore;
+
+pub(crate) use self::grpc::{grpc_context, grpc_router, request_releaser, serve_grpc};
+pub(crate) use self::http::{admit_http, compress, serve_http};
+use super::auth::Door;
+pub(super) use super::auth::locks::Locks;
+use super::connections::Room;
+
+/// One port of a node. It is bound early, so that a port in use is reported before anything starts.
+#[derive(Debug)]
+pub struct Socket {
+    pub listener: std::net::TcpListener,
+    /// The admin socket. Only the gRPC port of a secured node has one.
+    pub admin: Option<std::os::unix::net::UnixListener>,
+    /// The connection limiter, which all ports of a node share.
+    pub room: Arc<Room>,
+}
+
+/// The authenticator of the node that owns `socket`.
+pub fn door(socket: &Socket) -> Arc<Door> {
+    socket.room.door().clone()
+}
+
+/// Permits for the connections that the node opens to proxy streams from the leader.
+pub fn outgoing(socket: &Socket) -> Arc<Semaphore> {
+    socket.room.outgoing()
+}
