@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 
 use clap::{Arg, CommandFactory as _};
 use clap_complete::Shell;
-use dtask_client::credentials::identity;
 use dtask_client::credentials::proof::Proof;
+use dtask_client::{ClientConfig, Services};
 use dtask_core::client::Repeat;
 use dtask_core::spec::text::quoted;
 use dtask_proto::v1;
 use tokio::time::timeout;
 
 use super::args::Line;
-use super::calls::{Calls, Services};
+use super::client::Client;
 use super::fail::Failure;
 use super::found::Found;
 use super::{identify, names_servers};
@@ -81,12 +81,13 @@ enum Kind {
 }
 
 /// What is asked of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 struct Question {
     kind: Kind,
     /// How the word begins.
     prefix: String,
     servers: Vec<String>,
+    config: ClientConfig,
 }
 
 /// The script for a shell.
@@ -113,9 +114,10 @@ pub(super) fn names(line: &str) -> String {
     let Some(question) = question(line) else { return String::new() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let Ok(runtime) = runtime else { return String::new() };
-    let calls = Calls::new(&Found::of(&question.servers).first(&question.servers));
+    let servers = Found::of(&question.servers).first(&question.servers);
+    let client = Client::new(&servers, question.config.clone());
     let left = ANSWER_MAX.saturating_sub(begun.elapsed());
-    let known = runtime.block_on(async { timeout(left, known(&calls, &question)).await });
+    let known = runtime.block_on(async { timeout(left, known(&client, &question)).await });
     // A name that is still looked up is waited for by nobody.
     runtime.shutdown_background();
     let mut names = known.ok().and_then(Result::ok).unwrap_or_default();
@@ -143,15 +145,16 @@ fn question(line: &str) -> Option<Question> {
     })?;
     let servers: Vec<String> = matches.try_get_many::<String>("server").ok()??.cloned().collect();
     let path = |name| matches.try_get_one::<PathBuf>(name).ok().flatten().map(PathBuf::as_path);
-    identity::enter(matches.try_get_one::<String>("namespace").ok()?.map_or("", |it| it)).ok()?;
+    let namespace = matches.try_get_one::<String>("namespace").ok()?.map_or("", |it| it);
+    let config = ClientConfig::default().with_namespace(namespace).ok()?;
     let named = (&*servers, names_servers(matches, &file));
     // Rather nothing than the names of another cluster.
     if path("socket").is_some() {
         return None;
     }
     let proof = Proof::of(path("cluster_key"), ["node_cert", "node_key", "node_ca"].map(path));
-    let servers = identify(named, path("access"), proof.ok()?.as_ref()).ok()?;
-    Some(Question { kind: kind(noun, arg)?, prefix, servers })
+    let (servers, config) = identify(config, named, path("access"), proof.ok()?.as_ref()).ok()?;
+    Some(Question { kind: kind(noun, arg)?, prefix, servers, config })
 }
 
 /// What an argument names, by what its help calls it.
@@ -165,7 +168,7 @@ fn kind(noun: &str, arg: &Arg) -> Option<Kind> {
     }
 }
 
-async fn known(calls: &Calls, question: &Question) -> Result<BTreeSet<String>, Failure> {
+async fn known(client: &Client, question: &Question) -> Result<BTreeSet<String>, Failure> {
     // The latest ones, whatever their ids, where a queue is asked for.
     let prefix = match question.kind {
         Kind::Task => question.prefix.clone(),
@@ -175,7 +178,7 @@ async fn known(calls: &Calls, question: &Question) -> Result<BTreeSet<String>, F
     let latest = v1::ListTasksRequest { page_size, stale, prefix, view, ..Default::default() };
     let tasks = async || {
         let list = async |mut to: Services| to.tasks.list_tasks(latest.clone()).await;
-        Ok::<_, Failure>(calls.call(Repeat::Read, list).await?.tasks.into_iter())
+        Ok::<_, Failure>(client.call(Repeat::Read, list).await?.tasks.into_iter())
     };
     Ok(match question.kind {
         Kind::Task => tasks().await?.map(|task| task.id).collect(),
@@ -184,14 +187,14 @@ async fn known(calls: &Calls, question: &Question) -> Result<BTreeSet<String>, F
                 to.queues.list_queues(v1::ListQueuesRequest { stale }).await
             };
             // One in which nothing waits is known by its tasks alone.
-            let (queues, tasks) = tokio::try_join!(calls.call(Repeat::Read, list), tasks())?;
+            let (queues, tasks) = tokio::try_join!(client.call(Repeat::Read, list), tasks())?;
             let waiting = queues.queues.into_iter().map(|queue| queue.name);
             waiting.chain(tasks.map(|task| task.queue)).collect()
         }
         Kind::Worker => {
             let list =
                 async |mut to: Services| to.workers.list_workers(v1::ListWorkersRequest {}).await;
-            let workers = calls.call(Repeat::Read, list).await?.workers;
+            let workers = client.call(Repeat::Read, list).await?.workers;
             workers.into_iter().map(|worker| worker.name).collect()
         }
     })

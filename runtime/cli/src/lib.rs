@@ -4,10 +4,12 @@
 //! tasks; a mistake is told before anything is asked, with the same checks that nodes apply.
 
 mod args;
+mod client;
 mod cluster;
 mod complete;
 pub mod config;
 mod cron;
+mod fail;
 mod files;
 mod found;
 mod git;
@@ -25,20 +27,18 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use calls::Calls;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use dtask_client::api::when::now;
 use dtask_client::credentials::access::Access;
-use dtask_client::credentials::identity::{self, Identity};
 use dtask_client::credentials::proof::Proof;
-use dtask_client::this_thread;
-use dtask_client::{client as calls, error as fail};
+use dtask_client::{ClientConfig, this_thread};
 use dtask_server::serve::config::GRPC;
-use fail::{Failure, code};
 
 use args::{Command, ConfigCommand, Line, Shared};
+use client::Client;
 use config::File;
+use fail::{Failure, code};
 use found::Found;
 use show::out::Out;
 
@@ -124,7 +124,8 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
         Command::Serve(args) => args.run(to.proof.clone()),
         Command::Work(args) => {
             args.check_user(socket::within_reach(&to.shared, &file))?;
-            args.run(&to.servers()?, to.shared.access.clone())
+            let (servers, config) = to.servers()?;
+            args.run(&servers, config, to.shared.access.clone())
         }
         Command::Dev(args) => args.run(matches.subcommand_matches("dev")),
         Command::Config(ConfigCommand::Print) => {
@@ -134,32 +135,35 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
         Command::Completions { shell } => show::out::raw(complete::script(shell).as_bytes()),
         Command::Man { directory } => help::man::write(&directory),
         Command::Cron(cron) => cron.run(&out),
-        Command::Run(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Submit(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Task(task) => call(to, async |calls| task.run(calls, &out).await),
-        Command::Apply(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Export(args) => call(to, async |calls| args.run(calls, &out).await),
+        Command::Run(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Submit(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Task(task) => call(to, async |client| task.run(client, &out).await),
+        Command::Apply(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Export(args) => call(to, async |client| args.run(client, &out).await),
         Command::Import(import) => import.run(),
-        Command::Executions(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Troubles(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Fires(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Runs(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Errors(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Audit(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Stats(args) => call(to, async |calls| args.run(calls, &out).await),
-        Command::Queue(queue) => call(to, async |calls| queue.run(calls, &out).await),
-        Command::Worker(worker) => call(to, async |calls| worker.run(calls, &out).await),
-        Command::Token(token) => call(to, async |calls| token.run(calls, &out).await),
+        Command::Executions(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Troubles(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Fires(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Runs(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Errors(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Audit(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Stats(args) => call(to, async |client| args.run(client, &out).await),
+        Command::Queue(queue) => call(to, async |client| queue.run(client, &out).await),
+        Command::Worker(worker) => call(to, async |client| worker.run(client, &out).await),
+        Command::Token(token) => call(to, async |client| token.run(client, &out).await),
         Command::Cluster(cluster::ClusterCommand::Key { file }) => cluster::make_key(&file),
-        Command::Cluster(cluster) => call(to, async |calls| cluster.run(calls, &out).await),
+        Command::Cluster(cluster) => call(to, async |client| cluster.run(client, &out).await),
         // Its own processes are another cluster.
         Command::Bench(args) if args.is_local() => {
             let open = Shared { access: None, ..to.shared.clone() };
-            call(&To { shared: open, named: false, proof: None, socket: Ok(None) }, async |_| {
-                args.run(&[], &out).await
-            })
+            call(
+                &To { shared: open, named: false, proof: None, socket: Ok(None) },
+                async |client| args.run(&[], client.config(), &out).await,
+            )
         }
-        Command::Bench(args) => call(to, async |_| args.run(&to.servers()?, &out).await),
+        Command::Bench(args) => {
+            call(to, async |client| args.run(&to.servers()?.0, client.config(), &out).await)
+        }
     }
 }
 
@@ -181,7 +185,7 @@ struct To {
 
 impl To {
     /// The same as `addresses`, for those who follow the leader from machine to machine.
-    fn servers(&self) -> Result<Vec<String>, Failure> {
+    fn servers(&self) -> Result<(Vec<String>, ClientConfig), Failure> {
         if self.socket.clone()?.is_some() {
             let why = "--socket: this command must connect to every node, not only the local one";
             return Err(Failure::usage(why).hint("pass --access FILE or --server instead"));
@@ -189,48 +193,52 @@ impl To {
         self.addresses()
     }
 
-    /// Lets this process show what it was given, and tells which nodes to ask.
-    fn addresses(&self) -> Result<Vec<String>, Failure> {
+    /// Returns the addresses of the nodes, and the credentials and namespace for them.
+    fn addresses(&self) -> Result<(Vec<String>, ClientConfig), Failure> {
         let Shared { server, access, namespace, .. } = &self.shared;
-        identity::enter(namespace.as_deref().unwrap_or_default())?;
+        let config =
+            ClientConfig::default().with_namespace(namespace.as_deref().unwrap_or_default())?;
         if let Some(socket) = self.socket.clone()? {
-            return Ok(vec![socket]);
+            return Ok((vec![socket], config));
         }
-        let servers = identify((server, self.named), access.as_deref(), self.proof.as_ref())?;
+        let (servers, config) =
+            identify(config, (server, self.named), access.as_deref(), self.proof.as_ref())?;
         check_servers(&servers)?;
-        Ok(servers)
+        Ok((servers, config))
     }
 }
 
-/// Lets this process show what it was given; tells which nodes to ask: those of the access file, unless
-/// others are named.
+/// Adds the credentials to `config`. The addresses are those of the access file, unless the user has
+/// named others.
 fn identify(
+    mut config: ClientConfig,
     (servers, named): (&[String], bool),
     access: Option<&Path>,
     proof: Option<&Proof>,
-) -> Result<Vec<String>, Failure> {
+) -> Result<(Vec<String>, ClientConfig), Failure> {
     let wrong = |option, why: String| Failure::usage(format!("{option}: {why}"));
     if let Some(path) = access {
         let access = Access::read(path).map_err(|why| wrong("--access", why))?;
-        let identity = Identity::of_access(&access);
-        identity.map_err(|why| wrong("--access", format!("{}: {why}", path.display())))?.show();
-        return Ok(if named { servers.to_vec() } else { access.servers });
+        let config = config.with_access(&access);
+        let config =
+            config.map_err(|why| wrong("--access", format!("{}: {why}", path.display())))?;
+        return Ok((if named { servers.to_vec() } else { access.servers }, config));
     }
     if let Some(proof) = proof {
-        Identity::of_proof(proof).map_err(|why| wrong(proof.option(), why))?.show();
+        config = config.with_credentials_from(proof).map_err(|why| wrong(proof.option(), why))?;
     }
-    Ok(servers.to_vec())
+    Ok((servers.to_vec(), config))
 }
 
 /// Runs a caller's work; one thread is plenty.
-fn call(to: &To, work: impl AsyncFnOnce(&Calls) -> Result<(), Failure>) -> Result<(), Failure> {
-    let servers = to.addresses()?;
+fn call(to: &To, work: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Result<(), Failure> {
+    let (servers, config) = to.addresses()?;
     let found = Found::of(&servers);
-    let calls = Calls::new(&found.first(&servers));
-    let done = this_thread::run(work(&calls)).map_err(|error| {
+    let client = Client::new(&found.first(&servers), config);
+    let done = this_thread::run(work(&client)).map_err(|error| {
         Failure::new(code::REFUSED, format!("cannot start the async runtime: {error}"))
     })?;
-    found.remember(calls.answered_by());
+    found.remember(client.last_server());
     done
 }
 

@@ -1,494 +1,287 @@
-//! Calls to the cluster: the host of core's `Client` machine over tonic channels.
+//! Sends requests to a cluster and retries them: the host of the `Client` state machine in `core`.
 //!
-//! The machine decides which node is asked and whether a request may be sent again; here it is
-//! sent, and its answer read. Nodes forward to the leader, so any of them will do.
+//! The state machine chooses the node and decides whether a request may be resent. Any node will
+//! do, because followers forward requests to the leader.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::future::pending;
-use std::io::{Write as _, stderr};
-use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dtask_core::client::{CallConfig, Client, Effect, Input, Outcome, Repeat, TryId, Verdict};
-use dtask_core::limits;
 use dtask_core::machine::Driver;
 use dtask_core::time::{Instant, Now};
 use dtask_proto::v1;
-use dtask_proto::v1::access_service_client::AccessServiceClient;
-use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
-use dtask_proto::v1::overview_service_client::OverviewServiceClient;
-use dtask_proto::v1::queue_service_client::QueueServiceClient;
-use dtask_proto::v1::task_service_client::TaskServiceClient;
-use dtask_proto::v1::worker_admin_service_client::WorkerAdminServiceClient;
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use tonic::transport::Endpoint;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
-use crate::api::{Fault, Reason, when};
-use crate::cause::cause;
-use crate::error::{Failure, code};
-use crate::net::{self, Channel, socket_of};
+use crate::api::{Reason, when};
+use crate::error::{Error, SendError, classify};
+use crate::net::{self, ClientConfig};
+use crate::pool::{ConnectionPool, Services};
 
-/// How long a call may take altogether: several elections (P3.5).
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How long one node may take to answer, beyond what it was asked to wait.
-const TRY: Duration = Duration::from_secs(10);
-/// Rounds over nodes that cannot be connected to: a second or two.
+/// The time limit of a request and all of its retries, which covers several elections (P3.5).
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time limit for one node's response, beyond any time that the request asks it to wait.
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of rounds over nodes that refuse connections, which take 1 to 2 seconds.
 const ROUNDS_MAX: u32 = 6;
-/// A connection that is idle this long is probed, and given up after as long without an answer.
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// The delay between probing one node and the next: far above a round trip, but hardly noticeable.
+const PROBE_DELAY: Duration = Duration::from_millis(250);
+/// If no node has responded to a probe after this long, the client starts with the first one.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A request that has waited this long for a leader or a busy node is reported as slow.
+const SLOW_AFTER: Duration = Duration::from_secs(3);
 
-/// Where several nodes are named, one that says nothing for this long does not keep the others from
-/// being asked: far above any round trip, and hardly noticed.
-const HEDGE: Duration = Duration::from_millis(250);
-/// How long to look for a node that answers before the first is asked as it stands.
-const HEDGE_MAX: Duration = Duration::from_secs(3);
-
-/// Whoever waits this long for a leader is told so.
-const QUIET: Duration = Duration::from_secs(3);
-
-/// The services of one node.
-#[derive(Clone, Debug)]
-pub struct Services {
-    /// Tasks.
-    pub tasks: TaskServiceClient<Channel>,
-    /// Questions over all tasks.
-    pub overview: OverviewServiceClient<Channel>,
-    /// Queues.
-    pub queues: QueueServiceClient<Channel>,
-    /// Workers.
-    pub workers: WorkerAdminServiceClient<Channel>,
-    /// The cluster.
-    pub cluster: ClusterServiceClient<Channel>,
-    /// Tokens.
-    pub access: AccessServiceClient<Channel>,
-    /// An earlier sending of this call may have been done (P8.2).
-    pub again: bool,
-}
-
-/// A caller's connections.
+/// A client for the gRPC API that finds a responsive node and retries requests where that is safe.
+///
+/// It can be shared between threads and tokio runtimes, and connects on its first request.
 #[derive(Debug)]
-pub struct Calls {
-    /// The node that answered last stands first.
-    servers: RefCell<Vec<Box<str>>>,
-    connected: RefCell<BTreeMap<Box<str>, Services>>,
-    /// One that answers was looked for.
-    met: Cell<bool>,
-    /// The first server has answered.
-    answered: Cell<bool>,
-    begun: std::time::Instant,
-    /// Nobody is told of long waits.
-    quiet: bool,
+pub struct ClusterClient {
+    servers: Mutex<ServerList>,
+    pool: ConnectionPool,
+    /// The origin of the state machine's monotonic clock.
+    created: std::time::Instant,
+    on_slow_request: fn(&SendError, Duration),
 }
 
-/// One sending's end: what the machine is told, and what the caller gets if it is final.
-struct Ending {
-    verdict: Verdict,
-    result: Result<(), Failure>,
+#[derive(Debug)]
+struct ServerList {
+    /// The node that responded last is first.
+    addresses: Vec<Box<str>>,
+    was_probed: bool,
+    has_responded: bool,
 }
 
-type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
-/// Asks a node once and keeps its answer. Not generic, so that the loop around it is compiled once
-/// and not for each of the cluster's calls.
-type Ask<'a> = dyn Fn(Services) -> Boxed<'a, Result<(), Status>> + 'a;
+/// Sends a request to one node and stores the response for the caller. It is not generic, so that
+/// the retry loop is compiled once instead of once for each RPC.
+type SendFn<'a> = dyn Fn(Services) -> BoxFuture<'a, Result<(), Status>> + Sync + 'a;
+type SendResult = (Verdict, Result<(), SendError>);
 
-impl Calls {
-    /// Asks these nodes, `host:port`; connects when it is first needed.
-    pub fn new(servers: &[String]) -> Self {
+impl ClusterClient {
+    /// Creates a client for the nodes at these addresses: `host:port`, or an admin socket.
+    pub fn new(servers: &[String], config: ClientConfig) -> Self {
+        let addresses = servers.iter().map(|server| server.as_str().into()).collect();
         Self {
-            servers: RefCell::new(servers.iter().map(|server| server.as_str().into()).collect()),
-            connected: RefCell::default(),
-            met: Cell::new(false),
-            answered: Cell::new(false),
-            begun: std::time::Instant::now(),
-            quiet: false,
+            servers: Mutex::new(ServerList { addresses, was_probed: false, has_responded: false }),
+            pool: ConnectionPool::new(config),
+            created: std::time::Instant::now(),
+            on_slow_request: |_, _| {},
         }
     }
 
-    /// The same for a library: it writes nothing to stderr.
-    pub fn quiet(servers: &[String]) -> Self {
-        Self { quiet: true, ..Self::new(servers) }
+    /// Calls `report` once for each request that is slow, with the cause and the time that remains.
+    #[must_use]
+    pub fn on_slow_request(self, report: fn(&SendError, Duration)) -> Self {
+        Self { on_slow_request: report, ..self }
     }
 
-    /// Who answered last; `None` as long as nobody has.
-    pub fn answered_by(&self) -> Option<String> {
-        let answered = self.answered.get();
-        answered.then(|| self.servers.borrow().first().map(|server| server.to_string())).flatten()
+    pub const fn config(&self) -> &ClientConfig {
+        &self.pool.config
     }
 
-    /// Calls until a node answers.
-    ///
-    /// # Errors
-    /// What the cluster refused; exit code 5 when nothing was done, 6 when that is not known.
-    pub async fn call<T>(
-        &self,
-        repeat: Repeat,
-        ask: impl AsyncFn(Services) -> Result<Response<T>, Status>,
-    ) -> Result<T, Failure> {
-        self.call_that_waits(Duration::ZERO, repeat, ask).await
+    /// Returns the addresses in the order in which the next request tries them.
+    pub fn servers(&self) -> Vec<Box<str>> {
+        lock(&self.servers).addresses.clone()
     }
 
-    /// The same for a question whose answer may take `wait` by its own nature.
-    ///
-    /// # Errors
-    /// As [`Calls::call`].
-    pub async fn call_that_waits<T>(
+    /// Returns the address of the node that responded last, if any has.
+    pub fn last_server(&self) -> Option<String> {
+        let servers = lock(&self.servers);
+        servers.addresses.first().filter(|_| servers.has_responded).map(ToString::to_string)
+    }
+
+    /// Calls `request` with one node after another, until there is a final response or the time runs
+    /// out. `wait` is how long the node may hold the request by design, as in a long poll.
+    pub async fn call<T: Send, F>(
         &self,
         wait: Duration,
         repeat: Repeat,
-        ask: impl AsyncFn(Services) -> Result<Response<T>, Status>,
-    ) -> Result<T, Failure> {
-        let (ask, answer) = (&ask, &Cell::new(None));
-        let keep = |services| -> Boxed<'_, Result<(), Status>> {
+        request: impl Fn(Services) -> F + Sync,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>> + Send,
+    {
+        let (request, reply) = (&request, &Mutex::new(None));
+        let send = |services| -> BoxFuture<'_, Result<(), Status>> {
             Box::pin(async move {
-                answer.set(Some(ask(services).await?.into_inner()));
+                let response = request(services).await?;
+                *lock(reply) = Some(response.into_inner());
                 Ok(())
             })
         };
-        self.begin(wait, repeat, &keep).await?;
-        answer
-            .take()
-            .ok_or_else(|| Failure::new(code::UNREACHABLE, "the request was not sent to any node"))
+        self.retry_boxed(wait, repeat, &send).await?;
+        lock(reply).take().ok_or(Error::Unreachable(SendError::NotSent))
     }
 
-    /// Boxed, since an `async fn` is compiled anew in each crate that awaits it, with all that it awaits.
-    fn begin<'a>(
+    /// Handles the status that ended a response stream. Succeeds after a short delay if the caller
+    /// should open the stream again, which then goes to the next node.
+    pub async fn stream_failed(&self, status: &Status) -> Result<(), Error> {
+        let (verdict, cause) = classify(status);
+        self.pool.clear();
+        lock(&self.servers).addresses.rotate_left(1);
+        if verdict == Verdict::Answered {
+            return Err(Error::Refused(cause));
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        Ok(())
+    }
+
+    /// Boxed, because an `async fn` and everything it awaits is compiled in each crate that awaits it.
+    fn retry_boxed<'a>(
         &'a self,
         wait: Duration,
         repeat: Repeat,
-        ask: &'a Ask<'_>,
-    ) -> Boxed<'a, Result<(), Failure>> {
-        Box::pin(self.until_answered(wait, repeat, ask))
+        send: &'a SendFn<'a>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.retry(wait, repeat, send))
     }
 
-    async fn until_answered(
-        &self,
+    async fn retry<'a>(
+        &'a self,
         wait: Duration,
         repeat: Repeat,
-        ask: &Ask<'_>,
-    ) -> Result<(), Failure> {
-        self.meet().await;
+        send: &'a SendFn<'a>,
+    ) -> Result<(), Error> {
+        self.probe_once().await;
         let mut driver = Driver::new(Client::new(CallConfig {
-            servers: self.servers.borrow().clone(),
+            servers: self.servers(),
             repeat,
-            patience: PATIENCE + wait,
-            try_timeout: TRY + wait,
+            patience: REQUEST_TIMEOUT + wait,
+            try_timeout: SEND_TIMEOUT + wait,
             rounds_max: ROUNDS_MAX,
-            seed: seed(),
+            seed: net::retry_seed(),
         }));
-        let mut sending: Option<(TryId, Boxed<'_, Ending>)> = None;
-        // What the latest sending brought: the answer, or why there is none.
-        let mut latest =
-            Err(Failure::new(code::UNREACHABLE, "the request was not sent to any node"));
-        let (begun, mut is_told) = (std::time::Instant::now(), self.quiet);
+        let mut in_flight: Option<(TryId, BoxFuture<'a, SendResult>)> = None;
+        let (mut latest, mut refusal) = (Err(SendError::NotSent), None);
+        let (started, mut was_reported) = (std::time::Instant::now(), false);
         driver.wake(self.now());
         loop {
             driver.flush(self.now());
             for effect in driver.effects() {
                 match effect {
                     Effect::Send { attempt, server, again } => {
-                        sending = Some((attempt, Box::pin(self.send(server, again, ask))));
+                        in_flight = Some((attempt, Box::pin(self.send_to(server, again, send))));
                     }
                     Effect::Abandon { attempt: _ } => {
-                        sending = None;
-                        latest =
-                            Err(Failure::new(code::UNREACHABLE, "a node did not respond in time"));
+                        (in_flight, latest) = (None, Err(SendError::TimedOut));
                     }
-                    Effect::Done(outcome) => return self.done(outcome, repeat, latest),
+                    Effect::Done(Outcome::Answered { attempt: _, server }) => {
+                        self.prefer(&server);
+                        return latest.map_err(Error::Refused);
+                    }
+                    Effect::Done(Outcome::Busy) => {
+                        return latest.map_err(|cause| Error::Busy { cause, refusal });
+                    }
+                    Effect::Done(Outcome::Unreachable) => {
+                        return latest.map_err(Error::Unreachable);
+                    }
+                    Effect::Done(Outcome::Unknown) => return Err(Error::OutcomeUnknown(repeat)),
                 }
             }
             let sleep = driver.sleep(self.now());
-            let ended = async {
-                match &mut sending {
+            let finished = async {
+                match &mut in_flight {
                     Some((attempt, sending)) => (*attempt, sending.await),
                     None => pending().await,
                 }
             };
             tokio::select! {
                 biased;
-                (attempt, ending) = ended => {
-                    sending = None;
-                    latest = ending.result;
-                    if let (Verdict::NotLeader { .. } | Verdict::Busy { .. }, Err(why)) =
-                        (&ending.verdict, &latest)
-                        && begun.elapsed() > QUIET
-                        && !std::mem::replace(&mut is_told, true)
-                    {
-                        let left = (PATIENCE + wait).saturating_sub(begun.elapsed()).as_secs();
-                        let cause = &why.message;
-                        // A call that waits for a task without a time limit passes a year.
-                        let limit = (left < 86_400).then(|| format!(" for up to {left} more seconds"));
-                        let limit = limit.unwrap_or_default();
-                        let _unseen = writeln!(stderr(), "note: {cause}; retrying{limit}");
+                (attempt, (verdict, result)) = finished => {
+                    (in_flight, latest) = (None, result);
+                    if let Err(SendError::Api(fault)) = &latest {
+                        refusal = Some(Box::new(fault.clone()));
+                    } else if verdict != Verdict::Unreachable {
+                        refusal = None;
                     }
-                    driver.feed(self.now(), Input::Ended { attempt, verdict: ending.verdict });
+                    if let (Verdict::NotLeader { .. } | Verdict::Busy { .. }, Err(cause)) =
+                        (&verdict, &latest)
+                        && started.elapsed() > SLOW_AFTER
+                        && !std::mem::replace(&mut was_reported, true)
+                    {
+                        let left = (REQUEST_TIMEOUT + wait).saturating_sub(started.elapsed());
+                        (self.on_slow_request)(cause, left);
+                    }
+                    driver.feed(self.now(), Input::Ended { attempt, verdict });
                 }
                 () = tokio::time::sleep(sleep.unwrap_or_default()) => driver.wake(self.now()),
             }
         }
     }
 
-    /// A stream has broken: tells whether another one may go on.
-    ///
-    /// # Errors
-    /// What the cluster refused.
-    pub async fn broken(&self, status: &Status) -> Result<(), Failure> {
-        let (verdict, failure) = judge(status);
-        self.connected.borrow_mut().clear();
-        self.servers.borrow_mut().rotate_left(1);
-        match verdict {
-            Verdict::Answered => Err(failure),
-            Verdict::NotLeader { .. }
-            | Verdict::Busy { .. }
-            | Verdict::Unreachable
-            | Verdict::Unknown => {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                Ok(())
+    async fn send_to<'a>(&self, server: Box<str>, again: bool, send: &'a SendFn<'a>) -> SendResult {
+        let services = match self.pool.get(&server).await {
+            Ok(services) => services,
+            Err(cause) => return (Verdict::Unreachable, Err(SendError::Connect { server, cause })),
+        };
+        let Err(status) = send(Services { again, ..services }).await else {
+            return (Verdict::Answered, Ok(()));
+        };
+        let (verdict, cause) = classify(&status);
+        if verdict == Verdict::Unknown {
+            self.pool.remove(&server);
+        }
+        match cause {
+            SendError::Api(fault) if fault.is(Reason::WrongPort) => {
+                (verdict, Err(SendError::WrongPort { server, fault: Box::new(fault) }))
             }
+            cause => (verdict, Err(cause)),
         }
     }
 
-    /// Before the first call: puts a node first that answers. Each is asked who it is, a moment
-    /// after the one before it; nothing else is ever sent to two of them. So a frozen node, which
-    /// still accepts connections, costs that moment.
-    async fn meet(&self) {
-        let servers = self.servers.borrow().clone();
-        if self.met.replace(true) || servers.len() < 2 {
+    /// Before the first request, moves a responsive node to the front. A frozen node, which still
+    /// accepts connections, then costs only [`PROBE_DELAY`]. No other request is sent to two nodes at
+    /// once.
+    async fn probe_once(&self) {
+        let was_probed = std::mem::replace(&mut lock(&self.servers).was_probed, true);
+        let servers = if was_probed { Vec::new() } else { self.servers() };
+        if servers.len() < 2 {
             return;
         }
-        let mut asked = FuturesUnordered::new();
-        let mut left = servers.iter();
-        let look = async {
+        let (mut probes, mut waiting) = (FuturesUnordered::new(), servers.into_iter());
+        let search = async {
             loop {
-                let next = left.next();
-                let more = next.is_some();
-                asked.extend(next.map(async |server| (server, self.answers(server).await)));
+                let next = waiting.next();
+                let has_more = next.is_some();
+                probes.extend(next.map(|server| self.probe(server)));
                 tokio::select! {
                     biased;
-                    found = asked.next() => match found {
-                        Some((server, true)) => return Some(server),
-                        Some((_, false)) => {}
-                        None if more => {}
-                        None => return None,
+                    found = probes.next() => match found {
+                        Some(Some(server)) => return Some(server),
+                        None if !has_more => return None,
+                        Some(None) | None => {}
                     },
-                    () = tokio::time::sleep(HEDGE), if more => {}
+                    () = tokio::time::sleep(PROBE_DELAY), if has_more => {}
                 }
             }
         };
-        if let Ok(Some(server)) = tokio::time::timeout(HEDGE_MAX, look).await {
-            self.put_first(server);
+        if let Ok(Some(server)) = tokio::time::timeout(PROBE_TIMEOUT, search).await {
+            self.prefer(&server);
         }
     }
 
-    async fn answers(&self, server: &str) -> bool {
-        let Ok(mut services) = self.services(server).await else { return false };
-        services.cluster.get_cluster(v1::GetClusterRequest {}).await.is_ok()
+    /// Returns `server` if it responds.
+    async fn probe(&self, server: Box<str>) -> Option<Box<str>> {
+        let mut services = self.pool.get(&server).await.ok()?;
+        services.cluster.get_cluster(v1::GetClusterRequest {}).await.ok().map(|_| server)
     }
 
-    fn put_first(&self, server: &str) {
-        self.answered.set(true);
-        let mut servers = self.servers.borrow_mut();
-        if let Some(place) = servers.iter().position(|known| **known == *server) {
-            servers.rotate_left(place);
-        }
-    }
-
-    async fn send(&self, server: Box<str>, again: bool, ask: &Ask<'_>) -> Ending {
-        let services = match self.services(&server).await {
-            Ok(services) => services,
-            Err(why) => {
-                let why = format!("cannot reach {server}: {why}");
-                let hint = format!(
-                    "check that a scheduler is running at {}; start a local one with `dtask dev`, \
-                     or set the address with --server",
-                    self.servers.borrow().join(", ")
-                );
-                let result = Err(Failure::new(code::UNREACHABLE, why).hint(hint));
-                return Ending { verdict: Verdict::Unreachable, result };
-            }
-        };
-        match ask(Services { again, ..services }).await {
-            Ok(()) => Ending { verdict: Verdict::Answered, result: Ok(()) },
-            Err(status) => {
-                let (verdict, mut failure) = judge(&status);
-                if Fault::from_status(&status).is_some_and(|it| it.is(Reason::WrongPort)) {
-                    failure = Failure::usage(format!("--server {server}: {}", failure.message));
-                }
-                if verdict == Verdict::Unknown {
-                    self.connected.borrow_mut().remove(&server);
-                }
-                Ending { verdict, result: Err(failure) }
-            }
-        }
-    }
-
-    async fn services(&self, server: &str) -> Result<Services, String> {
-        if let Some(services) = self.connected.borrow().get(server) {
-            return Ok(services.clone());
-        }
-        let services = Services::new(connect(server).await?);
-        self.connected.borrow_mut().insert(server.into(), services.clone());
-        Ok(services)
-    }
-
-    fn done(
-        &self,
-        outcome: Outcome,
-        repeat: Repeat,
-        latest: Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        match (outcome, latest) {
-            (Outcome::Answered { attempt: _, server }, answer) => {
-                self.put_first(&server);
-                answer
-            }
-            (Outcome::Unknown, _) => {
-                let failure = Failure::from(Fault::outcome_unknown());
-                Err(match repeat {
-                    Repeat::Read | Repeat::SameId => failure,
-                    Repeat::Once => {
-                        failure.hint("check whether the request was applied before you repeat it")
-                    }
-                })
-            }
-            (Outcome::Busy, Err(why)) => Err(Failure { code: code::REFUSED, ..why }),
-            (Outcome::Unreachable, Err(why)) => {
-                let hint = if socket_of(&self.servers.borrow().join(", ")).is_some() {
-                    "the admin socket exists only while a secured node is running, and only that \
-                     node's user and root can connect"
-                } else if why.hint.is_empty() {
-                    "run `dtask cluster status` to see which nodes are up"
-                } else {
-                    &why.hint
-                };
-                let failure = Failure::new(code::UNREACHABLE, &why.message).hint(hint);
-                Err(Failure { no_effect: true, ..failure })
-            }
-            (Outcome::Busy | Outcome::Unreachable, Ok(answer)) => Ok(answer),
+    fn prefer(&self, server: &str) {
+        let mut servers = lock(&self.servers);
+        servers.has_responded = true;
+        if let Some(position) = servers.addresses.iter().position(|known| **known == *server) {
+            servers.addresses.rotate_left(position);
         }
     }
 
     fn now(&self) -> Now {
-        let micros = u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let micros = u64::try_from(self.created.elapsed().as_micros()).unwrap_or(u64::MAX);
         Now { mono: Instant::from_micros(micros), wall: when::now() }
     }
 }
 
-impl Services {
-    fn new(channel: Channel) -> Self {
-        let max = limits::MESSAGE_BYTES_MAX;
-        Self {
-            tasks: TaskServiceClient::new(channel.clone())
-                .max_decoding_message_size(max)
-                .max_encoding_message_size(max),
-            overview: OverviewServiceClient::new(channel.clone()).max_decoding_message_size(max),
-            queues: QueueServiceClient::new(channel.clone()).max_decoding_message_size(max),
-            workers: WorkerAdminServiceClient::new(channel.clone()).max_decoding_message_size(max),
-            cluster: ClusterServiceClient::new(channel.clone()).max_decoding_message_size(max),
-            access: AccessServiceClient::new(channel).max_decoding_message_size(max),
-            again: false,
-        }
-    }
-}
-
-/// What a status means for the call, and for the caller if it is final.
-fn judge(status: &Status) -> (Verdict, Failure) {
-    if let Some(fault) = Fault::from_status(status) {
-        let retry_after = fault.0.retry_after.unwrap_or_default();
-        let verdict = match fault.reason() {
-            Some(Reason::NoLeader) => Verdict::NotLeader { leader: None },
-            // Without a time to retry after it is final: a re-send whose id may be forgotten.
-            Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_some() => Verdict::Unknown,
-            Some(Reason::Unavailable | Reason::QueueFull) => {
-                Verdict::Busy { retry_after_ms: u64::try_from(retry_after).unwrap_or(0) }
-            }
-            _ => Verdict::Answered,
-        };
-        return (verdict, fault.into());
-    }
-    if net::is_closed(status) {
-        let failure = Failure::new(code::REFUSED, "this cluster requires authentication");
-        let hint = "pass --access FILE or set DTASK_ACCESS; on a node's machine, you can also use \
-                    --socket DATA-DIRECTORY";
-        return (Verdict::Answered, failure.hint(hint));
-    }
-    let text = status.message();
-    match status.code() {
-        // The transport's: the request may have arrived before it broke.
-        Code::Unavailable
-        | Code::Unknown
-        | Code::Cancelled
-        | Code::DeadlineExceeded
-        | Code::Internal
-        | Code::Aborted
-        | Code::DataLoss => {
-            (Verdict::Unknown, Failure::new(code::UNREACHABLE, format!("connection lost: {text}")))
-        }
-        Code::Ok
-        | Code::InvalidArgument
-        | Code::NotFound
-        | Code::AlreadyExists
-        | Code::PermissionDenied
-        | Code::ResourceExhausted
-        | Code::FailedPrecondition
-        | Code::OutOfRange
-        | Code::Unimplemented
-        | Code::Unauthenticated => {
-            let message = format!("{:?}: {text}", status.code());
-            let hint = "check that the server is a DTask node of the same version";
-            (Verdict::Answered, Failure::new(code::REFUSED, message).hint(hint))
-        }
-    }
-}
-
-/// A connection to a node.
-async fn connect(address: &str) -> Result<Channel, String> {
-    let path = socket_of(address);
-    let host = if path.is_some() { "localhost" } else { address };
-    let endpoint = Endpoint::from_shared(format!("http://{host}"))
-        .map_err(|_| "invalid address; use HOST:PORT".to_owned())?;
-    let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
-    #[cfg(not(madsim))]
-    if let Some(path) = path {
-        return net::reach_socket(&endpoint, path).await.map_err(|error| cause(&error));
-    }
-    net::reach(&endpoint).await.map_err(|error| cause(&error))
-}
-
-/// Spreads the retries of many callers.
-#[cfg(not(madsim))]
-fn seed() -> u64 {
-    u64::from(std::process::id())
-}
-
-/// In simulation a run must not depend on the process that it happens in.
-#[cfg(madsim)]
-const fn seed() -> u64 {
-    1
-}
-
-#[cfg(all(test, not(madsim)))]
-mod tests {
-    use super::*;
-
-    fn verdict(fault: Fault) -> Verdict {
-        judge(&fault.into_status()).0
-    }
-
-    #[test]
-    fn refusals_are_final_and_a_missing_leader_is_not() {
-        assert_eq!(verdict(Fault::not_found("task", "a")), Verdict::Answered);
-        assert_eq!(verdict(Fault::invalid("queue", "too long", "")), Verdict::Answered);
-        assert_eq!(verdict(Fault::no_leader()), Verdict::NotLeader { leader: None });
-        assert_eq!(verdict(Fault::outcome_unknown()), Verdict::Unknown);
-        assert!(matches!(verdict(Fault::stopping()), Verdict::Busy { .. }));
-    }
-
-    #[test]
-    fn a_broken_connection_leaves_the_outcome_unknown() {
-        assert_eq!(judge(&Status::unknown("error reading a body")).0, Verdict::Unknown);
-        assert_eq!(judge(&Status::unimplemented("no such service")).0, Verdict::Answered);
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

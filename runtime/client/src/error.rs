@@ -1,184 +1,136 @@
-//! How a command fails: one line, a hint with the remedy, and an exit code.
+//! The errors of a [`ClusterClient`](crate::ClusterClient), and which of them allow a retry.
 
-use std::fmt;
-use std::io;
-
-use dtask_core::spec::FieldError;
-use tonic::Code;
+use dtask_core::client::{Repeat, Verdict};
+use tonic::{Code, Status};
 
 use crate::api::{Fault, Reason};
+use crate::net;
 
-/// The exit codes of docs/reference/errors.md.
-pub mod code {
-    /// Done.
-    pub const DONE: u8 = 0;
-    /// The task failed; of `dtask apply`: some failed, or there are changes.
-    pub const TASK_FAILED: u8 = 1;
-    /// Usage, or invalid input.
-    pub const USAGE: u8 = 2;
-    /// Not found.
-    pub const NOT_FOUND: u8 = 3;
-    /// Refused, or degraded.
-    pub const REFUSED: u8 = 4;
-    /// Unreachable; nothing was done.
-    pub const UNREACHABLE: u8 = 5;
-    /// Outcome unknown; repeat with the same id.
-    pub const UNKNOWN: u8 = 6;
-    /// The wait timed out.
-    pub const WAIT_TIMED_OUT: u8 = 7;
-    /// `dtask run`: the command succeeded, and part of its output is lost.
-    pub const OUTPUT_LOST: u8 = 123;
-    /// `dtask run`: the command ran longer than its timeout.
-    pub const RUN_TIMED_OUT: u8 = 124;
-    /// `dtask run`: DTask itself failed.
-    pub const RUN_FAILED: u8 = 125;
-    /// `dtask run`: added to the number of the signal that ended the command.
-    pub const SIGNAL: u8 = 128;
+/// Why a request failed after all of its retries.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Error {
+    /// A server gave a final response, which a retry would not change.
+    #[error("{0}")]
+    Refused(SendError),
+    /// A node asked the client to wait, and the time ran out. The request had no effect.
+    #[error("{cause}")]
+    Busy {
+        cause: SendError,
+        /// The API error in the last response. `cause` may be a later failure to get a response.
+        refusal: Option<Box<Fault>>,
+    },
+    /// No node responded, or none knew a leader. The request had no effect.
+    #[error("{0}")]
+    Unreachable(SendError),
+    /// The request may have been applied. The value says whether it is safe to repeat.
+    #[error("{}", Fault::outcome_unknown().0.detail)]
+    OutcomeUnknown(Repeat),
 }
 
-/// Why a command ends without success.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
-    /// The exit code.
-    pub code: u8,
-    /// One line, lower case; empty ends quietly.
-    pub message: String,
-    /// What to do about it; empty when there is nothing to say.
-    pub hint: String,
-    /// The request certainly had no effect. The printed error says so after the message.
-    pub no_effect: bool,
+/// Why sending a request to one node failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum SendError {
+    #[error("the request was not sent to any node")]
+    NotSent,
+    #[error("cannot reach {server}: {cause}")]
+    Connect { server: Box<str>, cause: String },
+    #[error("a node did not respond in time")]
+    TimedOut,
+    #[error("connection lost: {0}")]
+    ConnectionLost(String),
+    #[error("{}", .0.message())]
+    Api(Fault),
+    /// The address is a node's HTTP port.
+    #[error("--server {server}: {}", fault.message())]
+    WrongPort { server: Box<str>, fault: Box<Fault> },
+    /// The node is secured, and the client has no credentials.
+    #[error("this cluster requires authentication")]
+    AuthenticationRequired,
+    /// The server returned a gRPC status that is not one of DTask's errors.
+    #[error("{code:?}: {message}")]
+    Unexpected { code: Code, message: String },
 }
 
-impl Failure {
-    /// A failure with its exit code.
-    pub fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), hint: String::new(), no_effect: false }
-    }
-
-    /// Wrong usage.
-    pub fn usage(message: impl Into<String>) -> Self {
-        Self::new(code::USAGE, message)
-    }
-
-    /// Output failed. A reader that has left ends the command quietly (`dtask … | head`).
-    pub fn output(error: io::Error) -> Self {
-        match error.kind() {
-            io::ErrorKind::BrokenPipe => Self::quiet(code::DONE),
-            _ => Self::new(code::REFUSED, format!("cannot write output: {error}")),
+impl SendError {
+    /// Returns the remedy if it is the same for the CLI and the SDK, or else an empty string.
+    pub const fn hint(&self) -> &'static str {
+        match self {
+            Self::AuthenticationRequired => {
+                "pass --access FILE or set DTASK_ACCESS; on a node's machine, you can also use \
+                 --socket DATA-DIRECTORY"
+            }
+            Self::Unexpected { .. } => "check that the server is a DTask node of the same version",
+            Self::NotSent
+            | Self::Connect { .. }
+            | Self::TimedOut
+            | Self::ConnectionLost(_)
+            | Self::Api(_)
+            | Self::WrongPort { .. } => "",
         }
     }
-
-    /// Ends with this code and says nothing.
-    pub fn quiet(code: u8) -> Self {
-        Self::new(code, "")
-    }
-
-    /// The same, with a remedy.
-    #[must_use]
-    pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = hint.into();
-        self
-    }
 }
 
-impl fmt::Display for Failure {
-    /// `error: …` and, on a line of its own, `hint: …`.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "error: {}", self.message)?;
-        if self.no_effect {
-            f.write_str("; nothing was changed")?;
-        }
-        if !self.hint.is_empty() {
-            write!(f, "\nhint: {}", self.hint)?;
-        }
-        Ok(())
-    }
-}
-
-impl From<Fault> for Failure {
-    /// What a node refused.
-    fn from(fault: Fault) -> Self {
-        let exit = match (fault.code(), fault.reason()) {
-            (_, Some(Reason::OutcomeUnknown)) => code::UNKNOWN,
-            (_, Some(Reason::NoLeader)) => code::UNREACHABLE,
-            (Code::InvalidArgument | Code::OutOfRange, _) => code::USAGE,
-            (Code::NotFound, _) => code::NOT_FOUND,
-            _ => code::REFUSED,
+/// Converts a status into the input for the retry state machine and the error for the caller.
+pub(crate) fn classify(status: &Status) -> (Verdict, SendError) {
+    if let Some(fault) = Fault::from_status(status) {
+        let retry_after = fault.0.retry_after.unwrap_or_default();
+        let verdict = match fault.reason() {
+            Some(Reason::NoLeader) => Verdict::NotLeader { leader: None },
+            // Without `retry_after` it is final: the cluster may have forgotten the request's id.
+            Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_some() => Verdict::Unknown,
+            Some(Reason::Unavailable | Reason::QueueFull) => {
+                Verdict::Busy { retry_after_ms: u64::try_from(retry_after).unwrap_or(0) }
+            }
+            _ => Verdict::Answered,
         };
-        let hints: Vec<_> = fault
-            .0
-            .errors
-            .iter()
-            .filter(|error| !error.hint.is_empty())
-            .map(|error| match fault.0.errors.len() {
-                1 => error.hint.clone(),
-                _ => format!("{}: {}", error.field, error.hint),
-            })
-            .collect();
-        let hint = match fault.reason() {
-            // No time to retry after: a repeat would be told the same.
-            Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_none() => {
-                "run `dtask task get ID` to check whether it ran; to run it again, use a new --id"
-                    .to_owned()
-            }
-            Some(Reason::OutcomeUnknown) => {
-                "repeat the command; when submitting a task, use the same --id".to_owned()
-            }
-            Some(Reason::IdConflict) => {
-                "to change an existing task, use `dtask task update ID`".to_owned()
-            }
-            Some(Reason::Deleted) => "run the command again to submit it as a new task".to_owned(),
-            _ => hints.join("; "),
-        };
-        // Nodes of release e756e8d6 append this, which is wrong after a partly finished command.
-        Self::new(exit, fault.0.detail.trim_end_matches("; nothing was done")).hint(hint)
+        return (verdict, SendError::Api(fault));
+    }
+    if net::is_closed(status) {
+        return (Verdict::Answered, SendError::AuthenticationRequired);
+    }
+    let (code, message) = (status.code(), status.message().to_owned());
+    match code {
+        // These come from the transport, and the request may have arrived before it broke.
+        Code::Unavailable
+        | Code::Unknown
+        | Code::Cancelled
+        | Code::DeadlineExceeded
+        | Code::Internal
+        | Code::Aborted
+        | Code::DataLoss => (Verdict::Unknown, SendError::ConnectionLost(message)),
+        Code::Ok
+        | Code::InvalidArgument
+        | Code::NotFound
+        | Code::AlreadyExists
+        | Code::PermissionDenied
+        | Code::ResourceExhausted
+        | Code::FailedPrecondition
+        | Code::OutOfRange
+        | Code::Unimplemented
+        | Code::Unauthenticated => (Verdict::Answered, SendError::Unexpected { code, message }),
     }
 }
 
-impl From<FieldError> for Failure {
-    fn from(error: FieldError) -> Self {
-        Self::usage(format!("{}: {}", error.field, error.detail)).hint(error.hint)
-    }
-}
-
-#[cfg(all(test, not(madsim)))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn faults_have_the_exit_codes_of_the_interface() {
-        let cases = [
-            (Fault::invalid("queue", "too long", "shorten it"), code::USAGE),
-            (Fault::not_found("task", "a"), code::NOT_FOUND),
-            (Fault::new(Code::AlreadyExists, Reason::IdConflict, "taken"), code::REFUSED),
-            (Fault::new(Code::ResourceExhausted, Reason::QueueFull, "full"), code::REFUSED),
-            (Fault::history_unavailable(), code::REFUSED),
-            (Fault::no_leader(), code::UNREACHABLE),
-            (Fault::outcome_unknown(), code::UNKNOWN),
-        ];
-        for (fault, exit) in cases {
-            assert_eq!(Failure::from(fault.clone()).code, exit, "{fault:?}");
-        }
+    fn verdict(fault: Fault) -> Verdict {
+        classify(&fault.into_status()).0
     }
 
     #[test]
-    fn only_no_effect_claims_that_nothing_changed() {
-        let detail = "no leader is known; nothing was done";
-        let from_old_node = Failure::from(Fault::new(Code::Unavailable, Reason::NoLeader, detail));
-        assert_eq!(from_old_node.to_string(), "error: no leader is known");
-        let failure = Failure { no_effect: true, ..from_old_node };
-        assert_eq!(failure.to_string(), "error: no leader is known; nothing was changed");
+    fn refusals_are_final_and_a_missing_leader_is_not() {
+        assert_eq!(verdict(Fault::not_found("task", "a")), Verdict::Answered);
+        assert_eq!(verdict(Fault::invalid("queue", "too long", "")), Verdict::Answered);
+        assert_eq!(verdict(Fault::no_leader()), Verdict::NotLeader { leader: None });
+        assert_eq!(verdict(Fault::outcome_unknown()), Verdict::Unknown);
+        assert!(matches!(verdict(Fault::stopping()), Verdict::Busy { .. }));
     }
 
     #[test]
-    fn a_closed_pipe_is_a_quiet_exit() {
-        let failure = Failure::output(io::Error::from(io::ErrorKind::BrokenPipe));
-        assert_eq!(failure, Failure::quiet(code::DONE));
-    }
-
-    #[test]
-    fn a_failure_is_one_line_and_a_hint() {
-        let failure = Failure::from(Fault::invalid("queue", "too long", "shorten it"));
-        assert_eq!(failure.to_string(), "error: queue: too long\nhint: shorten it");
+    fn broken_connection_leaves_the_outcome_unknown() {
+        assert_eq!(classify(&Status::unknown("error reading a body")).0, Verdict::Unknown);
+        assert_eq!(classify(&Status::unimplemented("no such service")).0, Verdict::Answered);
     }
 }

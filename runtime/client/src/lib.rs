@@ -9,16 +9,22 @@ pub mod address;
 pub mod admin_socket;
 pub mod api;
 pub mod cause;
-pub mod client;
+mod client;
 pub mod clock;
 #[cfg(not(madsim))]
 pub mod credentials;
-pub mod error;
+mod error;
 #[cfg(not(madsim))]
 pub mod files;
 pub mod net;
 pub mod percent;
 #[cfg(not(madsim))]
 pub mod platform;
+mod pool;
 #[cfg(not(madsim))]
 pub mod this_thread;
+
+pub use client::ClusterClient;
+pub use error::{Error, SendError};
+pub use net::ClientConfig;
+pub use pool::Services;

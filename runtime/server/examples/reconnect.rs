@@ -23,7 +23,6 @@ mod crowd {
 
     use anyhow::{Context as _, Result, bail, ensure};
     use dtask_client::credentials::access::Access;
-    use dtask_client::credentials::identity::Identity;
     use dtask_client::credentials::keys;
     use dtask_client::credentials::proof::Proof;
     use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
@@ -64,14 +63,14 @@ mod crowd {
         let files = getrlimit(Resource::Nofile).maximum;
         ensure!(files.is_none_or(|it| it >= 2 * workers), "`ulimit -Hn` must be {}", 2 * workers);
         setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files })?;
-        let (cluster, access) = closed_cluster()?;
+        let (cluster, access, admin) = closed_cluster()?;
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(access.authority.as_bytes())?)?;
         let mut tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         tls.alpn_protocols = vec![b"h2".to_vec()];
         let watcher = Builder::new_current_thread().enable_all().build()?;
-        let before =
-            watcher.block_on(async { look(&mut connect(&cluster.address(1)).await?).await })?;
+        let before = watcher
+            .block_on(async { look(&mut connect(&admin, &cluster.address(1)).await?).await })?;
         let crowd = Arc::new(Crowd {
             leader: cluster.address(before.leader.context("nobody leads")? as usize),
             token: access.token,
@@ -80,7 +79,7 @@ mod crowd {
             dials: Semaphore::new(64),
             welcomed: Semaphore::new(0),
         });
-        let mut leader = watcher.block_on(connect(&crowd.leader))?;
+        let mut leader = watcher.block_on(connect(&admin, &crowd.leader))?;
         let theirs = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let mut watch = |what: &str, part| {
             println!("{workers} {what}");
@@ -97,12 +96,14 @@ mod crowd {
         Ok(())
     }
 
-    fn closed_cluster() -> Result<(Cluster, Access)> {
+    fn closed_cluster() -> Result<(Cluster, Access, dtask_client::ClientConfig)> {
         let mut cluster = Cluster::new(3)?;
         let [key, out] =
             ["key", "access"].map(|it| cluster.folder().join(it).display().to_string());
         keys::make(key.as_ref()).map_err(anyhow::Error::msg)?;
-        Identity::of_proof(&Proof::Key(key.clone().into())).map_err(anyhow::Error::msg)?.show();
+        let admin = dtask_client::ClientConfig::default()
+            .with_credentials_from(&Proof::Key(key.clone().into()));
+        let admin = admin.map_err(anyhow::Error::msg)?;
         for id in cluster.ids() {
             cluster.place(id).words = vec!["--cluster-key".to_owned(), key.clone()];
         }
@@ -111,13 +112,13 @@ mod crowd {
             ["token", "create", "w", "--role", "worker", "--out", &out, "--cluster-key", &key];
         let (code, said) = say(&cluster.servers(), &make)?;
         ensure!(code == 0, "{said}");
-        Ok((cluster, Access::read(out.as_ref()).map_err(anyhow::Error::msg)?))
+        Ok((cluster, Access::read(out.as_ref()).map_err(anyhow::Error::msg)?, admin))
     }
 
     type Node = ClusterServiceClient<dtask_client::net::Channel>;
 
-    async fn connect(address: &str) -> Result<Node> {
-        Ok(ClusterServiceClient::new(dtask_client::net::connect(address).await?))
+    async fn connect(admin: &dtask_client::ClientConfig, address: &str) -> Result<Node> {
+        Ok(ClusterServiceClient::new(admin.connect(address).await?))
     }
 
     /// Goes the way of a heartbeat: a connection, the inbox, a turn.

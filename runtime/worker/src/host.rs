@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::pin::pin;
 
+use dtask_client::ClientConfig;
 use dtask_client::clock::{Clock, SystemClock};
 use dtask_core::id::Token;
 use dtask_core::limits;
@@ -82,6 +83,7 @@ pub(super) async fn run(
 
 /// The machine and what its effects need.
 struct Host {
+    client: ClientConfig,
     clock: SystemClock,
     driver: Driver<Worker>,
     drain_timeout: std::time::Duration,
@@ -110,6 +112,7 @@ impl Host {
         })
         .with_kill_grace(config.handlers.grace.kill);
         Self {
+            client: config.client,
             clock: Default::default(),
             driver: Driver::new(machine),
             drain_timeout: config.drain_timeout,
@@ -148,9 +151,9 @@ impl Host {
     fn perform_one(&mut self, now: Now, effect: Effect) {
         match effect {
             Effect::Connect { connection, server } => {
-                let findings = self.search.findings.clone();
+                let (client, findings) = (self.client.clone(), self.search.findings.clone());
                 self.session =
-                    Some(Session::open(connection, server, findings, self.inbox.clone()));
+                    Some(Session::open(connection, client, server, findings, self.inbox.clone()));
             }
             Effect::Disconnect { connection } => {
                 self.session.take_if(|session| session.connection() == connection);

@@ -38,6 +38,7 @@ pub mod watchdog;
 
 use std::time::Duration;
 
+use dtask_client::ClientConfig;
 use dtask_core::id::InstanceId;
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
@@ -59,6 +60,8 @@ pub struct WorkConfig {
     pub instance: InstanceId,
     /// gRPC `host:port` of the nodes to ask, at least one.
     pub servers: Vec<String>,
+    /// The credentials and the namespace.
+    pub client: ClientConfig,
     /// How many attempts it runs at once.
     pub slots: u32,
     /// Queues that it serves; empty means all.

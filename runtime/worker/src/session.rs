@@ -2,7 +2,7 @@
 
 mod outgoing;
 
-use dtask_client::net;
+use dtask_client::{ClientConfig, net};
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::id::SessionId;
 use dtask_core::limits;
@@ -29,6 +29,7 @@ impl Session {
     /// Begins to connect; `inbox` hears `Connected`, frames, and at last `Disconnected`.
     pub(super) fn open(
         connection: ConnectionId,
+        client: ClientConfig,
         server: Box<str>,
         findings: Findings,
         inbox: mpsc::Sender<Input>,
@@ -40,7 +41,7 @@ impl Session {
             let activity = net::Activity::ignoring_unblocked_writes();
             let ended = tokio::select! {
                 biased;
-                ended = converse(connection, &server, queue, &activity, &findings, &inbox) => ended,
+                ended = converse(connection, &client, &server, queue, &activity, &findings, &inbox) => ended,
                 () = report_transfers(connection, &activity, &inbox) => Ok(()),
             };
             if let Err(status) = ended {
@@ -86,13 +87,14 @@ async fn report_transfers(
 
 async fn converse(
     connection: ConnectionId,
+    client: &ClientConfig,
     server: &str,
     queue: Outgoing,
     activity: &net::Activity,
     findings: &Findings,
     inbox: &mpsc::Sender<Input>,
 ) -> Result<(), Status> {
-    let channel = net::connect_with(server, activity.clone()).await?;
+    let channel = client.connect_with(server, activity.clone()).await?;
     let mut client = WorkerServiceClient::new(channel)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);

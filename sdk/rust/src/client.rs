@@ -7,31 +7,40 @@ mod read;
 mod submit;
 
 use std::panic::AssertUnwindSafe;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dtask_client::api::when;
+use dtask_client::{ClientConfig, ClusterClient, Services};
+use dtask_core::client::Repeat;
 use dtask_core::time::Timestamp;
 use dtask_server::serve::skipping::Calendar;
+use tonic::{Response, Status};
 
 pub use self::list::Filter;
 pub use self::submit::{Accepted, Submitted};
-use crate::line::Line;
+use crate::error::Error;
 use crate::middleware::submit::Layer;
 use crate::middleware::{NextSubmit, Submission};
-use crate::{Error, environment};
+use crate::target::Target;
 
 /// A client for submitting and managing tasks in a DTask cluster.
 ///
-/// Clones share their connections. Each request looks for a leader for up to 30 seconds. If a
+/// Clones share their connections, and can be used on any tokio runtime that has I/O and time
+/// enabled.
+///
+/// Each request looks for a leader for up to 30 seconds. If a
 /// response is lost, the client repeats the request in a way that the cluster applies only once.
 /// Any request can fail with `UNREACHABLE` or an authentication error, and a request that changes
 /// something can fail with `OUTCOME_UNKNOWN`; see [`Error::reason`].
 #[derive(Clone, Debug)]
 pub struct Client {
-    pub(crate) line: Line,
+    /// `AssertUnwindSafe`, here and below, keeps `Client` unwind safe.
+    pub(crate) cluster: Arc<AssertUnwindSafe<ClusterClient>>,
     /// The test kit's simulated clock, which replaces the system clock.
-    calendar: Option<Calendar>,
-    /// Outermost first. The wrapper keeps `Client` unwind safe, as it is without middleware.
+    pub(crate) calendar: Option<Calendar>,
+    /// Ordered from outermost to innermost.
     pub(crate) middleware: Arc<AssertUnwindSafe<Vec<Layer>>>,
 }
 
@@ -51,18 +60,28 @@ impl Client {
     /// Creates a client for the scheduler nodes at the given gRPC addresses (`host:port`).
     ///
     /// An empty list selects the addresses as [`Client::from_env`] does. If `DTASK_ACCESS` is set,
-    /// the whole process authenticates with the token in that access file.
+    /// the client authenticates with the token in that access file.
     ///
     /// # Errors
-    /// - `SETUP` if the access file is unreadable or invalid, or the client's thread cannot start.
+    /// - `SETUP` if the access file is unreadable or invalid.
     /// - `FIELD_INVALID` if `DTASK_NAMESPACE` is not a valid name.
     pub fn new(servers: impl IntoIterator<Item = impl Into<String>>) -> Result<Self, Error> {
-        Self::of(environment::enter(servers.into_iter().map(Into::into).collect())?, None)
+        Self::builder().servers(servers).build()
     }
 
-    pub(crate) fn of(servers: Vec<String>, calendar: Option<Calendar>) -> Result<Self, Error> {
-        let line = Line::to(servers).map_err(Error::setup)?;
-        Ok(Self { line, calendar, middleware: Arc::default() })
+    /// Returns a builder for a client with its own access file or namespace.
+    ///
+    /// ```no_run
+    /// let shop = dtask::Client::builder().access_file("shop.access").namespace("shop").build()?;
+    /// # Ok::<(), dtask::Error>(())
+    /// ```
+    pub fn builder() -> ClientBuilder {
+        ClientBuilder(Target::default())
+    }
+
+    pub(crate) fn with_config(servers: &[String], config: ClientConfig) -> Self {
+        let cluster = Arc::new(AssertUnwindSafe(ClusterClient::new(servers, config)));
+        Self { cluster, calendar: None, middleware: Arc::default() }
     }
 
     /// Adds middleware that wraps each [`Client::submit`] and [`Client::submit_many`]. The first
@@ -93,7 +112,52 @@ impl Client {
         Self { middleware: Arc::new(AssertUnwindSafe(layers)), ..self }
     }
 
+    /// Sends a request, and resends it as far as `repeat` allows.
+    pub(crate) async fn call<T: Send, F>(
+        &self,
+        repeat: Repeat,
+        request: impl Fn(Services) -> F + Sync,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>> + Send,
+    {
+        self.cluster.call(Duration::ZERO, repeat, request).await.map_err(Error::request)
+    }
+
     pub(crate) fn now(&self) -> Timestamp {
         self.calendar.as_ref().map_or_else(when::now, Calendar::now)
+    }
+}
+
+/// A builder for a [`Client`]. Settings that you do not make come from the environment, as for
+/// [`Client::from_env`].
+#[derive(Clone, Debug)]
+#[must_use = "a builder does nothing until you call `build`"]
+pub struct ClientBuilder(Target);
+
+impl ClientBuilder {
+    /// Sets the gRPC addresses (`host:port`) of the scheduler nodes. The default is `DTASK_SERVER`,
+    /// or else the addresses in the access file.
+    pub fn servers(self, servers: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self(Target { servers: servers.into_iter().map(Into::into).collect(), ..self.0 })
+    }
+
+    /// Sets the access file, which `dtask token create` writes. The default is `DTASK_ACCESS`.
+    pub fn access_file(self, path: impl Into<PathBuf>) -> Self {
+        Self(Target { access_file: Some(path.into()), ..self.0 })
+    }
+
+    /// Sets the namespace, or selects none if `name` is empty. The default is `DTASK_NAMESPACE`.
+    pub fn namespace(self, name: &str) -> Self {
+        Self(Target { namespace: Some(name.to_owned()), ..self.0 })
+    }
+
+    /// Reads the access file and creates the client, which connects on its first request.
+    ///
+    /// # Errors
+    /// The same as for [`Client::new`].
+    pub fn build(self) -> Result<Client, Error> {
+        let (servers, config) = self.0.resolve()?;
+        Ok(Client::with_config(&servers, config))
     }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dtask_client::SendError;
 use dtask_client::api::Fault;
 use dtask_server::convert::spec;
 use dtask_worker::TaskError;
@@ -92,6 +93,24 @@ impl Error {
             fields.map(|it| InvalidField { field: it.field, detail: it.detail, hint: it.hint });
         let retry_after = error.retry_after.map(time::from_millis);
         Self { fields: fields.collect(), retry_after, ..plain }
+    }
+
+    pub(crate) fn request(error: dtask_client::Error) -> Self {
+        use dtask_client::Error::{Busy, OutcomeUnknown, Refused, Unreachable};
+        match error {
+            OutcomeUnknown(_) => Self::new("OUTCOME_UNKNOWN", error),
+            Unreachable(cause) => Self::new(
+                "UNREACHABLE",
+                format!("{cause}; start a scheduler with `dtask dev`, or set DTASK_SERVER"),
+            ),
+            Refused(SendError::Api(fault)) => Self::refused(fault),
+            Refused(SendError::WrongPort { fault, .. }) | Busy { refusal: Some(fault), .. } => {
+                Self::refused(*fault)
+            }
+            Refused(cause) | Busy { cause, .. } => {
+                Self::setup(format!("{cause}; {}", cause.hint()))
+            }
+        }
     }
 
     pub(crate) fn field(wrong: dtask_core::spec::FieldError) -> Self {

@@ -10,11 +10,11 @@ mod environment;
 mod error;
 mod info;
 mod items;
-mod line;
 pub mod middleware;
 mod new_task;
 pub mod options;
 mod schedule;
+mod target;
 mod task;
 #[cfg(feature = "opentelemetry")]
 mod telemetry;
@@ -26,7 +26,7 @@ mod worker;
 mod workflow;
 
 pub use call::Call;
-pub use client::{Accepted, Client, Filter, Submitted};
+pub use client::{Accepted, Client, ClientBuilder, Filter, Submitted};
 pub use context::Context;
 pub use error::{Error, ErrorKind, Failure, InvalidField};
 pub use info::{PauseInfo, RunInfo, Status, StepInfo, TaskInfo, WaitInfo};

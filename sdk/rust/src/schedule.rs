@@ -52,9 +52,8 @@ pub(crate) async fn declare(client: &Client, spec: v1::TaskSpec) -> Result<(), E
 async fn update(client: &Client, spec: &v1::TaskSpec) -> Result<bool, Error> {
     let edit =
         v1::UpdateTaskRequest { task: Some(spec.clone()), replace: true, ..Default::default() };
-    let updated = client
-        .line
-        .call(Repeat::SameId, async move |mut to| to.tasks.update_task(edit.clone()).await);
+    let updated =
+        client.call(Repeat::SameId, async |mut to| to.tasks.update_task(edit.clone()).await);
     let (task, refused) = match updated.await {
         Ok(task) => (task, false),
         Err(error) if error.reason() == "TERMINAL" => (client.fetch(&spec.id).await?, true),

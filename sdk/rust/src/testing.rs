@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use dtask_client::ClientConfig;
 use dtask_core::client::Repeat;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
@@ -31,20 +32,21 @@ pub struct Scheduler {
     client: Client,
     calendar: Calendar,
     worker: JoinSet<Result<Drained, WorkError>>,
-    home: Home,
+    node: TempNode,
 }
 
 /// The node and its directory, which outlives it.
 #[derive(Debug)]
-struct Home {
-    node: Option<Running>,
-    folder: PathBuf,
+pub(crate) struct TempNode {
+    pub(crate) running: Option<Running>,
+    pub(crate) folder: PathBuf,
 }
 
 impl Scheduler {
     /// Starts a scheduler and `worker`, and returns once the worker has connected.
     ///
-    /// The worker's middleware runs as it does in production.
+    /// The worker's middleware runs as it does in production. Its addresses, access file and
+    /// namespace are ignored.
     ///
     /// `moment` is the initial time of the simulated clock, such as `2026-01-01T00:00:00Z`.
     ///
@@ -53,15 +55,15 @@ impl Scheduler {
     /// cannot start.
     pub async fn start(moment: &str, worker: Worker) -> Result<Self, Error> {
         let moment = parse_time("moment", moment, None).map_err(Error::field)?;
-        let folder = std::env::temp_dir().join(format!("dtask-test-{}", uuid::Uuid::now_v7()));
-        let home = Home { node: None, folder };
-        let config = home.config().map_err(Error::setup)?;
-        let (node, calendar) = node::start_skipping(config, moment).map_err(Error::setup)?;
-        let servers = vec![node.grpc.to_string()];
-        let client = Client::of(servers.clone(), Some(calendar.clone()))?;
-        let mut kit = Self { client, calendar, worker: JoinSet::new(), home };
-        kit.home.node = Some(node);
-        let config = worker.servers(servers).config("test".to_owned())?;
+        let node = TempNode::new();
+        let config = node.config().map_err(Error::setup)?;
+        let (running, calendar) = node::start_skipping(config, moment).map_err(Error::setup)?;
+        let servers = vec![running.grpc.to_string()];
+        let mut client = Client::with_config(&servers, ClientConfig::default());
+        client.calendar = Some(calendar.clone());
+        let mut kit = Self { client, calendar, worker: JoinSet::new(), node };
+        kit.node.running = Some(running);
+        let config = worker.config("test".to_owned(), servers, ClientConfig::default())?;
         kit.worker.spawn(dtask_worker::run(config, std::future::pending()));
         while !kit.has_worker().await? {
             if let Some(Ok(Err(error))) = kit.worker.try_join_next() {
@@ -98,19 +100,24 @@ impl Scheduler {
 
     #[cfg(test)]
     pub(crate) fn address(&self) -> String {
-        self.home.node.as_ref().map(|node| node.grpc.to_string()).unwrap_or_default()
+        self.node.running.as_ref().map(|node| node.grpc.to_string()).unwrap_or_default()
     }
 
     async fn has_worker(&self) -> Result<bool, Error> {
-        let listed = self.client.line.call(Repeat::Read, async |mut to| {
+        let listed = self.client.call(Repeat::Read, async |mut to| {
             to.workers.list_workers(v1::ListWorkersRequest {}).await
         });
         Ok(!listed.await?.workers.is_empty())
     }
 }
 
-impl Home {
-    fn config(&self) -> std::io::Result<ServeConfig> {
+impl TempNode {
+    pub(crate) fn new() -> Self {
+        let folder = std::env::temp_dir().join(format!("dtask-test-{}", uuid::Uuid::now_v7()));
+        Self { running: None, folder }
+    }
+
+    pub(crate) fn config(&self) -> std::io::Result<ServeConfig> {
         std::fs::create_dir(&self.folder)?;
         let free = || std::net::TcpListener::bind("127.0.0.1:0");
         let (id, grpc) = (NodeId(1), free()?);
@@ -136,9 +143,9 @@ impl Home {
     }
 }
 
-impl Drop for Home {
+impl Drop for TempNode {
     fn drop(&mut self) {
-        if let Some(node) = self.node.take() {
+        if let Some(node) = self.running.take() {
             node.stop();
             let _over_either_way = node.join();
         }

@@ -1,5 +1,6 @@
 //! Tests the crate through its public API, against the scheduler of its test kit.
 
+mod connections;
 mod middleware;
 mod operations;
 mod resends;

@@ -1,8 +1,10 @@
 //! Runs typed handlers and their middleware on the worker of `dtask work`.
 
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dtask_client::ClientConfig;
 use dtask_client::platform::{self, KillTimer};
 use dtask_core::limits;
 use dtask_worker::{self, Handlers, TaskHandle, WorkConfig};
@@ -12,6 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::middleware::attempt::{Handler, Layer};
 use crate::middleware::{NextAttempt, Output};
+use crate::target::Target;
 use crate::{Context, Error, Failure, Task, environment};
 
 /// As `dtask work`.
@@ -35,7 +38,7 @@ pub struct Worker {
     middleware: Vec<Layer>,
     /// Each attempt holds it too: one that blocks outlives a worker that is dropped.
     kill_timer: Arc<OnceLock<Arc<KillTimer>>>,
-    servers: Vec<String>,
+    target: Target,
     slots: Option<u32>,
     queues: Vec<String>,
     labels: Vec<String>,
@@ -48,7 +51,7 @@ impl Worker {
             handlers: Vec::new(),
             middleware: Vec::new(),
             kill_timer: Arc::default(),
-            servers: Vec::new(),
+            target: Target::default(),
             slots: None,
             queues: Vec::new(),
             labels: Vec::new(),
@@ -102,8 +105,21 @@ impl Worker {
 
     /// Sets the gRPC addresses (`host:port`) of the scheduler nodes. The default is the same as for
     /// [`Client::from_env`](crate::Client::from_env).
-    pub fn servers(self, servers: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        Self { servers: servers.into_iter().map(Into::into).collect(), ..self }
+    pub fn servers(mut self, servers: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.target.servers = servers.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Sets the access file, which `dtask token create` writes. The default is `DTASK_ACCESS`.
+    pub fn access_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.target.access_file = Some(path.into());
+        self
+    }
+
+    /// Sets the namespace, or selects none if `name` is empty. The default is `DTASK_NAMESPACE`.
+    pub fn namespace(mut self, name: &str) -> Self {
+        self.target.namespace = Some(name.to_owned());
+        self
     }
 
     /// Sets the maximum number of concurrent attempts. The default is `DTASK_SLOTS`, or else 16.
@@ -155,7 +171,7 @@ impl Worker {
     /// - `OUTCOME_UNKNOWN` if the worker stopped before a leader acknowledged all of its results.
     ///   Those tasks may run again.
     pub async fn run_until(mut self, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
-        self.servers = environment::enter(self.servers)?;
+        let (servers, client) = self.target.clone().resolve()?;
         self.slots = self.slots.or(environment::number("DTASK_SLOTS")?);
         for (list, name) in [(&mut self.queues, "DTASK_QUEUE"), (&mut self.labels, "DTASK_LABEL")] {
             if list.is_empty() {
@@ -165,7 +181,8 @@ impl Worker {
         let timer = KillTimer::new()
             .map_err(|why| Error::setup(format!("cannot create the lease timer: {why}")))?;
         let timer = self.kill_timer.get_or_init(|| Arc::new(timer)).clone();
-        let mut config = self.config(environment::text("DTASK_NAME").unwrap_or_else(host_name))?;
+        let name = environment::text("DTASK_NAME").unwrap_or_else(host_name);
+        let mut config = self.config(name, servers, client)?;
         config.lease = environment::duration("DTASK_LEASE")?.unwrap_or(config.lease);
         config.drain_timeout =
             environment::duration("DTASK_DRAIN_TIMEOUT")?.unwrap_or(DRAIN_TIMEOUT);
@@ -183,7 +200,12 @@ impl Worker {
     }
 
     /// As it was told, without the environment.
-    pub(crate) fn config(self, name: String) -> Result<WorkConfig, Error> {
+    pub(crate) fn config(
+        self,
+        name: String,
+        servers: Vec<String>,
+        client: ClientConfig,
+    ) -> Result<WorkConfig, Error> {
         let mut handlers = Handlers::new();
         for (kind, handler) in self.handlers {
             let handler = self.middleware.iter().rfold(handler, |inner, layer| layer.wrap(inner));
@@ -204,7 +226,8 @@ impl Worker {
         Ok(WorkConfig {
             name,
             instance: dtask_worker::random_instance(),
-            servers: self.servers,
+            servers,
+            client,
             slots: self.slots.unwrap_or(SLOTS),
             queues: self.queues,
             labels: self.labels,

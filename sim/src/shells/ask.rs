@@ -2,8 +2,7 @@
 //! answers), a gRPC stub of one node, an HTTP route of one node.
 
 use dtask_client::api::Fault;
-use dtask_client::client::Calls;
-use dtask_client::net;
+use dtask_client::{ClientConfig, ClusterClient, Error, SendError};
 use dtask_core::client::Repeat;
 use dtask_core::rng::Rng;
 use dtask_proto::v1;
@@ -85,7 +84,7 @@ pub async fn by_cli(cluster: &Cluster, place: usize, question: &Question) -> Ans
     let mut servers: Vec<String> =
         cluster.draw.node_places().map(|node| cluster::grpc(node).to_string()).collect();
     servers.rotate_left(place);
-    let calls = Calls::quiet(&servers);
+    let client = ClusterClient::new(&servers, ClientConfig::default());
     let repeat = match question {
         Question::Submit(_) | Question::Batch(_) => Repeat::SameId,
         Question::Look(_) | Question::Wait(..) | Question::List | Question::Executions(_) => {
@@ -93,24 +92,29 @@ pub async fn by_cli(cluster: &Cluster, place: usize, question: &Question) -> Ans
         }
         Question::Cancel(_) | Question::Trigger(_) | Question::Delete(..) => Repeat::Once,
     };
-    let asked = calls.call(repeat, async |services| {
+    let asked = client.call(std::time::Duration::ZERO, repeat, async |services| {
         // The machine reads refusals from the status; whatever it lets pass is an answer.
         stub(services.tasks, question, services.again).await.map(tonic::Response::new)
     });
     match asked.await {
         Ok(answer) => answer,
-        Err(failure) => Answer::Refused(match failure.code {
-            3 => "NOT_FOUND".to_owned(),
-            6 => "OUTCOME_UNKNOWN".to_owned(),
-            5 => "NO_LEADER".to_owned(),
-            _ => failure.message,
+        Err(error) => Answer::Refused(match error {
+            Error::Refused(SendError::Api(fault)) if fault.code() == tonic::Code::NotFound => {
+                "NOT_FOUND".to_owned()
+            }
+            Error::Refused(SendError::Api(fault)) if fault.0.reason == "OUTCOME_UNKNOWN" => {
+                fault.0.reason
+            }
+            Error::OutcomeUnknown(_) => "OUTCOME_UNKNOWN".to_owned(),
+            Error::Unreachable(_) => "NO_LEADER".to_owned(),
+            Error::Refused(_) | Error::Busy { .. } => error.to_string(),
         }),
     }
 }
 
 /// Asks one node over gRPC.
 pub async fn by_stub(place: usize, question: &Question) -> Answer {
-    let channel = match net::connect(&cluster::grpc(place).to_string()).await {
+    let channel = match ClientConfig::default().connect(&cluster::grpc(place).to_string()).await {
         Ok(channel) => channel,
         Err(_) => return Answer::Refused(CUT.to_owned()),
     };

@@ -62,6 +62,7 @@ pub async fn life(cluster: Arc<Cluster>, place: usize) {
         name: format!("w{}", place + 1),
         instance,
         servers: draw.node_places().map(|node| cluster::grpc(node).to_string()).collect(),
+        client: Default::default(),
         slots,
         queues: Vec::new(),
         labels: Vec::new(),

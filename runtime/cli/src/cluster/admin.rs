@@ -8,7 +8,7 @@ use dtask_core::spec::Rate;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{Out, counted, table};
 use crate::show::tables;
@@ -124,18 +124,18 @@ impl QueueCommand {
     ///
     /// # Errors
     /// What the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let queue = match self {
             Self::List => {
                 let request = v1::ListQueuesRequest { stale: false };
-                let listed = calls
+                let listed = client
                     .call(Repeat::Read, async |mut to| to.queues.list_queues(request).await)
                     .await?;
                 return out.show(&listed, |listed| queue_table(&listed.queues));
             }
             Self::Pause { name, note } => {
                 let request = v1::PauseQueueRequest { name: name.clone(), note: note.clone() };
-                calls
+                client
                     .call(Repeat::SameId, async |mut to| {
                         to.queues.pause_queue(request.clone()).await
                     })
@@ -155,7 +155,7 @@ impl QueueCommand {
                     per_key: per_key.and_then(|Most(most)| most),
                     reset: lifted.map(|(name, _)| (*name).to_owned()).collect(),
                 };
-                let queue = calls
+                let queue = client
                     .call(Repeat::SameId, async |mut to| {
                         to.queues.limit_queue(request.clone()).await
                     })
@@ -164,7 +164,7 @@ impl QueueCommand {
             }
             Self::Resume { name } => {
                 let request = v1::ResumeQueueRequest { name: name.clone() };
-                calls
+                client
                     .call(Repeat::SameId, async |mut to| {
                         to.queues.resume_queue(request.clone()).await
                     })
@@ -181,26 +181,26 @@ impl WorkerCommand {
     ///
     /// # Errors
     /// What the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         match self {
             Self::List => {
-                let listed = workers(calls).await?;
+                let listed = workers(client).await?;
                 out.show(&listed, |listed| worker_table(&listed.workers))
             }
-            Self::Drain { name, wait } => drain(calls, out, name, *wait).await,
+            Self::Drain { name, wait } => drain(client, out, name, *wait).await,
         }
     }
 }
 
-async fn workers(calls: &Calls) -> Result<v1::ListWorkersResponse, Failure> {
+async fn workers(client: &Client) -> Result<v1::ListWorkersResponse, Failure> {
     let request = v1::ListWorkersRequest {};
-    calls.call(Repeat::Read, async |mut to| to.workers.list_workers(request).await).await
+    client.call(Repeat::Read, async |mut to| to.workers.list_workers(request).await).await
 }
 
-async fn drain(calls: &Calls, out: &Out, name: &str, wait: bool) -> Result<(), Failure> {
+async fn drain(client: &Client, out: &Out, name: &str, wait: bool) -> Result<(), Failure> {
     let request = v1::DrainWorkerRequest { name: name.to_owned() };
-    let told = calls
-        .call_that_waits(HEARD_MAX, Repeat::SameId, async |mut to| {
+    let told = client
+        .call_with_wait(HEARD_MAX, Repeat::SameId, async |mut to| {
             to.workers.drain_worker(request.clone()).await
         })
         .await?;
@@ -214,7 +214,7 @@ async fn drain(calls: &Calls, out: &Out, name: &str, wait: bool) -> Result<(), F
     // Who starts again under the same name is another one.
     let is_told =
         |worker: &v1::Worker| told.workers.iter().any(|it| it.instance == worker.instance);
-    while wait && workers(calls).await?.workers.iter().any(is_told) {
+    while wait && workers(client).await?.workers.iter().any(is_told) {
         tokio::time::sleep(LOOK_EVERY).await;
     }
     out.show(&told, |told| {

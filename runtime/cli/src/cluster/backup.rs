@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dtask_client::ClientConfig;
 use dtask_client::api::when::now;
 use dtask_core::client::Repeat;
 use dtask_proto::v1;
@@ -10,7 +11,7 @@ use dtask_server::serve::HistoryChoice;
 use dtask_server::serve::backup::{self, Backup, Growing};
 use dtask_server::serve::restore::{self, Restored};
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::process::serve;
 use crate::show::out;
@@ -24,10 +25,10 @@ const NEXT_MAX: usize = 5;
 ///
 /// # Errors
 /// Nobody answers to the end, or the file cannot be written.
-pub(super) async fn of_cluster(calls: &Calls, file: &Path) -> Result<(), Failure> {
+pub(super) async fn of_cluster(client: &Client, file: &Path) -> Result<(), Failure> {
     let mut growing = Growing::new(file).map_err(Failure::usage)?;
-    let mut pieces = calls
-        .call_that_waits(WALK_MAX, Repeat::Read, async |mut to| {
+    let mut pieces = client
+        .call_with_wait(WALK_MAX, Repeat::Read, async |mut to| {
             to.cluster.backup(v1::BackupRequest {}).await
         })
         .await?;
@@ -99,16 +100,16 @@ pub(crate) struct Anew {
 
 impl Anew {
     /// Makes a directory whose node begins a cluster with what a backup holds.
-    pub(super) async fn restore(&self, file: &Path) -> Result<(), Failure> {
+    pub(super) async fn restore(&self, config: &ClientConfig, file: &Path) -> Result<(), Failure> {
         let history = self.history()?;
         crate::process::serve::write_privately();
-        self.tell(restore::restore(read(file)?, &self.data, &history, now()).await)
+        self.tell(restore::restore(config, read(file)?, &self.data, &history, now()).await)
     }
 
     /// Lets a stopped node begin a cluster with what it holds.
-    pub(super) async fn recover(&self, lost: &[u64]) -> Result<(), Failure> {
+    pub(super) async fn recover(&self, config: &ClientConfig, lost: &[u64]) -> Result<(), Failure> {
         crate::process::serve::write_privately();
-        self.tell(restore::recover(&self.data, lost, &self.history()?, now()).await)
+        self.tell(restore::recover(config, &self.data, lost, &self.history()?, now()).await)
     }
 
     fn history(&self) -> Result<HistoryChoice, Failure> {

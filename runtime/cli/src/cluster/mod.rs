@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
-use dtask_client::credentials::identity::Identity;
 use dtask_client::credentials::keys;
 use dtask_core::client::Repeat;
 use dtask_proto::v1;
@@ -18,7 +17,7 @@ use tokio::time::timeout;
 
 use doctor::Finding;
 
-use super::calls::Calls;
+use super::client::Client;
 use super::fail::{Failure, code};
 use super::show::out::{self, Out};
 use super::show::tables;
@@ -177,38 +176,38 @@ impl ClusterCommand {
     ///
     /// # Errors
     /// Nobody answers; or somebody does, and says that something is wrong.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         match self {
-            Self::Status => show(calls, out).await,
-            Self::Doctor => diagnose(calls, out).await,
+            Self::Status => show(client, out).await,
+            Self::Doctor => diagnose(client, out).await,
             Self::Add => {
-                let cluster = from_leader(calls).await?;
+                let cluster = from_leader(client).await?;
                 out.show(&cluster, invitation)
             }
-            Self::Ca => authority(),
+            Self::Ca => authority(client),
             Self::Key { file } => make_key(file),
             Self::Pause { note } => {
                 let request = v1::PauseClusterRequest { note: note.clone() };
-                let paused = calls.call(Repeat::SameId, async |mut to| {
+                let paused = client.call(Repeat::SameId, async |mut to| {
                     to.cluster.pause_cluster(request.clone()).await
                 });
                 held(out, &paused.await?)
             }
             Self::Resume { missed } => {
                 let missed = options::word::<v1::Missed>("missed", Some(missed))?;
-                let resumed = calls.call(Repeat::SameId, async |mut to| {
+                let resumed = client.call(Repeat::SameId, async |mut to| {
                     to.cluster.resume_cluster(v1::ResumeClusterRequest { missed }).await
                 });
                 held(out, &resumed.await?)
             }
-            Self::Backup { file, data: None } => backup::of_cluster(calls, file).await,
+            Self::Backup { file, data: None } => backup::of_cluster(client, file).await,
             Self::Backup { file, data: Some(data) } => backup::of_directory(data, file),
             Self::Verify { file } => backup::verify(file),
-            Self::Restore { file, anew } => anew.restore(file).await,
-            Self::Recover { lost, anew } => anew.recover(lost).await,
+            Self::Restore { file, anew } => anew.restore(client.config(), file).await,
+            Self::Recover { lost, anew } => anew.recover(client.config(), lost).await,
             Self::Remove { id } => {
                 let request = v1::RemoveNodeRequest { id: *id };
-                let removed = calls.call_that_waits(CHANGE_MAX, Repeat::SameId, async |mut to| {
+                let removed = client.call_with_wait(CHANGE_MAX, Repeat::SameId, async |mut to| {
                     to.cluster.remove_node(request).await
                 });
                 let cluster = removed.await?;
@@ -218,7 +217,7 @@ impl ClusterCommand {
             }
             Self::Transfer { id } => {
                 let request = v1::TransferLeaderRequest { id: *id };
-                let moved = calls.call_that_waits(CHANGE_MAX, Repeat::SameId, async |mut to| {
+                let moved = client.call_with_wait(CHANGE_MAX, Repeat::SameId, async |mut to| {
                     to.cluster.transfer_leader(request).await
                 });
                 let cluster = moved.await?;
@@ -227,11 +226,11 @@ impl ClusterCommand {
                     None => "leadership was transferred to another node".to_owned(),
                 })
             }
-            Self::Settings(args) => args.run(calls, out).await,
+            Self::Settings(args) => args.run(client, out).await,
             Self::Seats { seats } => {
                 let request = v1::SetSeatsRequest { seats: *seats };
                 let set =
-                    calls.call(Repeat::SameId, async |mut to| to.cluster.set_seats(request).await);
+                    client.call(Repeat::SameId, async |mut to| to.cluster.set_seats(request).await);
                 out.show(&set.await?, voters)
             }
         }
@@ -289,8 +288,8 @@ pub(crate) fn make_key(file: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn authority() -> Result<(), Failure> {
-    let authority = Identity::authority().ok_or_else(|| {
+fn authority(client: &Client) -> Result<(), Failure> {
+    let authority = client.config().ca_certificates().ok_or_else(|| {
         Failure::usage("cannot print the CA certificates without the cluster's credentials")
             .hint("pass --access FILE or --cluster-key FILE")
     })?;
@@ -298,9 +297,9 @@ fn authority() -> Result<(), Failure> {
 }
 
 /// The cluster as its leader sees it, if that can be reached: it alone knows who is alive.
-async fn from_leader(calls: &Calls) -> Result<v1::Cluster, Failure> {
-    let cluster = status(calls).await?;
-    if calls.answered_by().is_some_and(|at| dtask_client::net::socket_of(&at).is_some()) {
+async fn from_leader(client: &Client) -> Result<v1::Cluster, Failure> {
+    let cluster = status(client).await?;
+    if client.last_server().is_some_and(|at| dtask_client::net::socket_of(&at).is_some()) {
         out::note(
             "note: the admin socket shows only this node's view of the cluster, and only the \
              leader knows which nodes are alive",
@@ -309,7 +308,7 @@ async fn from_leader(calls: &Calls) -> Result<v1::Cluster, Failure> {
     }
     if cluster.leader.is_some_and(|leader| leader != cluster.node_id)
         && let Some(address) = leader_address(&cluster)
-        && let Ok(Ok(told)) = timeout(LEADER_WAIT, status(&Calls::new(&[address]))).await
+        && let Ok(Ok(told)) = timeout(LEADER_WAIT, status(&client.for_node(address))).await
         && told.cluster_id == cluster.cluster_id
     {
         return Ok(told);
@@ -318,8 +317,8 @@ async fn from_leader(calls: &Calls) -> Result<v1::Cluster, Failure> {
 }
 
 /// Shows how the cluster is; fails when it is not well.
-async fn show(calls: &Calls, out: &Out) -> Result<(), Failure> {
-    let cluster = from_leader(calls).await?;
+async fn show(client: &Client, out: &Out) -> Result<(), Failure> {
+    let cluster = from_leader(client).await?;
     out.show(&cluster, tables::cluster)?;
     match doctor::findings(&cluster).into_iter().find(|finding| finding.is_grave) {
         Some(Finding { what, remedy, .. }) => {
@@ -331,12 +330,12 @@ async fn show(calls: &Calls, out: &Out) -> Result<(), Failure> {
 }
 
 /// Says all that is wrong, and what mends it.
-async fn diagnose(calls: &Calls, out: &Out) -> Result<(), Failure> {
-    let mut cluster = from_leader(calls).await?;
+async fn diagnose(client: &Client, out: &Out) -> Result<(), Failure> {
+    let mut cluster = from_leader(client).await?;
     // Of its certificates, its links, its disk, and whether it has stopped serving, each node knows by itself.
     let mut troubles = Vec::new();
     for node in cluster.nodes.iter_mut().filter(|node| node.alive == Some(true)) {
-        let own = Calls::new(std::slice::from_ref(&node.grpc));
+        let own = client.for_node(node.grpc.clone());
         if node.id != cluster.node_id
             && let Ok(Ok(told)) = timeout(LEADER_WAIT, status(&own)).await
         {
@@ -359,18 +358,18 @@ async fn diagnose(calls: &Calls, out: &Out) -> Result<(), Failure> {
 }
 
 /// Says below a list of what is to come that nothing of it will, while the cluster is paused.
-pub(super) async fn say_paused(calls: &Calls, out: &Out) {
+pub(super) async fn say_paused(client: &Client, out: &Out) {
     if !out.is_table() {
         return;
     }
-    if let Ok(v1::Cluster { paused: Some(pause), .. }) = status(calls).await {
+    if let Ok(v1::Cluster { paused: Some(pause), .. }) = status(client).await {
         let held = tables::held("the cluster", Some(&pause));
         out::note(&format!("note: {held}; no schedule fires during the pause"));
     }
 }
 
-async fn status(calls: &Calls) -> Result<v1::Cluster, Failure> {
-    calls
+async fn status(client: &Client) -> Result<v1::Cluster, Failure> {
+    client
         .call(Repeat::Read, async |mut to| to.cluster.get_cluster(v1::GetClusterRequest {}).await)
         .await
 }

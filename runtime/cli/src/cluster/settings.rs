@@ -6,7 +6,7 @@ use dtask_core::spec::text::format_duration_ms;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::Failure;
 use crate::show::out::{self, Out};
 use crate::task::conditions::{notify, retain};
@@ -48,21 +48,21 @@ pub(crate) struct SettingsArgs {
 
 impl SettingsArgs {
     /// Applies the options, if there are any, and prints the settings.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = self.request()?;
         let settings = if request == v1::UpdateSettingsRequest::default() {
-            let read = calls.call(Repeat::Read, async |mut to| {
+            let read = client.call(Repeat::Read, async |mut to| {
                 to.cluster.get_settings(v1::GetSettingsRequest {}).await
             });
             read.await?
         } else {
-            let update = calls.call(Repeat::SameId, async |mut to| {
+            let update = client.call(Repeat::SameId, async |mut to| {
                 to.cluster.update_settings(request.clone()).await
             });
             update.await?
         };
         out.show(&settings, table)?;
-        Delivery::of_settings(&settings).warn(calls).await;
+        Delivery::of_settings(&settings).warn(client).await;
         Ok(())
     }
 

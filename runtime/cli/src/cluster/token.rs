@@ -9,9 +9,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Subcommand, ValueEnum};
+use dtask_client::Services;
 use dtask_client::api::when::now;
 use dtask_client::credentials::access::Access;
-use dtask_client::credentials::identity::Identity;
 use dtask_core::client::Repeat;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_proto::json::names::name;
@@ -19,7 +19,7 @@ use dtask_proto::v1;
 use rustix::fs::{Mode, OFlags, XattrFlags, fgetxattr, fremovexattr, fsetxattr, openat, renameat};
 use tonic::{Code, Response, Status};
 
-use crate::calls::{Calls, Services};
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
 use crate::show::times;
@@ -101,7 +101,7 @@ impl TokenCommand {
     ///
     /// # Errors
     /// What the cluster refused.
-    pub(crate) async fn run(self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(self, client: &Client, out: &Out) -> Result<(), Failure> {
         match self {
             Self::Create { name, role, types, queue, expires, out: file } => {
                 let expires = expires.map(|expires| parse_duration_ms("expires", &expires));
@@ -117,7 +117,7 @@ impl TokenCommand {
                 // Before anything is made that nobody could read.
                 let file = file.map(|path| Ok::<_, Failure>((secret_file(&path)?, path)));
                 let file = file.transpose()?;
-                let made = calls
+                let made = client
                     .call(Repeat::Once, async |mut to| {
                         to.access.create_token(request.clone()).await
                     })
@@ -147,9 +147,9 @@ impl TokenCommand {
                     }
                 }
             }
-            Self::Refresh { file } => refresh(&file, calls).await,
+            Self::Refresh { file } => refresh(&file, client).await,
             Self::List => {
-                let listed = calls
+                let listed = client
                     .call(Repeat::Read, async |mut to| {
                         to.access.list_tokens(v1::ListTokensRequest {}).await
                     })
@@ -158,7 +158,7 @@ impl TokenCommand {
             }
             Self::Revoke { name } => {
                 let request = v1::RevokeTokenRequest { name };
-                let gone = calls
+                let gone = client
                     .call(Repeat::SameId, async |mut to| {
                         let answer = to.access.revoke_token(request.clone()).await;
                         // The first sending has done it.
@@ -178,7 +178,7 @@ impl TokenCommand {
 const ACL: &str = "system.posix_acl_access";
 
 /// Never leaves half a file: whoever reads it meanwhile finds the old one.
-async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
+async fn refresh(path: &Path, client: &Client) -> Result<(), Failure> {
     let cannot = |error: std::io::Error| {
         Failure::usage(format!("cannot refresh {}: {error}", path.display()))
     };
@@ -197,12 +197,12 @@ async fn refresh(path: &Path, calls: &Calls) -> Result<(), Failure> {
     let listed = fgetxattr(&file, ACL, &mut list[..]).ok();
     let old = Access::of(path, &std::io::read_to_string(file).map_err(cannot)?)
         .map_err(Failure::usage)?;
-    let authority = Identity::authority().ok_or_else(|| {
+    let authority = client.config().ca_certificates().ok_or_else(|| {
         Failure::usage("cannot derive the cluster's CA certificate without its key")
             .hint("pass --cluster-key FILE")
     })?;
     let ask = async |mut to: Services| to.cluster.get_cluster(v1::GetClusterRequest {}).await;
-    let nodes = calls.call(Repeat::Read, ask).await?.nodes.into_iter().map(|node| node.grpc);
+    let nodes = client.call(Repeat::Read, ask).await?.nodes.into_iter().map(|node| node.grpc);
     let servers = nodes.filter(|at| !at.is_empty()).collect();
     let access = Access { servers, token: old.token, authority: authority.to_owned() };
     let text = toml::to_string(&access);

@@ -12,7 +12,7 @@ use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
 use super::{pause, prune};
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::files;
 use crate::files::declared::Declared;
@@ -108,7 +108,7 @@ impl ApplyArgs {
     /// # Errors
     /// What is wrong in the files; exit code 1 when some of the tasks could not be applied, or when
     /// there are changes and that was asked.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let none_is_meant = self.yes || self.prune && self.dry_run;
         let mut wanted = files::read::declared(&files::sources(&self.file, none_is_meant)?)?;
         if wanted.is_empty() && !none_is_meant {
@@ -128,7 +128,7 @@ impl ApplyArgs {
         let mut wanted = wanted.into_iter();
         let apply = move |task: Declared| async move {
             let id = task.spec.id.clone();
-            (id, self.apply(calls, task).await)
+            (id, self.apply(client, task).await)
         };
         // The first one goes alone, and finds a node that answers.
         let first = stream::iter(wanted.next()).then(apply);
@@ -156,13 +156,13 @@ impl ApplyArgs {
         }
         if let (Some(owner), None, true) = (&self.owner, &away, self.prune) {
             let before = tasks.len();
-            away = prune::prune(calls, owner, &named, self.dry_run, &mut tasks).await.err();
+            away = prune::prune(client, owner, &named, self.dry_run, &mut tasks).await.err();
             for row in tasks.iter().skip(before).filter(|_| out.is_table()) {
                 said = said.and_then(|()| out::text(&row.lines()));
             }
         }
         if away.is_none() {
-            delivery.warn(calls).await;
+            delivery.warn(client).await;
         }
         let applied = Applied { dry_run: self.dry_run, tasks };
         let said = said.and_then(|()| out.show(&applied, Applied::summary));
@@ -171,9 +171,9 @@ impl ApplyArgs {
     }
 
     /// Looks at a task and does what is to be done.
-    async fn apply(&self, calls: &Calls, task: Declared) -> Result<Row, Failure> {
+    async fn apply(&self, client: &Client, task: Declared) -> Result<Row, Failure> {
         let Declared { spec: wanted, paused, notes } = task;
-        let held = look(calls, &wanted.id).await?;
+        let held = look(client, &wanted.id).await?;
         // Files that name no owner take nobody's tasks away.
         let owner = self.owner.as_ref().or(Some(&wanted.owner).filter(|owner| owner.is_empty()));
         if let (Some(held), Some(owner)) = (&held, owner)
@@ -195,13 +195,13 @@ impl ApplyArgs {
             Act::Removed | Act::Unchanged | Act::Left | Act::Failed => None,
             _ if self.dry_run => Some(Timing::predicted(&wanted, crate::now(), is_paused)),
             Act::Created => {
-                let Some(timing) = create(calls, &wanted, placeholder).await? else {
+                let Some(timing) = create(client, &wanted, placeholder).await? else {
                     let note = "the task was already submitted; apply again to compare it";
                     return Ok(Row { result: Act::Left, note: note.to_owned(), ..row });
                 };
                 Some(timing)
             }
-            Act::Updated => change(calls, &wanted, seen, &row.changes).await.map_err(again)?,
+            Act::Updated => change(client, &wanted, seen, &row.changes).await.map_err(again)?,
         };
         let is_new_schedule = row.result == Act::Created
             || row.changes.iter().any(|change| SCHEDULE_FIELDS.contains(&&*change.field));
@@ -299,10 +299,10 @@ fn plan(
 }
 
 /// A task as the cluster has it.
-pub(crate) async fn look(calls: &Calls, id: &str) -> Result<Option<v1::Task>, Failure> {
+pub(crate) async fn look(client: &Client, id: &str) -> Result<Option<v1::Task>, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
     let task =
-        calls.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await;
+        client.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await;
     match task {
         Ok(task) => Ok(Some(task)),
         Err(unknown) if unknown.code == code::NOT_FOUND => Ok(None),
@@ -312,43 +312,43 @@ pub(crate) async fn look(calls: &Calls, id: &str) -> Result<Option<v1::Task>, Fa
 
 /// Creates a task; with a placeholder, creates it paused. Returns `None` if the id already existed.
 async fn create(
-    calls: &Calls,
+    client: &Client,
     wanted: &v1::TaskSpec,
     placeholder: Option<v1::TaskSpec>,
 ) -> Result<Option<Timing>, Failure> {
     let is_paused = placeholder.is_some();
     let first = placeholder.unwrap_or_else(|| wanted.clone());
-    let accepted = submit::submit(calls, first, None).await.map_err(again)?;
+    let accepted = submit::submit(client, first, None).await.map_err(again)?;
     if !accepted.created || !is_paused {
         return Ok(accepted.created.then(|| Timing::accepted(&accepted)));
     }
     let unfinished = |failure: Failure| {
         failure.hint("the task exists but cannot fire yet; apply again to finish it")
     };
-    let task = pause::pause(calls, &wanted.id).await.map_err(unfinished)?;
+    let task = pause::pause(client, &wanted.id).await.map_err(unfinished)?;
     let seen = Some((task.incarnation, task.revision));
-    let task = update(calls, wanted.clone(), seen).await.map_err(unfinished)?;
+    let task = update(client, wanted.clone(), seen).await.map_err(unfinished)?;
     Ok(Some(Timing::changed(&task)))
 }
 
 /// Applies the changes to an existing task, and returns its timing if its spec changed. A pause
 /// comes first and a resume last, so that the task never fires with a spec meant to be paused.
 async fn change(
-    calls: &Calls,
+    client: &Client,
     wanted: &v1::TaskSpec,
     seen: Option<(u64, u32)>,
     changes: &[Difference],
 ) -> Result<Option<Timing>, Failure> {
     let paused = changes.iter().find(|it| it.field == PAUSED).and_then(|it| it.to.as_bool());
     if paused == Some(true) {
-        pause::pause(calls, &wanted.id).await?;
+        pause::pause(client, &wanted.id).await?;
     }
     let mut timing = None;
     if changes.iter().any(|it| it.field != PAUSED) {
-        timing = Some(Timing::changed(&update(calls, wanted.clone(), seen).await?));
+        timing = Some(Timing::changed(&update(client, wanted.clone(), seen).await?));
     }
     if paused == Some(false) {
-        let next = pause::resume(calls, &wanted.id).await?.next_run_at;
+        let next = pause::resume(client, &wanted.id).await?.next_run_at;
         timing = timing.map(|timing| Timing { next, paused: false, ..timing });
     }
     Ok(timing)
@@ -356,7 +356,7 @@ async fn change(
 
 /// Gives a task a new spec, if it is still the one that was looked at. Sent again it finds its own work.
 async fn update(
-    calls: &Calls,
+    client: &Client,
     task: v1::TaskSpec,
     seen: Option<(u64, u32)>,
 ) -> Result<v1::Task, Failure> {
@@ -368,8 +368,8 @@ async fn update(
         revision,
         incarnation,
     };
-    let ask = async |mut to: crate::calls::Services| to.tasks.update_task(request.clone()).await;
-    calls.call(Repeat::SameId, ask).await
+    let ask = async |mut to: dtask_client::Services| to.tasks.update_task(request.clone()).await;
+    client.call(Repeat::SameId, ask).await
 }
 
 /// What is not known can be asked: by another apply.

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use serde_json::{Map, Value};
 
 use super::apply;
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::files::{self, write};
 use crate::show::out::{self, Out};
@@ -41,8 +41,8 @@ impl ExportArgs {
     ///
     /// # Errors
     /// An unknown id, a folder that cannot be written, or what the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
-        let tasks = self.tasks(calls).await?;
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+        let tasks = self.tasks(client).await?;
         let exported = tasks.values().map(fields).collect::<Result<Vec<_>, _>>()?;
         if exported.is_empty() {
             out::note("note: the cluster has no matching tasks to export");
@@ -70,21 +70,21 @@ impl ExportArgs {
     }
 
     /// By id, so that two exports of the same tasks are the same text.
-    async fn tasks(&self, calls: &Calls) -> Result<BTreeMap<String, v1::Task>, Failure> {
+    async fn tasks(&self, client: &Client) -> Result<BTreeMap<String, v1::Task>, Failure> {
         let mut tasks = BTreeMap::new();
         for id in &self.ids {
-            let task = apply::look(calls, id).await?.ok_or_else(|| {
+            let task = apply::look(client, id).await?.ok_or_else(|| {
                 Failure::new(code::NOT_FOUND, format!("task {id:?} not found"))
                     .hint("`dtask task list` shows the ids")
             })?;
             tasks.insert(id.clone(), task);
         }
         if self.ids.is_empty() {
-            list(calls, v1::ListTasksRequest { recurring: true, ..full() }, &mut tasks).await?;
+            list(client, v1::ListTasksRequest { recurring: true, ..full() }, &mut tasks).await?;
         }
         if self.all {
             let status = vec![v1::TaskStatus::Pending.into()];
-            list(calls, v1::ListTasksRequest { status, ..full() }, &mut tasks).await?;
+            list(client, v1::ListTasksRequest { status, ..full() }, &mut tasks).await?;
             // One that waits for a retry is no plan any more.
             let begun =
                 |task: &v1::Task| task.last_run.as_ref().is_some_and(|run| run.attempts > 0);
@@ -116,12 +116,12 @@ fn full() -> v1::ListTasksRequest {
 }
 
 async fn list(
-    calls: &Calls,
+    client: &Client,
     mut request: v1::ListTasksRequest,
     tasks: &mut BTreeMap<String, v1::Task>,
 ) -> Result<(), Failure> {
     loop {
-        let page = calls
+        let page = client
             .call(Repeat::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
             .await?;
         tasks.extend(page.tasks.into_iter().map(|task| (task.id.clone(), task)));

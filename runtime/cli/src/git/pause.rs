@@ -5,7 +5,7 @@
 use dtask_core::client::Repeat;
 use dtask_proto::v1;
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::Failure;
 
 /// The start of a placeholder, in microseconds: 9000-01-01T00:00:00Z.
@@ -48,15 +48,15 @@ pub(super) fn placeholder(spec: &v1::TaskSpec) -> Result<v1::TaskSpec, Failure> 
 }
 
 /// Pauses a task and returns it.
-pub(super) async fn pause(calls: &Calls, id: &str) -> Result<v1::Task, Failure> {
+pub(super) async fn pause(client: &Client, id: &str) -> Result<v1::Task, Failure> {
     let request = v1::PauseTaskRequest { id: id.to_owned(), note: NOTE.to_owned() };
-    calls.call(Repeat::SameId, async |mut to| to.tasks.pause_task(request.clone()).await).await
+    client.call(Repeat::SameId, async |mut to| to.tasks.pause_task(request.clone()).await).await
 }
 
 /// Resumes a task and returns it. Fire times that passed during the pause are skipped.
-pub(super) async fn resume(calls: &Calls, id: &str) -> Result<v1::Task, Failure> {
+pub(super) async fn resume(client: &Client, id: &str) -> Result<v1::Task, Failure> {
     let request = v1::ResumeTaskRequest { id: id.to_owned(), missed: v1::Missed::Skip.into() };
-    calls.call(Repeat::SameId, async |mut to| to.tasks.resume_task(request.clone()).await).await
+    client.call(Repeat::SameId, async |mut to| to.tasks.resume_task(request.clone()).await).await
 }
 
 #[cfg(test)]

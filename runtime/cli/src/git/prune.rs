@@ -8,7 +8,7 @@ use dtask_core::namespace;
 use dtask_proto::v1;
 
 use super::apply::{Act, Row, look};
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::task::delete;
 
@@ -39,7 +39,7 @@ pub(super) fn conflict(held: &v1::Task, owner: &str) -> Option<String> {
 
 /// Inside a namespace a file may name a task by its whole id; outside, that is another task.
 async fn is_named(
-    calls: &Calls,
+    client: &Client,
     named: &BTreeSet<String>,
     task: &v1::Task,
 ) -> Result<bool, Failure> {
@@ -47,7 +47,7 @@ async fn is_named(
         return Ok(true);
     }
     for whole in named.iter().filter(|id| namespace::short(namespace::of(id), id) == task.id) {
-        if look(calls, whole).await?.is_some_and(|it| it.id == task.id) {
+        if look(client, whole).await?.is_some_and(|it| it.id == task.id) {
             return Ok(true);
         }
     }
@@ -60,15 +60,15 @@ async fn is_named(
 /// # Errors
 /// Nobody answers; the others are as they were.
 pub(crate) async fn prune(
-    calls: &Calls,
+    client: &Client,
     owner: &str,
     named: &BTreeSet<String>,
     dry_run: bool,
     rows: &mut Vec<Row>,
 ) -> Result<(), Failure> {
-    for task in schedules_of(calls, owner).await? {
+    for task in schedules_of(client, owner).await? {
         // In another namespace an owner of the same name is somebody else.
-        if !namespace::of(&task.id).is_empty() || is_named(calls, named, &task).await? {
+        if !namespace::of(&task.id).is_empty() || is_named(client, named, &task).await? {
             continue;
         }
         let removed = Row::new(task.id.clone(), Act::Removed);
@@ -77,13 +77,13 @@ pub(crate) async fn prune(
             continue;
         }
         // It may have come to another owner since it was listed, or its id to another task.
-        let still = look(calls, &task.id).await?.is_some_and(|it| {
+        let still = look(client, &task.id).await?.is_some_and(|it| {
             it.owner == owner && it.incarnation == task.incarnation && it.finished_at.is_none()
         });
         if !still {
             continue;
         }
-        rows.push(match delete(calls, &task.id, false).await {
+        rows.push(match delete(client, &task.id, false).await {
             Ok(_) => removed,
             Err(failure) if task.status() == v1::TaskStatus::Running && failure.code == code::REFUSED => {
                 let message = format!(
@@ -99,7 +99,7 @@ pub(crate) async fn prune(
     Ok(())
 }
 
-async fn schedules_of(calls: &Calls, owner: &str) -> Result<Vec<v1::Task>, Failure> {
+async fn schedules_of(client: &Client, owner: &str) -> Result<Vec<v1::Task>, Failure> {
     let mut list = v1::ListTasksRequest {
         owner: owner.to_owned(),
         recurring: true,
@@ -109,8 +109,8 @@ async fn schedules_of(calls: &Calls, owner: &str) -> Result<Vec<v1::Task>, Failu
     };
     let mut tasks = Vec::new();
     loop {
-        let ask = async |mut to: crate::calls::Services| to.tasks.list_tasks(list.clone()).await;
-        let page = calls.call(Repeat::Read, ask).await?;
+        let ask = async |mut to: dtask_client::Services| to.tasks.list_tasks(list.clone()).await;
+        let page = client.call(Repeat::Read, ask).await?;
         tasks.extend(page.tasks);
         if page.next_page_token.is_empty() {
             return Ok(tasks);

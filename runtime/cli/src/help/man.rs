@@ -6,7 +6,8 @@ use std::{fs, io};
 use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
-use dtask_client::error::{Failure, code};
+
+use crate::fail::{Failure, code};
 
 /// Writes a page for `dtask` and one for each of its subcommands.
 pub(crate) fn write(directory: &Path) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use clap::Args;
 use dtask_core::client::Repeat;
 use dtask_proto::v1;
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::Failure;
 use crate::show::out::{self, Out, table};
 use crate::show::tables;
@@ -55,7 +55,7 @@ impl AuditArgs {
     ///
     /// # Errors
     /// Invalid options, or what the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = v1::ListAuditRequest {
             from: runs::moment("from", self.from.as_ref())?,
             to: runs::moment("to", self.to.as_ref())?,
@@ -66,7 +66,7 @@ impl AuditArgs {
             page_token: self.page_token.clone(),
             stale: self.stale,
         };
-        let list = calls
+        let list = client
             .call(Repeat::Read, async |mut to| to.overview.list_audit(request.clone()).await)
             .await?;
         out.show(&list, |list| {

@@ -6,7 +6,7 @@ use dtask_core::client::Repeat;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::Failure;
 use crate::show::out::{self, Out, table};
 use crate::show::{attempts, times};
@@ -44,7 +44,7 @@ impl ErrorsArgs {
     ///
     /// # Errors
     /// Invalid options, or what the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = v1::ListErrorsRequest {
             from: runs::moment("from", Some(&self.from))?,
             to: runs::moment("to", self.to.as_ref())?,
@@ -53,7 +53,7 @@ impl ErrorsArgs {
             worker: self.worker.clone(),
             stale: self.stale,
         };
-        let list = calls
+        let list = client
             .call(Repeat::Read, async |mut to| to.overview.list_errors(request.clone()).await)
             .await?;
         out.show(&list, |list| errors(&list.errors, when::now()))?;

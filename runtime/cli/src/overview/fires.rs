@@ -7,7 +7,7 @@ use dtask_core::spec::text::parse_duration_ms;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, FireMark};
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::cluster;
 use crate::fail::Failure;
 use crate::show::out::{self, Out, table};
@@ -56,13 +56,13 @@ impl FiresArgs {
     ///
     /// # Errors
     /// Invalid options, or what the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let (from, to) =
             (runs::moment("from", self.from.as_ref())?, runs::moment("to", self.to.as_ref())?);
         if let Some(step) = &self.step {
             let step = Some(i64::try_from(parse_duration_ms("step", step)?).unwrap_or(i64::MAX));
             let request = v1::CountFiresRequest { from, to, step, stale: self.stale };
-            return count(calls, out, request).await;
+            return count(client, out, request).await;
         }
         let request = v1::ListFiresRequest {
             from,
@@ -72,7 +72,7 @@ impl FiresArgs {
             page_token: self.page_token.clone(),
             stale: self.stale,
         };
-        let list = calls
+        let list = client
             .call(Repeat::Read, async |mut to| to.overview.list_fires(request.clone()).await)
             .await?;
         out.show(&list, |list| fires(&list.fires, when::now()))?;
@@ -83,15 +83,15 @@ impl FiresArgs {
             );
         }
         runs::rest(out, false, &list.next_page_token);
-        cluster::say_paused(calls, out).await;
+        cluster::say_paused(client, out).await;
         Ok(())
     }
 }
 
 /// Shows the stretches in which something fires.
-async fn count(calls: &Calls, out: &Out, request: v1::CountFiresRequest) -> Result<(), Failure> {
+async fn count(client: &Client, out: &Out, request: v1::CountFiresRequest) -> Result<(), Failure> {
     let counted =
-        calls.call(Repeat::Read, async |mut to| to.overview.count_fires(request).await).await?;
+        client.call(Repeat::Read, async |mut to| to.overview.count_fires(request).await).await?;
     out.show(&counted, |counted| {
         let stretches = (0..).zip(&counted.counts).filter(|(_, count)| **count > 0);
         let begin = |place: i64| counted.from + place * counted.step * 1_000;

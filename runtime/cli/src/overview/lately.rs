@@ -4,7 +4,7 @@ use clap::Args;
 use dtask_core::client::Repeat;
 use dtask_proto::v1::{self, TaskStatus};
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::Failure;
 use crate::show::out::{Out, table};
 use crate::show::{attempts, tables};
@@ -54,9 +54,9 @@ impl RunsArgs {
     ///
     /// # Errors
     /// Invalid options, or what the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         if !self.tasks.is_empty() {
-            return self.latest(calls, out).await;
+            return self.latest(client, out).await;
         }
         let status = self.status.iter();
         let status = status.map(|word| options::word::<TaskStatus>("status", Some(word)));
@@ -68,7 +68,7 @@ impl RunsArgs {
             page_token: self.page_token.clone(),
             stale: self.stale,
         };
-        let list = calls
+        let list = client
             .call(Repeat::Read, async |mut to| to.overview.list_bad_runs(request.clone()).await)
             .await?;
         out.show(&list, |list| labelled(&list.runs))?;
@@ -76,13 +76,13 @@ impl RunsArgs {
         Ok(())
     }
 
-    async fn latest(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    async fn latest(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = v1::LatestRunsRequest {
             task_id: self.tasks.clone(),
             latest: self.latest,
             stale: self.stale,
         };
-        let latest = calls
+        let latest = client
             .call(Repeat::Read, async |mut to| to.overview.latest_runs(request.clone()).await)
             .await?;
         out.show(&latest, |latest| shown(latest.runs.values().flat_map(|strip| &strip.runs)))?;

@@ -6,7 +6,7 @@ use dtask_core::spec::text::parse_duration_ms;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::Failure;
 use crate::show::out::{self, Out, table};
 use crate::show::tables;
@@ -48,7 +48,7 @@ impl StatsArgs {
     ///
     /// # Errors
     /// Invalid options, or what the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let by = self.by.iter().map(|word| options::word::<v1::StatsBy>("by", Some(word)));
         let step = i64::try_from(parse_duration_ms("step", &self.step)?).unwrap_or(i64::MAX);
         let request = v1::GetStatsRequest {
@@ -59,7 +59,7 @@ impl StatsArgs {
             by: by.collect::<Result<_, _>>()?,
             stale: self.stale,
         };
-        let stats = calls
+        let stats = client
             .call(Repeat::Read, async |mut to| to.overview.get_stats(request.clone()).await)
             .await?;
         out.show(&stats, |stats| shown(&stats.rows))?;

@@ -5,7 +5,7 @@ use dtask_core::client::Repeat;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out, table};
 use crate::show::{attempts, tables, times};
@@ -23,9 +23,9 @@ impl TroublesArgs {
     ///
     /// # Errors
     /// There are some, which the table has told; or nobody answers.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = v1::ListTroublesRequest {};
-        let told = calls
+        let told = client
             .call(Repeat::Read, async |mut to| to.overview.list_troubles(request).await)
             .await?;
         if told.troubles.is_empty() && out.is_table() {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use dtask_client::ClientConfig;
 use dtask_server::bench::{self, BenchConfig};
 
 use crate::fail::{Failure, code};
@@ -122,9 +123,15 @@ impl BenchArgs {
     ///
     /// # Errors
     /// The cluster could not be reached or did not keep up.
-    pub(crate) async fn run(&self, servers: &[String], out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(
+        &self,
+        servers: &[String],
+        client: &ClientConfig,
+        out: &Out,
+    ) -> Result<(), Failure> {
         let config = BenchConfig {
             servers: servers.to_vec(),
+            client: client.clone(),
             tasks: self.tasks,
             clients: self.clients as usize,
             batch: self.batch as usize,

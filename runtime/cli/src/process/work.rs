@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use dtask_client::ClientConfig;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_worker::watchdog::Heir;
 use dtask_worker::{self, Grace, Handlers, Requests, UrlPrefix, WorkConfig, WorkError};
@@ -160,8 +161,13 @@ impl WorkArgs {
     ///
     /// # Errors
     /// Options that make no sense; a cluster that refuses this worker.
-    pub(crate) fn run(&self, servers: &[String], access: Option<PathBuf>) -> Result<(), Failure> {
-        let config = self.config(servers, access)?;
+    pub(crate) fn run(
+        &self,
+        servers: &[String],
+        client: ClientConfig,
+        access: Option<PathBuf>,
+    ) -> Result<(), Failure> {
+        let config = self.config(servers, client, access)?;
         // What ends in this process takes no file.
         let commands = if self.starts_commands() { self.slots } else { 0 };
         check_files(commands, dtask_client::files::raise())?;
@@ -226,7 +232,12 @@ impl WorkArgs {
         Ok(requests)
     }
 
-    fn config(&self, servers: &[String], access: Option<PathBuf>) -> Result<WorkConfig, Failure> {
+    fn config(
+        &self,
+        servers: &[String],
+        client: ClientConfig,
+        access: Option<PathBuf>,
+    ) -> Result<WorkConfig, Failure> {
         for label in &self.label {
             if label.split_once('=').is_none_or(|(key, _)| key.is_empty()) {
                 return Err(Failure::usage(format!("--label: invalid label `{label}`"))
@@ -271,6 +282,7 @@ impl WorkArgs {
             name: heir.name,
             instance: heir.instance,
             servers: heir.servers,
+            client,
             slots: self.slots,
             queues: self.queue.clone(),
             labels: self.label.clone(),

@@ -1,7 +1,7 @@
 //! The reader that a command's output waits for: every byte once and in order, stdout to stdout and
 //! stderr to stderr, whatever node it has to turn to (P7.9).
 
-use std::cell::RefCell;
+use std::sync::{Mutex, PoisonError};
 
 use dtask_core::client::Repeat;
 use dtask_proto::v1;
@@ -9,7 +9,7 @@ use futures_util::stream;
 use tokio::sync::watch;
 
 use super::logs::{FOLLOW_MAX, Place, Stop};
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::Failure;
 use crate::show::out;
 
@@ -18,7 +18,7 @@ use crate::show::out;
 /// # Errors
 /// What the cluster refused; standard output is closed.
 pub(crate) async fn read(
-    calls: &Calls,
+    client: &Client,
     id: &str,
     place: &mut Place,
     missing: &mut u64,
@@ -29,21 +29,21 @@ pub(crate) async fn read(
         offset: place.offset,
     };
     // How far everything is printed; of each sending of the call its own.
-    let printed = RefCell::new(watch::Sender::new(place.offset));
-    let mut pieces = calls
-        .call_that_waits(FOLLOW_MAX, Repeat::Read, async |mut to| {
+    let printed = Mutex::new(watch::Sender::new(place.offset));
+    let mut pieces = client
+        .call_with_wait(FOLLOW_MAX, Repeat::Read, async |mut to| {
             let (sender, progress) = watch::channel(first.offset);
-            printed.replace(sender);
+            *printed.lock().unwrap_or_else(PoisonError::into_inner) = sender;
             to.tasks.attach_logs(says(first.clone(), progress)).await
         })
         .await?;
-    let printed = printed.into_inner();
+    let printed = printed.into_inner().unwrap_or_else(PoisonError::into_inner);
     loop {
         let piece = match pieces.message().await {
             Ok(Some(piece)) => piece,
             Ok(None) => return Ok(Stop::Nothing),
             Err(status) => {
-                calls.broken(&status).await?;
+                client.stream_failed(&status).await?;
                 return Ok(Stop::Broken);
             }
         };

@@ -7,12 +7,12 @@ use dtask_proto::v1::{self, Act};
 
 use super::many::{ManyArgs, confirm};
 use super::{brief, cancel, deed};
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::Failure;
 use crate::show::out::{self, Out};
 
 pub(super) async fn run(
-    calls: &Calls,
+    client: &Client,
     out: &Out,
     many: &ManyArgs,
     run: Option<u32>,
@@ -20,10 +20,10 @@ pub(super) async fn run(
     let one = many.one(run.map(|_| "--run"))?;
     // Scripts have no terminal, and are not asked.
     if run.is_none() && io::stdin().is_terminal() && io::stderr().is_terminal() {
-        confirm_schedules(calls, many.unconfirmed_ids()).await?;
+        confirm_schedules(client, many.unconfirmed_ids()).await?;
     }
-    let Some(id) = one else { return many.act(calls, out, deed(Act::Cancel)).await };
-    let task = cancel(calls, id, run).await?;
+    let Some(id) = one else { return many.act(client, out, deed(Act::Cancel)).await };
+    let task = cancel(client, id, run).await?;
     if run.is_none() && is_schedule(&task) {
         out::note(&format!(
             "schedule {id} is cancelled and will not fire again; {}",
@@ -34,12 +34,13 @@ pub(super) async fn run(
 }
 
 /// Asks for confirmation if any of `ids` names a schedule that has not ended.
-async fn confirm_schedules(calls: &Calls, ids: &[String]) -> Result<(), Failure> {
+async fn confirm_schedules(client: &Client, ids: &[String]) -> Result<(), Failure> {
     let mut any = false;
     for id in ids {
         let request = v1::GetTaskRequest { id: id.clone(), stale: false };
-        let task =
-            calls.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await;
+        let task = client
+            .call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await)
+            .await;
         let task = match task {
             Ok(task) => task,
             // The cancel itself reports it.

@@ -9,7 +9,7 @@ use dtask_core::spec::conditions::{NO_DEFAULT_NOTIFY, NOTIFY_KIND, NOTIFY_QUEUE}
 use dtask_core::spec::settings::NODE_EVENT;
 use dtask_proto::v1;
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::show::out;
 
 /// The check is advice, so it gives up after this long.
@@ -44,8 +44,8 @@ impl Delivery {
     }
 
     /// Prints a warning for each queue without a worker. Prints nothing if the cluster cannot tell.
-    pub(crate) async fn warn(self, calls: &Calls) {
-        let unserved = tokio::time::timeout(CHECK_MAX, self.unserved(calls)).await;
+    pub(crate) async fn warn(self, client: &Client) {
+        let unserved = tokio::time::timeout(CHECK_MAX, self.unserved(client)).await;
         for queue in unserved.ok().flatten().unwrap_or_default() {
             out::note(&format!(
                 "warning: notifications cannot be delivered yet, because no connected worker \
@@ -55,14 +55,14 @@ impl Delivery {
         }
     }
 
-    async fn unserved(mut self, calls: &Calls) -> Option<BTreeSet<String>> {
-        if self.uses_defaults && has_default_notifications(calls).await {
+    async fn unserved(mut self, client: &Client) -> Option<BTreeSet<String>> {
+        if self.uses_defaults && has_default_notifications(client).await {
             self.queues.insert(NOTIFY_QUEUE.to_owned());
         }
         if self.queues.is_empty() {
             return None;
         }
-        let list = calls.call(Repeat::Read, async |mut to| {
+        let list = client.call(Repeat::Read, async |mut to| {
             to.workers.list_workers(v1::ListWorkersRequest {}).await
         });
         let mut workers = list.await.ok()?.workers;
@@ -75,8 +75,8 @@ impl Delivery {
 }
 
 /// False also if the client may not read the settings, or the node is too old to have any.
-async fn has_default_notifications(calls: &Calls) -> bool {
-    let read = calls.call(Repeat::Read, async |mut to| {
+async fn has_default_notifications(client: &Client) -> bool {
+    let read = client.call(Repeat::Read, async |mut to| {
         to.cluster.get_settings(v1::GetSettingsRequest {}).await
     });
     read.await.is_ok_and(|settings| settings.notify.keys().any(|event| event != NODE_EVENT))

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtask_core::client::Repeat;
 use dtask_proto::v1::{self, TaskStatus};
 
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::Failure;
 use crate::show::out::{self, Out};
 
@@ -51,7 +51,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// # Errors
 /// What the cluster refused.
 pub(crate) async fn print(
-    calls: &Calls,
+    client: &Client,
     out: &Out,
     id: &str,
     which: Which,
@@ -59,9 +59,9 @@ pub(crate) async fn print(
 ) -> Result<(), Failure> {
     let mut place = Place { execution: which.execution, offset: 0 };
     loop {
-        match read((calls, out), id, which, follow, &mut place).await? {
+        match read((client, out), id, which, follow, &mut place).await? {
             Stop::End => return Ok(()),
-            Stop::Nothing if !follow || has_ended(calls, id).await? => return Ok(()),
+            Stop::Nothing if !follow || has_ended(client, id).await? => return Ok(()),
             Stop::Nothing => tokio::time::sleep(PAUSE).await,
             Stop::Broken => {}
         }
@@ -69,14 +69,14 @@ pub(crate) async fn print(
 }
 
 /// What was kept of the output of an attempt that has ended; what cannot be had is not missed.
-pub(crate) async fn kept(calls: &Calls, execution: &v1::Execution) -> Vec<u8> {
+pub(crate) async fn kept(client: &Client, execution: &v1::Execution) -> Vec<u8> {
     let request = v1::StreamLogsRequest {
         task_id: execution.task_id.clone(),
         execution_id: Some(execution.id),
         ..v1::StreamLogsRequest::default()
     };
     let read = async {
-        let pieces = calls
+        let pieces = client
             .call(Repeat::Read, async |mut to| to.tasks.stream_logs(request.clone()).await)
             .await;
         let mut pieces = pieces.ok()?;
@@ -93,10 +93,11 @@ pub(crate) async fn kept(calls: &Calls, execution: &v1::Execution) -> Vec<u8> {
 ///
 /// # Errors
 /// What the cluster refused.
-pub(crate) async fn has_ended(calls: &Calls, id: &str) -> Result<bool, Failure> {
+pub(crate) async fn has_ended(client: &Client, id: &str) -> Result<bool, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-    let status =
-        calls.call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await).await?;
+    let status = client
+        .call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await)
+        .await?;
     Ok(match status.status() {
         TaskStatus::Waiting | TaskStatus::Ready | TaskStatus::Running | TaskStatus::Pending => {
             false
@@ -114,7 +115,7 @@ pub(crate) async fn has_ended(calls: &Calls, id: &str) -> Result<bool, Failure> 
 /// # Errors
 /// What the cluster refused; standard output is closed.
 async fn read(
-    (calls, out): (&Calls, &Out),
+    (client, out): (&Client, &Out),
     id: &str,
     which: Which,
     follow: bool,
@@ -129,8 +130,8 @@ async fn read(
     };
     // Its headers come with its first piece, and a task that waits prints nothing for long.
     let wait = if follow { FOLLOW_MAX } else { Duration::ZERO };
-    let mut pieces = calls
-        .call_that_waits(wait, Repeat::Read, async |mut to| {
+    let mut pieces = client
+        .call_with_wait(wait, Repeat::Read, async |mut to| {
             to.tasks.stream_logs(request.clone()).await
         })
         .await?;
@@ -144,7 +145,7 @@ async fn read(
             }
             Ok(None) => return Ok(Stop::Nothing),
             Err(status) => {
-                calls.broken(&status).await?;
+                client.stream_failed(&status).await?;
                 return Ok(Stop::Broken);
             }
         }

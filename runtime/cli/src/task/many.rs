@@ -10,7 +10,7 @@ use dtask_proto::v1::{self, Act};
 use dtask_server::service::fresh_id;
 
 use super::filter::FilterArgs;
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
 
@@ -74,7 +74,7 @@ impl ManyArgs {
     /// The caller does not want it after all; some tasks refused it.
     pub(crate) async fn act(
         &self,
-        calls: &Calls,
+        client: &Client,
         out: &Out,
         with: v1::ActOnTasksRequest,
     ) -> Result<(), Failure> {
@@ -90,7 +90,7 @@ impl ManyArgs {
         let mut whole = None;
         if self.dry_run || self.ids.is_empty() {
             request.dry_run = true;
-            let seen = ask(calls, &request).await?;
+            let seen = ask(client, &request).await?;
             if self.dry_run || seen.count == 0 && !seen.capped {
                 warn(&seen);
                 return out.show(&seen, |seen| format!("{} would be {}", told(seen), words.1));
@@ -105,7 +105,7 @@ impl ManyArgs {
             request.seen = seen.seen;
         }
         request.page_size = Some(PAGE);
-        let done = work(calls, request, whole).await?;
+        let done = work(client, request, whole).await?;
         warn(&done);
         out.show(&done, |done| summary(done, words.1))?;
         refusals(&done)
@@ -114,13 +114,13 @@ impl ManyArgs {
 
 /// Acts page by page, and says how far it has come.
 async fn work(
-    calls: &Calls,
+    client: &Client,
     mut request: v1::ActOnTasksRequest,
     whole: Option<String>,
 ) -> Result<v1::ActOnTasksResponse, Failure> {
     let mut sum = v1::ActOnTasksResponse::default();
     loop {
-        let some = ask(calls, &request).await.map_err(|failure| cut_short(sum.done, failure))?;
+        let some = ask(client, &request).await.map_err(|failure| cut_short(sum.done, failure))?;
         request.page_token.clone_from(&some.next_page_token);
         add(&mut sum, some);
         if request.page_token.is_empty() {
@@ -141,11 +141,11 @@ fn cut_short(done: u32, failure: Failure) -> Failure {
 }
 
 async fn ask(
-    calls: &Calls,
+    client: &Client,
     request: &v1::ActOnTasksRequest,
 ) -> Result<v1::ActOnTasksResponse, Failure> {
-    calls
-        .call_that_waits(WORK, Repeat::SameId, async |mut to| {
+    client
+        .call_with_wait(WORK, Repeat::SameId, async |mut to| {
             let request = v1::ActOnTasksRequest { retry: to.again, ..request.clone() };
             to.tasks.act_on_tasks(request).await
         })

@@ -16,7 +16,7 @@ pub(super) mod submit;
 pub(super) mod update;
 mod wait;
 
-use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use clap::Args;
@@ -24,7 +24,7 @@ use dtask_core::client::Repeat;
 use dtask_proto::v1::{self, Act};
 use dtask_server::service::fresh_id;
 
-use super::calls::Calls;
+use super::client::Client;
 use super::fail::{Failure, code};
 use super::show::out::Out;
 use super::show::tables;
@@ -64,55 +64,55 @@ impl TaskCommand {
     ///
     /// # Errors
     /// Invalid options, what the cluster refused, or what `wait` waited for.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         match self {
-            Self::List(args) => args.run(calls, out).await,
+            Self::List(args) => args.run(client, out).await,
             Self::Get { id, stale } => {
                 let request = v1::GetTaskRequest { id: id.clone(), stale: *stale };
-                let task = calls
+                let task = client
                     .call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await)
                     .await?;
-                let progress = runs::progress(calls, &task, *stale).await;
+                let progress = runs::progress(client, &task, *stale).await;
                 out.show(&task, |task| tables::task(task) + &progress)
             }
-            Self::Steps(args) => args.run(calls, out).await,
-            Self::Runs { id, due, page } => runs::runs(calls, out, id, due, page).await,
+            Self::Steps(args) => args.run(client, out).await,
+            Self::Runs { id, due, page } => runs::runs(client, out, id, due, page).await,
             Self::Executions { id, run, page } => {
-                runs::executions(calls, out, id, *run, page).await
+                runs::executions(client, out, id, *run, page).await
             }
             Self::Logs { id, follow, run, attempt } => {
                 let which =
-                    Which { run: *run, execution: execution(calls, id, *run, *attempt).await? };
-                logs::print(calls, out, id, which, *follow).await?;
-                steps::print_logs(calls, out, id, *run).await
+                    Which { run: *run, execution: execution(client, id, *run, *attempt).await? };
+                logs::print(client, out, id, which, *follow).await?;
+                steps::print_logs(client, out, id, *run).await
             }
             Self::Wait { id, run, timeout } => {
                 let timeout = options::span("timeout", timeout.as_ref())?;
-                let ended = wait::until_done(calls, id, *run, timeout).await?;
+                let ended = wait::until_done(client, id, *run, timeout).await?;
                 out.show(&ended.task, |task| {
                     format!("{} {}", task.id, tables::status(ended.status()))
                 })?;
-                ended.outcome(wait::last_execution(calls, id, *run).await?.as_ref())
+                ended.outcome(wait::last_execution(client, id, *run).await?.as_ref())
             }
-            Self::Update(args) => args.run(calls, out).await,
+            Self::Update(args) => args.run(client, out).await,
             Self::Pause { many, note } => {
                 let Some(id) = many.one(None)? else {
                     let with = v1::ActOnTasksRequest { note: note.clone(), ..deed(Act::Pause) };
-                    return many.act(calls, out, with).await;
+                    return many.act(client, out, with).await;
                 };
-                let task = pause(calls, id, note).await?;
+                let task = pause(client, id, note).await?;
                 out.show(&task, |task| tables::held(&task.id, task.paused.as_ref()))
             }
             Self::Resume { many, missed } => {
                 let Some(id) = many.one(None)? else {
                     let missed = options::word::<v1::Missed>("missed", Some(missed))?;
                     let with = v1::ActOnTasksRequest { missed, ..deed(Act::Resume) };
-                    return many.act(calls, out, with).await;
+                    return many.act(client, out, with).await;
                 };
-                let task = resume(calls, id, missed).await?;
+                let task = resume(client, id, missed).await?;
                 out.show(&task, |task| tables::goes_on(task, super::now()))
             }
-            Self::Cancel { many, run } => cancelling::run(calls, out, many, *run).await,
+            Self::Cancel { many, run } => cancelling::run(client, out, many, *run).await,
             Self::Trigger { id, payload, overlap } => {
                 let payload = own_payload(payload.as_ref())?;
                 let overlap = options::word::<v1::Overlap>("overlap", overlap.as_ref())?;
@@ -125,7 +125,7 @@ impl TaskCommand {
                     overlap,
                     retry,
                 };
-                let task = calls
+                let task = client
                     .call(Repeat::SameId, async |mut to| {
                         to.tasks.trigger_task(request(to.again)).await
                     })
@@ -138,7 +138,7 @@ impl TaskCommand {
                     .or(payload.as_ref().map(|_| "--payload"))
                     .or(all_steps.then_some("--all-steps"));
                 let Some(id) = many.one(alone)? else {
-                    return many.act(calls, out, deed(Act::Retry)).await;
+                    return many.act(client, out, deed(Act::Retry)).await;
                 };
                 let payload = own_payload(payload.as_ref())?;
                 let request_id = fresh_id();
@@ -150,7 +150,7 @@ impl TaskCommand {
                     payload: payload.clone(),
                     retry,
                 };
-                let task = calls
+                let task = client
                     .call(Repeat::SameId, async |mut to| {
                         to.tasks.retry_task(request(to.again)).await
                     })
@@ -170,7 +170,7 @@ impl TaskCommand {
                     dry_run: *dry_run,
                     retry,
                 };
-                let task = calls
+                let task = client
                     .call(Repeat::SameId, async |mut to| {
                         to.tasks.backfill_task(request(to.again)).await
                     })
@@ -183,9 +183,9 @@ impl TaskCommand {
             Self::Delete { many, cancel } => {
                 let Some(id) = many.one(None)? else {
                     let with = v1::ActOnTasksRequest { cancel: *cancel, ..deed(Act::Delete) };
-                    return many.act(calls, out, with).await;
+                    return many.act(client, out, with).await;
                 };
-                let task = delete(calls, id, *cancel).await?;
+                let task = delete(client, id, *cancel).await?;
                 out.show(&task, |task| format!("{} deleted", task.id))
             }
         }
@@ -193,7 +193,7 @@ impl TaskCommand {
 }
 
 impl ListArgs {
-    async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = v1::ListTasksRequest {
             order_by: match (self.by_next_run, self.page.oldest_first) {
                 (true, _) => "next_run_at",
@@ -208,7 +208,7 @@ impl ListArgs {
             prefix: self.prefix.clone().unwrap_or_default(),
             ..self.filter.request()?
         };
-        let page = calls
+        let page = client
             .call(Repeat::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
             .await?;
         out.show(&page, |page| tables::tasks(&page.tasks, super::now()))?;
@@ -222,19 +222,23 @@ fn deed(act: Act) -> v1::ActOnTasksRequest {
     v1::ActOnTasksRequest { act: act.into(), ..v1::ActOnTasksRequest::default() }
 }
 
-async fn pause(calls: &Calls, id: &str, note: &str) -> Result<v1::Task, Failure> {
+async fn pause(client: &Client, id: &str, note: &str) -> Result<v1::Task, Failure> {
     let request = v1::PauseTaskRequest { id: id.to_owned(), note: note.to_owned() };
-    calls.call(Repeat::SameId, async |mut to| to.tasks.pause_task(request.clone()).await).await
+    client.call(Repeat::SameId, async |mut to| to.tasks.pause_task(request.clone()).await).await
 }
 
-async fn resume(calls: &Calls, id: &str, missed: &String) -> Result<v1::Task, Failure> {
+async fn resume(client: &Client, id: &str, missed: &String) -> Result<v1::Task, Failure> {
     let missed = options::word::<v1::Missed>("missed", Some(missed))?;
     let request = v1::ResumeTaskRequest { id: id.to_owned(), missed };
-    calls.call(Repeat::SameId, async |mut to| to.tasks.resume_task(request.clone()).await).await
+    client.call(Repeat::SameId, async |mut to| to.tasks.resume_task(request.clone()).await).await
 }
 
 /// Ends a task or a run. Sent again after a lost answer it stops nothing that runs since (P8.3).
-pub(super) async fn cancel(calls: &Calls, id: &str, run: Option<u32>) -> Result<v1::Task, Failure> {
+pub(super) async fn cancel(
+    client: &Client,
+    id: &str,
+    run: Option<u32>,
+) -> Result<v1::Task, Failure> {
     let request_id = fresh_id();
     let request = |retry| v1::CancelTaskRequest {
         id: id.to_owned(),
@@ -242,22 +246,22 @@ pub(super) async fn cancel(calls: &Calls, id: &str, run: Option<u32>) -> Result<
         request_id: request_id.clone(),
         retry,
     };
-    calls.call(Repeat::SameId, async |mut to| to.tasks.cancel_task(request(to.again)).await).await
+    client.call(Repeat::SameId, async |mut to| to.tasks.cancel_task(request(to.again)).await).await
 }
 
 /// Deletes a task. A task is deleted once; that it is gone after a sending whose answer was lost is
 /// what the caller asked for, and not "not found" (P8.3).
-pub(super) async fn delete(calls: &Calls, id: &str, cancel: bool) -> Result<v1::Task, Failure> {
+pub(super) async fn delete(client: &Client, id: &str, cancel: bool) -> Result<v1::Task, Failure> {
     let request = v1::DeleteTaskRequest { id: id.to_owned(), cancel };
-    let again = Cell::new(false);
-    let answer = calls
+    let again = AtomicBool::new(false);
+    let answer = client
         .call(Repeat::SameId, async |mut to| {
-            again.set(to.again);
+            again.store(to.again, Ordering::Relaxed);
             to.tasks.delete_task(request.clone()).await
         })
         .await;
     match answer {
-        Err(gone) if gone.code == code::NOT_FOUND && again.get() => {
+        Err(gone) if gone.code == code::NOT_FOUND && again.load(Ordering::Relaxed) => {
             Ok(v1::Task { id: id.to_owned(), ..v1::Task::default() })
         }
         answer => answer,
@@ -278,13 +282,13 @@ fn brief(task: &v1::Task) -> String {
 
 /// The execution id of attempt `attempt` of a run, or of the latest run.
 async fn execution(
-    calls: &Calls,
+    client: &Client,
     id: &str,
     run: Option<u32>,
     attempt: Option<u32>,
 ) -> Result<Option<u64>, Failure> {
     let Some(attempt) = attempt else { return Ok(None) };
-    let latest = wait::last_execution(calls, id, run).await?;
+    let latest = wait::last_execution(client, id, run).await?;
     let run = latest.as_ref().map(|latest| latest.run);
     let request = v1::ListExecutionsRequest {
         task_id: id.to_owned(),
@@ -293,7 +297,7 @@ async fn execution(
         view: v1::View::Brief.into(),
         ..v1::ListExecutionsRequest::default()
     };
-    let page = calls
+    let page = client
         .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
         .await?;
     let found = page.executions.iter().find(|execution| execution.attempt == attempt);

@@ -12,7 +12,7 @@ use super::logs::{Place, Stop};
 use super::options::{TaskOptions, read};
 use super::submit::submit;
 use super::{attach, wait};
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
 use crate::{signals, task};
@@ -45,7 +45,7 @@ impl RunArgs {
     /// # Errors
     /// The command's own exit code, 124 when it ran too long, 128 + n when signal n killed it,
     /// 125 when it could not be run, 123 when it succeeded and part of its output is lost.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         if let Some(option) = self.options.what.schedule.first_given() {
             let command: Vec<_> = self.command.iter().map(|word| quoted(word)).collect();
             return Err(Failure::usage(format!(
@@ -84,28 +84,28 @@ impl RunArgs {
             biased;
             stopped = signals::asked() => {
                 // It may have been accepted already, or be on its way.
-                return cancel(calls, &id, stopped.map_err(deaf)?).await;
+                return cancel(client, &id, stopped.map_err(deaf)?).await;
             }
-            accepted = submit(calls, spec, None) => accepted.map_err(own)?,
+            accepted = submit(client, spec, None) => accepted.map_err(own)?,
         };
         if self.detach {
             return out.show(&accepted, |accepted| accepted.id.clone());
         }
-        attend(calls, &accepted.id, once).await
+        attend(client, &accepted.id, once).await
     }
 }
 
 /// Streams the task's output to its end; whoever stops this command stops the task.
-async fn attend(calls: &Calls, id: &str, once: bool) -> Result<(), Failure> {
+async fn attend(client: &Client, id: &str, once: bool) -> Result<(), Failure> {
     tokio::select! {
         biased;
-        stopped = signals::asked() => cancel(calls, id, stopped.map_err(deaf)?).await,
-        ended = to_the_end(calls, id) => {
+        stopped = signals::asked() => cancel(client, id, stopped.map_err(deaf)?).await,
+        ended = to_the_end(client, id) => {
             if ended.as_ref().is_err_and(|failure| *failure == Failure::quiet(code::DONE)) {
                 // Whoever read our output has left (`dtask run … | head`): a command whose pipe
                 // closes ends, and so does this one.
                 // It may have ended meanwhile.
-                let _ = task::cancel(calls, id, None).await;
+                let _ = task::cancel(client, id, None).await;
             }
             let (ended, last, Flaws { missing, twice, printed }) = ended.map_err(|it| own(wait::left_alone(id, it)))?;
             let mut outcome = outcome(&ended, last.as_ref(), printed);
@@ -122,17 +122,17 @@ async fn attend(calls: &Calls, id: &str, once: bool) -> Result<(), Failure> {
             ));
             outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)))
         }
-        never = wait::say_why(calls, id, String::new()) => match never {},
+        never = wait::say_why(client, id, String::new()) => match never {},
     }
 }
 
 async fn to_the_end(
-    calls: &Calls,
+    client: &Client,
     id: &str,
 ) -> Result<(wait::Ended, Option<v1::Execution>, Flaws), Failure> {
-    let flaws = stream(calls, id).await?;
-    let ended = wait::until_done(calls, id, None, None).await?;
-    let last = wait::last_execution(calls, id, None).await?;
+    let flaws = stream(client, id).await?;
+    let ended = wait::until_done(client, id, None, None).await?;
+    let last = wait::last_execution(client, id, None).await?;
     Ok((ended, last, flaws))
 }
 
@@ -158,15 +158,15 @@ struct Flaws {
 }
 
 /// Prints the output of every attempt until the task has ended.
-async fn stream(calls: &Calls, id: &str) -> Result<Flaws, Failure> {
+async fn stream(client: &Client, id: &str) -> Result<Flaws, Failure> {
     let (mut place, mut flaws) = (Place::default(), Flaws::default());
     loop {
-        match attach::read(calls, id, &mut place, &mut flaws.missing).await? {
+        match attach::read(client, id, &mut place, &mut flaws.missing).await? {
             Stop::Broken => continue,
             Stop::End | Stop::Nothing => {}
         }
         flaws.printed = place.offset > 0;
-        let Some(next) = next_attempt(calls, id, place.execution).await? else { return Ok(flaws) };
+        let Some(next) = next_attempt(client, id, place.execution).await? else { return Ok(flaws) };
         if place.offset > 0 {
             flaws.twice = true;
             out::note(
@@ -178,15 +178,19 @@ async fn stream(calls: &Calls, id: &str) -> Result<Flaws, Failure> {
 }
 
 /// The attempt after `past`, once there is one; `None` when the task ends without another.
-async fn next_attempt(calls: &Calls, id: &str, past: Option<u64>) -> Result<Option<u64>, Failure> {
+async fn next_attempt(
+    client: &Client,
+    id: &str,
+    past: Option<u64>,
+) -> Result<Option<u64>, Failure> {
     loop {
         let request =
             v1::WaitTaskRequest { id: id.to_owned(), timeout: Some(200), ..Default::default() };
-        let answer = calls
+        let answer = client
             .call(Repeat::Read, async |mut to| to.tasks.wait_task(request.clone()).await)
             .await?;
         // Listed after the wait: an attempt that ended with the task is not left out.
-        let all = wait::executions(calls, id, None).await?;
+        let all = wait::executions(client, id, None).await?;
         let later = all.iter().map(|execution| execution.id).filter(|id| Some(*id) > past).min();
         if later.is_some() || answer.done {
             return Ok(later);
@@ -195,12 +199,12 @@ async fn next_attempt(calls: &Calls, id: &str, past: Option<u64>) -> Result<Opti
 }
 
 /// The command was stopped, and so is the task; a second signal does not wait for its end.
-async fn cancel(calls: &Calls, id: &str, signal: u8) -> Result<(), Failure> {
+async fn cancel(client: &Client, id: &str, signal: u8) -> Result<(), Failure> {
     let interrupted = code::SIGNAL + signal;
     out::note(&format!("cancelling {id}; press Ctrl-C again to exit without waiting"));
     let cancelled = async {
-        task::cancel(calls, id, None).await?;
-        wait::until_done(calls, id, None, None).await
+        task::cancel(client, id, None).await?;
+        wait::until_done(client, id, None, None).await
     };
     tokio::select! {
         biased;

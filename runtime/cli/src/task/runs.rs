@@ -8,7 +8,7 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1::{self, ExecutionStatus};
 
 use super::options;
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
 use crate::show::{attempts, tables};
@@ -127,7 +127,7 @@ impl ExecutionsArgs {
     ///
     /// # Errors
     /// Invalid options, or what the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let status = self
             .status
             .iter()
@@ -142,7 +142,7 @@ impl ExecutionsArgs {
             to: moment("to", self.to.as_ref())?,
             ..v1::ListExecutionsRequest::default()
         };
-        list(calls, out, request, &self.page).await
+        list(client, out, request, &self.page).await
     }
 }
 
@@ -151,7 +151,7 @@ impl ExecutionsArgs {
 /// # Errors
 /// What the cluster refused.
 pub(crate) async fn executions(
-    calls: &Calls,
+    client: &Client,
     out: &Out,
     id: &str,
     run: Option<u32>,
@@ -162,11 +162,11 @@ pub(crate) async fn executions(
         run,
         ..v1::ListExecutionsRequest::default()
     };
-    list(calls, out, request, page).await
+    list(client, out, request, page).await
 }
 
 async fn list(
-    calls: &Calls,
+    client: &Client,
     out: &Out,
     mut request: v1::ListExecutionsRequest,
     page: &PageArgs,
@@ -176,7 +176,7 @@ async fn list(
     request.page_token.clone_from(&page.page_token);
     request.stale = page.stale;
     request.view = view(out).into();
-    let list = calls
+    let list = client
         .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
         .await?;
     out.show(&list, |list| attempts::executions(&list.executions))?;
@@ -188,7 +188,7 @@ async fn list(
             page_size: Some(1),
             ..v1::ListRunsRequest::default()
         };
-        let ask = calls.call(Repeat::Read, async |mut to| to.tasks.list_runs(first.clone()).await);
+        let ask = client.call(Repeat::Read, async |mut to| to.tasks.list_runs(first.clone()).await);
         // The list is there already: nothing fails for want of a note.
         ask.await.iter().for_each(say_what_is_gone);
     }
@@ -209,7 +209,7 @@ fn say_what_is_gone(list: &v1::ListRunsResponse) {
 /// # Errors
 /// What the cluster refused.
 pub(crate) async fn runs(
-    calls: &Calls,
+    client: &Client,
     out: &Out,
     id: &str,
     due: &DueArgs,
@@ -225,8 +225,8 @@ pub(crate) async fn runs(
         to: moment("to", due.to.as_ref())?,
     };
     let list =
-        calls.call(Repeat::Read, async |mut to| to.tasks.list_runs(request.clone()).await).await?;
-    let zone = if out.is_table() { zone(calls, id).await? } else { String::new() };
+        client.call(Repeat::Read, async |mut to| to.tasks.list_runs(request.clone()).await).await?;
+    let zone = if out.is_table() { zone(client, id).await? } else { String::new() };
     out.show(&list, |list| tables::runs(&list.runs, &zone))?;
     rest(out, list.partial, &list.next_page_token);
     let is_filtered = request.from.or(request.to).is_some();
@@ -237,9 +237,9 @@ pub(crate) async fn runs(
 }
 
 /// The zone of a task's schedule; none when the task is gone and only its runs are left.
-async fn zone(calls: &Calls, id: &str) -> Result<String, Failure> {
+async fn zone(client: &Client, id: &str) -> Result<String, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: true };
-    match calls.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await {
+    match client.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await {
         Ok(task) => Ok(task.timezone),
         Err(gone) if gone.code == code::NOT_FOUND => Ok(String::new()),
         Err(failure) => Err(failure),
@@ -248,7 +248,7 @@ async fn zone(calls: &Calls, id: &str) -> Result<String, Failure> {
 
 /// A line for each running attempt of a task that has said how far it is. Without an answer the
 /// task is shown without them.
-pub(crate) async fn progress(calls: &Calls, task: &v1::Task, stale: bool) -> String {
+pub(crate) async fn progress(client: &Client, task: &v1::Task, stale: bool) -> String {
     if task.status() != v1::TaskStatus::Running {
         return String::new();
     }
@@ -260,7 +260,7 @@ pub(crate) async fn progress(calls: &Calls, task: &v1::Task, stale: bool) -> Str
         ..v1::ListExecutionsRequest::default()
     };
     let list =
-        calls.call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await);
+        client.call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await);
     let running = list.await.unwrap_or_default().executions;
     let lines = running.iter().filter_map(|it| {
         Some(format!("\nprogress of execution {}: {}", it.id, how_far(it.progress.as_ref()?)))

@@ -7,7 +7,7 @@ use dtask_core::client::Repeat;
 use dtask_proto::v1;
 
 use super::logs::{self, Which};
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out, table};
 use crate::show::tables::name;
@@ -30,9 +30,9 @@ pub(crate) struct StepsArgs {
 }
 
 impl StepsArgs {
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = v1::GetGraphRequest { id: self.id.clone(), run: self.run };
-        let graph = calls
+        let graph = client
             .call(Repeat::Read, async |mut to| to.tasks.get_graph(request.clone()).await)
             .await?;
         out.show(&graph, |graph| {
@@ -54,7 +54,7 @@ impl StepsArgs {
 /// # Errors
 /// The output of a step cannot be read.
 pub(crate) async fn print_logs(
-    calls: &Calls,
+    client: &Client,
     out: &Out,
     id: &str,
     run: Option<u32>,
@@ -63,7 +63,7 @@ pub(crate) async fn print_logs(
         return Ok(());
     }
     let request = v1::GetGraphRequest { id: id.to_owned(), run };
-    let graph = calls.call(Repeat::Read, async |mut to| to.tasks.get_graph(request.clone()).await);
+    let graph = client.call(Repeat::Read, async |mut to| to.tasks.get_graph(request.clone()).await);
     let Ok(Ok(graph)) = tokio::time::timeout(GRAPH_MAX, graph).await else { return Ok(()) };
     let mut steps: Vec<_> = graph.steps.iter().filter(|step| !step.task_id.is_empty()).collect();
     if steps.len() > LOGS_MAX {
@@ -78,7 +78,7 @@ pub(crate) async fn print_logs(
         let status = name::<v1::TaskStatus>(step.status);
         out::raw(out::tame(&format!("\n==> {} ({status}) <==\n", step.task_id)).as_bytes())?;
         let which = Which { run: None, execution: step.execution_id };
-        match logs::print(calls, out, &step.task_id, which, false).await {
+        match logs::print(client, out, &step.task_id, which, false).await {
             // The step has had no attempt, or its retention has expired.
             Err(gone) if gone.code == code::NOT_FOUND => {}
             printed => printed?,

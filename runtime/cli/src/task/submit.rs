@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::options::{TaskOptions, payload, span};
 use super::wait;
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::files;
 use crate::files::declared::Declared;
@@ -68,7 +68,7 @@ impl SubmitArgs {
     ///
     /// # Errors
     /// Invalid options; what the cluster refused; with `--wait`, a task that failed.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         if let (Some(kind), Some(option)) = (&self.kind, self.options.what.of_command()) {
             let wrong = format!("{option}: applies only to a command, but `{kind}` is a task type");
             return Err(Failure::usage(wrong)
@@ -99,9 +99,9 @@ impl SubmitArgs {
             false => "the outcome of its --after-task tasks does not satisfy --on-upstream-failure",
         };
         let delay = span("in", self.options.what.schedule.r#in.as_ref())?;
-        let accepted = submit(calls, spec.clone(), delay).await?;
+        let accepted = submit(client, spec.clone(), delay).await?;
         if accepted.created {
-            super::delivery::Delivery::of_tasks([&spec]).warn(calls).await;
+            super::delivery::Delivery::of_tasks([&spec]).warn(client).await;
         }
         // `--in` is relative to now, so it has no date or zone to get wrong. A schedule that never
         // fires is reported as an error below.
@@ -135,11 +135,11 @@ impl SubmitArgs {
                     );
                     return Err(Failure::new(code::REFUSED, why).hint(remedy));
                 }
-                out::note(&ended_note(&accepted.id, &how, is_known(calls, &accepted.id).await));
+                out::note(&ended_note(&accepted.id, &how, is_known(client, &accepted.id).await));
             }
         }
         let said = match accepted.created && accepted.status() == TaskStatus::Ready {
-            true => self.note_wait(calls, &accepted.id).await,
+            true => self.note_wait(client, &accepted.id).await,
             false => None,
         };
         if !self.wait {
@@ -148,12 +148,12 @@ impl SubmitArgs {
         let id = &accepted.id;
         let ended = tokio::select! {
             biased;
-            ended = wait::until_done(calls, id, None, timeout) => {
+            ended = wait::until_done(client, id, None, timeout) => {
                 ended.map_err(|it| wait::left_alone(id, it))?
             }
-            never = wait::say_why(calls, id, said.unwrap_or_default()) => match never {},
+            never = wait::say_why(client, id, said.unwrap_or_default()) => match never {},
         };
-        ended.show(calls, out).await.map_err(|it| wait::left_alone(id, it))
+        ended.show(client, out).await.map_err(|it| wait::left_alone(id, it))
     }
 
     /// The task of a file, with the options laid over it.
@@ -186,9 +186,10 @@ impl SubmitArgs {
     /// Says so when the task cannot start until somebody acts: nobody runs such a task (it may be a
     /// command whose `--` was forgotten), or there is a pause. Where the answer takes long, nothing is
     /// said. Returns what was.
-    async fn note_wait(&self, calls: &Calls, id: &str) -> Option<String> {
+    async fn note_wait(&self, client: &Client, id: &str) -> Option<String> {
         let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-        let ask = calls.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await);
+        let ask =
+            client.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await);
         let task = tokio::time::timeout(NOTE_MAX, ask).await.ok()?.ok()?;
         let wait = task.wait?;
         let hint = match (wait.code(), &self.kind) {
@@ -225,14 +226,14 @@ impl SubmitArgs {
 /// # Errors
 /// What the cluster refused, or where it could not be reached.
 pub(crate) async fn submit(
-    calls: &Calls,
+    client: &Client,
     mut spec: v1::TaskSpec,
     delay: Option<i64>,
 ) -> Result<v1::SubmitTaskResponse, Failure> {
     let [parent, state] =
         ["TRACEPARENT", "TRACESTATE"].map(|it| std::env::var(it).unwrap_or_default());
     convert::trace::inherit(&parent, &state, std::slice::from_mut(&mut spec));
-    let answer = calls
+    let answer = client
         .call(Repeat::SameId, async |mut to| {
             let retry = to.again;
             to.tasks
@@ -253,10 +254,10 @@ pub(crate) async fn submit(
 }
 
 /// Whether a task that has ended is still in history, as far as anybody can tell.
-async fn is_known(calls: &Calls, id: &str) -> bool {
+async fn is_known(client: &Client, id: &str) -> bool {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
     let asked =
-        calls.call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await).await;
+        client.call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await).await;
     !asked.is_err_and(|failure| failure.code == code::NOT_FOUND)
 }
 

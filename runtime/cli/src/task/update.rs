@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::options::{SpecOptions, payload};
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
 use crate::show::schedule::{self, Timing};
@@ -68,10 +68,10 @@ impl UpdateArgs {
     ///
     /// # Errors
     /// Invalid options; what the cluster refused.
-    pub(crate) async fn run(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let look = v1::GetTaskRequest { id: self.id.clone(), stale: false };
         let held =
-            calls.call(Repeat::Read, async |mut to| to.tasks.get_task(look.clone()).await).await?;
+            client.call(Repeat::Read, async |mut to| to.tasks.get_task(look.clone()).await).await?;
         let edit = self.edit(&held)?;
         // The node checks again; here a mistake is told without one.
         let wanted = edited(held.clone(), &edit)?;
@@ -96,13 +96,13 @@ impl UpdateArgs {
             announce(Timing::predicted(&wanted, crate::now(), held.paused.is_some()));
             return out.show(&changes, |changes| tables::changed(changes));
         }
-        let task = calls
+        let task = client
             .call(Repeat::SameId, async |mut to| to.tasks.update_task(edit.clone()).await)
             .await?;
         say_what_ends(&held, keeps_clock);
         announce(Timing::changed(&task));
         pitfalls::warn_of_literal_secrets(&wanted);
-        super::delivery::Delivery::of_tasks([&wanted]).warn(calls).await;
+        super::delivery::Delivery::of_tasks([&wanted]).warn(client).await;
         out.show(&task, |_| tables::changed(&changes))?;
         if !changes.is_empty() && out.is_table() {
             out::note(&format!("{} is now at revision {}", task.id, task.revision));

@@ -10,7 +10,7 @@ use dtask_server::convert::why;
 use tokio::time::sleep;
 
 use super::{logs, submit};
-use crate::calls::Calls;
+use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
 use crate::show::tables;
@@ -33,7 +33,7 @@ pub(crate) struct Ended {
 /// # Errors
 /// Exit code 7 when `timeout_ms` passes first; what the cluster refused.
 pub(crate) async fn until_done(
-    calls: &Calls,
+    client: &Client,
     id: &str,
     run: Option<u32>,
     timeout_ms: Option<i64>,
@@ -48,8 +48,8 @@ pub(crate) async fn until_done(
             timeout: Some(i64::try_from(left.as_millis()).unwrap_or(i64::MAX)),
             ..Default::default()
         };
-        let answer = calls
-            .call_that_waits(left, Repeat::Read, async |mut to| {
+        let answer = client
+            .call_with_wait(left, Repeat::Read, async |mut to| {
                 to.tasks.wait_task(request.clone()).await
             })
             .await?;
@@ -68,11 +68,11 @@ pub(crate) async fn until_done(
 
 /// Says why the task is not running, each time that it is not what was `said`. Never returns: trouble
 /// with the cluster is the stream's to tell.
-pub(crate) async fn say_why(calls: &Calls, id: &str, mut said: String) -> Infallible {
+pub(crate) async fn say_why(client: &Client, id: &str, mut said: String) -> Infallible {
     loop {
         sleep(PATIENCE).await;
         let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-        let asked = calls
+        let asked = client
             .call(Repeat::Read, async |mut to| to.tasks.get_status(request.clone()).await)
             .await;
         let Ok(status) = asked else { continue };
@@ -124,8 +124,8 @@ impl Ended {
     ///
     /// # Errors
     /// The task did not succeed.
-    pub(crate) async fn show(&self, calls: &Calls, out: &Out) -> Result<(), Failure> {
-        let execution = last_execution(calls, &self.task.id, self.run).await?;
+    pub(crate) async fn show(&self, client: &Client, out: &Out) -> Result<(), Failure> {
+        let execution = last_execution(client, &self.task.id, self.run).await?;
         match (&execution, out.is_table()) {
             (Some(execution), true) => submit::show_output(&execution.output)?,
             (Some(execution), false) => out.show(execution, tables::execution)?,
@@ -134,7 +134,7 @@ impl Ended {
         }
         let outcome = self.outcome(execution.as_ref());
         if let (Err(_), Some(execution), true) = (&outcome, &execution, out.is_table()) {
-            let log = logs::kept(calls, execution).await;
+            let log = logs::kept(client, execution).await;
             let said = beside(&String::from_utf8_lossy(&log), &submit::given(&execution.output));
             if !said.is_empty() {
                 out::note(&said);
@@ -189,7 +189,7 @@ fn beside(log: &str, output: &[u8]) -> String {
 /// # Errors
 /// What the cluster refused.
 pub(crate) async fn last_execution(
-    calls: &Calls,
+    client: &Client,
     id: &str,
     run: Option<u32>,
 ) -> Result<Option<v1::Execution>, Failure> {
@@ -201,7 +201,7 @@ pub(crate) async fn last_execution(
         view: v1::View::Full.into(),
         ..v1::ListExecutionsRequest::default()
     };
-    let page = calls
+    let page = client
         .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
         .await?;
     Ok(page.executions.into_iter().next())
@@ -212,7 +212,7 @@ pub(crate) async fn last_execution(
 /// # Errors
 /// What the cluster refused.
 pub(crate) async fn executions(
-    calls: &Calls,
+    client: &Client,
     id: &str,
     run: Option<u32>,
 ) -> Result<Vec<v1::Execution>, Failure> {
@@ -225,7 +225,7 @@ pub(crate) async fn executions(
         ..v1::ListExecutionsRequest::default()
     };
     loop {
-        let page = calls
+        let page = client
             .call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await)
             .await?;
         all.extend(page.executions);

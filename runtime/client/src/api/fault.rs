@@ -118,6 +118,12 @@ impl Fault {
         Self::new(Code::Internal, Reason::Internal, detail)
     }
 
+    /// The text for people. Nodes of release e756e8d6 append a claim that nothing was done, which is
+    /// removed because it is wrong after a partly finished command.
+    pub fn message(&self) -> &str {
+        self.0.detail.trim_end_matches("; nothing was done")
+    }
+
     /// Why; `None` for a reason of a newer node.
     pub fn reason(&self) -> Option<Reason> {
         Reason::of(&self.0.reason)

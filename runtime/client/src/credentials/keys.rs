@@ -14,16 +14,14 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
 };
-use tokio_rustls::rustls::RootCertStore;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+use super::tls::NODE;
+use super::trust::DERIVED_CA_NAME;
 use crate::api::when;
 
 /// How a key ends in its file.
 const END: &str = "-----END PRIVATE KEY-----";
-/// Whose certificates they are; the same on every node, so that any verifies any other's.
-const AUTHORITY: &str = "DTask cluster";
 /// The days between which a certificate among the cluster's own programs is said to hold.
 const YEARS: (i32, i32) = (2000, 2100);
 /// A certificate for others holds for as many days: browsers take none that lasts for years.
@@ -102,7 +100,7 @@ impl Keys {
 
     /// What whoever has the key shows, on both sides of a connection.
     pub fn inner(&self) -> Result<Signed, rcgen::Error> {
-        let mut params = CertificateParams::new([crate::credentials::tls::NODE.to_owned()])?;
+        let mut params = CertificateParams::new([NODE.to_owned()])?;
         for_ever(&mut params);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -157,31 +155,9 @@ pub const fn is_private(owner: u32, mode: u32) -> bool {
     mode & forbidden == 0
 }
 
-/// Whether these authorities are derived from a cluster's keys: they are named so, and nothing else.
-pub fn are_derived(authorities: &RootCertStore) -> bool {
-    /// What DER puts before a common name that stands alone.
-    const HEAD: usize = 11;
-    authorities.roots.iter().all(|root| root.subject.get(HEAD..) == Some(AUTHORITY.as_bytes()))
-}
-
-/// Of certificates as PEM.
-pub fn trusted(authorities: &str) -> Result<RootCertStore, String> {
-    let mut store = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
-        let added = certificate.map_err(|error| error.to_string());
-        let added = added.and_then(|it| store.add(it).map_err(|error| error.to_string()));
-        added.map_err(|error| format!("invalid CA certificate: {error}"))?;
-    }
-    if store.is_empty() {
-        Err("no CA certificate in PEM format was found".to_owned())
-    } else {
-        Ok(store)
-    }
-}
-
 fn authority() -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name = name(AUTHORITY);
+    params.distinguished_name = name(DERIVED_CA_NAME);
     for_ever(&mut params);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];

@@ -10,10 +10,11 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 
-use super::keys::{Keys, are_derived, secret, trusted};
+use super::config::ClientConfig;
+use super::keys::{Keys, secret};
 use super::shown::{Shown, read_pair};
-use crate::credentials::tls::NODE;
-use crate::credentials::tls::provider;
+use super::tls::{ClientTls, NODE, provider};
+use super::trust::{are_derived, trusted};
 
 /// The files that a scheduler, or whoever manages them, is given.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +117,20 @@ impl Papers {
         let (certificate, key) = keys.inner().map_err(wrong)?;
         let inner = Shown::derived(move || Ok((certificate.clone(), key.clone_key())))?;
         Ok(Self { authorities, inner, keys: Some(keys) })
+    }
+}
+
+impl ClientConfig {
+    /// Authenticates with a node certificate, as a node or an administrator.
+    pub fn with_credentials(mut self, credentials: &Papers) -> Result<Self, String> {
+        let tls = ClientTls::new(&credentials.authorities, Some(credentials.inner.clone()))?;
+        self.tls = Some(Arc::new(tls));
+        Ok(self)
+    }
+
+    /// Like [`ClientConfig::with_credentials`], after reading them from their files.
+    pub fn with_credentials_from(self, source: &Proof) -> Result<Self, String> {
+        self.with_credentials(&source.read()?)
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use dtask_client::net::Channel;
+use dtask_client::net::{Channel, ClientConfig};
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use dtask_proto::v1::{ListExecutionsRequest, SubmitTaskRequest, SubmitTasksRequest, TaskSpec};
 use hdrhistogram::Histogram;
@@ -45,7 +45,7 @@ pub(crate) async fn submit(config: &BenchConfig, leader: &str) -> Result<Load> {
     ensure!(config.clients > 0 && config.batch > 0, "--clients and --batch must be at least 1");
     let mut channels = Vec::new();
     for _ in 0..CONNECTIONS.min(config.clients) {
-        channels.push(connect(leader).await?);
+        channels.push(connect(&config.client, leader).await?);
     }
     let next = Arc::new(AtomicU64::new(0));
     let begin = Instant::now();
@@ -149,8 +149,12 @@ fn spec(id: &Uuid, payload: &Bytes, at: Option<i64>) -> TaskSpec {
 }
 
 /// From submit to the handler's start, of the sampled tasks, from their executions.
-pub(crate) async fn start_latency(leader: &str, load: &Load) -> Result<Option<Percentiles>> {
-    let mut client = TaskServiceClient::new(connect(leader).await?);
+pub(crate) async fn start_latency(
+    config: &ClientConfig,
+    leader: &str,
+    load: &Load,
+) -> Result<Option<Percentiles>> {
+    let mut client = TaskServiceClient::new(connect(config, leader).await?);
     let mut histogram = histogram()?;
     for (id, at) in &load.samples {
         let request = ListExecutionsRequest {

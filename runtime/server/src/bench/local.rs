@@ -7,9 +7,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dtask_client::credentials::identity::Identity;
+use dtask_client::ClientConfig;
 use dtask_client::credentials::keys;
-use dtask_client::credentials::proof::Proof;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use dtask_proto::v1::worker_admin_service_client::WorkerAdminServiceClient;
 use dtask_proto::v1::{ListExecutionsRequest, ListWorkersRequest, SubmitTaskRequest, TaskSpec};
@@ -27,7 +26,7 @@ const TRIES_MAX: usize = 400;
 pub(crate) struct Local {
     folder: PathBuf,
     /// The cluster's key, if it is closed.
-    key: Option<PathBuf>,
+    pub(super) key: Option<PathBuf>,
     nodes: Vec<Process>,
     workers: Vec<Process>,
     /// PostgreSQL's first process, when history goes to a server on this machine.
@@ -60,7 +59,6 @@ impl Local {
         let key = closed.then(|| folder.join("key"));
         if let Some(key) = &key {
             keys::make(key).map_err(anyhow::Error::msg)?;
-            Identity::of_proof(&Proof::Key(key.clone())).map_err(anyhow::Error::msg)?.show();
         }
         let mut local = Self { folder, key, nodes: Vec::new(), workers: Vec::new(), database };
         let file = format!("sqlite:{}", local.folder.join("history.db").display());
@@ -117,8 +115,8 @@ impl Local {
     }
 
     /// Returns when every worker has its session.
-    pub(crate) async fn wait_for_workers(&self, leader: &str) -> Result<()> {
-        let mut admin = WorkerAdminServiceClient::new(connect(leader).await?);
+    pub(crate) async fn wait_for_workers(&self, client: &ClientConfig, leader: &str) -> Result<()> {
+        let mut admin = WorkerAdminServiceClient::new(connect(client, leader).await?);
         let deadline = Instant::now() + Duration::from_secs(30);
         loop {
             let listed = admin.list_workers(ListWorkersRequest {}).await;
@@ -202,14 +200,18 @@ impl Local {
 
     /// Kills the leader with -9 under a light load: milliseconds from the last start of a handler
     /// before it to the first one after it that was not already on its way.
-    pub(crate) async fn failover_gap(&mut self, leader: &str) -> Result<f64> {
+    pub(crate) async fn failover_gap(
+        &mut self,
+        client: &ClientConfig,
+        leader: &str,
+    ) -> Result<f64> {
         ensure!(
             self.nodes.len() >= 3,
             "measuring failover requires at least 3 nodes; pass --local 3"
         );
         let all = self.servers();
         let survivors: Vec<String> = all.into_iter().filter(|server| server != leader).collect();
-        let load = tokio::spawn(trickle(survivors, Duration::from_secs(6)));
+        let load = tokio::spawn(trickle(client.clone(), survivors, Duration::from_secs(6)));
         tokio::time::sleep(Duration::from_secs(2)).await;
         let killed = SystemTime::now();
         let victim = self.nodes.iter_mut().find(|node| node.grpc.as_deref() == Some(leader));
@@ -247,10 +249,10 @@ impl Drop for Local {
 
 /// Submits a task every few milliseconds for `time`, each to whichever server answers, and returns
 /// when each started (wall clock, microseconds).
-async fn trickle(servers: Vec<String>, time: Duration) -> Result<Vec<i64>> {
+async fn trickle(config: ClientConfig, servers: Vec<String>, time: Duration) -> Result<Vec<i64>> {
     let mut clients = Vec::new();
     for server in &servers {
-        clients.push(TaskServiceClient::new(connect(server).await?));
+        clients.push(TaskServiceClient::new(connect(&config, server).await?));
     }
     let begin = Instant::now();
     let mut calls = Vec::new();

@@ -15,7 +15,8 @@ mod usage;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use dtask_client::net::{self, Channel};
+use dtask_client::credentials::proof::Proof;
+use dtask_client::net::{Channel, ClientConfig};
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::{Cluster, GetClusterRequest};
 use tonic::transport::Endpoint;
@@ -27,6 +28,8 @@ pub use figures::Figures;
 pub struct BenchConfig {
     /// Schedulers to submit to, `host:port`; ignored with `local`.
     pub servers: Vec<String>,
+    /// The credentials and the namespace. With `closed`, the local cluster adds its key.
+    pub client: ClientConfig,
     /// How many tasks.
     pub tasks: u64,
     /// Callers (or batches in flight) at once.
@@ -65,7 +68,7 @@ pub fn run(config: BenchConfig) -> futures_util::future::LocalBoxFuture<'static,
     Box::pin(measure(config))
 }
 
-async fn measure(config: BenchConfig) -> Result<Figures> {
+async fn measure(mut config: BenchConfig) -> Result<Figures> {
     let mut local = match config.local {
         Some(nodes) => {
             let workers = (config.workers, config.slots);
@@ -76,12 +79,17 @@ async fn measure(config: BenchConfig) -> Result<Figures> {
         }
         None => None,
     };
-    let servers = local.as_ref().map_or_else(|| config.servers.clone(), local::Local::servers);
-    let leader = leader(&servers, Duration::from_secs(30)).await?;
-    if let Some(local) = &local {
-        local.wait_for_workers(&leader).await?;
+    if let Some(key) = local.as_ref().and_then(|local| local.key.clone()) {
+        let secured = config.client.with_credentials_from(&Proof::Key(key));
+        config.client = secured.map_err(anyhow::Error::msg)?;
     }
-    let mut status = ClusterServiceClient::new(connect(&leader).await?);
+    let client = &config.client;
+    let servers = local.as_ref().map_or_else(|| config.servers.clone(), local::Local::servers);
+    let leader = leader(client, &servers, Duration::from_secs(30)).await?;
+    if let Some(local) = &local {
+        local.wait_for_workers(client, &leader).await?;
+    }
+    let mut status = ClusterServiceClient::new(connect(client, &leader).await?);
     let before = cluster(&mut status).await?;
     let memory_before = local.as_ref().map(local::Local::memory).unwrap_or_default();
     let cpu_before = local.as_ref().map(local::Local::cpu_times).unwrap_or_default();
@@ -101,7 +109,7 @@ async fn measure(config: BenchConfig) -> Result<Figures> {
 
     let mut figures = Figures::new(&config, &load, submitted, completed, stored);
     if !config.waiting {
-        figures.start_ms = load::start_latency(&leader, &load).await?;
+        figures.start_ms = load::start_latency(client, &leader, &load).await?;
     }
     if let Some(local) = &mut local {
         if let Some(own) = own_cpu().zip(own_before).map(|(now, before)| now - before) {
@@ -111,19 +119,19 @@ async fn measure(config: BenchConfig) -> Result<Figures> {
             figures.memory_bytes_per_task = local.memory_per_task(&memory_before, load.accepted);
         }
         if config.failover {
-            figures.failover_gap_ms = Some(local.failover_gap(&leader).await?);
+            figures.failover_gap_ms = Some(local.failover_gap(client, &leader).await?);
         }
     }
     Ok(figures)
 }
 
 /// Where the leader listens, `host:port`.
-async fn leader(servers: &[String], within: Duration) -> Result<String> {
+async fn leader(client: &ClientConfig, servers: &[String], within: Duration) -> Result<String> {
     ensure!(!servers.is_empty(), "no server address was given; pass --server or --local");
     let deadline = Instant::now() + within;
     loop {
         for server in servers {
-            let Ok(channel) = connect(server).await else { continue };
+            let Ok(channel) = connect(client, server).await else { continue };
             let Ok(view) = cluster(&mut ClusterServiceClient::new(channel)).await else { continue };
             let found = view.nodes.iter().find(|node| Some(node.id) == view.leader);
             if let Some(node) = found.filter(|node| !node.grpc.is_empty()) {
@@ -166,10 +174,10 @@ async fn until(
 }
 
 /// A connection with windows that let a batch pass without a round trip.
-async fn connect(server: &str) -> Result<Channel> {
+async fn connect(client: &ClientConfig, server: &str) -> Result<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{server}"))?
         .connect_timeout(Duration::from_secs(2))
         .initial_stream_window_size(8 << 20)
         .initial_connection_window_size(16 << 20);
-    net::reach(&endpoint).await.with_context(|| format!("cannot reach {server}"))
+    client.dial(endpoint, None).await.with_context(|| format!("cannot reach {server}"))
 }

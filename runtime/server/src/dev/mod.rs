@@ -185,6 +185,7 @@ fn start_workers(
             name: format!("dev-{number}"),
             instance: dtask_worker::random_instance(),
             servers: servers.to_vec(),
+            client: Default::default(),
             slots: SLOTS,
             queues: Vec::new(),
             labels: Vec::new(),

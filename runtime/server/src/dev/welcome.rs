@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dtask_client::net::{self, Channel};
+use dtask_client::net::{Channel, ClientConfig};
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use tonic::Status;
@@ -33,7 +33,7 @@ pub(super) async fn greet(servers: &[String], runs: bool) -> String {
 }
 
 async fn submit(server: &str, runs: bool) -> Result<Option<String>, Status> {
-    let mut client = TaskServiceClient::new(net::connect(server).await?);
+    let mut client = TaskServiceClient::new(ClientConfig::default().connect(server).await?);
     let task = v1::TaskSpec {
         id: ID.to_owned(),
         name: "Welcome".to_owned(),

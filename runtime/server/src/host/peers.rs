@@ -158,8 +158,9 @@ impl Peers {
         };
         let head = Envelope { to, ..stamp.clone_head() };
         let (addresses, node) = (link.addresses.clone(), self.node.clone());
+        let client = self.status.door().client().clone();
         tokio::spawn(async move {
-            let result = transfer(&addresses, head, index, term, file).await;
+            let result = transfer(&client, &addresses, head, index, term, file).await;
             if let Err(error) = &result {
                 tracing::warn!(to = to.0, index, %error, "cannot send a snapshot to a peer");
             }
@@ -222,7 +223,7 @@ async fn run_lane(
         // What lines about its troubles begin with.
         let place = format!("node {to} at {address}: ");
         let began = tokio::time::Instant::now();
-        let result = match net::connect_with(&address, activity.clone()).await {
+        let result = match status.door().client().connect_with(&address, activity.clone()).await {
             Ok(channel) => {
                 if std::mem::take(&mut broken) {
                     tracing::info!(peer = to.0, %address, ?lane, "reconnected to peer");

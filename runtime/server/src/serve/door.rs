@@ -9,8 +9,8 @@ use dtask_client::credentials::proof::Proof;
 use dtask_client::{ClientConfig, admin_socket};
 
 use super::config::{ServeConfig, ServeError};
-use crate::edge::auth::Door;
-use crate::edge::auth::locks::{Locks, Outer};
+use crate::edge::authn::Door;
+use crate::edge::tls::{Locks, Outer};
 
 /// Stands in the directory of a node whose door is closed.
 pub(super) const MARK: &str = "closed";

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use dtask_client::api::Fault;
 use dtask_client::cause::cause;
-use dtask_client::credentials::identity::Identity;
-use dtask_client::net;
+use dtask_client::{ClientConfig, net};
 use dtask_core::id::{ClusterId, Incarnation, NodeId};
 use dtask_core::member::Levels;
 use dtask_proto::v1;
@@ -64,35 +63,37 @@ impl LostDirectory {
     }
 }
 
-/// Joins, if this node is to, and adds to its configuration whom it has met.
+/// Joins, if this node is to, and adds to its configuration whom it has met. Also returns the
+/// credentials that it has read.
 ///
 /// # Errors
 /// The directory cannot be used, or the cluster refuses this node.
 pub(super) async fn enter(
     config: &mut ServeConfig,
     lost: LostDirectory,
-) -> Result<Entered, ServeError> {
+) -> Result<(Entered, ClientConfig), ServeError> {
     let options = lost.log(config)?;
     let begun = opened(storage::begin(&config.data, &options))?;
+    let mut client = ClientConfig::default();
     if let Some(proof) = &config.proof {
         let wrong = |detail| ServeError::Option { option: proof.option(), detail };
-        Identity::of_proof(proof).map_err(wrong)?.show();
+        client = client.with_credentials_from(proof).map_err(wrong)?;
     }
     let Some(incarnation) = begun else {
         // It may have been stopped before it heard who else belongs to its cluster.
         if config.peers.iter().all(|(peer, _)| *peer == config.id) {
-            let met = look(&config.join).await.into_iter();
+            let met = look(&client, &config.join).await.into_iter();
             let met = met.map(|(address, found)| (NodeId(found.node_id), address));
             config.peers.extend(met.filter(|(peer, _)| *peer != config.id));
         }
-        return Ok(Entered::Member);
+        return Ok((Entered::Member, client));
     };
     if config.join.is_empty() {
-        config.join = formed(&others(config)).await;
+        config.join = formed(&client, &others(config)).await;
     }
     if config.join.is_empty() {
         // A directory without a cluster does not say who it is.
-        return config.check_founder().map(|()| Entered::Founder);
+        return config.check_founder().map(|()| (Entered::Founder, client));
     }
     // Once let in it could not serve.
     config.grpc.is_free("--grpc")?;
@@ -112,7 +113,7 @@ pub(super) async fn enter(
         replace::claim_directory(&config.data, config.id)?;
     }
     let options = lost.log(config)?;
-    let joined = ask(&config.join, &request).await?;
+    let joined = ask(&client, &config.join, &request).await?;
     let founder = |it: v1::PeerFounder| (NodeId(it.id), Incarnation(it.incarnation));
     let founders = joined.founders.into_iter().map(founder).collect();
     let (id, cluster) = (NodeId(joined.id), ClusterId(joined.cluster_id));
@@ -121,12 +122,12 @@ pub(super) async fn enter(
     let met = joined.nodes.into_iter().map(|node| (NodeId(node.id), node.grpc));
     config.peers.retain(|(peer, _)| *peer == config.id);
     config.peers.extend(met.filter(|(peer, _)| *peer != config.id));
-    Ok(Entered::Member)
+    Ok((Entered::Member, client))
 }
 
 /// Where the cluster answers that this node was to form.
-pub(super) async fn formed(others: &[String]) -> Vec<String> {
-    let found = look(others).await.into_iter();
+pub(super) async fn formed(client: &ClientConfig, others: &[String]) -> Vec<String> {
+    let found = look(client, others).await.into_iter();
     found.filter(|(_, it)| !it.cluster_id.is_empty()).map(|(address, _)| address).collect()
 }
 
@@ -137,9 +138,12 @@ pub(super) fn others(config: &ServeConfig) -> Vec<String> {
 }
 
 /// What those say who answer soon.
-pub(super) async fn look(addresses: &[String]) -> Vec<(String, v1::Cluster)> {
+pub(super) async fn look(
+    client: &ClientConfig,
+    addresses: &[String],
+) -> Vec<(String, v1::Cluster)> {
     let looks = addresses.iter().map(async |address| {
-        let channel = net::connect(address).await.ok()?;
+        let channel = client.connect(address).await.ok()?;
         let mut node = ClusterServiceClient::new(channel);
         let cluster = node.get_cluster(v1::GetClusterRequest {}).await.ok()?.into_inner();
         Some((address.clone(), cluster))
@@ -150,7 +154,13 @@ pub(super) async fn look(addresses: &[String]) -> Vec<(String, v1::Cluster)> {
 
 /// Resolves when the cluster is there without this node that was to form it: the others did not answer when it
 /// started. Once it is a member, never.
-pub(super) async fn left_out(id: NodeId, own: String, others: &[String], lost: LostDirectory) {
+pub(super) async fn left_out(
+    client: &ClientConfig,
+    id: NodeId,
+    own: String,
+    others: &[String],
+    lost: LostDirectory,
+) {
     let own = [own];
     loop {
         sleep(LOOK_AGAIN).await;
@@ -160,10 +170,10 @@ pub(super) async fn left_out(id: NodeId, own: String, others: &[String], lost: L
             let is_listed = found.nodes.iter().any(|node| node.id == id.0);
             !found.cluster_id.is_empty() && (!is_listed || lost == LostDirectory::Replace)
         };
-        let is_left_out = look(others).await.iter().any(lacks_it);
+        let is_left_out = look(client, others).await.iter().any(lacks_it);
         // Checked last, because this node may have formed the cluster with the others meanwhile.
         let is_formed = |(_, found): &(String, v1::Cluster)| !found.cluster_id.is_empty();
-        if look(&own).await.iter().any(is_formed) {
+        if look(client, &own).await.iter().any(is_formed) {
             return future::pending().await;
         }
         if is_left_out {
@@ -174,6 +184,7 @@ pub(super) async fn left_out(id: NodeId, own: String, others: &[String], lost: L
 
 /// Asks each of them in turn until one lets this node in.
 async fn ask(
+    client: &ClientConfig,
     addresses: &[String],
     request: &v1::JoinRequest,
 ) -> Result<v1::JoinResponse, ServeError> {
@@ -181,7 +192,7 @@ async fn ask(
     loop {
         for address in addresses {
             let asked = async {
-                let channel = net::connect(address).await?;
+                let channel = client.connect(address).await?;
                 PeerServiceClient::new(channel).join(request.clone()).await
             };
             let why = match timeout(ANSWER_MAX, asked).await {

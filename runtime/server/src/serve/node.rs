@@ -53,7 +53,7 @@ pub async fn run(
     config.check()?;
     upgrade::check_peers(&config).await?;
     tokio::pin!(shutdown);
-    let entered = tokio::select! {
+    let (entered, client) = tokio::select! {
         biased;
         () = &mut shutdown => return Ok(()),
         entered = join::enter(&mut config, lost) => entered?,
@@ -66,14 +66,14 @@ pub async fn run(
     let (id, own) = (node.id, node.grpc.to_string());
     let left_out = async {
         match entered {
-            Entered::Founder => join::left_out(id, own, &others, lost).await,
+            Entered::Founder => join::left_out(&client, id, own, &others, lost).await,
             Entered::Member => std::future::pending().await,
         }
     };
     let replace = async {
         match lost {
             LostDirectory::Replace => {
-                replace::remove_predecessors(handle.clone(), configured).await
+                replace::remove_predecessors(&client, handle.clone(), configured).await
             }
             LostDirectory::Refuse => std::future::pending().await,
         }
@@ -97,7 +97,9 @@ pub async fn run(
     let ended = match node.join() {
         // The peers were unreachable at the start, and have now rejected the empty directory.
         Err(ServeError::Halted(_))
-            if !is_signalled && may_replace() && !join::formed(&others).await.is_empty() =>
+            if !is_signalled
+                && may_replace()
+                && !join::formed(&client, &others).await.is_empty() =>
         {
             Err(ServeError::LeftOut)
         }

@@ -10,7 +10,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
-use dtask_client::net;
+use dtask_client::{ClientConfig, net};
 use dtask_core::ask::{Reply, Request};
 use dtask_core::id::NodeId;
 use dtask_proto::v1;
@@ -76,17 +76,21 @@ enum Step {
 
 /// Removes this node's predecessors, and then waits until it is dropped. `configured` is the id in
 /// the node's options.
-pub(super) async fn remove_predecessors(node: NodeHandle, configured: NodeId) -> Infallible {
+pub(super) async fn remove_predecessors(
+    client: &ClientConfig,
+    node: NodeHandle,
+    configured: NodeId,
+) -> Infallible {
     let mut last_error = String::new();
     loop {
         sleep(INTERVAL).await;
-        let Some((own, leader, cluster)) = ask_leader(&node).await else { continue };
+        let Some((own, leader, cluster)) = ask_leader(client, &node).await else { continue };
         let id = match next_step(&cluster, own, configured) {
             Step::Done => return std::future::pending().await,
             Step::Wait => continue,
             Step::Remove(id) => id,
         };
-        match remove(&leader, id).await {
+        match remove(client, &leader, id).await {
             Ok(()) => tracing::warn!(
                 node = own.0,
                 removed = id,
@@ -102,10 +106,13 @@ pub(super) async fn remove_predecessors(node: NodeHandle, configured: NodeId) ->
 }
 
 /// Returns this node's id, the leader's address and the leader's view of the cluster.
-async fn ask_leader(node: &NodeHandle) -> Option<(NodeId, String, v1::Cluster)> {
+async fn ask_leader(
+    client: &ClientConfig,
+    node: &NodeHandle,
+) -> Option<(NodeId, String, v1::Cluster)> {
     let Ok(Reply::Cluster(own)) = node.ask(Request::Cluster).await else { return None };
     let leader = own.nodes.iter().find(|member| Some(member.id) == own.leader)?;
-    let (address, found) = join::look(&[leader.grpc.to_string()]).await.pop()?;
+    let (address, found) = join::look(client, &[leader.grpc.to_string()]).await.pop()?;
     let is_same_cluster = found.cluster_id == format!("{:016x}", own.cluster?.0);
     (is_same_cluster && found.leader == Some(found.node_id)).then_some((own.node, address, found))
 }
@@ -126,9 +133,9 @@ fn next_step(cluster: &v1::Cluster, own: NodeId, configured: NodeId) -> Step {
     }
 }
 
-async fn remove(leader: &str, id: u64) -> Result<(), String> {
+async fn remove(client: &ClientConfig, leader: &str, id: u64) -> Result<(), String> {
     let call = async {
-        let channel = net::connect(leader).await?;
+        let channel = client.connect(leader).await?;
         ClusterServiceClient::new(channel).remove_node(v1::RemoveNodeRequest { id }).await
     };
     match timeout(REMOVAL_MAX, call).await {

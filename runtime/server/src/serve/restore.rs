@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use dtask_client::ClientConfig;
 use dtask_core::consensus::SnapshotMeta;
 use dtask_core::id::{ClusterId, NodeId};
 use dtask_core::state::{Recalled, State, Tail};
@@ -37,6 +38,7 @@ pub struct Restored {
 /// # Errors
 /// In words, with the remedy.
 pub async fn restore(
+    client: &ClientConfig,
     backup: Backup,
     data: &Path,
     history: &HistoryChoice,
@@ -50,7 +52,7 @@ pub async fn restore(
         ));
     }
     check_owner(data)?;
-    begin(backup, data, history, now, None).await
+    begin(client, backup, data, history, now, None).await
 }
 
 /// Root would leave files there that the node cannot open, and follow the links of whoever owns it.
@@ -71,6 +73,7 @@ fn check_owner(data: &Path) -> Result<(), String> {
 /// # Errors
 /// In words, with the remedy.
 pub async fn recover(
+    client: &ClientConfig,
     data: &Path,
     lost: &[u64],
     history: &HistoryChoice,
@@ -85,7 +88,8 @@ pub async fn recover(
         return Err(format!("{} was left by an earlier recovery; {remedy}", file.display()));
     }
     let (own, backup, tail) = backup::take(data, &file)?;
-    if let Some((address, found)) = living(&backup.state, backup.head.cluster).await?.pop() {
+    if let Some((address, found)) = living(client, &backup.state, backup.head.cluster).await?.pop()
+    {
         let remedy = match found.leader {
             Some(_) => "it has a leader, so no recovery is needed. Restart this node instead",
             None => "restart this node if that restores a quorum, or else stop that node too",
@@ -110,7 +114,7 @@ pub async fn recover(
             others.join(",")
         ));
     }
-    let begun = begin(backup, data, history, now, Some(tail)).await;
+    let begun = begin(client, backup, data, history, now, Some(tail)).await;
     begun
         .map_err(|why| format!("{why} (the node's data is saved in the backup {})", file.display()))
 }
@@ -118,6 +122,7 @@ pub async fn recover(
 /// The database is handed over last, and no node starts with the directory before that: whatever fails
 /// leaves the database as it was. With a tail, the backup is of that very directory.
 async fn begin(
+    client: &ClientConfig,
     Backup { head, mut state }: Backup,
     data: &Path,
     history: &HistoryChoice,
@@ -144,7 +149,7 @@ async fn begin(
     match survivor.transpose().map_err(|error| wrong(error.into()))? {
         Some(mut survivor) => {
             let seen = survivor.open(head.cluster, state.history_epoch()).await.map_err(wrong)?;
-            if let Some((address, _)) = living(&state, seen.cluster).await?.pop() {
+            if let Some((address, _)) = living(client, &state, seen.cluster).await?.pop() {
                 return Err(format!(
                     "--history: the cluster that uses this database is still running at {address}; \
                      stop it, or pass --history none for a test restore"
@@ -179,10 +184,14 @@ async fn begin(
 
 /// Nodes of `cluster` that answer where the members of a state were. One that is frozen, or does not let
 /// this program in, is not dead.
-async fn living(state: &State, cluster: ClusterId) -> Result<Vec<(String, v1::Cluster)>, String> {
+async fn living(
+    client: &ClientConfig,
+    state: &State,
+    cluster: ClusterId,
+) -> Result<Vec<(String, v1::Cluster)>, String> {
     let addresses = state.members().filter_map(|node| Some(state.addresses(node)?.0.to_owned()));
     let addresses: Vec<String> = addresses.collect();
-    let mut found = join::look(&addresses).await;
+    let mut found = join::look(client, &addresses).await;
     for address in addresses.iter().filter(|it| found.iter().all(|(told, _)| told != *it)) {
         if let Ok(Ok(_)) = timeout(join::LOOK_MAX, TcpStream::connect(address)).await {
             return Err(format!(

@@ -68,7 +68,7 @@ impl Requests {
     /// In words: they are no certificates.
     pub fn believing(self, authorities: &str) -> Result<Self, String> {
         Ok(Self {
-            tls: send::believing(dtask_client::credentials::keys::trusted(authorities)?),
+            tls: send::believing(dtask_client::credentials::trust::trusted(authorities)?),
             ..self
         })
     }

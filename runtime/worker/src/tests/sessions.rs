@@ -120,6 +120,7 @@ fn work(
         name: "w1".into(),
         instance: InstanceId(77),
         servers: servers.iter().map(SocketAddr::to_string).collect(),
+        client: Default::default(),
         slots: 4_000,
         queues: vec![],
         labels: vec![],

@@ -8,8 +8,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dtask_client::ClientConfig;
 use dtask_client::credentials::access::Access;
-use dtask_client::credentials::identity::Identity;
 use dtask_core::id::InstanceId;
 
 use crate::{Handlers, WorkConfig, host};
@@ -62,13 +62,12 @@ impl Heir {
     /// Tells a leader, if one is found within ten seconds.
     pub(super) async fn speak(self) {
         let access = self.access.as_ref().and_then(|path| Access::read(path).ok());
-        if let Some(identity) = access.and_then(|access| Identity::of_access(&access).ok()) {
-            identity.show();
-        }
+        let client = access.and_then(|access| ClientConfig::default().with_access(&access).ok());
         let config = WorkConfig {
             name: self.name,
             instance: self.instance,
             servers: self.servers,
+            client: client.unwrap_or_default(),
             slots: 1,
             queues: Vec::new(),
             labels: Vec::new(),

@@ -1,6 +1,5 @@
 //! Changes existing tasks. Each request is safe to resend after a lost response.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
@@ -91,9 +90,8 @@ impl Client {
     /// `NOT_FOUND` if the task does not exist, or `TERMINAL` if it has finished.
     pub async fn pause(&self, id: &str, note: &str) -> Result<TaskInfo, Error> {
         let request = v1::PauseTaskRequest { id: id.to_owned(), note: note.to_owned() };
-        let paused = self
-            .line
-            .call(Repeat::SameId, async move |mut to| to.tasks.pause_task(request.clone()).await);
+        let paused =
+            self.call(Repeat::SameId, async |mut to| to.tasks.pause_task(request.clone()).await);
         paused.await.map(TaskInfo::new)
     }
 
@@ -107,9 +105,8 @@ impl Client {
             Missed::Run => v1::Missed::Run,
         };
         let request = v1::ResumeTaskRequest { id: id.to_owned(), missed: missed.into() };
-        let resumed = self
-            .line
-            .call(Repeat::SameId, async move |mut to| to.tasks.resume_task(request.clone()).await);
+        let resumed =
+            self.call(Repeat::SameId, async |mut to| to.tasks.resume_task(request.clone()).await);
         resumed.await.map(TaskInfo::new)
     }
 
@@ -132,7 +129,7 @@ impl Client {
     async fn send_trigger(&self, id: &str, payload: Bytes) -> Result<TaskInfo, Error> {
         let (id, request_id) = (id.to_owned(), request_id());
         let request = v1::TriggerTaskRequest { id, request_id, payload, ..Default::default() };
-        let triggered = self.line.call(Repeat::SameId, async move |mut to| {
+        let triggered = self.call(Repeat::SameId, async |mut to| {
             let request = v1::TriggerTaskRequest { retry: to.again, ..request.clone() };
             to.tasks.trigger_task(request).await
         });
@@ -149,7 +146,7 @@ impl Client {
         let (id, request_id) = (id.to_owned(), request_id());
         let request =
             v1::RetryTaskRequest { id, run, request_id, payload, all_steps, retry: false };
-        let retried = self.line.call(Repeat::SameId, async move |mut to| {
+        let retried = self.call(Repeat::SameId, async |mut to| {
             to.tasks.retry_task(v1::RetryTaskRequest { retry: to.again, ..request.clone() }).await
         });
         retried.await.map(drop)
@@ -158,7 +155,7 @@ impl Client {
     async fn send_cancel(&self, id: &str, run: Option<u32>) -> Result<(), Error> {
         let (id, request_id) = (id.to_owned(), request_id());
         let request = v1::CancelTaskRequest { id, run, request_id, retry: false };
-        let cancelled = self.line.call(Repeat::SameId, async move |mut to| {
+        let cancelled = self.call(Repeat::SameId, async |mut to| {
             to.tasks.cancel_task(v1::CancelTaskRequest { retry: to.again, ..request.clone() }).await
         });
         cancelled.await.map(drop)
@@ -166,10 +163,9 @@ impl Client {
 
     async fn send_delete(&self, id: &str, cancel: bool) -> Result<(), Error> {
         let request = v1::DeleteTaskRequest { id: id.to_owned(), cancel };
-        let was_resent = Arc::new(AtomicBool::new(false));
-        let flag = was_resent.clone();
-        let deleted = self.line.call(Repeat::SameId, async move |mut to| {
-            flag.store(to.again, Ordering::Relaxed);
+        let was_resent = AtomicBool::new(false);
+        let deleted = self.call(Repeat::SameId, async |mut to| {
+            was_resent.store(to.again, Ordering::Relaxed);
             to.tasks.delete_task(request.clone()).await
         });
         match deleted.await {

@@ -95,15 +95,13 @@ impl Client {
     pub fn list(&self, filter: Filter) -> Items<TaskInfo> {
         let page_size = filter.0.page_size.or(Some(PAGE_SIZE));
         let first = v1::ListTasksRequest { page_size, view: v1::View::Brief.into(), ..filter.0 };
-        let line = self.line.clone();
+        let client = self.clone();
         paginate(move |page_token| {
-            let (line, request) =
-                (line.clone(), v1::ListTasksRequest { page_token, ..first.clone() });
+            let (client, request) =
+                (client.clone(), v1::ListTasksRequest { page_token, ..first.clone() });
             async move {
-                let page = line
-                    .call(Repeat::Read, async move |mut to| {
-                        to.tasks.list_tasks(request.clone()).await
-                    })
+                let page = client
+                    .call(Repeat::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
                     .await?;
                 let items = page.tasks.into_iter().map(TaskInfo::without_payload).collect();
                 Ok(Page { items, next: page.next_page_token, partial: page.partial })
@@ -122,15 +120,13 @@ impl Client {
             order_by: "run desc".to_owned(),
             ..Default::default()
         };
-        let line = self.line.clone();
+        let client = self.clone();
         paginate(move |page_token| {
-            let (line, request) =
-                (line.clone(), v1::ListRunsRequest { page_token, ..first.clone() });
+            let (client, request) =
+                (client.clone(), v1::ListRunsRequest { page_token, ..first.clone() });
             async move {
-                let page = line
-                    .call(Repeat::Read, async move |mut to| {
-                        to.tasks.list_runs(request.clone()).await
-                    })
+                let page = client
+                    .call(Repeat::Read, async |mut to| to.tasks.list_runs(request.clone()).await)
                     .await?;
                 let items = page.runs.into_iter().map(RunInfo::new).collect();
                 Ok(Page { items, next: page.next_page_token, partial: page.partial })

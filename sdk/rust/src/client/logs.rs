@@ -7,7 +7,6 @@ use dtask_proto::v1;
 use futures_util::stream;
 use tonic::Streaming;
 
-use crate::line::Line;
 use crate::{Client, Error, Items};
 
 /// A node does not respond to a follower until the attempt has started, which can take any time.
@@ -40,8 +39,8 @@ impl Client {
     fn stream_logs(&self, id: &str, run: Option<u32>, follow: bool) -> Items<String> {
         let request =
             v1::StreamLogsRequest { task_id: id.to_owned(), run, follow, ..Default::default() };
-        let (line, text) = (self.line.clone(), Decoder::default());
-        let reader = Reader { line, request, chunks: None, text, has_ended: false };
+        let (client, text) = (self.clone(), Decoder::default());
+        let reader = Reader { client, request, chunks: None, text, has_ended: false };
         Items::new(stream::try_unfold(reader, async |mut reader| {
             Ok(reader.next().await?.map(|piece| (piece, reader)))
         }))
@@ -49,7 +48,7 @@ impl Client {
 }
 
 struct Reader {
-    line: Line,
+    client: Client,
     /// The request that continues after the last chunk received.
     request: v1::StreamLogsRequest,
     chunks: Option<Streaming<v1::LogChunk>>,
@@ -74,7 +73,7 @@ impl Reader {
         loop {
             let mut chunks = match self.chunks.take() {
                 Some(chunks) => chunks,
-                None => open(&self.line, self.request.clone()).await?,
+                None => open(&self.client, &self.request).await?,
             };
             match chunks.message().await {
                 Ok(Some(chunk)) => {
@@ -85,21 +84,23 @@ impl Reader {
                     return Ok(Some(chunk));
                 }
                 Ok(None) => return Ok(None),
-                Err(status) => self.line.broken(status).await?,
+                Err(status) => {
+                    self.client.cluster.stream_failed(&status).await.map_err(Error::request)?
+                }
             }
         }
     }
 }
 
 async fn open(
-    line: &Line,
-    request: v1::StreamLogsRequest,
+    client: &Client,
+    request: &v1::StreamLogsRequest,
 ) -> Result<Streaming<v1::LogChunk>, Error> {
     let wait = if request.follow { FOLLOW_WAIT } else { Duration::ZERO };
-    line.call_that_waits(wait, Repeat::Read, async move |mut to| {
-        to.tasks.stream_logs(request.clone()).await
-    })
-    .await
+    let opened = client
+        .cluster
+        .call(wait, Repeat::Read, async |mut to| to.tasks.stream_logs(request.clone()).await);
+    opened.await.map_err(Error::request)
 }
 
 /// Decodes UTF-8 whose characters may be split between chunks.

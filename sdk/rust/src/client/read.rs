@@ -91,9 +91,8 @@ impl Client {
     /// `NOT_FOUND` if the task does not exist, or `FIELD_INVALID` if it is not a workflow.
     pub async fn steps(&self, id: &str, run: Option<u32>) -> Result<Vec<StepInfo>, Error> {
         let request = v1::GetGraphRequest { id: id.to_owned(), run };
-        let graph = self
-            .line
-            .call(Repeat::Read, async move |mut to| to.tasks.get_graph(request.clone()).await);
+        let graph =
+            self.call(Repeat::Read, async |mut to| to.tasks.get_graph(request.clone()).await);
         Ok(graph.await?.steps.into_iter().map(StepInfo::new).collect())
     }
 
@@ -113,9 +112,7 @@ impl Client {
 
     pub(crate) async fn fetch(&self, id: &str) -> Result<v1::Task, Error> {
         let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
-        self.line
-            .call(Repeat::Read, async move |mut to| to.tasks.get_task(request.clone()).await)
-            .await
+        self.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await
     }
 
     async fn step_output(
@@ -135,7 +132,7 @@ impl Client {
     }
 
     async fn raw_output(&self, execution: u64) -> Result<Bytes, Error> {
-        let attempt = self.line.call(Repeat::Read, async move |mut to| {
+        let attempt = self.call(Repeat::Read, async |mut to| {
             to.tasks.get_execution(v1::GetExecutionRequest { id: execution, stale: false }).await
         });
         Ok(attempt.await?.output)
@@ -152,10 +149,10 @@ impl Client {
         loop {
             let request =
                 v1::WaitTaskRequest { id: id.to_owned(), run, timeout, include_execution };
-            let response = self.line.call_that_waits(WAIT, Repeat::Read, async move |mut to| {
-                to.tasks.wait_task(request.clone()).await
-            });
-            let response = response.await?;
+            let response = self
+                .cluster
+                .call(WAIT, Repeat::Read, async |mut to| to.tasks.wait_task(request.clone()).await);
+            let response = response.await.map_err(Error::request)?;
             if let Some(task) = response.task.filter(|_| response.done) {
                 return Ok((task, response.execution));
             }
@@ -171,9 +168,8 @@ impl Client {
             view: v1::View::Full.into(),
             ..Default::default()
         };
-        let list = self.line.call(Repeat::Read, async move |mut to| {
-            to.tasks.list_executions(request.clone()).await
-        });
+        let list =
+            self.call(Repeat::Read, async |mut to| to.tasks.list_executions(request.clone()).await);
         list.await?.executions.pop().ok_or_else(|| {
             let said = format!(
                 "task {id} succeeded, but its result is not in the history database; \

@@ -146,7 +146,7 @@ impl Client {
         delay: Option<Duration>,
     ) -> Result<v1::SubmitTaskResponse, Error> {
         let delay = delay.map(|span| i64::try_from(span.as_millis()).unwrap_or(i64::MAX));
-        let created = self.line.call(Repeat::SameId, async move |mut to| {
+        let created = self.call(Repeat::SameId, async |mut to| {
             let (task, retry) = (Some(Box::new(spec.clone())), to.again);
             let request = v1::SubmitTaskRequest { task, retry, delay, ..Default::default() };
             to.tasks.submit_task(request).await
@@ -158,7 +158,7 @@ impl Client {
         &self,
         tasks: Vec<v1::TaskSpec>,
     ) -> Result<Vec<Result<Accepted, Error>>, Error> {
-        let response = self.line.call(Repeat::SameId, async move |mut to| {
+        let response = self.call(Repeat::SameId, async |mut to| {
             let (tasks, retry) = (tasks.clone(), to.again);
             let request = v1::SubmitTasksRequest { tasks, retry, ..Default::default() };
             to.tasks.submit_tasks(request).await

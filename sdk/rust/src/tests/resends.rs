@@ -37,7 +37,11 @@ impl Proxy {
                 tokio::spawn(relay(caller, TcpStream::connect(&node).await?, shared.clone()));
             }
         });
-        Ok(Self { client: Client::of(vec![address.to_string()], None)?, faults, _listener: tasks })
+        Ok(Self {
+            client: Client::with_config(&[address.to_string()], Default::default()),
+            faults,
+            _listener: tasks,
+        })
     }
 
     /// Runs `request`, and breaks its connection without a response once `is_applied` holds.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtask_client::net::{self, Channel};
+use dtask_client::net::{Channel, ClientConfig};
 use dtask_core::consensus::{Body, Envelope, SnapshotPiece};
 use dtask_core::id::NodeId;
 use dtask_core::limits;
@@ -35,6 +35,7 @@ async fn is_at(node: NodeId, channel: Channel) -> Result<Channel, Status> {
 
 /// Sends a file's pieces and waits until the receiver has taken the last one.
 pub(super) async fn transfer(
+    client: &ClientConfig,
     addresses: &Addresses,
     head: Envelope,
     index: u64,
@@ -43,7 +44,7 @@ pub(super) async fn transfer(
 ) -> Result<(), Status> {
     let mut channel = Err(Status::unavailable("the peer's address is unknown"));
     for address in addresses.list() {
-        channel = match net::connect(&address).await {
+        channel = match client.connect(&address).await {
             Ok(channel) => is_at(head.to, channel).await,
             Err(error) => Err(error),
         };

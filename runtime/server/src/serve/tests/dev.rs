@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
-use dtask_client::net;
+use dtask_client::ClientConfig;
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use tokio::sync::oneshot;
@@ -50,7 +50,7 @@ async fn once(config: DevConfig) -> Result<v1::TaskStatus, ServeError> {
     let look = async move {
         loop {
             tokio::time::sleep(Duration::from_millis(20)).await;
-            let Ok(channel) = net::connect(&server).await else { continue };
+            let Ok(channel) = ClientConfig::default().connect(&server).await else { continue };
             let request = v1::GetTaskRequest { id: "welcome".to_owned(), stale: false };
             if let Ok(task) = TaskServiceClient::new(channel).get_task(request).await {
                 let status = task.into_inner().status();

@@ -3,8 +3,8 @@
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
+use dtask_client::ClientConfig;
 use dtask_client::api::Fault;
-use dtask_client::net;
 use dtask_client::net::Channel;
 use dtask_core::id::NodeId;
 use dtask_proto::v1;
@@ -129,7 +129,10 @@ impl Nodes {
 
     /// A connection to node `at`.
     pub(super) async fn channel(&self, at: usize) -> Channel {
-        net::connect(&self.addresses[at].0.to_string()).await.expect("it listens")
+        ClientConfig::default()
+            .connect(&self.addresses[at].0.to_string())
+            .await
+            .expect("it listens")
     }
 
     /// A client of node `at`.
@@ -223,6 +226,7 @@ impl Nodes {
             name: "w1".to_owned(),
             instance: dtask_worker::random_instance(),
             servers: self.addresses.iter().map(|(grpc, _)| grpc.to_string()).collect(),
+            client: Default::default(),
             slots: 8,
             queues: Vec::new(),
             labels: Vec::new(),

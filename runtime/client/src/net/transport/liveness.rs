@@ -14,7 +14,8 @@ use tokio::time::{Instant, Sleep};
 
 use super::frames::Frames;
 use super::meter::Meter;
-use super::{Activity, KEEP_ALIVE_AFTER, KEEP_ALIVE_WAIT, WINDOW_BYTES};
+use crate::net::activity::Activity;
+use crate::net::settings::{KEEP_ALIVE_AFTER, KEEP_ALIVE_WAIT, WINDOW_BYTES};
 
 /// The limit of [`Monitored::ahead`]. Flow control stops a correct server before it.
 const AHEAD_BYTES_MAX: usize = 2 * WINDOW_BYTES as usize;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -10,7 +11,7 @@ use hyper::Uri;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 
-use crate::credentials::identity;
+use crate::credentials::tls::ClientTls;
 
 /// The head start of each address over the next one.
 const HEAD_START: Duration = Duration::from_millis(200);
@@ -25,22 +26,27 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// Connects to the host of `uri`, with TLS if this process has an identity. `limit` starts once the
+/// Connects to the host of `uri`, with TLS if `tls` is given. `limit` starts once the
 /// name is resolved, and includes the handshake: a frozen node still accepts TCP connections.
-pub(super) async fn connect(uri: Uri, limit: Duration) -> io::Result<Box<dyn Stream>> {
+pub(super) async fn connect(
+    uri: Uri,
+    tls: Option<Arc<ClientTls>>,
+    limit: Duration,
+) -> io::Result<Box<dyn Stream>> {
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let port = uri.port_u16().unwrap_or(DEFAULT_PORT);
     let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
+    let open = |address| open(address, tls.clone());
     tokio::time::timeout(limit, race(&addresses, open)).await.unwrap_or_else(|_| {
         Err(io::Error::new(io::ErrorKind::TimedOut, "timed out while connecting"))
     })
 }
 
-async fn open(address: SocketAddr) -> io::Result<Box<dyn Stream>> {
+async fn open(address: SocketAddr, tls: Option<Arc<ClientTls>>) -> io::Result<Box<dyn Stream>> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    if identity::is_shown() {
-        return Ok(Box::new(identity::encrypt(stream).await?));
+    if let Some(tls) = tls {
+        return Ok(Box::new(tls.connect(stream).await?));
     }
     Ok(Box::new(stream))
 }

@@ -1,0 +1,182 @@
+//! How a command fails: one line, a hint with the remedy, and an exit code.
+
+use std::fmt;
+use std::io;
+
+use dtask_client::api::{Fault, Reason};
+use dtask_core::spec::FieldError;
+use tonic::Code;
+
+/// The exit codes of docs/reference/errors.md.
+pub(crate) mod code {
+    /// Done.
+    pub(crate) const DONE: u8 = 0;
+    /// The task failed; of `dtask apply`: some failed, or there are changes.
+    pub(crate) const TASK_FAILED: u8 = 1;
+    /// Usage, or invalid input.
+    pub(crate) const USAGE: u8 = 2;
+    /// Not found.
+    pub(crate) const NOT_FOUND: u8 = 3;
+    /// Refused, or degraded.
+    pub(crate) const REFUSED: u8 = 4;
+    /// Unreachable; nothing was done.
+    pub(crate) const UNREACHABLE: u8 = 5;
+    /// Outcome unknown; repeat with the same id.
+    pub(crate) const UNKNOWN: u8 = 6;
+    /// The wait timed out.
+    pub(crate) const WAIT_TIMED_OUT: u8 = 7;
+    /// `dtask run`: the command succeeded, and part of its output is lost.
+    pub(crate) const OUTPUT_LOST: u8 = 123;
+    /// `dtask run`: the command ran longer than its timeout.
+    pub(crate) const RUN_TIMED_OUT: u8 = 124;
+    /// `dtask run`: DTask itself failed.
+    pub(crate) const RUN_FAILED: u8 = 125;
+    /// `dtask run`: added to the number of the signal that ended the command.
+    pub(crate) const SIGNAL: u8 = 128;
+}
+
+/// Why a command ends without success.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Failure {
+    /// The exit code.
+    pub code: u8,
+    /// One line, lower case; empty ends quietly.
+    pub message: String,
+    /// What to do about it; empty when there is nothing to say.
+    pub hint: String,
+    /// The request certainly had no effect. The printed error says so after the message.
+    pub no_effect: bool,
+}
+
+impl Failure {
+    /// A failure with its exit code.
+    pub(crate) fn new(code: u8, message: impl Into<String>) -> Self {
+        Self { code, message: message.into(), hint: String::new(), no_effect: false }
+    }
+
+    /// Wrong usage.
+    pub(crate) fn usage(message: impl Into<String>) -> Self {
+        Self::new(code::USAGE, message)
+    }
+
+    /// Output failed. A reader that has left ends the command quietly (`dtask … | head`).
+    pub(crate) fn output(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::BrokenPipe => Self::quiet(code::DONE),
+            _ => Self::new(code::REFUSED, format!("cannot write output: {error}")),
+        }
+    }
+
+    /// Ends with this code and says nothing.
+    pub(crate) fn quiet(code: u8) -> Self {
+        Self::new(code, "")
+    }
+
+    /// The same, with a remedy.
+    #[must_use]
+    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = hint.into();
+        self
+    }
+}
+
+impl fmt::Display for Failure {
+    /// `error: …` and, on a line of its own, `hint: …`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "error: {}", self.message)?;
+        if self.no_effect {
+            f.write_str("; nothing was changed")?;
+        }
+        if !self.hint.is_empty() {
+            write!(f, "\nhint: {}", self.hint)?;
+        }
+        Ok(())
+    }
+}
+
+impl From<Fault> for Failure {
+    /// What a node refused.
+    fn from(fault: Fault) -> Self {
+        let exit = match (fault.code(), fault.reason()) {
+            (_, Some(Reason::OutcomeUnknown)) => code::UNKNOWN,
+            (_, Some(Reason::NoLeader)) => code::UNREACHABLE,
+            (Code::InvalidArgument | Code::OutOfRange, _) => code::USAGE,
+            (Code::NotFound, _) => code::NOT_FOUND,
+            _ => code::REFUSED,
+        };
+        let hints: Vec<_> = fault
+            .0
+            .errors
+            .iter()
+            .filter(|error| !error.hint.is_empty())
+            .map(|error| match fault.0.errors.len() {
+                1 => error.hint.clone(),
+                _ => format!("{}: {}", error.field, error.hint),
+            })
+            .collect();
+        let hint = match fault.reason() {
+            // No time to retry after: a repeat would be told the same.
+            Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_none() => {
+                "run `dtask task get ID` to check whether it ran; to run it again, use a new --id"
+                    .to_owned()
+            }
+            Some(Reason::OutcomeUnknown) => {
+                "repeat the command; when submitting a task, use the same --id".to_owned()
+            }
+            Some(Reason::IdConflict) => {
+                "to change an existing task, use `dtask task update ID`".to_owned()
+            }
+            Some(Reason::Deleted) => "run the command again to submit it as a new task".to_owned(),
+            _ => hints.join("; "),
+        };
+        Self::new(exit, fault.message()).hint(hint)
+    }
+}
+
+impl From<FieldError> for Failure {
+    fn from(error: FieldError) -> Self {
+        Self::usage(format!("{}: {}", error.field, error.detail)).hint(error.hint)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faults_have_the_exit_codes_of_the_interface() {
+        let cases = [
+            (Fault::invalid("queue", "too long", "shorten it"), code::USAGE),
+            (Fault::not_found("task", "a"), code::NOT_FOUND),
+            (Fault::new(Code::AlreadyExists, Reason::IdConflict, "taken"), code::REFUSED),
+            (Fault::new(Code::ResourceExhausted, Reason::QueueFull, "full"), code::REFUSED),
+            (Fault::history_unavailable(), code::REFUSED),
+            (Fault::no_leader(), code::UNREACHABLE),
+            (Fault::outcome_unknown(), code::UNKNOWN),
+        ];
+        for (fault, exit) in cases {
+            assert_eq!(Failure::from(fault.clone()).code, exit, "{fault:?}");
+        }
+    }
+
+    #[test]
+    fn only_no_effect_claims_that_nothing_changed() {
+        let detail = "no leader is known; nothing was done";
+        let from_old_node = Failure::from(Fault::new(Code::Unavailable, Reason::NoLeader, detail));
+        assert_eq!(from_old_node.to_string(), "error: no leader is known");
+        let failure = Failure { no_effect: true, ..from_old_node };
+        assert_eq!(failure.to_string(), "error: no leader is known; nothing was changed");
+    }
+
+    #[test]
+    fn a_closed_pipe_is_a_quiet_exit() {
+        let failure = Failure::output(io::Error::from(io::ErrorKind::BrokenPipe));
+        assert_eq!(failure, Failure::quiet(code::DONE));
+    }
+
+    #[test]
+    fn a_failure_is_one_line_and_a_hint() {
+        let failure = Failure::from(Fault::invalid("queue", "too long", "shorten it"));
+        assert_eq!(failure.to_string(), "error: queue: too long\nhint: shorten it");
+    }
+}

@@ -1,0 +1,60 @@
+//! The CAs that a client or node trusts, and the clock against which it checks their certificates.
+//!
+//! Certificates that are derived from a cluster key are checked at a fixed time. A wrong clock then
+//! cannot split a cluster, and a machine that was off for a year can rejoin (P11.2). Expiry would
+//! protect nothing, because the key can sign a new certificate.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_rustls::rustls::RootCertStore;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::rustls::time_provider::{DefaultTimeProvider, TimeProvider};
+
+/// The common name of a CA that is derived from a cluster key. It is the same on every node, so that
+/// each node can verify the certificates of the others.
+pub(super) const DERIVED_CA_NAME: &str = "DTask cluster";
+/// A time in 2033, within the validity period of every derived node certificate.
+const FIXED_TIME: Duration = Duration::from_secs(2_000_000_000);
+
+/// Parses CA certificates from PEM.
+///
+/// # Errors
+/// There is none, or one is invalid.
+pub fn trusted(ca_certificates: &str) -> Result<RootCertStore, String> {
+    let mut store = RootCertStore::empty();
+    for certificate in CertificateDer::pem_slice_iter(ca_certificates.as_bytes()) {
+        let added = certificate.map_err(|error| error.to_string());
+        let added = added.and_then(|it| store.add(it).map_err(|error| error.to_string()));
+        added.map_err(|error| format!("invalid CA certificate: {error}"))?;
+    }
+    if store.is_empty() {
+        Err("no CA certificate in PEM format was found".to_owned())
+    } else {
+        Ok(store)
+    }
+}
+
+/// Whether all of these CAs are derived from cluster keys, judging by their names.
+pub(super) fn are_derived(cas: &RootCertStore) -> bool {
+    /// What DER puts before a common name that stands alone.
+    const HEAD: usize = 11;
+    cas.roots.iter().all(|root| root.subject.get(HEAD..) == Some(DERIVED_CA_NAME.as_bytes()))
+}
+
+/// Returns the clock for certificates that these CAs have signed: a fixed time if they are derived
+/// from cluster keys, and the system clock for an organization's own CAs.
+pub fn clock(ca_certificates: &str) -> Result<Arc<dyn TimeProvider>, String> {
+    let derived = are_derived(&trusted(ca_certificates)?);
+    Ok(if derived { Arc::new(FixedTime) } else { Arc::new(DefaultTimeProvider) })
+}
+
+#[derive(Debug)]
+struct FixedTime;
+
+impl TimeProvider for FixedTime {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(UnixTime::since_unix_epoch(FIXED_TIME))
+    }
+}

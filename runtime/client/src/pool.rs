@@ -1,0 +1,120 @@
+//! The open connections of a client, and the gRPC stubs that use them.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use dtask_core::limits;
+use dtask_proto::v1::access_service_client::AccessServiceClient;
+use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
+use dtask_proto::v1::overview_service_client::OverviewServiceClient;
+use dtask_proto::v1::queue_service_client::QueueServiceClient;
+use dtask_proto::v1::task_service_client::TaskServiceClient;
+use dtask_proto::v1::worker_admin_service_client::WorkerAdminServiceClient;
+use tonic::transport::Endpoint;
+
+use crate::cause::cause;
+use crate::net::{Channel, ClientConfig, RuntimeId, current_runtime, socket_of};
+
+/// A connection that is idle this long is pinged, and closed after as long without a reply.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// Enough for one runtime per core and a few nodes. Beyond it the oldest connection is dropped, so
+/// those of runtimes that have shut down do not accumulate.
+const CONNECTIONS_MAX: usize = 512;
+
+/// The gRPC services of one node, with which a request is sent once.
+#[derive(Clone, Debug)]
+pub struct Services {
+    pub tasks: TaskServiceClient<Channel>,
+    pub overview: OverviewServiceClient<Channel>,
+    pub queues: QueueServiceClient<Channel>,
+    pub workers: WorkerAdminServiceClient<Channel>,
+    pub cluster: ClusterServiceClient<Channel>,
+    pub access: AccessServiceClient<Channel>,
+    /// The request was sent before and may have been applied (P8.2).
+    pub again: bool,
+}
+
+/// One connection for each node and tokio runtime. The runtime that opens a connection also drives
+/// it, so a request from another runtime would hang while the first one is idle.
+#[derive(Debug)]
+pub(crate) struct ConnectionPool {
+    pub(crate) config: ClientConfig,
+    /// Ordered from oldest to newest.
+    entries: Mutex<VecDeque<PoolEntry>>,
+}
+
+#[derive(Debug)]
+struct PoolEntry {
+    runtime: RuntimeId,
+    server: Box<str>,
+    services: Services,
+}
+
+impl PoolEntry {
+    fn is_for(&self, server: &str) -> bool {
+        *self.server == *server && self.runtime == current_runtime()
+    }
+}
+
+impl ConnectionPool {
+    pub(crate) fn new(config: ClientConfig) -> Self {
+        Self { config, entries: Mutex::default() }
+    }
+
+    /// Returns the services of `server`, and connects first if this runtime has no connection to it.
+    pub(crate) async fn get(&self, server: &str) -> Result<Services, String> {
+        if let Some(entry) = self.entries().iter().find(|entry| entry.is_for(server)) {
+            return Ok(entry.services.clone());
+        }
+        let services = Services::new(self.connect(server).await?);
+        // A concurrent request may have connected too.
+        self.remove(server);
+        let mut entries = self.entries();
+        if entries.len() >= CONNECTIONS_MAX {
+            entries.pop_front();
+        }
+        let (runtime, server) = (current_runtime(), server.into());
+        entries.push_back(PoolEntry { runtime, server, services: services.clone() });
+        Ok(services)
+    }
+
+    pub(crate) fn remove(&self, server: &str) {
+        self.entries().retain(|entry| !entry.is_for(server));
+    }
+
+    pub(crate) fn clear(&self) {
+        self.entries().clear();
+    }
+
+    async fn connect(&self, address: &str) -> Result<Channel, String> {
+        let socket = socket_of(address);
+        let host = if socket.is_some() { "localhost" } else { address };
+        let endpoint = Endpoint::from_shared(format!("http://{host}"))
+            .map_err(|_| "invalid address; use HOST:PORT".to_owned())?
+            .http2_keep_alive_interval(KEEP_ALIVE)
+            .keep_alive_timeout(KEEP_ALIVE);
+        self.config.dial(endpoint, socket).await.map_err(|error| cause(&error))
+    }
+
+    fn entries(&self) -> MutexGuard<'_, VecDeque<PoolEntry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Services {
+    fn new(channel: Channel) -> Self {
+        let max = limits::MESSAGE_BYTES_MAX;
+        Self {
+            tasks: TaskServiceClient::new(channel.clone())
+                .max_decoding_message_size(max)
+                .max_encoding_message_size(max),
+            overview: OverviewServiceClient::new(channel.clone()).max_decoding_message_size(max),
+            queues: QueueServiceClient::new(channel.clone()).max_decoding_message_size(max),
+            workers: WorkerAdminServiceClient::new(channel.clone()).max_decoding_message_size(max),
+            cluster: ClusterServiceClient::new(channel.clone()).max_decoding_message_size(max),
+            access: AccessServiceClient::new(channel).max_decoding_message_size(max),
+            again: false,
+        }
+    }
+}

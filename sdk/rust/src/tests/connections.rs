@@ -1,0 +1,84 @@
+//! Clients with their own credentials and namespaces, and one client on several tokio runtimes.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use dtask_client::ClientConfig;
+use dtask_client::credentials::keys;
+use dtask_client::credentials::proof::Proof;
+use dtask_core::client::Repeat;
+use dtask_proto::v1;
+use dtask_server::serve::{ServeConfig, node};
+use tokio::runtime::Builder;
+
+use super::{HALVE, NEW_YEAR, halve, start};
+use crate::testing::TempNode;
+use crate::{Client, Error, ErrorKind, Worker};
+
+/// Creates an access token, and returns the path of its access file.
+async fn access_file(
+    node: &TempNode,
+    admin: &Client,
+    role: v1::AccessRole,
+) -> Result<PathBuf, Error> {
+    let name = role.as_str_name().to_lowercase().replace('_', "-");
+    let path = node.folder.join(&name);
+    let request = v1::CreateTokenRequest { name, role: role.into(), ..Default::default() };
+    let created =
+        admin.call(Repeat::Once, async |mut to| to.access.create_token(request.clone()).await);
+    let (token, servers) = (created.await?.secret, admin.cluster.servers());
+    let ca = admin.cluster.config().ca_certificates().expect("the cluster key");
+    let text = format!("servers = {servers:?}\ntoken = {token:?}\nauthority = {ca:?}\n");
+    std::fs::write(&path, text).map_err(Error::setup)?;
+    Ok(path)
+}
+
+#[tokio::test]
+async fn clients_in_one_process_have_their_own_tokens_and_namespaces() -> Result<(), Error> {
+    let mut secured = TempNode::new();
+    let (config, key) = (secured.config().map_err(Error::setup)?, secured.folder.join("key"));
+    keys::make(&key).map_err(Error::setup)?;
+    let proof = Proof::Key(key);
+    let admin = ClientConfig::default().with_credentials_from(&proof).map_err(Error::setup)?;
+    let running =
+        node::start(ServeConfig { proof: Some(proof), ..config }).map_err(Error::setup)?;
+    let servers = [secured.running.insert(running).grpc.to_string()];
+    let admin = Client::with_config(&servers, admin);
+    let submit = access_file(&secured, &admin, v1::AccessRole::Submit).await?;
+    let read = access_file(&secured, &admin, v1::AccessRole::Read).await?;
+    let work = access_file(&secured, &admin, v1::AccessRole::Worker).await?;
+
+    let client = |file, namespace| Client::builder().access_file(file).namespace(namespace).build();
+    let (shop, mail, reader) =
+        (client(&submit, "shop")?, client(&submit, "mail")?, client(&read, "mail")?);
+    let task = shop.submit(HALVE.with(8).id("a")).await?;
+    assert_eq!(reader.get("a").await.expect_err("another namespace").kind(), ErrorKind::NotFound);
+    assert!(mail.submit(HALVE.with(6).id("a")).await?.created());
+    assert_eq!(reader.get("a").await?.payload::<u32>()?, 6);
+    assert_eq!(reader.cancel("a").await.expect_err("a read token").reason(), "FORBIDDEN");
+    let anonymous = Client::new(servers)?.get("a").await.expect_err("no token");
+    assert!(anonymous.to_string().contains("requires authentication"), "{anonymous}");
+    assert!(!format!("{shop:?}").contains("Bearer"), "the token is not printed");
+
+    let worker = Worker::new().handle(HALVE, halve).access_file(work).namespace("shop");
+    let mut result = None;
+    worker.run_until(async { result = Some(task.result().await) }).await?;
+    assert_eq!(result.transpose()?, Some(4));
+    assert!(!mail.get("a").await?.status.is_finished(), "the worker serves one namespace");
+    Ok(())
+}
+
+#[test]
+fn client_works_on_one_runtime_while_others_are_idle_or_gone() -> Result<(), Error> {
+    let runtime = || Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let idle = runtime();
+    let (kit, _ran) = idle.block_on(start(NEW_YEAR))?;
+    for _ in 0..2 {
+        let delete =
+            async { tokio::time::timeout(Duration::from_secs(9), kit.client().delete("a")).await };
+        // A resent delete would succeed, so this also shows that no dead connection was tried.
+        let deleted = runtime().block_on(delete).expect("no wait for the idle runtime");
+        assert_eq!(deleted.expect_err("no such task").kind(), ErrorKind::NotFound);
+    }
+    Ok(())
+}
