@@ -17,7 +17,7 @@ use dtask_core::state::view::{TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
 use futures_util::future::BoxFuture;
 
-use crate::edge::auth::Share;
+use crate::edge::quota::Share;
 
 /// A node's log and snapshot files. Calls return at once. Records are written in their order and
 /// snapshot files in theirs, apart from each other: a record that names a file comes only after

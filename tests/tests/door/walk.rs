@@ -50,7 +50,7 @@ fn ways() -> Vec<Way> {
 
 /// For each call the least role, or `node`, and whether it is about everything.
 fn needs() -> BTreeMap<String, (String, bool)> {
-    let (_, source) = text(&root().join("runtime/server/src/edge/auth/roles.rs"));
+    let (_, source) = text(&root().join("runtime/server/src/edge/authz/roles.rs"));
     let (mut needs, mut calls, mut everything) = (BTreeMap::new(), Vec::new(), false);
     for word in source.split(|c: char| !c.is_alphanumeric() && c != ':') {
         match word.split_once("::") {

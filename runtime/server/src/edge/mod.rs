@@ -1,12 +1,19 @@
-//! Accepts connections, authenticates their requests and enforces connection limits.
+//! Everything that happens to a request before an API operation runs (P11, P12).
+//!
+//! `listener` accepts connections, `tls` encrypts them, and `connections` limits them. `authn`
+//! identifies the caller and `authz` decides what it may do; the result is a `context`. `quota` and
+//! `pacing` keep one caller from exhausting the node's memory or starving its event loop.
 
-#![cfg_attr(
-    madsim,
-    allow(dead_code, unused_imports, reason = "simulated nodes are unauthenticated")
-)]
+#![cfg_attr(madsim, allow(dead_code, reason = "simulated nodes are unauthenticated"))]
 
-pub mod auth;
+pub mod authn;
+pub(crate) mod authz;
 #[cfg(not(madsim))]
 pub mod connections;
+pub mod context;
 #[cfg_attr(madsim, path = "simulated.rs")]
 pub mod listener;
+pub(crate) mod pacing;
+pub mod quota;
+#[cfg(not(madsim))]
+pub mod tls;

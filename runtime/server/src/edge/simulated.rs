@@ -14,7 +14,9 @@ use tokio::sync::{Semaphore, watch};
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 
-use super::auth::{Door, Needs, RequestContext};
+use super::authn::Door;
+use super::authz::Needs;
+use super::context::RequestContext;
 
 /// The address of one port of a node. It is bound when serving starts.
 pub type Socket = std::net::SocketAddr;

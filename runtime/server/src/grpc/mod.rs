@@ -20,7 +20,7 @@ use std::sync::Arc;
 use dtask_client::api::Fault;
 use tonic::{Request, Response, Status};
 
-use crate::edge::auth::FORWARDED;
+use crate::edge::context::FORWARDED;
 use crate::edge::listener;
 use crate::service::{Api, Service};
 

@@ -20,8 +20,9 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::api;
-use crate::edge::auth::{RequestContext, Weight};
+use crate::edge::context::RequestContext;
 use crate::edge::listener;
+use crate::edge::quota::Weight;
 use crate::host::inbox::NodeHandle;
 use crate::host::session::Hearing;
 use crate::service::Service;

@@ -15,8 +15,8 @@ use tokio::task::{JoinError, JoinHandle};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Answer, api, unary};
-use crate::edge::auth::Weight;
 use crate::edge::listener;
+use crate::edge::quota::Weight;
 use crate::service::{BatchOrder, Service, batch_bytes, share_is_spent};
 
 /// Batches of one `SubmitStream` that are under way at once: enough to keep the log busy while

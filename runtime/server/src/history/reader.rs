@@ -19,7 +19,7 @@ use super::rows::Columns;
 use super::spans::Words;
 use super::sql::Sql;
 use super::{claim, losses, overviews, queries, rows};
-use crate::edge::auth::Share;
+use crate::edge::quota::Share;
 use crate::ports::{
     ActQuery, ActedRow, BadRunQuery, Changes, ExecutionQuery, Found, HistoryAway, HistoryRead,
     HourQuery, HourRow, Loss, LossQuery, Rows, RunQuery, StoredTask, TaskLabel, TaskQuery,

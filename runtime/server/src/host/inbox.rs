@@ -16,7 +16,7 @@ use dtask_core::pass::Asker;
 use tokio::sync::{mpsc, oneshot};
 
 use super::session::{Hearing, Saying, session};
-use crate::edge::auth::{Tab, Weight};
+use crate::edge::quota::{Tab, Weight};
 
 /// Inputs that wait for the node: some milliseconds of its work.
 pub const INBOX_MAX: usize = 8_192;

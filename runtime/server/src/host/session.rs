@@ -9,7 +9,7 @@ use dtask_core::frame::{Assignment, LeaderFrame};
 use dtask_core::id::Token;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
-use crate::edge::auth::{Tab, Weight};
+use crate::edge::quota::{Tab, Weight};
 
 /// Frames that wait for one worker; one further behind loses its session. Each arrival of a turn may make three.
 const FRAMES_MAX: usize = 8_192;

@@ -8,7 +8,7 @@ use dtask_core::id::NodeId;
 
 use super::metrics::Metrics;
 use super::troubles::Troubles;
-use crate::edge::auth::Door;
+use crate::edge::authn::Door;
 
 /// The newest notes of a node. The host writes, everybody reads.
 #[derive(Debug)]

@@ -9,8 +9,8 @@ use dtask_client::api::json;
 use dtask_proto::v1;
 use futures_util::stream;
 
-use super::edge::{Answer, answer};
 use super::input::{Pairs, Path};
+use super::response::{Answer, answer};
 use super::tasks::ACT;
 use super::{Surface, input};
 use crate::service::Api;

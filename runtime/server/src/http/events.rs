@@ -9,9 +9,9 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 
-use super::edge::Answer;
 use super::input;
 use super::input::Pairs;
+use super::response::Answer;
 use crate::service::Api;
 
 /// A silent stream says this often that it lives, or proxies cut it.

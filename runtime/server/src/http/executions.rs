@@ -13,9 +13,9 @@ use dtask_proto::v1;
 use futures_util::{Stream, StreamExt as _, stream};
 use serde_json::Value;
 
-use super::edge::{Answer, answer};
 use super::input;
 use super::input::{Pairs, Path};
+use super::response::{Answer, answer};
 use super::tasks::run_number;
 use crate::service::{Api, LogReader};
 

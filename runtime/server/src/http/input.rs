@@ -11,8 +11,8 @@ use futures_util::StreamExt as _;
 use serde::de::DeserializeOwned;
 use tonic::Code;
 
-use super::edge::Problem;
 pub use super::query::{Pairs, query};
+use super::response::Problem;
 
 /// What a route takes for its body.
 #[derive(Clone, Copy, Debug)]

@@ -6,7 +6,6 @@
 
 mod cluster;
 mod conditions;
-mod edge;
 mod events;
 mod executions;
 mod files;
@@ -16,6 +15,7 @@ pub mod origin;
 mod overview;
 mod page;
 mod query;
+mod response;
 mod routes;
 mod script;
 mod settings;
@@ -31,8 +31,8 @@ use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{self, Next};
 
-use self::edge::Answer;
 use self::origin::Names;
+use self::response::Answer;
 use crate::edge::listener;
 use crate::service::Service;
 
@@ -48,11 +48,11 @@ pub fn router(service: Arc<Service>, names: Names) -> Router {
     let surface = Surface { service, names };
     let router = routes::router()
         .merge(page::routes())
-        .fallback(edge::no_such_path)
-        .method_not_allowed_fallback(edge::no_such_method)
+        .fallback(response::no_such_path)
+        .method_not_allowed_fallback(response::no_such_method)
         .layer(middleware::from_fn(admit))
         .layer(middleware::from_fn_with_state(surface.clone(), origin::guard))
-        .layer(middleware::from_fn_with_state(surface.clone(), edge::dress))
+        .layer(middleware::from_fn_with_state(surface.clone(), response::dress))
         .with_state(surface);
     listener::compress(router)
 }

@@ -24,7 +24,7 @@ use dtask_client::api::{Fault, Reason};
 use tonic::Code;
 
 use super::Surface;
-use super::edge::Problem;
+use super::response::Problem;
 
 /// The name of every machine for itself.
 const LOCALHOST: &str = "localhost";

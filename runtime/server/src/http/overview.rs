@@ -2,9 +2,9 @@
 
 use dtask_proto::v1;
 
-use super::edge::{Answer, answer};
 use super::input;
 use super::input::Pairs;
+use super::response::{Answer, answer};
 use crate::service::Api;
 
 pub(super) async fn troubles(api: Api) -> Answer {

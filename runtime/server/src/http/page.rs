@@ -13,9 +13,9 @@ use axum::routing::get;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Surface;
-use super::edge::{Answer, no_such_path};
 use super::files::{INDEX, SERVED, served};
 use super::input::Path;
+use super::response::{Answer, no_such_path};
 
 /// Addresses that people see. What stands there is the page's own affair.
 const ADDRESSES: [&str; 15] = [

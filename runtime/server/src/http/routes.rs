@@ -8,7 +8,7 @@ use dtask_core::pass::Role;
 use dtask_proto::Rpc;
 
 use super::{Surface, cluster, events, executions, openapi, overview, settings, tasks, tokens};
-use crate::edge::auth::{self, Needs};
+use crate::edge::authz::{self, Needs};
 
 /// A method of a path.
 pub(super) struct Route {
@@ -83,7 +83,7 @@ pub(super) fn needs(request: &Request) -> Option<(Needs, Option<Rpc>)> {
         "POST /v1/logout" => None,
         // Upholds P12.7: whatever was forgotten here, or is written in an odd way, is not for everybody.
         line if call.is_none() && line.contains(" /v1/") => Some(Needs::Everything(Role::Admin)),
-        _ => call.map(auth::needs),
+        _ => call.map(authz::needs),
     };
     Some((needs?, call))
 }

@@ -4,8 +4,8 @@ use axum::body::Body;
 use dtask_client::api::json;
 use dtask_proto::v1;
 
-use super::edge::{Answer, answer};
 use super::input;
+use super::response::{Answer, answer};
 use super::tasks::ACT;
 use crate::service::Api;
 

@@ -10,8 +10,8 @@ use dtask_proto::json::names;
 use dtask_proto::v1;
 use serde_json::Value;
 
-use super::edge::{Answer, answer, answer_with, no_such_method};
 use super::input::{Pairs, Path, Sending, Wanted};
+use super::response::{Answer, answer, answer_with, no_such_method};
 use super::{conditions, input};
 use crate::service::{Api, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_MANY_MAX};
 

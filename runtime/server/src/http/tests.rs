@@ -135,7 +135,7 @@ async fn whatever_the_document_names_is_served() {
         assert!(document.pointer(pointer).is_some_and(Value::is_object), "{pointer}");
     }
     let cookie = &document["components"]["securitySchemes"]["cookie"]["name"];
-    assert_eq!(cookie, crate::edge::auth::COOKIE);
+    assert_eq!(cookie, crate::edge::authn::COOKIE);
 }
 
 #[tokio::test]

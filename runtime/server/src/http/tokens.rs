@@ -7,11 +7,11 @@ use axum::response::IntoResponse as _;
 use dtask_client::api::Fault;
 use dtask_proto::v1;
 
-use super::edge::{Answer, answer, answer_with};
 use super::input;
 use super::input::Path;
+use super::response::{Answer, answer, answer_with};
 use super::tasks::ACT;
-use crate::edge::auth::COOKIE;
+use crate::edge::authn::COOKIE;
 use crate::service::Api;
 
 /// A working day.

@@ -14,7 +14,7 @@ mod reach;
 mod reads;
 #[cfg(all(test, not(madsim)))]
 mod tests;
-mod turns;
+
 mod whose;
 mod writes;
 
@@ -31,7 +31,9 @@ use tonic::{Response, Status};
 use forward::{Kind, Leaders, Tasks, tasks};
 
 use crate::convert::rejected;
-use crate::edge::auth::{RequestContext, Share};
+use crate::edge::context::RequestContext;
+use crate::edge::pacing::Turns;
+use crate::edge::quota::Share;
 use crate::host::inbox::{Gone, NodeHandle};
 use crate::host::memory;
 use crate::host::status::NodeStatus;
@@ -56,7 +58,7 @@ pub struct Service {
     counts: overview::counts::Kept,
     successes: overview::reading::Successes,
     leaders: Leaders,
-    turns: turns::Turns,
+    turns: Turns,
     /// Places for readers of events.
     event_readers: Arc<Semaphore>,
 }
@@ -117,7 +119,7 @@ impl Service {
             Leaders::new(node.clone(), client, Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
         let event_readers = Arc::new(Semaphore::new(reads::events::READERS_MAX));
         let (whose, counts) = (whose::Whose::default(), overview::counts::Kept::default());
-        let (successes, turns) = (overview::reading::Successes::default(), turns::Turns::default());
+        let (successes, turns) = (overview::reading::Successes::default(), Turns::default());
         Self { node, status, history, whose, counts, successes, leaders, turns, event_readers }
     }
 

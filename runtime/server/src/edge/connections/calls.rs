@@ -27,7 +27,9 @@ use tower::{Layer, Service};
 use super::messages::Messages;
 use super::shares::lock;
 use super::{Crowded, Guest};
-use crate::edge::auth::{self, Needs, RequestContext, Tab, Weight};
+use crate::edge::authz::{self, Needs};
+use crate::edge::context::RequestContext;
+use crate::edge::quota::{Tab, Weight};
 
 /// What a call takes of memory by itself: its task, its stream, its headers.
 const CALL_BYTES: usize = 8 << 10;
@@ -392,7 +394,7 @@ where
         let rpc = Rpc::at(request.uri().path());
         let kind = rpc.map_or(Kind::Plain, Kind::from);
         // What answers HTTP/1 says where HTTP is, and nothing else.
-        let needs = rpc.map_or(Needs::Role(Role::Read), auth::needs);
+        let needs = rpc.map_or(Needs::Role(Role::Read), authz::needs);
         let admitted = if request.version() < Version::HTTP_2 {
             Ok(RequestContext::anonymous())
         } else {

@@ -18,7 +18,7 @@ use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::{Guest, Room};
-use crate::edge::auth::locks::Locks;
+use crate::edge::tls::Locks;
 
 /// What HTTP/2 begins with. Until it is whole nobody else counts the time.
 const PREFACE_BYTES: usize = 24;

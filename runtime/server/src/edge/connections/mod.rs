@@ -32,7 +32,10 @@ use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, Semaphore};
 use tonic::Code;
 
-use crate::edge::auth::{Caller, Door, FORWARDED, Needs, RequestContext, Share, Tab};
+use crate::edge::authn::Door;
+use crate::edge::authz::Needs;
+use crate::edge::context::{Caller, FORWARDED, RequestContext};
+use crate::edge::quota::{Share, Tab};
 
 pub use calls::{Answered, Call, Kind, Received, Watch};
 pub use guarded::{accept, accept_admin, greet};

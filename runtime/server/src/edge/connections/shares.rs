@@ -8,7 +8,8 @@ use dtask_core::limits::{TOKEN_HELD_BYTES_MAX, TOKEN_STREAMS_MAX, WORKERS_HELD_B
 use dtask_core::pass::Role;
 
 use super::{Guest, Room};
-use crate::edge::auth::{Caller, Share, Tab};
+use crate::edge::context::Caller;
+use crate::edge::quota::{Share, Tab};
 
 /// By the names of tokens.
 pub(super) type ByToken<T> = Mutex<BTreeMap<Box<str>, Arc<T>>>;

@@ -3,7 +3,7 @@
 use dtask_core::pass::Pass;
 
 use super::*;
-use crate::edge::auth::Weight;
+use crate::edge::quota::Weight;
 
 fn holder(name: &str, role: Role) -> Caller {
     let (door, (kinds, queues, made_at, until)) = (Door::open(), Default::default());

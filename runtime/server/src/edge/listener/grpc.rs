@@ -17,8 +17,9 @@ use tonic::{Request, Status};
 use tower::layer::util::{Identity, Stack};
 
 use super::{Socket, health};
-use crate::edge::auth::{RequestContext, unauthenticated};
+use crate::edge::authn::unauthenticated;
 use crate::edge::connections::{self, Call, Watch};
+use crate::edge::context::RequestContext;
 
 type GrpcRouter = Router<Stack<Watch, Identity>>;
 

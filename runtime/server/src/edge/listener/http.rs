@@ -21,8 +21,9 @@ use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Pr
 
 use super::Socket;
 use super::drain::Rest;
-use crate::edge::auth::{Needs, RequestContext};
+use crate::edge::authz::Needs;
 use crate::edge::connections::{self, Answered, Call, Guest, Kind, Received};
+use crate::edge::context::RequestContext;
 
 /// The interval between pings on an idle HTTP/2 connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);

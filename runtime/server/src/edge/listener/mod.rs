@@ -14,9 +14,9 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::grpc::{grpc_context, grpc_router, request_releaser, serve_grpc};
 pub(crate) use self::http::{admit_http, compress, serve_http};
-use super::auth::Door;
-pub(super) use super::auth::locks::Locks;
+use super::authn::Door;
 use super::connections::Room;
+pub(super) use super::tls::Locks;
 
 /// One port of a node. It is bound early, so that a port in use is reported before anything starts.
 #[derive(Debug)]

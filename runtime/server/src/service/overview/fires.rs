@@ -24,8 +24,8 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
 use crate::convert::spec::{clocks, wrong_fields};
+use crate::edge::pacing::Turns;
 use crate::service::page::Place;
-use crate::service::turns::Turns;
 use crate::service::{Api, odd, page};
 
 /// Tasks that one call may name.

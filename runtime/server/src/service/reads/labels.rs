@@ -9,7 +9,7 @@ use dtask_core::state::outbox::AttemptRow;
 use dtask_proto::v1;
 
 use crate::convert::views;
-use crate::edge::auth::RequestContext;
+use crate::edge::context::RequestContext;
 use crate::ports::{HistoryRead, TaskLabel};
 use crate::service::Api;
 

@@ -15,8 +15,8 @@ use dtask_proto::v1;
 use super::act::checked;
 use crate::convert::spec::wrong_fields;
 use crate::convert::views;
+use crate::edge::pacing::Turns;
 use crate::service::forward::Tasks;
-use crate::service::turns::Turns;
 use crate::service::{Api, No};
 
 /// Fire times between which others get their turn: this may be the thread of the node.

@@ -11,10 +11,11 @@ use tonic::Code;
 
 use super::order::BatchTurn;
 use crate::convert::{spec, views};
-use crate::edge::auth::{RequestContext, Weight};
+use crate::edge::context::RequestContext;
+use crate::edge::pacing::takes_a_turn;
+use crate::edge::quota::Weight;
 use crate::service::forward::Kind;
 use crate::service::key::{ID_MAX, Idempotency, REQUEST_ID_OF_BATCH_MAX};
-use crate::service::turns::takes_a_turn;
 use crate::service::{Api, No, has_memory_for, odd, refusal};
 
 /// Wrong tasks of a batch whose faults are all told; of further ones the first is.

@@ -8,8 +8,9 @@ use dtask_core::pass::Role;
 use dtask_core::spec::home::check_namespace;
 use hyper::HeaderMap;
 
-use super::{Caller, Needs, RequestContext, outside};
+use super::{Needs, outside};
 use crate::convert::spec::wrong_fields;
+use crate::edge::context::{Caller, RequestContext};
 
 impl RequestContext {
     /// Of somebody who was let in with these headers.

@@ -15,7 +15,8 @@ use serde::Serialize;
 use tonic::Code;
 
 use super::Surface;
-use crate::edge::auth::{RequestContext, unauthenticated};
+use crate::edge::authn::unauthenticated;
+use crate::edge::context::RequestContext;
 use crate::service::Api;
 
 /// The longest request id that is taken over from a caller.

@@ -1,13 +1,13 @@
 //! Read checks for access tokens that are limited to some queues or task types (P12.4). Such a
 //! token can read a task in its scope, and lists that are filtered to its scope.
 
-use dtask_client::api::Fault;
+use dtask_client::api::{Fault, Reason};
 use dtask_core::ask::TaskFilter;
 use dtask_core::namespace;
 use dtask_core::state::view::TaskView;
+use tonic::Code;
 
-use super::caller::{Holder, RequestContext};
-use super::gate::outside;
+use crate::edge::context::{Holder, RequestContext};
 
 impl RequestContext {
     /// The caller's access token, if it is limited to some queues or task types.
@@ -85,4 +85,15 @@ impl RequestContext {
     fn all_queues(&self) -> Option<String> {
         self.namespace.as_ref().map(|home| namespace::whole(home, namespace::ALL))
     }
+}
+
+/// Says to what a token is confined, and why that is too little.
+pub(in crate::edge) fn outside(Holder { asker, pass }: &Holder, why: &str) -> Fault {
+    let list = |what: &str, words: &[Box<str>]| {
+        (!words.is_empty()).then(|| format!("{what} {}", words.join(", ")))
+    };
+    let reach = [list("queue", &pass.queues), list("type", &pass.kinds)];
+    let reach = reach.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+    let detail = format!("access token {} is limited to {reach}; {why}", asker.name);
+    Fault::new(Code::PermissionDenied, Reason::Forbidden, detail)
 }

@@ -1,6 +1,9 @@
 //! The encrypted side of a closed door. Our own programs ask for [`NODE`] and get the certificate of
 //! that name; everybody else gets one with the node's names, the cluster's or the organisation's own.
 
+#[cfg(test)]
+mod tests;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use dtask_core::pass::{Asker, Pass, Role};
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use super::share::Tab;
+use super::quota::Tab;
 
 /// The gRPC metadata key that marks a request as forwarded by another node.
 pub const FORWARDED: &str = "dtask-forwarded";

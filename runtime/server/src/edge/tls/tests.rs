@@ -8,7 +8,7 @@ use dtask_client::credentials::tls::{ClientTls, NODE};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::locks::{Locks, Outer};
+use super::{Locks, Outer};
 
 fn keys(texts: &[&str]) -> Keys {
     Keys::parse(&texts.concat()).expect("they were made here")

@@ -5,7 +5,7 @@ use dtask_proto::Rpc;
 
 /// Who may call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Needs {
+pub(crate) enum Needs {
     /// Another node.
     Node,
     /// Whoever has this role, or one that includes it.
@@ -15,7 +15,7 @@ pub enum Needs {
 }
 
 /// The least that a call takes.
-pub const fn needs(rpc: Rpc) -> Needs {
+pub(crate) const fn needs(rpc: Rpc) -> Needs {
     match rpc {
         Rpc::AppendEntries | Rpc::Vote | Rpc::InstallSnapshot | Rpc::Join => Needs::Node,
         Rpc::Session => Needs::Role(Role::Worker),

@@ -5,17 +5,7 @@
 //! it arrives, and once more by the leader when another node passes it on: that one may not have heard yet
 //! that a token was taken back.
 
-mod caller;
-mod gate;
-#[cfg(not(madsim))]
-pub mod locks;
-mod roles;
-mod scope;
-mod share;
-#[cfg(all(test, not(madsim)))]
-mod tests;
-#[cfg(not(madsim))]
-mod visit;
+mod admit;
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -24,13 +14,9 @@ use dtask_client::ClientConfig;
 use dtask_core::pass::{Asker, Pass, Passes};
 use tokio::sync::watch;
 
+pub use self::admit::{COOKIE, unauthenticated};
+use super::context::Holder;
 use super::listener::Locks;
-use caller::Holder;
-pub use caller::{Caller, FORWARDED, RequestContext};
-pub use gate::{COOKIE, outside, unauthenticated};
-pub use roles::{Needs, needs};
-pub(crate) use share::Weight;
-pub use share::{Share, Tab};
 
 /// Who comes in to one node.
 #[derive(Debug)]

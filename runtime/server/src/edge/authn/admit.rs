@@ -6,8 +6,9 @@ use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, COOKIE as COOKIES, HeaderValue};
 use tonic::Code;
 
-use super::caller::{CALLER_HEADER, Holder, Shown};
-use super::{Caller, Door, Needs};
+use super::Door;
+use crate::edge::authz::{Needs, outside};
+use crate::edge::context::{CALLER_HEADER, Caller, Holder, Shown};
 use crate::edge::listener;
 
 /// Where a browser keeps the token of whoever has logged in. Its prefix binds it to this host and to
@@ -108,17 +109,6 @@ fn beyond(Holder { asker, pass }: &Holder, least: Role) -> Fault {
     let detail = format!(
         "access token {name} has the {has} role, but this request requires the {needs} role"
     );
-    Fault::new(Code::PermissionDenied, Reason::Forbidden, detail)
-}
-
-/// Says to what a token is confined, and why that is too little.
-pub fn outside(Holder { asker, pass }: &Holder, why: &str) -> Fault {
-    let list = |what: &str, words: &[Box<str>]| {
-        (!words.is_empty()).then(|| format!("{what} {}", words.join(", ")))
-    };
-    let reach = [list("queue", &pass.queues), list("type", &pass.kinds)];
-    let reach = reach.into_iter().flatten().collect::<Vec<_>>().join(" and ");
-    let detail = format!("access token {} is limited to {reach}; {why}", asker.name);
     Fault::new(Code::PermissionDenied, Reason::Forbidden, detail)
 }
 

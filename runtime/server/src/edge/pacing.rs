@@ -14,13 +14,13 @@ const FREE_PARTS: usize = 8;
 const SURVEYS_MAX: usize = 2;
 
 /// Whether a task has a calendar, a time zone or steps.
-pub(super) fn takes_a_turn(task: &v1::TaskSpec) -> bool {
+pub(crate) fn takes_a_turn(task: &v1::TaskSpec) -> bool {
     !task.cron_expr.is_empty() || !task.timezone.is_empty() || !task.steps.is_empty()
 }
 
 /// Whose turn it is, on one runtime.
 #[derive(Debug)]
-pub(super) struct Turns {
+pub(crate) struct Turns {
     turn: Mutex<()>,
     /// Tasks and steps that may wait meanwhile: each weighs far more than it did on the wire.
     places: Semaphore,
@@ -39,7 +39,7 @@ impl Turns {
     ///
     /// # Errors
     /// Too many wait.
-    pub(super) fn line_up(
+    pub(crate) fn line_up(
         &self,
         tasks: &[v1::TaskSpec],
     ) -> Result<Option<SemaphorePermit<'_>>, Fault> {
@@ -56,12 +56,12 @@ impl Turns {
     }
 
     /// Waits until few others look over all schedules.
-    pub(super) async fn survey(&self) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn survey(&self) -> Option<SemaphorePermit<'_>> {
         self.surveys.acquire().await.ok()
     }
 
     /// Waits until all else that can go on has. The turn lasts up to the next wait.
-    pub(super) async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         let _turn = self.turn.lock().await;
         tokio::task::yield_now().await;
     }
