@@ -170,7 +170,7 @@ impl Host {
                 }
             }
             Effect::Guard { until } => {
-                self.handlers.guard(until);
+                self.handlers.builtin.set_kill_deadline(until);
                 if let Some(alarm) = &mut self.handlers.alarm {
                     alarm.guard(until);
                 }
@@ -211,7 +211,7 @@ impl Host {
     fn leave(self, farewell: Farewell) -> Result<Drained, WorkError> {
         match farewell {
             Farewell::Drained => {
-                self.handlers.settled();
+                self.handlers.builtin.mark_drained();
                 Ok(Drained { unacknowledged: 0 })
             }
             Farewell::Unacknowledged { results } => {

@@ -6,35 +6,16 @@
 //! As a library: register functions in [`Handlers`], then await [`run`].
 
 mod alarm;
+#[cfg_attr(not(feature = "builtin"), path = "no_builtin.rs")]
+mod builtin;
 mod function;
 mod handlers;
 mod host;
 mod runner;
 mod search;
 mod session;
-
-#[cfg(not(madsim))]
-mod environment;
-#[cfg(not(madsim))]
-mod exec;
-#[cfg(not(madsim))]
-mod folder;
-#[cfg(not(madsim))]
-mod group;
-#[cfg(not(madsim))]
-mod http;
-#[cfg(not(madsim))]
-mod last_line;
-#[cfg(not(madsim))]
-mod leftovers;
-#[cfg(not(madsim))]
-mod process;
-#[cfg(not(madsim))]
-mod secrets;
-#[cfg(all(test, not(madsim)))]
+#[cfg(all(test, feature = "builtin"))]
 mod tests;
-#[cfg(not(madsim))]
-pub mod watchdog;
 
 use std::time::Duration;
 
@@ -43,13 +24,11 @@ use dtask_core::id::InstanceId;
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
+#[cfg(feature = "builtin")]
+pub use builtin::{Requests, SecretPattern, Secrets, SecretsError, UrlPrefix, watchdog};
 pub use function::{TaskError, TaskHandle};
 pub use handlers::{HandlerError, Handlers};
-#[cfg(not(madsim))]
-pub use http::{Requests, UrlPrefix};
 pub use runner::{Begun, Control, Events, Log, Runner};
-#[cfg(not(madsim))]
-pub use secrets::{SecretPattern, Secrets, SecretsError};
 
 /// What a worker process is told.
 #[derive(Debug)]
@@ -151,7 +130,6 @@ fn live(
 }
 
 /// A random number for [`WorkConfig::instance`].
-#[cfg(not(madsim))]
 pub fn random_instance() -> InstanceId {
     InstanceId(uuid::Uuid::new_v4().as_u64_pair().0.max(1))
 }

@@ -88,8 +88,7 @@ impl Events {
     }
 
     /// What the handler writes waits for a reader. Comes first.
-    #[cfg(not(madsim))]
-    pub(super) async fn attached(&self) {
+    pub async fn attached(&self) {
         let _ = self.log.inbox.send(Input::Attached { token: self.log.token }).await;
     }
 

@@ -4,7 +4,7 @@
 pub mod exec;
 pub mod fault;
 pub mod fields;
-#[cfg(not(madsim))]
+#[cfg(feature = "http-task")]
 pub mod http;
 pub mod json;
 mod reason;

@@ -2,9 +2,13 @@
 
 pub mod access;
 pub mod config;
+#[cfg(feature = "node")]
 pub mod keys;
+#[cfg(feature = "node")]
 pub mod proof;
+#[cfg(feature = "node")]
 pub mod shown;
 pub mod tls;
+#[cfg(feature = "node")]
 pub mod token;
 pub mod trust;

@@ -21,9 +21,15 @@ pub const NODE: &str = "node.dtask.internal";
 
 pub const VERSIONS: &[&SupportedProtocolVersion] = &[&TLS13];
 
+/// The unmodified cryptography of ring, for connections to other servers.
+#[allow(deprecated, reason = "rustls 0.23.48 deprecates it for lacking post-quantum algorithms")]
+pub fn ring_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// The cryptography for connections to nodes.
 pub fn provider() -> Arc<CryptoProvider> {
-    let mut provider = ring::default_provider();
+    let mut provider = ring_provider();
     // Prefer AES-128, which is the fastest cipher and as strong as the P-256 keys.
     provider.cipher_suites.sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use dtask_client::credentials::tls::ring_provider;
 use pkcs8::EncryptedPrivateKeyInfoRef;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -166,7 +167,7 @@ impl Tls {
     /// # Errors
     /// A certificate or key cannot be read.
     pub(super) fn config(&self, host: &str) -> Result<ClientConfig> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(ring_provider());
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Verifier { trust: self.trust(host)?, algorithms };
         let identity = self.identity(&provider)?;

@@ -17,8 +17,8 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 
-use super::runner::Log;
 use super::secrets::Mask;
+use crate::runner::Log;
 
 /// The file of what there is not.
 const NOTHING: &str = "/dev/null";
@@ -113,7 +113,7 @@ impl Drop for Folder {
 
 /// What the paths of one worker's folders begin with. Absolute, since commands run elsewhere.
 pub(super) fn fresh_stem() -> PathBuf {
-    let stem = std::env::temp_dir().join(format!("dtask-{:x}", super::random_instance().0));
+    let stem = std::env::temp_dir().join(format!("dtask-{:x}", crate::random_instance().0));
     std::path::absolute(&stem).unwrap_or(stem)
 }
 

@@ -24,10 +24,11 @@ use super::environment::{task_env, trace_env};
 use super::folder::{Folder, fresh_stem};
 use super::group::Group;
 use super::last_line::StderrTail;
-use super::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
+use super::leftovers;
 use super::secrets::Mask;
 use super::watchdog::Watchdog;
-use super::{Grace, leftovers};
+use crate::Grace;
+use crate::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
 
 /// How much is read from a pipe at a time.
 const READ_BYTES: usize = 16 << 10;

@@ -7,8 +7,8 @@ use dtask_core::worker::Ending;
 
 use super::environment::{task_env, trace_env};
 use super::process::{Launch, Processes, Stdout};
-use super::runner::{Begun, Events, Runner};
 use super::secrets::{Mask, Secrets};
+use crate::runner::{Begun, Events, Runner};
 
 /// Runs what the payload names.
 #[derive(Debug)]

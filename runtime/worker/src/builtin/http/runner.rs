@@ -10,8 +10,8 @@ use dtask_core::worker::Signal;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Requests;
+use crate::builtin::secrets::Secrets;
 use crate::runner::{Begun, Control, Events, Runner};
-use crate::secrets::Secrets;
 
 /// The runner of the type `http`.
 pub(crate) struct HttpRunner(Arc<(Requests, Secrets)>);

@@ -9,7 +9,7 @@ use hyper::HeaderMap;
 use hyper::header::HeaderName;
 use ring::{digest, hmac};
 
-use crate::environment::{task_env, trace_headers};
+use crate::builtin::environment::{task_env, trace_headers};
 
 /// The shortest secret that Standard Webhooks allows.
 const SECRET_BYTES_MIN: usize = 24;

@@ -69,7 +69,7 @@ pub enum SecretsError {
 
 /// Why an attempt cannot have a secret.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unavailable {
+pub(crate) enum Unavailable {
     #[error(
         "SECRET_NOT_ALLOWED: secret {0:?} is not in --allow-secret of this worker; a task must give \
          the name of a secret, never its value"
@@ -121,7 +121,7 @@ impl Secrets {
     }
 
     /// Returns the value of a secret. `name` has passed [`is_valid_name`].
-    pub(super) fn resolve(&self, name: &str) -> Result<String, Unavailable> {
+    pub(crate) fn resolve(&self, name: &str) -> Result<String, Unavailable> {
         // A wildcard must not expose the rest of the worker's environment.
         let is_listed = self.allowed.iter().any(|pattern| pattern.0 == name);
         let mut prefixes = self.allowed.iter().filter_map(SecretPattern::prefix);

@@ -17,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::frame::{FRAME_BYTES, Frame};
 use super::heir::Heir;
 use super::{NAME, STEM};
-use crate::folder;
+use crate::builtin::folder;
 
 /// The longest sleep while anything runs: a timer stands still while the machine sleeps, the clock
 /// that leases are measured by does not.

@@ -4,7 +4,7 @@ use dtask_client::api::http::{Payload, SecretHeader, Target, address};
 use hyper::header::HeaderValue;
 use url::{Position, Url};
 
-use crate::secrets::{Mask, Secrets, Unavailable};
+use crate::builtin::secrets::{Mask, Secrets, Unavailable};
 
 /// A request with all of its headers, and its URL.
 pub(super) struct Call {

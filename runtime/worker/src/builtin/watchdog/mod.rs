@@ -46,7 +46,7 @@ const UNSENT_MAX: usize = 1_024;
 const OUTLIVES_MAX: Duration = Duration::from_secs(20);
 
 /// Becomes a watchdog or a handler when the process was started as one. To be called first in
-/// `main` by every binary that gives itself to [`super::Handlers::watchdog`].
+/// `main` by every binary that gives itself to [`crate::Handlers::watchdog`].
 pub fn intercept() -> Option<ExitCode> {
     let mut words = std::env::args_os().skip(1);
     let first = words.next()?;

@@ -10,8 +10,8 @@ use dtask_core::worker::Signal;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
 
-use super::Grace;
 use super::group::Group;
+use crate::Grace;
 
 /// The first interval between two checks of the group. It doubles up to [`POLL_MAX`].
 const POLL_MIN: Duration = Duration::from_millis(1);

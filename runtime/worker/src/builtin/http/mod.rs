@@ -31,8 +31,8 @@ pub use allow::UrlPrefix;
 pub(super) use runner::HttpRunner;
 
 use super::process::result_of;
-use super::runner::Log;
 use super::secrets::{Mask, Secrets};
+use crate::runner::Log;
 use resolve::Call;
 use send::Response;
 

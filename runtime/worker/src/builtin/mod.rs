@@ -1,0 +1,18 @@
+//! The handlers of `dtask work` and `dtask dev`: commands, and the task types `exec` and `http`.
+
+mod environment;
+mod exec;
+mod folder;
+mod group;
+mod http;
+mod last_line;
+mod leftovers;
+mod process;
+mod register;
+mod secrets;
+mod settings;
+pub mod watchdog;
+
+pub use http::{Requests, UrlPrefix};
+pub use secrets::{SecretPattern, Secrets, SecretsError};
+pub(crate) use settings::BuiltinSettings;
