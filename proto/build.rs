@@ -83,6 +83,7 @@ fn main() -> Fallible<()> {
         let sim = out.join("sim");
         std::fs::create_dir_all(&sim)?;
         config.out_dir(sim);
+        #[cfg(madsim)]
         config.service_generator(madsim_tonic_build::configure().service_generator());
         config.compile_fds(set)?;
     } else {

@@ -15,6 +15,7 @@ use dtask_client::api::when;
 use dtask_client::{ClientConfig, ClusterClient, Services};
 use dtask_core::client::Repeat;
 use dtask_core::time::Timestamp;
+#[cfg(feature = "testing")]
 use dtask_server::serve::skipping::Calendar;
 use tonic::{Response, Status};
 
@@ -39,6 +40,7 @@ pub struct Client {
     /// `AssertUnwindSafe`, here and below, keeps `Client` unwind safe.
     pub(crate) cluster: Arc<AssertUnwindSafe<ClusterClient>>,
     /// The test kit's simulated clock, which replaces the system clock.
+    #[cfg(feature = "testing")]
     pub(crate) calendar: Option<Calendar>,
     /// Ordered from outermost to innermost.
     pub(crate) middleware: Arc<AssertUnwindSafe<Vec<Layer>>>,
@@ -81,7 +83,12 @@ impl Client {
 
     pub(crate) fn with_config(servers: &[String], config: ClientConfig) -> Self {
         let cluster = Arc::new(AssertUnwindSafe(ClusterClient::new(servers, config)));
-        Self { cluster, calendar: None, middleware: Arc::default() }
+        Self {
+            cluster,
+            #[cfg(feature = "testing")]
+            calendar: None,
+            middleware: Arc::default(),
+        }
     }
 
     /// Adds middleware that wraps each [`Client::submit`] and [`Client::submit_many`]. The first
@@ -125,7 +132,11 @@ impl Client {
     }
 
     pub(crate) fn now(&self) -> Timestamp {
-        self.calendar.as_ref().map_or_else(when::now, Calendar::now)
+        #[cfg(feature = "testing")]
+        if let Some(calendar) = &self.calendar {
+            return calendar.now();
+        }
+        when::now()
     }
 }
 

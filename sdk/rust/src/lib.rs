@@ -18,8 +18,9 @@ mod target;
 mod task;
 #[cfg(feature = "opentelemetry")]
 mod telemetry;
+#[cfg(feature = "testing")]
 pub mod testing;
-#[cfg(test)]
+#[cfg(all(test, feature = "testing"))]
 mod tests;
 mod time;
 mod worker;

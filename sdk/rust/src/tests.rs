@@ -1,6 +1,7 @@
 //! Tests the crate through its public API, against the scheduler of its test kit.
 
 mod connections;
+mod dependencies;
 mod middleware;
 mod operations;
 mod resends;
