@@ -1,15 +1,15 @@
-//! What people are told while history is behind: the command line, readiness.
+//! Describes a history database that lags behind the log, for the CLI and the readiness check.
 
 use dtask_core::ask::is_history_late;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
 
-/// What helps.
+/// The advice that accompanies the message of [`history_lag_message`].
 pub const REMEDY: &str = "accepted tasks keep running; bring the history database back online, or \
                           replace it with an empty one (missing changes are then recorded as a \
                           gap)";
 
-/// Why history is late, if it is.
+/// Returns how far the history is behind and why, or `None` if the lag is normal.
 pub fn behind(cluster: &v1::Cluster) -> Option<String> {
     if !is_history_late(cluster.history_age.unsigned_abs(), cluster.history_full) {
         return None;
@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn late_history_is_told_with_its_age_its_reason_and_what_is_refused() {
+    fn message_has_the_age_the_cause_and_whether_tasks_are_rejected() {
         let mut cluster =
             v1::Cluster { history_lag: 7, history_age: 9_999, ..v1::Cluster::default() };
         assert_eq!(behind(&cluster), None);

@@ -1,4 +1,5 @@
-//! A task's conditions, from a spec's fields and back into those of a task.
+//! Converts a task's optional settings (`Conditions`) from a submitted spec, and back into an API
+//! task.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use dtask_proto::v1::{self, Delivery, OnUpstreamFailure};
 use super::spec::choice;
 use super::views::millis;
 
-/// What a spec says; choices that this node does not know go to `unknown`.
+/// Collects the unvalidated conditions of a spec. Unrecognized enum values are added to `unknown`.
 pub(super) fn draft<'a>(
     spec: &'a v1::TaskSpec,
     unknown: &mut Vec<FieldError>,
@@ -31,7 +32,7 @@ pub(super) fn draft<'a>(
     }
 }
 
-/// Fills in what is not the default.
+/// Copies the conditions into the fields of `task`.
 pub(super) fn show(conditions: &Conditions, task: &mut v1::Task) {
     let Conditions { needs, after, notify, .. } = conditions;
     task.queue_timeout = conditions.queue_timeout_ms.map(millis);
@@ -59,7 +60,7 @@ pub(super) fn pairs(map: &BTreeMap<String, String>) -> Vec<(&str, &str)> {
     map.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }
 
-/// `k=v`, by `k`.
+/// Splits `name=value` labels into a map.
 pub(super) fn labels(labels: &[Box<str>]) -> BTreeMap<String, String> {
     let pairs = labels.iter().map(|label| label.split_once('=').unwrap_or((label, "")));
     pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
@@ -75,7 +76,7 @@ pub(super) const fn on_failure(word: OnUpstreamFailure) -> Option<OnFailure> {
     }
 }
 
-/// The default goes without saying.
+/// Converts a rule to its API value. The default rule is shown as unspecified.
 pub(super) const fn word(rule: OnFailure) -> OnUpstreamFailure {
     match rule {
         OnFailure::Skip => OnUpstreamFailure::Unspecified,

@@ -1,4 +1,5 @@
-//! An edit laid over the spec that its task has: whatever it does not name stays.
+//! Merges a partial update into a task's current spec. Fields that the update omits keep their
+//! values.
 
 use bytes::Bytes;
 use dtask_client::api::fields::{self, Fields};
@@ -9,24 +10,23 @@ use dtask_proto::v1;
 use prost::Message as _;
 use serde_json::json;
 
-/// What says when a task runs: one takes the place of the others.
+/// The fields that set when a task runs. Setting one of them removes the others.
 const RULES: [&str; 3] = ["at", "every", "cron_expr"];
-/// What only a schedule gives a meaning.
+/// Fields that apply only to recurring tasks.
 const OF_SCHEDULES: [&str; 7] =
     ["misfire", "catch_up", "starts_at", "ends_at", "max_runs", "pause_after_failures", "jitter"];
-/// What means something else to a task that runs once.
+/// Fields whose meaning differs between one-off and recurring tasks.
 const OF_EITHER: [&str; 2] = ["overlap", "postpone_max"];
-/// What only a calendar does.
+/// Fields that apply only to cron schedules.
 const OF_CALENDARS: [&str; 4] = ["timezone", "dst_gap", "dst_fold", "except"];
-/// More than the lists of any task hold together.
+/// More list items than any valid task has in total.
 const ITEMS_MAX: usize = 110_000;
-/// More than any task has beside its payload: steps weigh as much as one.
+/// More bytes than any valid task has besides its payload. Its steps can be as large as one
+/// payload.
 const TEXT_BYTES_MAX: usize = 2 * limits::PAYLOAD_BYTES_MAX;
 
-/// The whole spec that an edit gives a task, still to be checked as any submit is.
-///
-/// # Errors
-/// A field to be reset that has no default, or that is none.
+/// Returns the complete spec that results from an update. The caller must validate it like a
+/// submit. Fails if the update is too large, or resets an unknown field or one that has no default.
 pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSpec, Fault> {
     edit.task.iter().try_for_each(check_lists)?;
     let bytes = edit.encoded_len() - edit.task.as_ref().map_or(0, |task| task.payload.len());
@@ -49,7 +49,7 @@ pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSp
     new.remove("id");
     let recurred = task.every.is_some() || task.cron_expr.is_some();
     if RULES.iter().any(|rule| new.contains_key(*rule)) {
-        // The origin of a period is no beginning of a calendar.
+        // For an interval, `starts_at` is its origin. For a cron schedule it is only a lower limit.
         if new.contains_key("every") != held.contains_key("every") {
             drop_all(&mut held, &["starts_at"]);
         }
@@ -57,7 +57,7 @@ pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSp
     }
     let given = |field: &str| held.contains_key(field) || new.contains_key(field);
     let (every, calendar) = (given("every"), given("cron_expr"));
-    // What belonged to the old rule goes with it.
+    // Drop the fields that belonged to the replaced schedule.
     if !every {
         drop_all(&mut held, &["every_from"]);
     }
@@ -77,7 +77,8 @@ pub fn edited(task: v1::Task, edit: &v1::UpdateTaskRequest) -> Result<v1::TaskSp
     Ok(v1::TaskSpec { payload, ..fields::spec(&held)? })
 }
 
-/// An edit goes by way of JSON before it is checked, where an empty step weighs a kilobyte.
+/// Limits the lists of an update. It is converted to JSON before validation, and even an empty step
+/// takes a kilobyte there.
 fn check_lists(spec: &v1::TaskSpec) -> Result<(), Fault> {
     let of_step = |step: &v1::Step| {
         1 + step.after.len() + step.require.len() + step.prefer.len() + step.no_retry_exit.len()
@@ -97,15 +98,12 @@ fn check_lists(spec: &v1::TaskSpec) -> Result<(), Fault> {
     Err(Fault::invalid("task", detail, hint))
 }
 
-/// The spec of a task, as a submit would say it.
-///
-/// # Errors
-/// None that a task of ours can cause.
+/// Returns the spec that would create an identical task.
 pub fn spec_of(task: &v1::Task) -> Result<v1::TaskSpec, Fault> {
     Ok(v1::TaskSpec { payload: task.payload.clone(), ..fields::spec(&told(task)?)? })
 }
 
-/// What a submit would say of a task, without its payload.
+/// Returns the fields of that spec, except for the payload.
 fn told(task: &v1::Task) -> Result<Fields, Fault> {
     let mut told = fields::held(task)?;
     if task.name == task.id {
@@ -114,7 +112,7 @@ fn told(task: &v1::Task) -> Result<Fields, Fault> {
     if task.cron_expr.is_none() {
         told.remove("timezone");
     }
-    // This bound's default follows the other one.
+    // The default of `backoff_max` depends on `backoff_base`, so it must not become explicit.
     let default =
         i64::try_from(defaults::BACKOFF_MAX_MS).unwrap_or(i64::MAX).max(task.backoff_base);
     if task.backoff_max == default {
@@ -127,7 +125,7 @@ fn drop_all(from: &mut Fields, fields: &[&str]) {
     from.retain(|field, _| !fields.contains(&field.as_str()));
 }
 
-/// Takes a field out, so that its default counts.
+/// Removes a field, so that its default applies.
 fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), Fault> {
     match field {
         "id" | "type" => Err(Fault::invalid(
@@ -143,7 +141,7 @@ fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), Faul
             spec.remove(known);
             Ok(())
         }
-        // Whoever reads specs knows what a wrong one was meant to be.
+        // Let the spec parser report the unknown field, because it suggests the intended name.
         other => {
             let unknown = json!({ other: null }).to_string();
             body::read::<v1::TaskSpec>(unknown.as_bytes()).map(drop)
@@ -151,10 +149,7 @@ fn reset(spec: &mut Fields, payload: &mut Bytes, field: &str) -> Result<(), Faul
     }
 }
 
-/// Checks why something is paused: a line for people, which their terminals can show.
-///
-/// # Errors
-/// It is too long, or holds a control character.
+/// Validates the note of a pause. It must be a single line that is safe to print in a terminal.
 pub fn check_note(note: &str) -> Result<(), Fault> {
     let (bytes, max) = (note.len(), limits::NOTE_BYTES_MAX);
     if bytes > max {
@@ -201,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_edit_does_not_name_stays() {
+    fn omitted_fields_keep_their_values() {
         let unchanged = after(nightly(), v1::TaskSpec::default(), &[]);
         assert_eq!(unchanged, task(nightly()));
         let change = v1::TaskSpec { cron_expr: "0 4 * * *".into(), ..v1::TaskSpec::default() };
@@ -210,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_replaces_the_other_kind_and_what_belonged_to_it() {
+    fn new_schedule_drops_the_fields_of_the_old_kind() {
         let change = v1::TaskSpec { every: Some(3_600_000), ..v1::TaskSpec::default() };
         let hourly = after(nightly(), change, &[]);
         assert_eq!(hourly.misfire(), v1::Misfire::Skip, "it means the same to both");
@@ -223,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_runs_once_keeps_its_word_on_others_of_its_key() {
+    fn one_off_task_keeps_its_debounce_settings() {
         let debounced = v1::TaskSpec {
             cron_expr: String::new(),
             timezone: String::new(),
@@ -242,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_first_wait_lifts_the_default_of_the_longest_one() {
+    fn larger_backoff_base_raises_the_default_maximum() {
         let change = v1::TaskSpec { backoff_base: Some(3_600_000), ..v1::TaskSpec::default() };
         assert_eq!(after(nightly(), change, &[]).backoff_max, 3_600_000);
     }
@@ -277,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_task_says_is_what_it_was_told() {
+    fn spec_round_trips_through_a_task() {
         let spaced = Bytes::from_static(b" {\"pages\": 3}\n");
         for spec in [nightly(), v1::TaskSpec { payload: spaced, priority: Some(0), ..nightly() }] {
             let held = task(spec);
@@ -287,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_is_one_line_that_a_terminal_shows() {
+    fn note_must_be_one_printable_line() {
         assert!(check_note("holidays, back on 7 January").is_ok());
         assert!(check_note("\u{1b}[2J").is_err());
         assert!(check_note(&"x".repeat(limits::NOTE_BYTES_MAX + 1)).is_err());

@@ -1,4 +1,4 @@
-//! What a caller wants to become of a queue's limits.
+//! Parses a request that changes a queue's concurrency, rate and per-key limits.
 
 use dtask_client::api::Fault;
 use dtask_core::spec::Rate;
@@ -7,10 +7,7 @@ use dtask_proto::v1;
 
 use super::spec::wrong_fields;
 
-/// Reads them: what is neither named nor reset stays as it is.
-///
-/// # Errors
-/// What is no limit, with the field and its remedy.
+/// Validates the request. A limit that it neither sets nor resets stays unchanged.
 pub fn limits(asked: &v1::LimitQueueRequest) -> Result<NewLimits, Fault> {
     let mut new = NewLimits::default();
     for field in &asked.reset {
@@ -52,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_named_stays() {
+    fn omitted_limit_is_unchanged() {
         let asked = v1::LimitQueueRequest {
             rate: Some("5/s".into()),
             reset: vec!["concurrency".into()],
@@ -68,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_limit_is_refused_by_its_field() {
+    fn invalid_limit_names_its_field() {
         let asked =
             |rate: &str| v1::LimitQueueRequest { rate: Some(rate.into()), ..Default::default() };
         let field = |wrong: Fault| wrong.0.errors[0].field.clone();

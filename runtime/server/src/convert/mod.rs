@@ -1,6 +1,5 @@
-//! The one border between wire and domain: messages of `dtask/v1` on one side, requests, views
-//! and refusals of `dtask_core` on the other. gRPC, HTTP and the command line all cross here, so
-//! that they cannot drift apart. Nothing is decided here.
+//! Converts between the API's protobuf messages and the requests, views and rejections of
+//! `dtask_core`. gRPC, HTTP and the CLI all use these functions, so they cannot drift apart.
 
 pub mod behind;
 mod conditions;

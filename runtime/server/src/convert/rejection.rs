@@ -120,14 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn taken_id_names_the_ways_out() {
+    fn id_conflict_suggests_what_to_do() {
         let fault = rejected(Rejection::IdConflict { id: "a".into() });
         let detail = &fault.0.detail;
         assert!(detail.contains("update or delete") && detail.contains("another id"), "{detail}");
     }
 
     #[test]
-    fn full_queue_tells_when_to_try_again() {
+    fn full_queue_has_a_retry_delay() {
         let full = Rejection::Full { what: "in-flight bytes 64 MiB".into(), retry_after_ms: 1_500 };
         let fault = rejected(full);
         assert_eq!((fault.http_status(), fault.0.retry_after), (429, Some(1_500)));

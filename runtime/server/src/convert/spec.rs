@@ -1,5 +1,5 @@
-//! A submitted [`v1::TaskSpec`] becomes a [`NewTask`]; what is wrong with it becomes a [`Fault`]
-//! that names every wrong field.
+//! Validates a submitted [`v1::TaskSpec`] and converts it to a [`NewTask`], and parses the filters
+//! of task lists. A validation error lists every invalid field.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +19,7 @@ use tonic::Code;
 
 use super::conditions;
 
-/// Checks a spec. `fresh_id` makes the id of a task that comes without one (P8.3).
-///
-/// # Errors
-/// Every wrong field with its remedy; the reason is the first one's.
+/// Validates a spec. `fresh_id` generates the id if the spec has none (P8.3).
 pub fn new_task(
     mut spec: v1::TaskSpec,
     fresh_id: impl FnOnce() -> String,
@@ -33,7 +30,8 @@ pub fn new_task(
     take_task(&mut spec).map(|(task, _)| task)
 }
 
-/// The same of a spec that has its id, where it lies: specs are wide. The id comes back for the answer.
+/// Validates a spec that has an id, and also returns that id for the reply. The spec is consumed in
+/// place, because it is too large to move cheaply.
 pub(crate) fn take_task(spec: &mut v1::TaskSpec) -> Result<(NewTask, String), Fault> {
     let id = std::mem::take(&mut spec.id);
     let has_steps = !spec.steps.is_empty() || spec.r#type == STEPS;
@@ -42,7 +40,7 @@ pub(crate) fn take_task(spec: &mut v1::TaskSpec) -> Result<(NewTask, String), Fa
     task.map(|task| (task, id)).map_err(|faults| wrong_fields(&faults))
 }
 
-/// The same of a spec without steps.
+/// Validates a spec that has no steps.
 pub(super) fn check(spec: &mut v1::TaskSpec, id: &str) -> Result<NewTask, Vec<FieldError>> {
     let mut unknown = Vec::new();
     unknown.extend(wrong_payload(&spec.r#type, &spec.payload));
@@ -94,7 +92,7 @@ pub(super) fn check(spec: &mut v1::TaskSpec, id: &str) -> Result<NewTask, Vec<Fi
     }
 }
 
-/// What is wrong with a payload for a task of this type. One that is too large is refused for its size.
+/// Validates the payload of a built-in task type. An oversized payload is left to the size check.
 pub fn wrong_payload(kind: &str, payload: &[u8]) -> Option<FieldError> {
     if payload.len() > limits::PAYLOAD_BYTES_MAX {
         return None;
@@ -137,10 +135,7 @@ fn unquoted(payload: &[u8]) -> Option<(String, String)> {
     Some((path, format!("{:.40}", value.get())))
 }
 
-/// What to do with fire times where clocks change; unspecified means auto.
-///
-/// # Errors
-/// A choice that this node does not know.
+/// Parses the policies for daylight saving changes. Unspecified means `Auto`.
 pub fn clocks(dst_gap: i32, dst_fold: i32) -> Result<(DstGap, DstFold), Fault> {
     let mut unknown = Vec::new();
     let gap = choice("dst_gap", dst_gap, gap, &mut unknown).unwrap_or(DstGap::Auto);
@@ -148,9 +143,9 @@ pub fn clocks(dst_gap: i32, dst_fold: i32) -> Result<(DstGap, DstFold), Fault> {
     if unknown.is_empty() { Ok((gap, fold)) } else { Err(wrong_fields(&unknown)) }
 }
 
-/// What is wrong with a spec, as an answer.
+/// Combines field errors into one API error, which has the reason of the first.
 pub fn wrong_fields(faults: &[FieldError]) -> Fault {
-    /// More than a task has fields.
+    /// Larger than the number of fields of a task.
     const TOLD_MAX: usize = 100;
     let faults = &faults[..faults.len().min(TOLD_MAX)];
     let reason = faults.first().map_or(Reason::FieldInvalid, |fault| fault.reason.into());
@@ -167,10 +162,7 @@ pub fn wrong_fields(faults: &[FieldError]) -> Fault {
     answer
 }
 
-/// Statuses by their numbers, each once; pending is two of them.
-///
-/// # Errors
-/// One that this node does not know.
+/// Parses a status filter and removes duplicates. `Pending` expands to `Waiting` and `Ready`.
 pub fn statuses(numbers: &[i32]) -> Result<Vec<TaskStatus>, Fault> {
     let mut statuses = Vec::new();
     for number in numbers {
@@ -199,10 +191,7 @@ pub fn statuses(numbers: &[i32]) -> Result<Vec<TaskStatus>, Fault> {
     Ok(statuses)
 }
 
-/// Which live tasks a list asks for.
-///
-/// # Errors
-/// A status of a newer schema.
+/// Parses the filter of a list request, for the tasks in memory.
 pub fn task_filter(request: &v1::ListTasksRequest) -> Result<TaskFilter, Fault> {
     if request.tag.len() > limits::TAGS_MAX {
         return Err(Fault::invalid(
@@ -233,10 +222,7 @@ pub fn task_filter(request: &v1::ListTasksRequest) -> Result<TaskFilter, Fault> 
     })
 }
 
-/// Reads `NAME=VALUE`.
-///
-/// # Errors
-/// There is no `=`, or no name before it.
+/// Parses a tag of the form `NAME=VALUE`.
 pub fn tag<T: From<String>>(field: &str, text: &str) -> Result<(T, T), Fault> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => {
@@ -252,7 +238,8 @@ fn given(text: &str) -> Option<&str> {
     if text.is_empty() { None } else { Some(text) }
 }
 
-/// A choice by its number: `None` when unspecified, a fault when this node does not know it.
+/// Decodes a protobuf enum field. Returns `None` if it is unspecified or unrecognized, and adds an
+/// error to `unknown` in the second case.
 pub(super) fn choice<W: TryFrom<i32>, T>(
     field: &str,
     number: i32,
@@ -350,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn every_wrong_field_is_named_and_the_first_gives_the_reason() {
+    fn error_lists_every_invalid_field_and_has_the_first_reason() {
         let wrong = v1::TaskSpec {
             cron_expr: "0 0 * * *".into(),
             timezone: "Europe/Pariss".into(),
@@ -365,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_line_that_no_worker_could_run_is_refused() {
+    fn invalid_exec_payload_is_refused() {
         let exec = |payload: &'static str| {
             let payload = bytes::Bytes::from_static(payload.as_bytes());
             new_task(v1::TaskSpec { r#type: "exec".into(), payload, ..spec() }, no_id)
@@ -376,12 +363,12 @@ mod tests {
             assert_eq!(fault.0.errors[0].field, "payload", "{payload}");
             assert!(fault.0.errors[0].hint.contains("argv"), "{payload}");
         }
-        // To any other handler a payload means what it likes.
+        // The payloads of other task types are not validated.
         assert!(new_task(spec(), no_id).is_ok());
     }
 
     #[test]
-    fn a_choice_of_a_newer_schema_is_refused() {
+    fn unknown_enum_value_is_refused() {
         let newer = v1::TaskSpec { every: Some(60_000), overlap: 99, ..spec() };
         let fault = new_task(newer, no_id).expect_err("99 is unknown");
         assert_eq!(fault.0.errors[0].field, "overlap");

@@ -1,5 +1,7 @@
-//! The steps of a spec become the table that is its task's payload, and back. In the table each has all that
-//! it takes from its task; on the way back that is left out again, so that an edit of the task reaches it.
+//! Converts a workflow's steps to the table that is stored as its payload, and back.
+//!
+//! In the table, each step includes the settings that it inherits from the workflow. The reverse
+//! conversion omits them again, so that an update of the workflow also changes its steps.
 
 use bytes::Bytes;
 use dtask_core::limits;
@@ -10,10 +12,10 @@ use dtask_proto::v1::{self, Delivery};
 use super::spec::{check, choice};
 use super::{conditions, views};
 
-/// Wrong fields that one answer names: a thousand steps may all have the same one.
+/// The most invalid fields that one error lists. A thousand steps can all have the same mistake.
 const FAULTS_MAX: usize = 20;
 
-/// Checks a spec that has steps, or their type.
+/// Validates a spec that has steps, or the type `steps`.
 pub(super) fn task(mut spec: v1::TaskSpec, id: &str) -> Result<NewTask, Vec<FieldError>> {
     let given = std::mem::take(&mut spec.steps);
     let wrong = |field, detail: &str, hint| Err(vec![FieldError::invalid(field, detail, hint)]);
@@ -113,7 +115,7 @@ fn step(step: v1::Step, task: &v1::Task) -> Result<Step, Vec<FieldError>> {
     })
 }
 
-/// Gives a task of that type its steps in the place of their table.
+/// Replaces the payload of a workflow by its decoded steps. Other tasks are unchanged.
 pub(super) fn show(task: &mut v1::Task) {
     if task.r#type == steps::KIND {
         let table: Bytes = std::mem::take(&mut task.payload);
@@ -159,7 +161,7 @@ fn shown(step: Step, task: &v1::Task) -> v1::Step {
     }
 }
 
-/// The retries of a step that names none: one that alone is to run at most once has none.
+/// The default retries of a step. It inherits them, unless only the step is at-most-once.
 fn retries(delivery: i32, task: &v1::Task) -> u32 {
     if delivery == Delivery::AtMostOnce as i32 && delivery != task.delivery {
         0

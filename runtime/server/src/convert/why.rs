@@ -1,8 +1,8 @@
-//! What an attempt says of its end, for people.
+//! Describes the outcome of an attempt for people.
 
 use dtask_proto::v1::{self, ExecutionStatus};
 
-/// Its error, or else how it ended.
+/// Returns the attempt's error, or else its exit code, signal or timeout. The text may be empty.
 pub fn why(execution: &v1::Execution) -> String {
     match (execution.error.as_str(), execution.exit_code, execution.signal) {
         ("", Some(code), _) if code != 0 => format!("exit code {code}"),

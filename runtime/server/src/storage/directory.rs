@@ -1,4 +1,4 @@
-//! The files of a data directory, and `DiskOp`s performed on them.
+//! A locked data directory, which reads the log's files and performs `DiskOp`s on them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,13 +10,13 @@ use std::thread::JoinHandle;
 use dtask_core::log::{DiskOp, File};
 use rustix::fs::OFlags;
 
-/// Zeros written at once when a file is preallocated.
+/// The block of zeros that preallocation writes.
 static ZEROS: [u8; 1 << 18] = [0; 1 << 18];
 
-/// The segments' bytes by number, and the names of the log's other files, ascending.
+/// The bytes of each segment by number, and the log's other files in ascending order.
 type Content = (BTreeMap<u64, Vec<u8>>, Vec<File>);
 
-/// An open data directory. The lock is held as long as this lives.
+/// An open data directory. It holds the directory's lock until it is dropped.
 #[derive(Debug)]
 pub(super) struct Directory {
     path: PathBuf,
@@ -27,7 +27,7 @@ pub(super) struct Directory {
     prepared: BTreeMap<File, JoinHandle<io::Result<fs::File>>>,
 }
 
-/// An operation that failed, in words for the one line that the process prints.
+/// A failed file operation, with the path that it affected.
 #[derive(Debug, thiserror::Error)]
 #[error("{doing} {}: {source}", path.display())]
 pub(super) struct DiskError {
@@ -37,17 +37,18 @@ pub(super) struct DiskError {
 }
 
 impl Directory {
-    /// Makes the directory if it is not there, and locks it; `None` when it is locked.
+    /// Creates the directory if needed and locks it. Returns `None` if another process has the
+    /// lock.
     pub(super) fn lock(path: &Path) -> Result<Option<Self>, DiskError> {
         let failed = |doing| move |source| DiskError { doing, path: path.to_owned(), source };
-        // Payloads are in it.
+        // Only the owner may read the directory, because it contains payloads.
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
         made.map_err(failed("cannot create"))?;
         let lock = fs::OpenOptions::new()
             .create(true)
             .truncate(false)
             .write(true)
-            // Root takes backups of directories that are not his.
+            // Root backs up directories of other users, so do not follow a link or block on a FIFO.
             .custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed())
             .open(path.join("lock"))
             .map_err(failed("cannot write to"))?;
@@ -72,7 +73,6 @@ impl Directory {
         }))
     }
 
-    /// Reads the whole log.
     pub(super) fn read(&self) -> Result<Content, DiskError> {
         let mut segments = BTreeMap::new();
         let mut others = Vec::new();
@@ -95,12 +95,11 @@ impl Directory {
         Ok((segments, others))
     }
 
-    /// The path of a file.
     pub(super) fn path_of(&self, file: File) -> PathBuf {
         self.path.join(file.name())
     }
 
-    /// Performs operations in order.
+    /// Performs the operations in order, and stops at the first failure.
     pub(super) fn perform(&mut self, ops: Vec<DiskOp>) -> Result<(), DiskError> {
         for op in ops {
             match op {
@@ -125,15 +124,15 @@ impl Directory {
         Ok(())
     }
 
-    /// Preallocation takes tens of milliseconds: it happens beside the log's own writes, and the
-    /// first operation that needs the file waits for it.
+    /// Preallocates a file on another thread, because that takes tens of milliseconds. The first
+    /// operation that needs the file waits for it.
     fn prepare(&mut self, file: File, len: u64) {
         self.open.remove(&file);
         self.prepared.remove(&file).map(JoinHandle::join);
         let path = self.path_of(file);
         let work = move || preallocate(&path, len);
         let thread = std::thread::Builder::new().name("log-prepare".to_owned());
-        // Without a thread to spare the first use tells the error.
+        // If the thread cannot start, the first use of the file reports an error.
         if let Ok(handle) = thread.spawn(work) {
             self.prepared.insert(file, handle);
         }
@@ -157,7 +156,7 @@ impl Directory {
         let open = self.file(from).map(|_| ());
         open.and_then(|()| fs::rename(self.path_of(from), self.path_of(to)))
             .map_err(|e| self.error("cannot rename", Some(from), e))?;
-        // The open file goes by its new name; the segment before it is not written any more.
+        // Keep the file open under its new name. The previous segment is complete, so close it.
         let moved = self.open.remove(&from);
         self.open.clear();
         self.open.extend(moved.map(|open| (to, open)));
@@ -185,14 +184,14 @@ impl DiskError {
         Self { doing, path: path.to_owned(), source }
     }
 
-    /// Whether the same would be refused again and again.
+    /// Whether the error is permanent until an operator changes permissions or the path.
     pub(super) fn is_denied(&self) -> bool {
         use io::ErrorKind::{NotADirectory, PermissionDenied, ReadOnlyFilesystem};
         matches!(self.source.kind(), PermissionDenied | ReadOnlyFilesystem | NotADirectory)
     }
 }
 
-/// Zeros, written and synced: later overwrites change no metadata.
+/// Fills a file with synced zeros, so that later writes change no metadata.
 fn preallocate(path: &Path, len: u64) -> io::Result<fs::File> {
     let mut file = fs::OpenOptions::new().create(true).truncate(true).write(true).open(path)?;
     let mut left = len;
@@ -205,8 +204,8 @@ fn preallocate(path: &Path, len: u64) -> io::Result<fs::File> {
     Ok(file)
 }
 
-/// Puts what was written on the disk, where somebody can find it again: a file that was deleted takes
-/// everything, and it is gone with the process.
+/// Syncs a file, and fails if it has been deleted. Writes to a deleted file succeed, but the data
+/// would disappear with the process.
 fn sync(file: &fs::File) -> io::Result<()> {
     file.sync_data()?;
     match file.metadata()?.nlink() {

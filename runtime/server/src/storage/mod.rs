@@ -1,8 +1,10 @@
-//! A node's data directory: the log, written by one thread with group commit, and snapshot files,
-//! written by another so that a large one never delays an fsync of the log (P4.5, P10.1).
+//! A node's data directory: the Raft log and the snapshot files. One thread writes the log with
+//! group commit. Another writes snapshots, so that a large one never delays an fsync of the log
+//! (P4.5, P10.1).
 //!
-//! What the bytes are is `dtask_core::log`'s business; this performs its operations. A failure is
-//! never retried: the durable number's channel closes, and the host stops the process (P4.4).
+//! `dtask_core::log` defines the format, and this module performs its operations. A failure is
+//! never retried: the channel that reports durable writes closes, and the host stops the process
+//! (P4.4).
 
 #[cfg(not(madsim))]
 mod contents;

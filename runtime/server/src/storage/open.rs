@@ -1,4 +1,5 @@
-//! Opening a data directory, and the handle by which the host writes to it.
+//! Opens or creates a data directory, and returns the [`LogStore`] through which the host writes to
+//! it.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Sender, channel};
@@ -19,84 +20,69 @@ use super::thread::Durable;
 use super::{restore, snapshots, thread};
 use crate::ports::{Disk, SnapshotRead};
 
-/// A new log's first segment: small, so that a first start does not wait for zeros.
+/// The size of a new log's first segment. It is small, so that the first start does not wait for
+/// preallocation.
 pub(super) const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
 
-/// Whose directory is opened, and how its log grows.
+/// The expected owner of a data directory, and its segment size.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The raft group.
     pub group: GroupId,
-    /// The node that it is to be; zero for whichever the directory's is.
+    /// The node's id, or 0 to accept the id that the directory has.
     pub node: NodeId,
-    /// Others that `--peer` names: the directory of one of them is here by mistake.
+    /// The other nodes that `--peer` lists. Opening the directory of one of them is an error.
     pub others: Vec<NodeId>,
-    /// The length of a segment.
     pub segment_bytes: u64,
 }
 
 impl Options {
-    /// Of the only group there is, with segments of the usual length.
+    /// Uses the only Raft group and the default segment size.
     pub const fn new(node: NodeId, others: Vec<NodeId>) -> Self {
         Self { group: GroupId(1), node, others, segment_bytes: limits::SEGMENT_BYTES }
     }
 }
 
-/// An opened data directory.
+/// A data directory that is ready for writing, and the contents that were recovered from it.
 #[derive(Debug)]
 pub struct OpenedLog {
-    /// Where the node's effects go.
     pub store: LogStore,
-    /// The newest durable `Persist`. It closes when the disk has failed.
+    /// The number of the newest durable `Persist`. The channel closes if the disk fails.
     pub durable: watch::Receiver<u64>,
-    /// Which life of the directory this is: synced (P4.1).
+    /// Identifies this lifetime of the directory. It is already synced (P4.1).
     pub incarnation: Incarnation,
-    /// What log and snapshot hold. Its life number is synced (P4.2).
+    /// The log and the snapshot. The number of this start of the node is already synced (P4.2).
     pub recovered: Recovered,
 }
 
-/// Why a data directory cannot be opened: one line, with the remedy.
+/// Why a data directory cannot be opened. Each message is one line and says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process has it open.
     #[error("the data directory {} is in use by another DTask process; stop that process, or pass \
              another directory to --data", .0.display())]
     InUse(PathBuf),
-    /// It is not empty.
     #[error("{} already contains a node's data; use an empty directory", .0.display())]
     Taken(PathBuf),
-    /// It holds a part of a backup.
     #[error("a restore into {} was interrupted; run `dtask cluster restore` again. If `dtask \
              cluster recover` was interrupted, restore the backup before-recovery.dtask that it \
              left in that directory", .0.display())]
     HalfRestored(PathBuf),
-    /// The disk failed, or is full.
+    /// The disk failed or is full.
     #[error("{0}")]
     Disk(String),
-    /// The directory is not this process's to use.
+    /// This process lacks permission to use the directory.
     #[error(
         "{0}; make the user that runs this process the owner of the directory, or pass another \
          directory to --data"
     )]
     Denied(String),
-    /// The log cannot be continued.
+    /// The log is damaged, or belongs to another node.
     #[error("{}: {reason}", path.display())]
-    Log {
-        /// The directory.
-        path: PathBuf,
-        /// Why.
-        reason: RecoverError,
-    },
+    Log { path: PathBuf, reason: RecoverError },
     /// A snapshot of release a33e213 is damaged.
     #[error("cannot convert {}, a snapshot of release a33e213 (0.1.0): {reason}. The file is damaged \
          and was not changed. Upgrade the other nodes first, then replace this one \
          (docs/operations/membership.md)", path.display())]
-    LegacySnapshot {
-        /// The snapshot file.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: SnapshotError,
-    },
+    LegacySnapshot { path: PathBuf, reason: SnapshotError },
 }
 
 impl From<DiskError> for OpenError {
@@ -109,12 +95,8 @@ impl From<DiskError> for OpenError {
     }
 }
 
-/// Opens a data directory, or makes it. Returns once the incarnation and this life's opening
-/// record are synced. `tell` is called by the snapshot thread with what it answers.
-///
-/// # Errors
-///
-/// See [`OpenError`].
+/// Opens or creates a data directory. Returns once the incarnation and the record of this start are
+/// synced. The snapshot thread calls `notify` to report its progress.
 pub fn open(
     path: &Path,
     options: &Options,
@@ -134,13 +116,10 @@ pub fn open(
     Ok(OpenedLog { store, durable, incarnation: recovered.incarnation, recovered })
 }
 
-/// Makes a data directory, if it is not there. The incarnation of one that belongs to no cluster yet.
-///
-/// # Errors
-///
-/// See [`OpenError`].
+/// Prepares a directory for joining a cluster, and creates it if needed. Returns its incarnation,
+/// or `None` if it already belongs to a cluster.
 pub fn begin(path: &Path, options: &Options) -> Result<Option<Incarnation>, OpenError> {
-    // A log that has come further belongs to one, and may take long to read.
+    // A log with a snapshot or a second segment belongs to a cluster, and may take long to read.
     let files = std::fs::read_dir(path).into_iter().flatten().flatten();
     let mut files = files.filter_map(|file| File::parse(file.file_name().to_str()?));
     if files.any(|file| matches!(file, File::Snapshot(_) | File::Segment(2..))) {
@@ -151,11 +130,7 @@ pub fn begin(path: &Path, options: &Options) -> Result<Option<Incarnation>, Open
     Ok(formed.is_none().then_some(incarnation))
 }
 
-/// Makes such a directory that of a node which has joined a cluster: its id, the cluster and the founders.
-///
-/// # Errors
-///
-/// See [`OpenError`].
+/// Records that the node has joined a cluster: its id, the cluster's id and the founding members.
 pub fn join(
     path: &Path,
     options: &Options,
@@ -174,7 +149,7 @@ fn find_or_make(path: &Path, options: &Options) -> Result<(Directory, Found), Op
     }
     let (group, node) = (options.group, options.node);
     let incarnation = match find(&mut directory, path, options)? {
-        // It asked to join, was never let in, and is now a founder.
+        // The node asked to join a cluster and was never admitted. It is now founding one.
         Some(Found {
             recovered: Recovered { node: NodeId(0), formed: None, incarnation, .. },
             ..
@@ -207,7 +182,7 @@ pub(super) fn fresh_incarnation() -> Incarnation {
     Incarnation((high ^ low).max(1))
 }
 
-/// Where a node's disk effects go. Dropping it waits until everything handed over was written.
+/// The handle to the log and snapshot threads. Dropping it waits for all submitted writes.
 #[derive(Debug)]
 pub struct LogStore {
     path: PathBuf,
@@ -242,7 +217,7 @@ impl LogStore {
     }
 
     fn snapshot(&self, job: SnapshotJob) {
-        // A thread that is gone has said why; the host stops.
+        // If the thread has exited, it has logged the cause and the host is stopping.
         let _ = self.snapshots.as_ref().map(|jobs| jobs.send(job));
     }
 }
@@ -254,7 +229,7 @@ impl Disk for LogStore {
 
     fn persist(&mut self, persist: Persist) {
         if let Some(log) = &self.log {
-            // A thread that is gone has said why; the host stops.
+            // If the thread has exited, it has logged the cause and the host is stopping.
             let _ = log.send(persist);
         }
     }
@@ -282,7 +257,7 @@ impl Drop for LogStore {
         self.log = None;
         self.snapshots = None;
         for thread in self.threads.drain(..) {
-            // A panic has been printed by its thread.
+            // A thread that panicked has already printed the message.
             let _ = thread.join();
         }
     }

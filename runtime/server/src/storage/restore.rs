@@ -1,5 +1,5 @@
-//! A data directory whose node begins a cluster with the state of a backup (P14.1), and the state that a
-//! stopped node's directory holds.
+//! Writes a data directory from which a node starts a new cluster with the state of a backup
+//! (P14.1), and reads the directory of a stopped node.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,27 +15,25 @@ use super::directory::Directory;
 use super::open::{FIRST_SEGMENT_BYTES, OpenError, Options, fresh_incarnation};
 use super::snapshots;
 
-/// Stands in a directory while a backup is written there: no node starts with a part of one.
+/// A marker file that exists during a restore, so that no node starts from a partial one.
 const RESTORING: &str = "restoring";
 
-/// Whether a restore was broken off here.
+/// Whether the directory contains an unfinished restore.
 pub(super) fn is_half(path: &Path) -> bool {
     path.join(RESTORING).exists()
 }
 
-/// A directory that is written, and with which no node starts yet.
+/// A restored directory that is still locked and marked. No node can start from it until
+/// [`Self::finish`] is called.
 pub struct Half {
-    /// The cluster that it begins.
+    /// The id of the new cluster.
     pub cluster: ClusterId,
     path: PathBuf,
     _locked: Directory,
 }
 
 impl Half {
-    /// From here on a node starts with it.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
+    /// Removes the marker, so that a node can start from the directory.
     pub fn finish(self) -> Result<(), OpenError> {
         let done = fs::remove_file(self.path.join(RESTORING)).and_then(|()| sync(&self.path));
         done.map_err(|error| OpenError::Disk(format!("{}: {error}", self.path.display())))
@@ -46,11 +44,9 @@ fn sync(folder: &Path) -> std::io::Result<()> {
     fs::File::open(folder)?.sync_all()
 }
 
-/// Writes the directory, which must be empty unless it is done `in_place`: `pieces` are the snapshot of the state where
-/// `before` says. As many are to vote as did then.
-///
-/// # Errors
-/// See [`OpenError`].
+/// Writes a new log and the snapshot `pieces`, which contain the state at the position `before`.
+/// The directory must be empty unless `in_place` is set. The new cluster keeps the configured
+/// number of voters.
 pub fn restore(
     path: &Path,
     in_place: bool,
@@ -88,11 +84,8 @@ fn clear(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// All that the directory of a node holds which does not run: its snapshot, and each entry of its log. `None`
-/// when it holds nothing.
-///
-/// # Errors
-/// See [`OpenError`].
+/// Reads the snapshot and all log entries of a stopped node. Returns `None` if the directory has no
+/// data of a cluster.
 pub fn look(path: &Path) -> Result<Option<Recovered>, OpenError> {
     if !path.is_dir() {
         return Ok(None);
@@ -113,14 +106,14 @@ pub fn look(path: &Path) -> Result<Option<Recovered>, OpenError> {
     Ok(Some(recovered).filter(|it| it.formed.is_some()))
 }
 
-/// Whether a directory has a log.
 pub fn is_taken(path: &Path) -> bool {
     let files = fs::read_dir(path).into_iter().flatten().flatten();
     let mut files = files.filter_map(|file| File::parse(file.file_name().to_str()?));
     files.any(|file| matches!(file, File::Segment(_) | File::Snapshot(_)))
 }
 
-/// Whether nothing is in a directory but what a broken restore, or a node that never began, leaves there.
+/// Whether a directory contains only the remains of an interrupted restore or of a node that never
+/// started.
 pub fn is_empty(path: &Path) -> bool {
     let own = ["lock", "closed", "admin.sock", "lost+found", RESTORING];
     let files = fs::read_dir(path).into_iter().flatten().flatten();

@@ -1,5 +1,6 @@
-//! Snapshot files: written under a temporary name, synced, renamed, the directory synced; then
-//! the node is told (P4.3). It is told of each piece too, and waits for that when it is ahead.
+//! The thread that writes snapshot files. It writes under a temporary name, syncs, renames, syncs
+//! the directory and only then notifies the node (P4.3). It also reports each written piece, so
+//! that the node can wait when it is too far ahead.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -15,11 +16,11 @@ use super::directory::DiskError;
 use super::thread::Durable;
 use crate::ports::SnapshotRead;
 
-/// Bytes between syncs of a file that grows: the last fsync, which the log's own may have to wait
-/// for, stays short.
+/// Bytes written between syncs. This keeps the final fsync short, which can delay an fsync of the
+/// log.
 const SYNC_EVERY: u64 = 8 << 20;
 
-/// What the snapshot thread is asked.
+/// A request to the snapshot thread. `index` is the log index that the snapshot covers.
 #[derive(Debug)]
 pub(super) enum SnapshotJob {
     Write { index: u64, data: Bytes },
@@ -27,12 +28,13 @@ pub(super) enum SnapshotJob {
     Abort { index: u64 },
 }
 
+/// A snapshot file that is still being written.
 struct Growing {
     file: fs::File,
     unsynced: u64,
 }
 
-/// Runs until every sender is gone or the disk fails. `tell` is how it answers.
+/// Runs until all senders are dropped or the disk fails, and reports progress through `notify`.
 pub(super) fn run(
     path: &Path,
     jobs: &Receiver<SnapshotJob>,
@@ -92,7 +94,7 @@ fn write(
     Ok(())
 }
 
-/// Puts a snapshot file in place.
+/// Writes a complete snapshot file on the calling thread.
 pub(super) fn put(
     path: &Path,
     index: u64,
@@ -125,7 +127,7 @@ fn abort(path: &Path, index: u64) -> Result<(), DiskError> {
     }
 }
 
-/// A snapshot file that is being read: the name may go meanwhile, the content stays.
+/// An open snapshot file. It remains readable if a newer snapshot replaces it.
 #[derive(Debug)]
 pub(super) struct Reading(fs::File);
 
@@ -143,7 +145,7 @@ impl SnapshotRead for Reading {
     }
 }
 
-/// The whole file in pieces.
+/// Reads a snapshot file in pieces of `piece` bytes.
 pub(super) fn read_all(path: &Path, index: u64, piece: usize) -> Result<Vec<Bytes>, DiskError> {
     let name: PathBuf = path.join(File::Snapshot(index).name());
     let failed = |error| DiskError::new("cannot read", &name, error);

@@ -1,4 +1,4 @@
-//! The real directory, on a real disk.
+//! Tests of the data directory on a real file system.
 
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn opened(path: &std::path::Path) -> (OpenedLog, Receiver<Input>) {
     let opened = open(path, &options(), move |input| {
         let _ = answers.send(input);
     });
-    (opened.expect("a directory of ours"), told)
+    (opened.expect("the directory opens"), told)
 }
 
 fn persist(n: u64, index: u64, size: usize) -> Persist {
@@ -43,7 +43,7 @@ fn wait(opened: &mut OpenedLog, n: u64) {
 }
 
 #[test]
-fn what_was_durable_is_there_after_reopening() {
+fn durable_entries_survive_reopening() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut log, _) = opened(dir.path());
     let incarnation = log.incarnation;
@@ -67,7 +67,7 @@ fn what_was_durable_is_there_after_reopening() {
 }
 
 #[test]
-fn a_snapshot_is_put_in_place_read_back_and_lets_segments_go() {
+fn snapshot_is_readable_and_frees_old_segments() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut log, told) = opened(dir.path());
     for index in 1..=500 {
@@ -114,7 +114,7 @@ fn a_snapshot_is_put_in_place_read_back_and_lets_segments_go() {
     assert!(!dir.path().join("snapshot-00000000000001ef.tmp").exists(), "a half one is removed");
 }
 
-/// The newest segment and how far it is used.
+/// Returns the path of the newest segment and its used length.
 fn newest(dir: &std::path::Path) -> (std::path::PathBuf, usize) {
     let names = std::fs::read_dir(dir).expect("listed").filter_map(Result::ok);
     let segments = names.map(|name| name.path());
@@ -131,13 +131,13 @@ fn flip(file: &std::path::Path, at: usize) {
 }
 
 #[test]
-fn a_log_that_falls_idle_vouches_for_its_last_group() {
+fn idle_marker_exposes_damage_in_the_last_group() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut log, _) = opened(dir.path());
     log.store.persist(persist(1, 1, 700));
     wait(&mut log, 1);
     let until = std::time::Instant::now() + Duration::from_secs(20);
-    // The entry's bytes are 1; whatever stands behind them is the marker.
+    // Every byte of the entry is 1. Any data after it is the idle marker.
     let (file, end) = loop {
         let (file, used) = newest(dir.path());
         let bytes = std::fs::read(&file).expect("read");
@@ -149,7 +149,7 @@ fn a_log_that_falls_idle_vouches_for_its_last_group() {
         assert!(std::time::Instant::now() < until, "no marker");
         std::thread::yield_now();
     };
-    // Its process is killed: nothing of it says a last word.
+    // Copy the file while the log is open, as a killed process would leave it.
     let (copy, life) = (tempfile::tempdir().expect("a directory"), log);
     let copied = copy.path().join(file.file_name().expect("named"));
     std::fs::copy(&file, &copied).expect("copied");
@@ -164,7 +164,7 @@ fn a_log_that_falls_idle_vouches_for_its_last_group() {
 }
 
 #[test]
-fn a_log_that_is_closed_vouches_for_its_last_group() {
+fn closing_marker_exposes_damage_in_the_last_group() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut log, _) = opened(dir.path());
     log.store.persist(persist(1, 1, 700));
@@ -179,7 +179,7 @@ fn a_log_that_is_closed_vouches_for_its_last_group() {
 }
 
 #[test]
-fn a_directory_is_opened_once() {
+fn directory_cannot_be_opened_twice() {
     let dir = tempfile::tempdir().expect("a directory");
     let (log, _) = opened(dir.path());
     let again = open(dir.path(), &options(), |_| ());
@@ -198,37 +198,37 @@ fn another_nodes_directory_is_refused_in_one_line() {
     assert!(!error.contains('\n'));
 }
 
-/// P13.5: whoever is interrupted asks for the same place again.
+/// P13.5: a join that is interrupted repeats its request with the same incarnation.
 #[test]
 fn a_directory_that_joins_keeps_its_incarnation_and_is_given_an_id() {
     let dir = tempfile::tempdir().expect("a directory");
     let options = Options::new(NodeId(0), Vec::new());
-    let begin = || super::begin(dir.path(), &options).expect("a directory of ours");
+    let begin = || super::begin(dir.path(), &options).expect("the directory opens");
     let incarnation = begin().expect("it belongs to no cluster");
     assert_eq!(begin(), Some(incarnation));
     let founders = vec![(NodeId(1), Incarnation(11))];
     let formed = (ClusterId(7), founders);
     super::join(dir.path(), &options, NodeId(4), formed.clone()).expect("it joins");
     assert_eq!(begin(), None);
-    // Its options may say another number.
+    // The stored node id wins over the one in the options.
     let (log, _) = opened(dir.path());
     assert_eq!((log.recovered.node, log.incarnation), (NodeId(4), incarnation));
     assert_eq!(log.recovered.formed, Some(formed));
 }
 
 #[test]
-fn a_disk_that_fails_closes_the_durable_number_and_is_not_retried() {
+fn disk_failure_closes_the_channel_without_a_retry() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut log, _) = opened(dir.path());
     log.store.persist(persist(1, 1, 10));
     wait(&mut log, 1);
-    // A snapshot that cannot be put in place: its name is taken by a directory.
+    // A directory has the snapshot's name, so the rename fails.
     std::fs::create_dir(dir.path().join("snapshot-0000000000000001.bin")).expect("made");
     log.store.snapshot_write(1, Bytes::from_static(b"x"));
     log.store.snapshot_finish(1);
     let until = std::time::Instant::now() + Duration::from_secs(20);
     while log.durable.has_changed().is_ok() {
-        assert!(std::time::Instant::now() < until, "the failure is told");
+        assert!(std::time::Instant::now() < until, "the failure is reported");
         std::thread::yield_now();
     }
     log.store.persist(persist(2, 2, 10));
@@ -237,7 +237,7 @@ fn a_disk_that_fails_closes_the_durable_number_and_is_not_retried() {
 }
 
 #[test]
-fn a_log_that_was_deleted_takes_nothing_more() {
+fn write_to_a_deleted_log_is_not_acknowledged() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut log, _) = opened(dir.path());
     log.store.persist(persist(1, 1, 700));
@@ -249,5 +249,5 @@ fn a_log_that_was_deleted_takes_nothing_more() {
         assert!(std::time::Instant::now() < until, "the log thread goes on");
         std::thread::yield_now();
     }
-    assert!(*log.durable.borrow() < 2, "what nobody can read again was told as durable");
+    assert!(*log.durable.borrow() < 2, "a lost write was reported as durable");
 }

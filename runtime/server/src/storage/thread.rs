@@ -1,4 +1,4 @@
-//! The log thread: everything that waits becomes one write and one fdatasync (P4.5).
+//! The log thread. It commits all queued records with one write and one fdatasync (P4.5).
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,13 +9,15 @@ use tokio::sync::watch;
 
 use super::directory::{Directory, DiskError};
 
-/// Entry bytes in one group: about the largest append of a peer, a few milliseconds of disk.
+/// The entry bytes in one group commit. This is about the largest append from a peer, and takes a
+/// few milliseconds to write.
 const GROUP_BYTES_MAX: usize = 4 << 20;
 
-/// Without a group for this long, a marker says that everything is durable (P4.2).
+/// After this long without a write, a marker records that the whole log is durable (P4.2).
 const IDLE: Duration = Duration::from_millis(20);
 
-/// The way in which a thread says that the disk has failed: the durable number's sender goes.
+/// Publishes the number of the newest durable `Persist`. Either disk thread can close the channel
+/// to report a failure.
 #[derive(Clone, Debug)]
 pub(super) struct Durable(Arc<Mutex<Option<watch::Sender<u64>>>>);
 
@@ -31,14 +33,15 @@ impl Durable {
         }
     }
 
-    /// Upholds S26: after a failed write or fsync nothing is acknowledged again in this life.
+    /// Closes the channel. After a failed write or fsync, this process acknowledges nothing more
+    /// (S26).
     pub(super) fn fail(&self, error: &DiskError) {
         tracing::error!("{error}; stopping the node");
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }
 
-/// Runs until every sender is gone or the disk fails.
+/// Runs until all senders are dropped or the disk fails.
 pub(super) fn run(
     mut directory: Directory,
     mut writer: Writer,
@@ -60,7 +63,7 @@ pub(super) fn run(
                 collect(first, jobs, &mut group);
                 writer.append(&group, &mut ops);
             }
-            // Idle, or the last act of this life.
+            // The log is idle or closing.
             Err(_) => writer.mark(&mut ops),
         }
         if let Err(error) = directory.perform(std::mem::take(&mut ops)) {
@@ -77,7 +80,7 @@ pub(super) fn run(
     }
 }
 
-/// What waits behind `first`, up to a bound.
+/// Adds `first` and the records queued behind it to `group`, up to [`GROUP_BYTES_MAX`].
 fn collect(first: Persist, jobs: &Receiver<Persist>, group: &mut Vec<Persist>) {
     let bytes =
         |persist: &Persist| -> usize { persist.entries.iter().map(|entry| entry.data.len()).sum() };
