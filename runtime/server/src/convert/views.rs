@@ -479,7 +479,7 @@ pub(super) fn millis(ms: u64) -> i64 {
 #[cfg(not(madsim))]
 fn told(instance: u64) -> String {
     let hash = dtask_client::credentials::token::sha256(&instance.to_string());
-    hash[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&hash[..8])
 }
 
 #[cfg(madsim)]

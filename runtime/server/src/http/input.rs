@@ -152,9 +152,9 @@ pub fn idempotency_id(headers: &HeaderMap, max: usize) -> Result<Option<String>,
     {
         return Ok(Some(text.to_owned()));
     }
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+
     if KEY_PREFIX.len() + 2 * key.len() <= max {
-        return Ok(Some(format!("{KEY_PREFIX}{}", hex(key))));
+        return Ok(Some(format!("{KEY_PREFIX}{}", hex::encode(key))));
     }
     // A caller who could forge a collision could as well send the other key, so the hash need not be cryptographic.
     Ok(Some(format!("{HASH_PREFIX}{:032x}", xxhash_rust::xxh3::xxh3_128(key))))

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use dtask_client::api::{Fault, json, when};
-use dtask_client::percent;
 use dtask_proto::json::moment;
+use percent_encoding::percent_decode_str;
 use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use serde_json::Value;
@@ -177,9 +177,11 @@ fn tags(encoded: &str) -> Option<Vec<String>> {
     Some(tags)
 }
 
+/// `None` if a `%` is not followed by two hexadecimal digits, or the result is not UTF-8.
 fn decode(text: &str) -> Option<String> {
-    let (bytes, sound) = percent::decode(&text.replace('+', " "));
-    String::from_utf8(bytes).ok().filter(|_| sound)
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let text = Some(text).filter(|text| text.split('%').skip(1).all(is_escape))?.replace('+', " ");
+    percent_decode_str(&text).decode_utf8().ok().map(Into::into)
 }
 
 #[cfg(test)]

@@ -120,7 +120,7 @@ impl Place {
             Self::Task(at, id) => format!("{fingerprint:08x}.t.{}.{id}", at.as_micros()),
             Self::Found(Found { word, created_at, id }) => {
                 // A name may have any letters, and a token stands in addresses.
-                let word: String = word.bytes().map(|byte| format!("{byte:02x}")).collect();
+                let word = hex::encode(&**word);
                 format!("{fingerprint:08x}.f.{word}.{}.{id}", created_at.as_micros())
             }
             Self::Run(incarnation, run) => format!("{fingerprint:08x}.r.{incarnation}.{run}"),
@@ -177,10 +177,9 @@ impl Place {
             }
             "f" => {
                 let mut words = rest.splitn(3, '.');
-                let word = words.next()?.as_bytes().chunks(2);
-                let byte = |hex| u8::from_str_radix(std::str::from_utf8(hex).ok()?, 16).ok();
+                let word = hex::decode(words.next()?).ok()?;
                 Some(Self::Found(Found {
-                    word: String::from_utf8(word.map(byte).collect::<Option<_>>()?).ok()?.into(),
+                    word: String::from_utf8(word).ok()?.into(),
                     created_at: Timestamp::from_micros(words.next()?.parse().ok()?),
                     id: words.next()?.into(),
                 }))
