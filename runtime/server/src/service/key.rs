@@ -8,7 +8,6 @@ use dtask_proto::v1;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::fresh_id;
 use crate::convert::rejected;
 use crate::convert::spec::wrong_fields;
 
@@ -64,6 +63,19 @@ impl Idempotency {
         let key = self.0.as_ref()?;
         Some(place.map_or_else(|| key.clone(), |place| format!("{key}:{place}")))
     }
+}
+
+/// A time-ordered name for what came without one.
+#[cfg(not(madsim))]
+pub fn fresh_id() -> String {
+    uuid::Uuid::now_v7().to_string()
+}
+
+/// In simulation, a thread each, ids are counted, so that a run can be repeated.
+#[cfg(madsim)]
+pub fn fresh_id() -> String {
+    thread_local!(static NEXT: std::cell::Cell<u64> = const { std::cell::Cell::new(1) });
+    format!("sim-{}", NEXT.replace(NEXT.get() + 1))
 }
 
 #[cfg(test)]

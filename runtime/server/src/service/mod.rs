@@ -40,12 +40,11 @@ use crate::host::status::NodeStatus;
 use crate::ports::HistoryRead;
 
 pub use cluster::backup::BackupReader;
-pub use key::{ID_MAX, REQUEST_ID_OF_BATCH_MAX};
+pub use key::{ID_MAX, REQUEST_ID_OF_BATCH_MAX, fresh_id};
 pub use reads::events::EventReader;
 pub use reads::logs::LogReader;
 pub use writes::many::REQUEST_ID_OF_MANY_MAX;
 pub(crate) use writes::order::BatchOrder;
-pub use writes::submit::fresh_id;
 pub(crate) use writes::submit::{batch_bytes, share_is_spent};
 
 /// The state that API requests to one node share. Connections to the leader belong to the tokio

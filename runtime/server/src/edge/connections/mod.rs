@@ -348,7 +348,7 @@ impl Guest {
     }
 
     /// Who has come in over this connection.
-    pub fn admit<B>(
+    pub(crate) fn admit<B>(
         &self,
         needs: Needs,
         request: &hyper::Request<B>,

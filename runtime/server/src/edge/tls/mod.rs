@@ -16,7 +16,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{Acceptor, NoServerSessionStorage};
 use tokio_rustls::server::TlsStream;
 
@@ -27,7 +26,6 @@ pub struct Locks {
     outer: Arc<ServerConfig>,
     /// For the access files of callers.
     authorities: String,
-    judge: Arc<dyn ClientCertVerifier>,
     /// The organisation's own certificates, by their options.
     watched: Vec<(&'static str, Arc<Shown>)>,
 }
@@ -61,7 +59,7 @@ impl Locks {
         let mut inner = ServerConfig::builder_with_details(provider(), clock(&authorities)?)
             .with_protocol_versions(VERSIONS)
             .map_err(|error| wrong(&error))?
-            .with_client_cert_verifier(judge.clone())
+            .with_client_cert_verifier(judge)
             .with_cert_resolver(inner);
         inner.alpn_protocols = vec![b"h2".to_vec()];
         // A ticket would outlive a key that was withdrawn.
@@ -73,13 +71,13 @@ impl Locks {
             .with_no_client_auth()
             .with_cert_resolver(shown);
         outer.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(Self { inner: Arc::new(inner), outer: Arc::new(outer), authorities, judge, watched })
+        Ok(Self { inner: Arc::new(inner), outer: Arc::new(outer), authorities, watched })
     }
 
     /// Certificates that somebody has to renew, a line each.
     pub fn troubles(&self) -> impl Iterator<Item = String> {
         self.watched.iter().filter_map(|(option, shown)| {
-            Some(format!("the {option} certificate {}", shown.trouble(&*self.judge)?))
+            Some(format!("the {option} certificate {}", shown.trouble()?))
         })
     }
 

@@ -4,7 +4,7 @@ use dtask_client::api::Fault;
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1;
 
-use super::list::Walk;
+use super::walk::Walk;
 use crate::ports::Found;
 use crate::service::Api;
 use crate::service::page::Place;

@@ -6,41 +6,24 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use dtask_client::api::{Fault, Reason};
 use dtask_core::ask::{Reply, Request, TaskFilter};
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
-use tokio::time::Instant;
 use tonic::Code;
 
+use super::found::first_match;
 use super::unstored::Unstored;
+use super::walk::Walk;
 use crate::convert::{spec, views};
 use crate::ports::{HistoryRead, TaskQuery};
 use crate::service::page::{LOOKUPS_AT_ONCE, Place, Weight, cut};
 use crate::service::{Api, odd, page};
 
-/// How long one call looks for live tasks that match; then the caller goes on from there.
-pub(super) const WALK_MAX: Duration = Duration::from_secs(1);
-
 /// The order of schedules by what comes next.
 const BY_NEXT_RUN: &str = "next_run_at";
-
-/// What a walk over live tasks was asked for.
-pub(in crate::service) struct Walk {
-    pub(in crate::service) filter: TaskFilter,
-    pub(in crate::service) limit: u32,
-    pub(in crate::service) stale: bool,
-    pub(in crate::service) full: bool,
-    /// Memory does not hold all that could match.
-    pub(in crate::service) partial: bool,
-    pub(in crate::service) fingerprint: u32,
-}
-
-/// Rows that are asked for before the page is weighed again: with their tags they may have 16 KiB each.
-pub(super) const WALKED_AT_ONCE: u32 = 128;
 
 impl Api {
     /// A page of tasks.
@@ -182,54 +165,6 @@ impl Api {
         Ok(v1::ListTasksResponse { tasks, next_page_token, partial })
     }
 
-    /// Live tasks alone, from slot `cursor` on.
-    pub(in crate::service) async fn walk(
-        &self,
-        walk: Walk,
-        cursor: u64,
-    ) -> Result<v1::ListTasksResponse, Fault> {
-        let Walk { filter, limit, mut stale, full, partial, fingerprint } = walk;
-        let (mut tasks, mut weight, begun) = (Vec::new(), Weight::default(), Instant::now());
-        let mut next = Some(cursor);
-        while let Some(cursor) = next {
-            let left = limit.saturating_sub(u32::try_from(tasks.len()).unwrap_or(u32::MAX));
-            if left == 0 || begun.elapsed() > WALK_MAX {
-                break;
-            }
-            // A page of full rows may end behind each of them.
-            let limit = if full { 1 } else { left.min(WALKED_AT_ONCE) };
-            let question = Request::Tasks {
-                ids: None,
-                filter: Box::new(filter.clone()),
-                cursor,
-                limit,
-                stale,
-            };
-            let found = match self.ask_here(question).await? {
-                Reply::Tasks { tasks: found, next: on, .. } => {
-                    next = on;
-                    found
-                }
-                reply => return Err(odd(&reply)),
-            };
-            let mut heavy = false;
-            for row in found {
-                let Some(row) = self.in_view(row, full, &filter).await? else { continue };
-                let task = views::task(row);
-                heavy |= weight.add(&task);
-                tasks.push(task);
-            }
-            if heavy {
-                break;
-            }
-            // What this node has applied stays applied.
-            stale = true;
-        }
-        let next_page_token =
-            next.map_or_else(String::new, |cursor| Place::Walk(cursor).token(fingerprint));
-        Ok(v1::ListTasksResponse { tasks, next_page_token, partial })
-    }
-
     /// The row as it is, or with its payload. `None` when the id names another task by now, or the
     /// task's new status does not match `filter`.
     pub(super) async fn in_view(
@@ -297,7 +232,7 @@ impl Api {
             // The database returns a task twice if its id and its name both start with the prefix.
             // Excluding the second row in SQL could scan a whole index for one page.
             if let (Place::Found(found), Some(prefix)) = (&place, &filter.prefix)
-                && super::found::first_match(prefix, &row).is_some_and(|first| *first < *found.word)
+                && first_match(prefix, &row).is_some_and(|first| *first < *found.word)
             {
                 continue;
             }

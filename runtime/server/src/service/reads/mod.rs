@@ -16,3 +16,4 @@ pub(super) mod search;
 pub(super) mod stored;
 mod unstored;
 mod wait;
+mod walk;

@@ -4,7 +4,7 @@ use dtask_client::api::Fault;
 use dtask_core::ask::{Reply, Request, TaskFilter};
 use dtask_proto::v1;
 
-use super::list::Walk;
+use super::walk::Walk;
 use crate::convert::views;
 use crate::service::page::{Place, Weight};
 use crate::service::{Api, odd};

@@ -8,7 +8,7 @@ use dtask_core::ask::{Reply, Request, TaskFilter};
 use dtask_core::state::view::TaskView;
 use tokio::time::Instant;
 
-use super::list::{WALK_MAX, WALKED_AT_ONCE, Walk};
+use super::walk::{WALK_MAX, WALKED_AT_ONCE, Walk};
 use crate::ports::{HistoryRead, LossQuery};
 use crate::service::{Api, odd};
 

@@ -298,19 +298,6 @@ impl Api {
     }
 }
 
-/// A time-ordered name for what came without one.
-#[cfg(not(madsim))]
-pub fn fresh_id() -> String {
-    uuid::Uuid::now_v7().to_string()
-}
-
-/// In simulation, a thread each, ids are counted, so that a run can be repeated.
-#[cfg(madsim)]
-pub fn fresh_id() -> String {
-    thread_local!(static NEXT: std::cell::Cell<u64> = const { std::cell::Cell::new(1) });
-    format!("sim-{}", NEXT.replace(NEXT.get() + 1))
-}
-
 /// A batch has two bounds; what surrounds payloads is bounded by the number of tasks.
 fn check_size(request: &v1::SubmitTasksRequest) -> Result<(), Fault> {
     let count = request.tasks.len();
