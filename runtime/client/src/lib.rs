@@ -17,7 +17,6 @@ mod error;
 #[cfg(not(madsim))]
 pub mod files;
 pub mod net;
-pub mod percent;
 #[cfg(not(madsim))]
 pub mod platform;
 mod pool;

@@ -5,14 +5,15 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use der::Decode as _;
 use dtask_core::time::Timestamp;
+use tokio_rustls::rustls::SignatureScheme;
 use tokio_rustls::rustls::client::ResolvesClientCert;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
-use tokio_rustls::rustls::{CertificateError, Error, SignatureScheme};
+use x509_cert::certificate::{CertificateInner, Raw};
 
 use super::keys::Signed;
 use crate::credentials::tls::provider;
@@ -70,9 +71,9 @@ impl Shown {
     }
 
     /// What somebody must do about it, if anything.
-    pub fn trouble(&self, judge: &dyn ClientCertVerifier) -> Option<String> {
+    pub fn trouble(&self) -> Option<String> {
         let current = self.current();
-        let (first, last) = dates(current.pair.cert.first()?, judge).unwrap_or((0, u64::MAX));
+        let (first, last) = validity(current.pair.cert.first()?).unwrap_or((0, u64::MAX));
         let now = UnixTime::now().as_secs();
         if now + WARNING.as_secs().min(last.saturating_sub(first) / 4) < last {
             return current.stale.as_ref().map(|why| {
@@ -128,18 +129,27 @@ pub fn read_pair(chain: &Path, key: &Path) -> Result<CertifiedKey, String> {
     })
 }
 
-/// The first and the last second of a certificate. A judge looks at these before the issuer, and names
-/// them when he refuses, which spares a second parser of X.509.
-fn dates(certificate: &CertificateDer<'_>, judge: &dyn ClientCertVerifier) -> Option<(u64, u64)> {
-    let refused_at = |second| {
-        let moment = UnixTime::since_unix_epoch(Duration::from_secs(second));
-        match judge.verify_client_cert(certificate, &[], moment) {
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidYetContext { not_before: bound, .. }
-                | CertificateError::ExpiredContext { not_after: bound, .. },
-            )) => Some(bound.as_secs()),
-            _ => None,
-        }
-    };
-    Some((refused_at(0).unwrap_or(0), refused_at(u64::MAX)?))
+/// Returns the first and last valid second of a certificate, as Unix time.
+fn validity(certificate: &CertificateDer<'_>) -> Option<(u64, u64)> {
+    // `Raw` also accepts certificates that break RFC 5280, such as those with a long serial number.
+    let certificate = CertificateInner::<Raw>::from_der(certificate).ok()?;
+    let validity = certificate.tbs_certificate().validity();
+    let [first, last] = [validity.not_before, validity.not_after].map(|it| it.to_unix_duration());
+    Some((first.as_secs(), last.as_secs()))
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+
+    #[test]
+    fn validity_is_read_in_both_time_formats() {
+        let mut params = CertificateParams::default();
+        // X.509 uses UTCTime before 2050, and GeneralizedTime from then on.
+        (params.not_before, params.not_after) =
+            (date_time_ymd(2000, 1, 1), date_time_ymd(2100, 1, 1));
+        params.serial_number = Some(vec![0x7f; 30].into());
+        let certificate = params.self_signed(&KeyPair::generate().expect("a key")).expect("signed");
+        assert_eq!(super::validity(certificate.der()), Some((946_684_800, 4_102_444_800)));
+    }
 }

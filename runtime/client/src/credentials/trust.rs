@@ -7,6 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use der::Decode as _;
+use der::asn1::{AnyRef, ObjectIdentifier};
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
@@ -38,9 +40,18 @@ pub fn trusted(ca_certificates: &str) -> Result<RootCertStore, String> {
 
 /// Whether all of these CAs are derived from cluster keys, judging by their names.
 pub(super) fn are_derived(cas: &RootCertStore) -> bool {
-    /// What DER puts before a common name that stands alone.
-    const HEAD: usize = 11;
-    cas.roots.iter().all(|root| root.subject.get(HEAD..) == Some(DERIVED_CA_NAME.as_bytes()))
+    cas.roots.iter().all(|root| only_attribute(&root.subject) == Some(DERIVED_CA_NAME.as_bytes()))
+}
+
+/// Returns the value of a distinguished name that consists of one X.520 attribute, such as a common
+/// name. `name` is the content of the name's DER sequence.
+fn only_attribute(name: &[u8]) -> Option<&[u8]> {
+    const X520: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4");
+    let attribute = AnyRef::from_der(AnyRef::from_der(name).ok()?.value()).ok()?;
+    let fields = attribute.sequence(|fields| {
+        Ok::<_, der::Error>((ObjectIdentifier::decode(fields)?, AnyRef::decode(fields)?))
+    });
+    fields.ok().filter(|(kind, _)| kind.parent() == Some(X520)).map(|(_, value)| value.value())
 }
 
 /// Returns the clock for certificates that these CAs have signed: a fixed time if they are derived
@@ -56,5 +67,29 @@ struct FixedTime;
 impl TimeProvider for FixedTime {
     fn current_time(&self) -> Option<UnixTime> {
         Some(UnixTime::since_unix_epoch(FIXED_TIME))
+    }
+}
+
+#[cfg(all(test, feature = "node"))]
+mod tests {
+    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+
+    use super::*;
+
+    fn is_derived(name: &[(DnType, &str)]) -> bool {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        name.iter().for_each(|(kind, value)| params.distinguished_name.push(kind.clone(), *value));
+        let certificate = params.self_signed(&KeyPair::generate().expect("a key")).expect("a CA");
+        are_derived(&trusted(&certificate.pem()).expect("valid PEM"))
+    }
+
+    #[test]
+    fn ca_is_derived_only_if_the_reserved_name_is_its_whole_subject() {
+        let (reserved, other) =
+            ((DnType::CommonName, "DTask cluster"), (DnType::OrganizationName, "A"));
+        assert!(is_derived(std::slice::from_ref(&reserved)));
+        assert!(!is_derived(&[(DnType::CommonName, "DTask cluster 2")]));
+        assert!(!is_derived(&[reserved.clone(), other.clone()]) && !is_derived(&[other, reserved]));
     }
 }

@@ -2,7 +2,7 @@
 //! the host can be empty or a list, and `+` is not a space.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dtask_client::percent;
+use percent_encoding::percent_decode_str;
 
 use super::parameters::looks_like_tls;
 
@@ -99,7 +99,9 @@ fn split_port(server: &str) -> Result<(&str, &str)> {
 }
 
 fn decode(text: &str) -> Result<String> {
-    let text = String::from_utf8(percent::decode(text).0).ok().filter(|text| !text.contains('\0'));
+    let text = String::from_utf8(percent_decode_str(text).collect())
+        .ok()
+        .filter(|text| !text.contains('\0'));
     text.context("a percent-encoded value contains %00 or is not UTF-8")
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use dtask_client::percent::decode;
+use percent_encoding::percent_decode_str;
 
 use super::parameters::{self, Environment, Parameters};
 use super::settings::Settings;
@@ -66,7 +66,7 @@ impl PostgresUrl {
         let mut warnings = parameters.warnings;
         warnings.extend(settings.tls.warning());
         // As it is once its escapes are undone.
-        let plain = |secret: &str| String::from_utf8_lossy(&decode(secret).0).into();
+        let plain = |secret: &str| percent_decode_str(secret).decode_utf8_lossy().into();
         let plain: Vec<Box<str>> = secrets.iter().map(|secret| plain(secret)).collect();
         secrets.extend(plain);
         secrets.sort_unstable();

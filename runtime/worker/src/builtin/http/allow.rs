@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use dtask_client::api::http::address;
-use dtask_client::percent;
+use percent_encoding::percent_decode_str;
 use url::Url;
 
 /// The beginning of the URLs that the operator allows: scheme, host, port, and whole segments of
@@ -38,8 +38,8 @@ impl UrlPrefix {
 /// Parsing has resolved plain dots; some servers also take `..%2f` and `..;` for a step up, and behind
 /// a proxy a path may be decoded twice.
 fn climbs(path: &str) -> bool {
-    let (path, _) = percent::decode(path);
-    let (path, _) = percent::decode(&String::from_utf8_lossy(&path));
+    let path = percent_decode_str(path).decode_utf8_lossy();
+    let path: Vec<u8> = percent_decode_str(&path).collect();
     path.split(|byte| b"/\\".contains(byte)).any(|segment| segment.starts_with(b".."))
 }
 

@@ -1,12 +1,11 @@
 //! What a request tells of its attempt, and how its receiver knows who has sent it.
 
-use std::fmt::Write as _;
-
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
 use dtask_client::api::when;
 use dtask_core::frame::Assignment;
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use ring::{digest, hmac};
 
 use crate::builtin::environment::{task_env, trace_headers};
@@ -72,14 +71,8 @@ fn signature(keys: &[hmac::Key], id: &str, second: &str, body: &[u8]) -> String 
 
 /// Names may hold anything, headers may not: the rest is percent-encoded.
 fn printable(value: &[u8]) -> String {
-    value.iter().fold(String::new(), |mut text, &byte| {
-        if (b' '..=b'~').contains(&byte) && byte != b'%' {
-            text.push(byte.into());
-        } else {
-            let _ = write!(text, "%{byte:02X}");
-        }
-        text
-    })
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+    percent_encode(value, ESCAPED).collect()
 }
 
 #[cfg(test)]

@@ -283,7 +283,7 @@ fn location_text(location: &[u8]) -> String {
     let mut text = String::new();
     for chunk in location.utf8_chunks() {
         text.push_str(chunk.valid());
-        text.extend(chunk.invalid().iter().map(|byte| format!("%{byte:02X}")));
+        text.extend(percent_encoding::percent_encode(chunk.invalid(), percent_encoding::CONTROLS));
     }
     text
 }
