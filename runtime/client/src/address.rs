@@ -8,7 +8,6 @@ pub fn is_one(text: &str) -> bool {
 }
 
 /// The address that a text was probably meant to be; `port` is where one without a port is expected.
-#[cfg(not(madsim))]
 pub fn meant_by(text: &str, port: u16) -> String {
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let bare = rest.split('/').next().unwrap_or_default().trim();

@@ -15,7 +15,6 @@ pub struct Activity {
     /// How many connections have ended or failed to open.
     failures: Arc<AtomicU64>,
     /// Whether a write counts only if it had to wait for the link.
-    #[cfg_attr(madsim, expect(dead_code))]
     needs_backpressure: bool,
 }
 
@@ -32,7 +31,6 @@ impl Activity {
     }
 
     /// Records that bulk data was written.
-    #[cfg(not(madsim))]
     pub fn record_write(&self, was_blocked: bool) {
         if was_blocked || !self.needs_backpressure {
             self.record();
@@ -45,7 +43,6 @@ impl Activity {
     }
 
     /// Records that bulk data is moving now.
-    #[cfg(not(madsim))]
     pub fn record(&self) {
         self.moved.send_replace(Some(Instant::now()));
     }
