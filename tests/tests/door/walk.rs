@@ -55,10 +55,10 @@ fn needs() -> BTreeMap<String, (String, bool)> {
     for word in source.split(|c: char| !c.is_alphanumeric() && c != ':') {
         match word.split_once("::") {
             Some(("Rpc", call)) => calls.push(call.to_owned()),
-            Some(("Role", least) | ("Needs", least @ "Node")) => {
+            Some(("Role", least) | ("Permission", least @ "Node")) => {
                 needs.extend(calls.drain(..).map(|it| (it, (least.to_lowercase(), everything))));
             }
-            Some(("Needs", kind)) => everything = kind == "Everything",
+            Some(("Permission", kind)) => everything = kind == "Unscoped",
             _ => {}
         }
     }

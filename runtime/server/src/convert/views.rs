@@ -1,4 +1,5 @@
-//! What a node shows, as messages: tasks, runs, attempts, workers, the cluster.
+//! Converts a node's views of tasks, runs, attempts, workers, queues and the cluster to API
+//! messages.
 
 use std::sync::Arc;
 
@@ -20,10 +21,9 @@ use dtask_proto::v1::{self, EveryFrom};
 
 use super::{conditions, steps};
 
-/// A task's zone when it has no cron expression.
+/// The time zone shown for a task without a cron expression.
 const UTC: &str = "UTC";
 
-/// An accepted task.
 pub fn accepted(id: String, accepted: &Accepted) -> v1::SubmitTaskResponse {
     v1::SubmitTaskResponse {
         id,
@@ -34,7 +34,6 @@ pub fn accepted(id: String, accepted: &Accepted) -> v1::SubmitTaskResponse {
     }
 }
 
-/// A task.
 pub fn task(view: TaskView) -> v1::Task {
     let (failing_since, spec_changed_at) = (view.failing_since(), view.spec_changed_at());
     let last_run = view.last_run.map(|last| latest_run(&view.id, last, view.finished_at));
@@ -77,7 +76,7 @@ pub fn task(view: TaskView) -> v1::Task {
     }
 }
 
-/// What a spec says of its task, every default filled in.
+/// Converts a validated spec to a task that has every default filled in and no status.
 pub fn defined(spec: NewTask) -> v1::Task {
     let NewTask { id, name, payload, priority, schedule, profile, recalled: _, trace: _ } = spec;
     let Profile { kind, queue, retry, run_timeout_ms, key, debounce, about, conditions } = profile;
@@ -145,7 +144,6 @@ fn latest_run(task_id: &str, mut last: RunView, task_ended: Option<Timestamp>) -
     run(task_id, last)
 }
 
-/// How a task stands.
 pub fn task_status(view: TaskView) -> v1::GetStatusResponse {
     let last_run = view.last_run.map(|last| latest_run(&view.id, last, view.finished_at));
     v1::GetStatusResponse {
@@ -160,7 +158,6 @@ pub fn task_status(view: TaskView) -> v1::GetStatusResponse {
     }
 }
 
-/// A run of `task_id`.
 pub fn run(task_id: &str, view: RunView) -> v1::Run {
     v1::Run {
         task_id: task_id.to_owned(),
@@ -178,7 +175,6 @@ pub fn run(task_id: &str, view: RunView) -> v1::Run {
     }
 }
 
-/// An attempt of `task_id`.
 pub fn execution(task_id: &str, view: AttemptView) -> v1::Execution {
     let untold = matches!(view.outcome, None | Some(AttemptOutcome::Lost));
     v1::Execution {
@@ -194,19 +190,18 @@ pub fn execution(task_id: &str, view: AttemptView) -> v1::Execution {
         signal: view.exit_code.filter(|code| *code < 0).map(i32::saturating_abs),
         scheduled_for: view.scheduled_for.as_micros(),
         opened_at: view.opened_at.as_micros(),
-        // The worker's word comes with its result; until then, and when none came, the opening is as near
-        // as matters.
+        // The worker reports the start time with its result. Until then, or if the attempt was
+        // lost, the time of its dispatch is close enough.
         started_at: micros(view.started_at.or(untold.then_some(view.opened_at))),
         finished_at: micros(view.finished_at),
         ..v1::Execution::default()
     }
 }
 
-/// A worker.
 pub fn worker(view: WorkerView) -> v1::Worker {
     v1::Worker {
         name: view.name.into(),
-        instance: told(view.instance),
+        instance: public_instance_id(view.instance),
         slots: view.slots,
         running: view.running,
         types: view.kinds.into_iter().map(Into::into).collect(),
@@ -220,7 +215,6 @@ pub fn worker(view: WorkerView) -> v1::Worker {
     }
 }
 
-/// A queue.
 pub fn queue(view: QueueView) -> v1::Queue {
     let oldest = view.types.iter().map(|of_type| of_type.since).min();
     let types = view.types.into_iter().map(|of_type| v1::QueueType {
@@ -244,7 +238,6 @@ pub fn queue(view: QueueView) -> v1::Queue {
     }
 }
 
-/// The cluster.
 pub fn cluster(view: ClusterView) -> v1::Cluster {
     let (spare, trouble) = (view.spare(), view.trouble());
     let superseded_by = view.paused.as_ref().and_then(|it| stored_text::superseded_by(&it.note));
@@ -252,7 +245,7 @@ pub fn cluster(view: ClusterView) -> v1::Cluster {
         superseded_by: superseded_by.map(|id| format!("{:016x}", id.0)),
         seats: view.members.seats,
         spare,
-        // The door's affair.
+        // The service fills in these two fields.
         closed: false,
         caller_role: None,
         cluster_id: view.cluster.map_or_else(String::new, |id| format!("{:016x}", id.0)),
@@ -278,7 +271,7 @@ pub fn cluster(view: ClusterView) -> v1::Cluster {
         history_age: millis(view.history_age_ms),
         history_trouble: view.history_trouble.into(),
         history_full: view.history_full,
-        // The node's host knows more.
+        // The host adds the problems that only it knows about.
         troubles: trouble.into_iter().collect(),
     }
 }
@@ -299,7 +292,7 @@ fn node(view: NodeView) -> v1::Node {
     }
 }
 
-/// The bounds in force; only that of the outbox is an option.
+/// Returns the cluster's limits. Only the history backlog's limit is configurable.
 pub fn bounds(outbox_bytes_max: u64) -> v1::Limits {
     v1::Limits {
         payload_bytes_max: limits::PAYLOAD_BYTES_MAX as u64,
@@ -331,12 +324,11 @@ fn pause(view: PauseView) -> v1::Pause {
     v1::Pause { since: view.since.as_micros(), note: shown(view.note) }
 }
 
-/// A stored error, reason or note in its display wording.
+/// Converts a stored error, reason or note to its display wording.
 fn shown(stored: Box<str>) -> String {
     stored_text::display(&stored).into_owned()
 }
 
-/// The word for why something waits.
 pub fn wait_word(code: WaitCode) -> &'static str {
     dtask_proto::json::names::name::<v1::WaitCode>(wait_code(code).into()).unwrap_or_default()
 }
@@ -371,7 +363,6 @@ fn wait(view: WaitView) -> v1::Wait {
     }
 }
 
-/// A status on the wire.
 pub const fn status(status: TaskStatus) -> v1::TaskStatus {
     match status {
         TaskStatus::Waiting => v1::TaskStatus::Waiting,
@@ -384,12 +375,12 @@ pub const fn status(status: TaskStatus) -> v1::TaskStatus {
     }
 }
 
-/// The word of docs/reference/task.md for a status.
+/// Returns the name of a status in docs/reference/task.md.
 pub fn status_word(of: TaskStatus) -> &'static str {
     dtask_proto::json::names::name::<v1::TaskStatus>(status(of).into()).unwrap_or_default()
 }
 
-/// An attempt's status on the wire; `None` is an attempt that has not ended.
+/// Converts an attempt's outcome. `None` means that it is still running.
 pub const fn execution_status(outcome: Option<AttemptOutcome>) -> v1::ExecutionStatus {
     match outcome {
         None => v1::ExecutionStatus::Running,
@@ -469,20 +460,20 @@ fn micros(at: Option<Timestamp>) -> Option<i64> {
     at.map(Timestamp::as_micros)
 }
 
-/// Durations stay below their bounds, far from the edge of the wire's type.
+/// Converts milliseconds to the API's signed type. Validated durations are far below its maximum.
 pub(super) fn millis(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
 
-/// An instance as others see it: tells one life of a worker from another, and not the number by which the
-/// worker introduces itself (P12.6).
+/// The id under which the API shows a worker process. It is a hash, because the real instance id would
+/// let a reader impersonate the worker (P12.6).
 #[cfg(not(madsim))]
-fn told(instance: u64) -> String {
+fn public_instance_id(instance: u64) -> String {
     let hash = dtask_client::credentials::token::sha256(&instance.to_string());
     hex::encode(&hash[..8])
 }
 
 #[cfg(madsim)]
-fn told(instance: u64) -> String {
+fn public_instance_id(instance: u64) -> String {
     format!("{instance:016x}")
 }

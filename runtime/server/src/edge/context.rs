@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn caller_is_read_as_it_was_written() {
+    fn caller_header_round_trips() {
         assert_eq!(Caller::Key.word().as_deref().and_then(Shown::read), Some(Shown::Key));
         assert_eq!(Shown::read(&hex::encode([0xa7; 32])), Some(Shown::Token([0xa7; 32])));
         for word in ["", "admin", &"g".repeat(64), &"é".repeat(32)] {

@@ -1,28 +1,29 @@
-//! Calendars and steps are read one at a time, between a node's other work. To read one, or to find the time
-//! zone that was meant, takes up to milliseconds; a batch has ten thousand, and gRPC is served by the thread that sends
-//! raft's heartbeats.
+//! Paces CPU-heavy validation. Parsing a cron expression or workflow, or suggesting a time zone,
+//! can take milliseconds, and a batch can have 10,000 of them. The thread that serves gRPC also
+//! sends Raft heartbeats, so these are processed one at a time, between its other work.
 
 use dtask_client::api::{Fault, Reason};
 use dtask_proto::{PARTS_MAX, v1};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tonic::Code;
 
-/// So many tasks and steps of a request take no place: large ones keep no small one out.
+/// The tasks and steps of a request that need no permit, so that large requests cannot lock out
+/// small ones.
 const FREE_PARTS: usize = 8;
 
-/// Calls that hold the calendars of many schedules at a time, of 4 KiB each.
+/// Concurrent requests that scan all schedules. Each holds many calendars of 4 KiB.
 const SURVEYS_MAX: usize = 2;
 
-/// Whether a task has a calendar, a time zone or steps.
+/// Whether a task has a cron expression, time zone or steps, which are expensive to validate.
 pub(crate) fn takes_a_turn(task: &v1::TaskSpec) -> bool {
     !task.cron_expr.is_empty() || !task.timezone.is_empty() || !task.steps.is_empty()
 }
 
-/// Whose turn it is, on one runtime.
+/// Serializes expensive validation on one tokio runtime, and limits how much of it can wait.
 #[derive(Debug)]
 pub(crate) struct Turns {
     turn: Mutex<()>,
-    /// Tasks and steps that may wait meanwhile: each weighs far more than it did on the wire.
+    /// Permits for waiting tasks and steps, which take far more memory than their encoded size.
     places: Semaphore,
     surveys: Semaphore,
 }
@@ -35,10 +36,11 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Places for a request's tasks to wait in, if one of them [takes a turn](takes_a_turn).
+    /// Reserves queue space for a request's tasks, if any of them is [expensive](takes_a_turn).
     ///
     /// # Errors
-    /// Too many wait.
+    ///
+    /// Too many tasks and steps are waiting.
     pub(crate) fn line_up(
         &self,
         tasks: &[v1::TaskSpec],
@@ -55,12 +57,12 @@ impl Turns {
         })
     }
 
-    /// Waits until few others look over all schedules.
+    /// Waits for a permit to scan all schedules.
     pub(crate) async fn survey(&self) -> Option<SemaphorePermit<'_>> {
         self.surveys.acquire().await.ok()
     }
 
-    /// Waits until all else that can go on has. The turn lasts up to the next wait.
+    /// Yields to all other runnable tasks. The caller may then compute until its next `await`.
     pub(crate) async fn wait(&self) {
         let _turn = self.turn.lock().await;
         tokio::task::yield_now().await;
@@ -72,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_requests_wait_in_bounded_numbers_and_keep_no_small_one_out() {
+    fn large_requests_are_limited_and_do_not_block_small_ones() {
         let turns = Turns::default();
         let zoned = v1::TaskSpec { timezone: "Mars".into(), ..v1::TaskSpec::default() };
         let steps = vec![v1::Step::default(); PARTS_MAX + FREE_PARTS];

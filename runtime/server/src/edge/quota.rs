@@ -1,8 +1,8 @@
-//! A token's share of one node. Whatever its calls keep in memory goes on the tab of their connection, for as
-//! long as it is kept: a call itself, a frame that is half said, an answer that is not read yet.
+//! Per-token quotas on one node. Memory that a token's requests hold, such as a partly received
+//! message or an unread response, is charged to their connection until it is freed.
 //!
-//! The room takes no further calls of a token that is near its share. It ends the heaviest connections of a token that is over its share, and
-//! that frees all that is on their tabs.
+//! Near the limit, the token's new requests are refused. Over the limit, the connection limiter
+//! closes the token's largest connections, which frees their memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,35 +10,35 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use dtask_core::limits::{TOKEN_EVENTS_MAX, TOKEN_QUESTIONS_MAX};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-/// Questions of one token that the history database works at: half of the connections of a reader.
+/// Concurrent history queries of one token: half of a reader's database connections.
 const HISTORY_QUESTIONS_MAX: usize = 2;
 
-/// Of one token, over all its connections.
+/// The resources that one access token may use on this node, over all its connections.
 #[derive(Debug)]
 pub struct Share {
-    /// Bytes of requests that are being received or answered.
+    /// Bytes of requests that are being received or processed.
     pub(crate) requests: AtomicUsize,
-    /// Places for logs and events that are followed.
+    /// Permits for log and event streams.
     pub(crate) streams: Arc<Semaphore>,
-    /// Of those, for events: a node has few.
+    /// Permits for event streams, which are scarcer.
     pub(crate) events: Arc<Semaphore>,
     questions: Arc<Semaphore>,
     history: Semaphore,
     paces: Semaphore,
     held: AtomicUsize,
     held_max: usize,
-    /// Told when more than that is held.
+    /// Notified when `held` exceeds `held_max`.
     over: Arc<Notify>,
 }
 
-/// What one connection holds of it.
+/// The part of a token's memory that one connection holds.
 #[derive(Debug)]
 pub struct Tab {
     pub(crate) share: Arc<Share>,
     held: AtomicUsize,
 }
 
-/// Bytes that are on a tab until this is dropped.
+/// Bytes that count against a connection's quota until this value is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Weight {
     tab: Option<Arc<Tab>>,
@@ -63,33 +63,34 @@ impl Share {
         })
     }
 
-    /// How much more is held than may be.
+    /// Bytes held above the limit.
     pub(crate) fn excess(&self) -> usize {
         self.held.load(Ordering::Relaxed).saturating_sub(self.held_max)
     }
 
-    /// Whether further calls are refused: a program that only asks too much is told so, and keeps its connection.
+    /// Whether new requests are refused. This happens below the limit, so that a client that merely
+    /// sends too many requests gets an error and keeps its connection.
     pub(crate) fn is_nearly_spent(&self) -> bool {
         self.held.load(Ordering::Relaxed) > self.held_max / 8 * 7
     }
 
-    /// Whether what will itself need much of it is refused.
+    /// Whether requests that need much memory are refused.
     pub(crate) fn is_half_spent(&self) -> bool {
         self.held.load(Ordering::Relaxed) > self.held_max / 2
     }
 
-    /// Waits until few other questions of the token are worked at. Its turn lasts while this is kept.
+    /// Waits for one of the token's permits to have a request in the node's event loop.
     pub(crate) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
         self.questions.clone().acquire_owned().await.ok()
     }
 
-    /// The same for a question to the history database.
+    /// Waits for one of the token's permits to query the history database.
     pub(crate) async fn turn_at_history(&self) -> Option<SemaphorePermit<'_>> {
         self.history.acquire().await.ok()
     }
 
-    /// Lets few of its calls go on at a time, and all else that can between them: the node's heartbeats are
-    /// sent by the same thread. What is much work takes several turns.
+    /// Lets only a few of the token's requests proceed at a time, and yields to other tasks,
+    /// because the same thread sends Raft heartbeats. Expensive work takes more permits.
     pub(crate) async fn pace(&self, turns: usize) {
         let _turns = self.paces.acquire_many(turns.min(TOKEN_QUESTIONS_MAX) as u32).await;
         tokio::task::yield_now().await;
@@ -107,7 +108,7 @@ impl Tab {
 }
 
 impl Weight {
-    /// Without a tab nothing is weighed.
+    /// Charges `bytes`, or nothing if there is no quota.
     pub(crate) fn on(tab: Option<&Arc<Tab>>, bytes: usize) -> Self {
         let mut weight = Self { tab: tab.cloned(), bytes: 0 };
         weight.at_least(bytes);
@@ -118,7 +119,7 @@ impl Weight {
         self.bytes
     }
 
-    /// Lets it weigh so much, unless it does.
+    /// Raises the charge to `bytes` if it is lower.
     pub(crate) fn at_least(&mut self, bytes: usize) {
         let Some(tab) = self.tab.as_ref().filter(|_| bytes > self.bytes) else { return };
         let more = bytes - std::mem::replace(&mut self.bytes, bytes);

@@ -14,8 +14,8 @@ use tokio::sync::{Semaphore, watch};
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 
-use super::authn::Door;
-use super::authz::Needs;
+use super::authn::Authenticator;
+use super::authz::Permission;
 use super::context::RequestContext;
 
 /// The address of one port of a node. It is bound when serving starts.
@@ -23,9 +23,9 @@ pub type Socket = std::net::SocketAddr;
 
 /// Has no values, so a simulated node cannot be secured.
 #[derive(Debug)]
-pub enum Locks {}
+pub enum ServerTls {}
 
-impl Locks {
+impl ServerTls {
     pub(crate) const fn authorities(&self) -> &str {
         match *self {}
     }
@@ -39,11 +39,11 @@ pub(crate) fn sha256(_: &str) -> [u8; 32] {
     unreachable!("only a secured node hashes access tokens")
 }
 
-pub fn door(_: &Socket) -> Arc<Door> {
-    Door::open()
+pub fn authenticator(_: &Socket) -> Arc<Authenticator> {
+    Authenticator::unauthenticated()
 }
 
-pub fn outgoing(_: &Socket) -> Arc<Semaphore> {
+pub fn proxy_permits(_: &Socket) -> Arc<Semaphore> {
     Arc::new(Semaphore::new(Semaphore::MAX_PERMITS))
 }
 
@@ -72,7 +72,7 @@ pub(crate) const fn compress(router: axum::Router) -> axum::Router {
 }
 
 pub(crate) async fn admit_http(
-    _route: Option<(Needs, Option<Rpc>)>,
+    _route: Option<(Permission, Option<Rpc>)>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, Fault> {

@@ -1,4 +1,4 @@
-//! `AccessService` over a node's calls.
+//! The gRPC `AccessService`, which creates, lists and revokes access tokens.
 
 use std::sync::Arc;
 
@@ -9,7 +9,6 @@ use tonic::Request;
 use super::{Answer, answer, api, unary};
 use crate::service::Service;
 
-/// `AccessService` of one node.
 #[derive(Clone)]
 pub struct AccessEdge(pub Arc<Service>);
 

@@ -1,4 +1,4 @@
-//! `ClusterService`, `QueueService` and `WorkerAdminService`.
+//! The gRPC services that administer the cluster, its queues and its workers.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,7 +14,6 @@ use tonic::{Request, Response, Status};
 use super::{Answer, answer, api, unary};
 use crate::service::Service;
 
-/// `ClusterService` over a node's calls.
 #[derive(Clone)]
 pub struct ClusterEdge(pub Arc<Service>);
 
@@ -79,7 +78,6 @@ impl ClusterService for ClusterEdge {
     }
 }
 
-/// `QueueService` over a node's calls.
 #[derive(Clone)]
 pub struct QueueEdge(pub Arc<Service>);
 
@@ -105,7 +103,6 @@ impl QueueService for QueueEdge {
     }
 }
 
-/// `WorkerAdminService` over a node's calls.
 #[derive(Clone)]
 pub struct WorkerAdminEdge(pub Arc<Service>);
 

@@ -1,4 +1,5 @@
-//! The gRPC services of a node: the schema's calls over `calls`, worker sessions, peers' streams.
+//! A node's gRPC services. The client API delegates to [`Api`]. Worker sessions and the Raft
+//! transport feed the node's inbox directly.
 
 mod access;
 mod cluster;

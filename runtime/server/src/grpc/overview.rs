@@ -1,4 +1,4 @@
-//! `OverviewService`.
+//! The gRPC `OverviewService`: troubles, fire times, statistics and other queries over all tasks.
 
 use std::sync::Arc;
 
@@ -9,7 +9,6 @@ use tonic::Request;
 use super::{Answer, answer, api, unary};
 use crate::service::Service;
 
-/// `OverviewService` over a node's calls.
 #[derive(Clone)]
 pub struct OverviewEdge(pub Arc<Service>);
 

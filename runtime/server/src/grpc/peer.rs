@@ -1,5 +1,5 @@
-//! `PeerService`: what other nodes say becomes inputs. Who may speak is the core's decision, by
-//! cluster id and incarnation (P4.1).
+//! The gRPC `PeerService`, which receives Raft messages from other nodes and passes them to the
+//! event loop. `dtask-core` checks the sender's cluster id and incarnation (P4.1).
 
 use std::sync::Arc;
 
@@ -17,17 +17,16 @@ use super::unary;
 use crate::host::inbox::NodeHandle;
 use crate::service::Service;
 
-/// `PeerService` of one node.
 #[derive(Clone)]
 pub struct PeerEdge {
     service: Arc<Service>,
     node: NodeHandle,
-    /// Bytes that pieces of snapshots may still take up on their way to the disk.
+    /// One permit for each byte of snapshot data that may be waiting to be written to disk.
     room: Arc<Semaphore>,
 }
 
-/// A piece of a snapshot. Its room is free again when nobody holds the bytes any more: they are on
-/// the disk, or the node had no use for them.
+/// A snapshot piece that releases its permits when the last reference to its bytes is dropped,
+/// because they were written to disk or discarded.
 struct Held {
     data: Bytes,
     _room: OwnedSemaphorePermit,
@@ -71,24 +70,24 @@ impl PeerService for PeerEdge {
 }
 
 impl PeerEdge {
-    /// Speaks for the peers to the node behind `calls`.
     pub fn new(service: Arc<Service>) -> Self {
         let node = service.node().clone();
         Self { service, node, room: Arc::new(Semaphore::new(limits::SNAPSHOT_AHEAD_BYTES_MAX)) }
     }
 
-    /// Waits until the disk has taken enough of what came before. The stream waits too, and by it the
-    /// sender, who reads its file no faster.
+    /// Waits until enough earlier snapshot data has been written. This stalls the stream, so the
+    /// sender reads its file no faster than this node writes.
     async fn hold(&self, data: Bytes) -> Bytes {
         let size = data.len().min(limits::SNAPSHOT_AHEAD_BYTES_MAX) as u32;
         match self.room.clone().acquire_many_owned(size).await {
             Ok(_room) => Bytes::from_owner(Held { data, _room }),
-            // It is never closed.
+            // The semaphore is never closed.
             Err(_) => data,
         }
     }
 
-    /// The inbox's bound is the stream's backpressure; for a snapshot the disk's pace is.
+    /// Feeds a stream to the node. Backpressure comes from the inbox, and for snapshots from the
+    /// disk.
     async fn listen(
         &self,
         request: Request<Streaming<v1::PeerEnvelope>>,
@@ -117,7 +116,7 @@ mod tests {
     use dtask_core::id::NodeId;
 
     #[test]
-    fn pieces_come_in_only_as_fast_as_they_are_let_go() {
+    fn snapshot_pieces_are_accepted_only_as_fast_as_they_are_released() {
         let (node, _inbox) = inbox();
         let service = Service::new(node, Arc::new(NodeStatus::new(NodeId(1))), None);
         let edge = PeerEdge::new(Arc::new(service));
@@ -125,7 +124,7 @@ mod tests {
         let hold = || edge.hold(piece.clone()).now_or_never();
         let mut held: Vec<Bytes> = std::iter::from_fn(hold).collect();
         assert_eq!(held.len(), limits::SNAPSHOT_AHEAD_BYTES_MAX / limits::SNAPSHOT_PIECE_BYTES);
-        // A slice of it is on its way to the disk.
+        // A slice of the last piece is still waiting to be written.
         let last = held.pop().map(|data| data.slice(1..));
         assert!(hold().is_none());
         drop(last);

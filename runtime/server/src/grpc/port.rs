@@ -1,4 +1,4 @@
-//! The gRPC port of a node: every service on one listener, with health and reflection.
+//! Assembles all gRPC services into one server, and sets its HTTP/2 and message size limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,9 +23,9 @@ use super::{
 use crate::edge::listener::{self, Socket};
 use crate::service::Service;
 
-/// A silent connection is probed this often, so that a vanished caller does not wait for ever.
+/// The interval between pings on an idle connection, which detect a client that has vanished.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// Calls under way on one connection: a load generator multiplexes its clients.
+/// Concurrent requests on one connection. A load generator multiplexes many clients over one.
 const STREAMS_MAX: u32 = 10_000;
 
 /// Serves every gRPC service on `socket` until the future is dropped.

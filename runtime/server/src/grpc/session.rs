@@ -1,5 +1,5 @@
-//! `WorkerService.Session`, the server's half: a worker's connection becomes a numbered session of
-//! the node, its frames inputs, and the node's frames its answers.
+//! The server side of `WorkerService.Session`. Each stream becomes a numbered session of the node:
+//! the worker's frames are its inputs, and the node's frames are the responses.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,14 +27,14 @@ use crate::host::inbox::NodeHandle;
 use crate::host::session::Hearing;
 use crate::service::Service;
 
-/// How long a session keeps its connection without a word.
+/// How long a new session may take to send its `Hello`.
 const HELLO_MAX: Duration = Duration::from_secs(10);
 
-/// So many reports take one of a token's turns, and so few take none.
+/// A frame takes one of its token's pacing permits for every this many items. Up to `ITEMS_FREE`
+/// items take none.
 const ITEMS_OF_TURN: usize = 512;
 const ITEMS_FREE: usize = 16;
 
-/// `WorkerService` of one node.
 #[derive(Clone)]
 pub struct SessionEdge(pub Arc<Service>);
 
@@ -112,7 +112,7 @@ async fn listen(
             break;
         }
         if let (WorkerFrame::Hello(hello), Some(token)) = (&frame, token) {
-            // A worker calls itself what it likes: after a theft this tells whose it was.
+            // A worker chooses its own name, so log the token too, in case it was stolen.
             tracing::info!(
                 worker = &*hello.name,
                 token = &*token.asker.name,
@@ -127,15 +127,15 @@ async fn listen(
             return;
         }
     }
-    // The host drops the session's frames on this, which ends the other half.
+    // The host then drops the session's sender, which ends the response stream.
     let _stopping = node.tell(Input::WorkerGone { session }).await;
 }
 
-/// What a frame costs the node, in items; none for the few that a busy worker says at a time.
+/// The cost of processing a frame, in items. It is 0 for the small frames of a busy worker.
 fn effort(frame: &WorkerFrame) -> usize {
     let many = |items: usize| if items > ITEMS_FREE { items } else { 0 };
     match frame {
-        // For each of these it looks over lines or leases.
+        // These make the leader scan ready queues or leases.
         WorkerFrame::Hello(Hello { tokens, .. }) | WorkerFrame::Heartbeat { tokens, .. } => {
             1 + tokens.len() / 8
         }
@@ -146,7 +146,8 @@ fn effort(frame: &WorkerFrame) -> usize {
     }
 }
 
-/// The Hello comes first, once, and unnamed; every later frame names its session (P7.2).
+/// The `Hello` must come first, once, and without a session id. Every later frame must name its
+/// session (P7.2).
 fn belongs(
     session: SessionId,
     greeted: bool,
@@ -165,7 +166,8 @@ fn belongs(
     }
 }
 
-/// A worker in a namespace serves queues that are there: those that it or its token names, or else all.
+/// Qualifies a worker's queues with its namespace, and checks them against its access token. If
+/// neither lists a queue, the worker serves the whole namespace.
 fn place(hello: &mut Hello, home: Option<&str>, pass: Option<&Pass>) -> Result<(), String> {
     if let Some(home) = home {
         if hello.queues.is_empty() && pass.is_none_or(|pass| pass.queues.is_empty()) {
@@ -176,7 +178,8 @@ fn place(hello: &mut Hello, home: Option<&str>, pass: Option<&Pass>) -> Result<(
     pass.map_or(Ok(()), |pass| confine(hello, pass))
 }
 
-/// Upholds P12.6: a worker serves what its token names. One that names no queue of its own serves those.
+/// Upholds P12.6: a worker serves only the types and queues that its access token allows. A worker
+/// that lists no queues gets the token's.
 fn confine(hello: &mut Hello, pass: &Pass) -> Result<(), String> {
     if let Some(kind) = hello.kinds.iter().find(|kind| !pass.starts(kind)) {
         return Err(format!(
@@ -193,16 +196,17 @@ fn confine(hello: &mut Hello, pass: &Pass) -> Result<(), String> {
     if hello.queues.is_empty() {
         hello.queues.clone_from(&pass.queues);
     }
-    // Whoever finds another worker's instance in a backup cannot name it.
+    // Bind the instance id to the token, so that an id found in a backup cannot be used to
+    // impersonate its worker.
     let hash = listener::sha256(&format!("{:x?} {}", pass.hash, hello.instance.0));
     hello.instance.0 = u64::from_le_bytes(std::array::from_fn(|place| hash[place])) >> 2 | 1;
     Ok(())
 }
 
-/// What the node says to a worker.
+/// The stream of frames from the node to a worker.
 struct Said {
     frames: Hearing,
-    /// What this side says by itself, last.
+    /// Delivers a final `Refused` frame if the worker's `Hello` exceeds its token's scope.
     refused: Option<oneshot::Receiver<LeaderFrame>>,
 }
 
@@ -234,7 +238,8 @@ mod tests {
         words.iter().map(|&word| word.into()).collect()
     }
 
-    /// What becomes of a worker in `shop` that names queues, and shows a token for some.
+    /// The `Hello` of a worker in namespace `shop` that lists `named`, with a token for `queues`.
+    /// `None` if it is refused.
     fn placed(named: &[&str], token: u8, queues: &[&str]) -> Option<Hello> {
         let (kinds, made_at, until) = Default::default();
         let pass = Pass {
@@ -254,14 +259,14 @@ mod tests {
     }
 
     #[test]
-    fn an_instance_is_bound_to_its_token() {
+    fn instance_id_is_bound_to_its_token() {
         let instance = |token| placed(&[], token, &[]).expect("it may serve all").instance;
         assert_eq!(instance(1), instance(1));
         assert_ne!(instance(1), instance(2));
     }
 
     #[test]
-    fn a_worker_serves_nothing_outside_its_namespace_and_its_token() {
+    fn worker_serves_only_its_namespace_and_its_tokens_queues() {
         let served = |named: &[&str], own: &[&str]| placed(named, 1, own).map(|it| it.queues);
         assert_eq!(served(&[], &[]), Some(words(&["shop/*"])));
         assert_eq!(served(&[], &["shop/mail"]), Some(words(&["shop/mail"])));

@@ -1,4 +1,5 @@
-//! `TaskService`.
+//! The gRPC `TaskService`, which submits, reads and changes tasks and streams their logs and
+//! events.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,23 +20,21 @@ use crate::edge::listener;
 use crate::edge::quota::Weight;
 use crate::service::{BatchOrder, Service, batch_bytes, share_is_spent};
 
-/// Batches of one `SubmitStream` that are under way at once: enough to keep the log busy while
-/// answers travel, few enough that one loader cannot fill the inbox.
+/// The batches of one `SubmitStream` in flight: enough to keep the log busy while responses travel,
+/// and too few for one client to fill the inbox.
 const STREAM_BATCHES_MAX: usize = 32;
 
-/// What the batches of one `SubmitStream` that are under way may weigh together: they and the one
-/// that arrives take half of what a node holds of all requests, so that one loader is held back
-/// before anybody is refused.
+/// The total size of one `SubmitStream`'s batches in flight. With the next message, they take half
+/// of the node's limit for requests, so one client gets backpressure before any other is refused.
 const STREAM_BYTES_MAX: usize = limits::REQUESTS_BYTES_MAX / 2 - limits::MESSAGE_BYTES_MAX;
 
-/// `TaskService` over a node's calls.
 #[derive(Clone)]
 pub struct TaskEdge(pub Arc<Service>);
 
-/// What a message has before it on the wire.
+/// The length prefix of a gRPC message.
 const MESSAGE_HEAD_BYTES: usize = 5;
 
-/// A batch of a stream on its way. It ends with the stream: nobody would hear what became of it.
+/// The task that submits one batch of a stream. It is aborted when the stream is dropped.
 struct Batch<T>(JoinHandle<T>);
 
 impl<T> Batch<T> {
@@ -76,7 +75,7 @@ impl TaskService for TaskEdge {
         let api = api(&self.0, &request)?;
         let quota = api.context().quota.clone();
         let done = listener::request_releaser(&request);
-        // Those that are let in need room for their batches.
+        // An admitted stream needs part of the quota for its batches.
         if quota.as_ref().is_some_and(|tab| tab.share.is_half_spent()) {
             return Err(share_is_spent().into_status());
         }
@@ -85,7 +84,7 @@ impl TaskService for TaskEdge {
             let (room, quota) = (room.clone(), quota.clone());
             async move {
                 let batch = batch?;
-                // Once they are read, small tasks weigh many times their bytes.
+                // Decoded, small tasks take many times their encoded size.
                 let read = batch_bytes(&batch);
                 let _while_it_waits = Weight::on(quota.as_ref(), read);
                 let bytes = batch.encoded_len().max(read).min(STREAM_BYTES_MAX);
@@ -94,14 +93,14 @@ impl TaskService for TaskEdge {
                 Ok::<_, Status>((batch, place))
             }
         });
-        // What its caller sends while it is held back lies in the connection's window.
+        // Under backpressure, the client's data fills the HTTP/2 window.
         let window = Weight::on(api.context().quota.as_ref(), WINDOW_BYTES as usize);
         let mut order = BatchOrder::default();
         let answers = batches.map(move |batch| {
             let _as_long_as_the_stream = &window;
             let (api, done, turn) = (api.clone(), done.clone(), order.next_turn());
-            // By itself: the stream stands still while its caller does not read, and a batch that stood
-            // still in its turn would keep everybody's from coming.
+            // Spawned, because the stream is not polled while its client does not read, and a
+            // stalled batch that holds the pacer would block every other client's.
             let mut batch = Batch(tokio::spawn(async move {
                 let (batch, _place) = batch?;
                 let bytes = MESSAGE_HEAD_BYTES + batch.encoded_len();
@@ -257,7 +256,7 @@ impl TaskService for TaskEdge {
             let done = done.clone();
             async move {
                 let chunk = reader.next().await?;
-                // What the reader says is heard at once, and weighs nothing from then on.
+                // The reader's acknowledgements are consumed at once, so they hold no memory.
                 done(usize::MAX);
                 Some((chunk.map_err(Fault::into_status), reader))
             }

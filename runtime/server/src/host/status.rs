@@ -8,7 +8,7 @@ use dtask_core::id::NodeId;
 
 use super::metrics::Metrics;
 use super::troubles::Troubles;
-use crate::edge::authn::Door;
+use crate::edge::authn::Authenticator;
 
 /// The newest notes of a node. The host writes, everybody reads.
 #[derive(Debug)]
@@ -21,17 +21,17 @@ pub struct NodeStatus {
     applied: AtomicU64,
     metrics: Metrics,
     troubles: Troubles,
-    door: Arc<Door>,
+    door: Arc<Authenticator>,
 }
 
 impl NodeStatus {
     /// A node of which nothing is known yet, and whose door stands open.
     pub fn new(id: NodeId) -> Self {
-        Self::behind(Door::open(), id)
+        Self::behind(Authenticator::unauthenticated(), id)
     }
 
     /// A node of which nothing is known yet.
-    pub fn behind(door: Arc<Door>, id: NodeId) -> Self {
+    pub fn behind(door: Arc<Authenticator>, id: NodeId) -> Self {
         Self {
             id,
             leads: AtomicBool::new(false),
@@ -63,7 +63,7 @@ impl NodeStatus {
     }
 
     /// Who comes in to it.
-    pub const fn door(&self) -> &Arc<Door> {
+    pub const fn door(&self) -> &Arc<Authenticator> {
         &self.door
     }
 

@@ -1,4 +1,4 @@
-//! Queues, workers, the cluster, health and metrics.
+//! HTTP handlers for queues, workers, cluster administration, health checks and metrics.
 
 use axum::body::Body;
 use axum::extract::State;
@@ -15,7 +15,6 @@ use super::tasks::ACT;
 use super::{Surface, input};
 use crate::service::Api;
 
-/// Lets the workers of a name end.
 pub(super) async fn drain_worker(api: Api, Path(name): Path<String>, body: Body) -> Answer {
     let mut request: v1::DrainWorkerRequest = input::message(body, ACT).await?;
     input::of_path("name", &mut request.name, name)?;
@@ -65,16 +64,16 @@ pub(super) async fn resume(api: Api, body: Body) -> Answer {
     answer(&api, &api.resume_cluster(request).await?)
 }
 
-/// A file, as long as it takes.
+/// Streams a backup file, without a time limit.
 pub(super) async fn backup(api: Api) -> Answer {
     let reader = api.backup().await?;
     let pieces = stream::unfold(reader, |mut reader| async move {
         let piece = reader.next().await?;
-        // An error cuts the answer off: a file that is not whole must not look like one.
+        // An error aborts the response, so that a truncated file does not look complete.
         Some((piece.map_err(|fault| std::io::Error::other(fault.0.detail)), reader))
     });
     let kind = [(CONTENT_TYPE, "application/octet-stream")];
-    // What compresses it asks once more behind its end.
+    // The compression layer polls the stream again after its end.
     Ok((kind, Body::from_stream(futures_util::StreamExt::fuse(pieces))).into_response())
 }
 
@@ -93,12 +92,13 @@ pub(super) async fn seats(api: Api, body: Body) -> Answer {
     answer(&api, &api.set_seats(request).await?)
 }
 
-/// The process lives.
+/// The liveness probe.
 pub(super) async fn healthz() -> &'static str {
     "ok\n"
 }
 
-/// A leader is known, and this node is near it. A second line tells what does not stop it.
+/// The readiness probe: a leader is known, and this node is not far behind it. A second line
+/// carries any warning.
 pub(super) async fn readyz(State(surface): State<Surface>) -> Answer {
     Ok(match surface.service.anonymous().ready().await? {
         Some(trouble) => format!("ready\n{trouble}\n").into_response(),

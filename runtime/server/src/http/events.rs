@@ -1,4 +1,4 @@
-//! `GET /v1/events`: what changes, as server-sent events.
+//! `GET /v1/events`: task and run changes as server-sent events.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use super::input::Pairs;
 use super::response::Answer;
 use crate::service::Api;
 
-/// A silent stream says this often that it lives, or proxies cut it.
+/// The interval between keep-alive comments, without which proxies close an idle stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// An event's id is its cursor: a browser that has lost its stream names the last one by itself.
+/// Each event's id is its cursor, so a browser that reconnects resumes through `Last-Event-ID`.
 pub(super) async fn follow(api: Api, headers: HeaderMap, pairs: Pairs) -> Answer {
     let mut request: v1::WatchEventsRequest = input::query(&pairs, &[])?;
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());

@@ -1,4 +1,4 @@
-//! Runs, executions and their logs.
+//! HTTP handlers for runs, executions and their logs.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -19,15 +19,15 @@ use super::response::{Answer, answer};
 use super::tasks::run_number;
 use crate::service::{Api, LogReader};
 
-/// A silent stream says this often that it lives, or proxies cut it.
+/// The interval between keep-alive comments, without which proxies close an idle stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// What has ended says so within this; what says nothing is running.
+/// A finished attempt's last chunk arrives within this time. Otherwise the attempt counts as
+/// running.
 const FIRST_WORD: Duration = Duration::from_millis(100);
 /// A client that accepts server-sent events gets its response after this time even if the attempt
 /// has printed nothing. A proxy would otherwise give up waiting for the headers.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// A piece of a log, or why there is no further one.
 type Piece = Result<v1::LogChunk, Fault>;
 
 pub(super) async fn graph(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answer {
@@ -82,8 +82,8 @@ pub(super) async fn task_logs(
     read_logs(api, &headers, &pairs, &[("task_id", id.into())]).await
 }
 
-/// Plain text when the attempt has ended (or with `follow=false`), server-sent events while it
-/// runs. `Last-Event-ID` resumes.
+/// Responds with plain text if the attempt has finished or `follow=false`, and with server-sent
+/// events while it runs. `Last-Event-ID` resumes at an offset.
 async fn read_logs(api: Api, headers: &HeaderMap, pairs: &Pairs, path: &[(&str, Value)]) -> Answer {
     let mut path = path.to_vec();
     if !pairs.0.as_deref().unwrap_or("").contains("follow") {
@@ -108,7 +108,7 @@ async fn read_logs(api: Api, headers: &HeaderMap, pairs: &Pairs, path: &[(&str, 
     };
     let mut text = Vec::new();
     if reader.is_live() {
-        // An attempt that has ended says everything at once.
+        // A finished attempt's whole log arrives in the first chunk.
         let first = tokio::time::timeout(FIRST_WORD, reader.next()).await.ok().flatten();
         match first {
             Some(Ok(chunk)) if chunk.end => print(&mut text, &chunk),
@@ -136,7 +136,7 @@ fn error_event(fault: &Fault) -> Event {
     Event::default().event("error").json_data(&fault.0).unwrap_or_default()
 }
 
-/// A text that is not whole says so where something is missing.
+/// Appends a chunk, after a notice if output is missing before it.
 fn print(text: &mut Vec<u8>, chunk: &v1::LogChunk) {
     if chunk.missing > 0 {
         text.extend_from_slice(tail::notice(chunk.missing).as_bytes());
@@ -148,7 +148,7 @@ fn plain(text: Vec<u8>) -> Response {
     ([(CONTENT_TYPE, "text/plain; charset=utf-8")], text).into_response()
 }
 
-/// One event a piece, its id the offset that follows it; `end` closes, `error` breaks off.
+/// One event per chunk, whose id is the offset after it. The last event is `end` or `error`.
 fn events(
     first: Option<Piece>,
     reader: LogReader,

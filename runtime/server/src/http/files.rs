@@ -1,15 +1,14 @@
-//! The files of the web page: those in `runtime/web`, and those that a browser gets of them.
+//! The web UI's source files in `runtime/web`, and the bundles that browsers get.
 //!
-//! A release carries the former; a debug build reads them from their folder each time, so that whoever
-//! changes one only reloads the page.
+//! A release build embeds the sources. A debug build reads them on each request, so a reload shows
+//! your changes.
 
 use std::borrow::Cow;
 
 use super::script;
 
-/// The page.
 pub(super) const INDEX: &str = "index.html";
-/// All that a browser can get.
+/// Every file that a browser can request.
 pub(super) const SERVED: [&str; 7] = [
     INDEX,
     "app.css",
@@ -20,10 +19,11 @@ pub(super) const SERVED: [&str; 7] = [
     "vendor/lit-html/LICENSE",
 ];
 
-/// Chromium compiles all of such a script at once, and so finds all of it compiled in its cache.
+/// Makes Chromium compile the whole script eagerly, so that all of it is in its code cache.
 const EAGER: &str = "//# allFunctionsCalledOnLoad";
 
-/// One of [`SERVED`], which no way through the folders is.
+/// The content of a file in [`SERVED`]. Any other name gives `None`, which rules out path
+/// traversal.
 pub(super) fn served(name: &str) -> Option<String> {
     let bare = |name| script::bare(&read(name));
     Some(match name {
@@ -49,8 +49,8 @@ fn read(name: &str) -> Cow<'static, str> {
 }
 
 // `web` in this crate is a symbolic link to `runtime/web`, so that `cargo package` includes it.
-/// Names below `runtime/web`: the modules of the first page and of a task's, the other modules, and
-/// what is no module.
+/// Lists the files in `runtime/web`: the modules for the home and task pages, the other modules,
+/// and everything else.
 macro_rules! files {
     (first [$($first:literal)*] rest [$($rest:literal)*] others [$($other:literal)*]) => {
         const FIRST: &[&str] = &[$($first),*];

@@ -1,4 +1,4 @@
-//! What a request says: its body as a message of the schema, its path, and its headers.
+//! Parses the parts of an HTTP request: its JSON body, path parameters and idempotency headers.
 
 use axum::body::Body;
 use axum::extract::FromRequestParts;
@@ -14,29 +14,32 @@ use tonic::Code;
 pub use super::query::{Pairs, query};
 use super::response::Problem;
 
-/// What a route takes for its body.
+/// A route's size limit and error texts for its body.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wanted {
-    /// At most so many bytes.
+    /// In bytes.
     pub(super) max: usize,
-    /// The reason that a larger one is refused for.
+    /// The error reason for a larger body.
     pub(super) too_large: Reason,
-    /// What to do for whoever sends a list: read as a message it would give its fields by their places.
+    /// The hint for a client that sends a JSON array, which serde would otherwise read as
+    /// positional fields.
     pub(super) for_a_list: &'static str,
 }
 
-/// Reads a JSON body; an empty one is the empty message.
+/// Reads a JSON body as a message. An empty body is the default message.
 ///
 /// # Errors
-/// A body that is too large, not whole, or no such message.
+///
+/// The body is too large, incomplete or invalid.
 pub(super) async fn message<T: DeserializeOwned>(body: Body, wanted: Wanted) -> Result<T, Fault> {
     json::read(&text(body, wanted).await?)
 }
 
-/// The text of a JSON body that is no list; an empty one is the empty object.
+/// Reads the bytes of a JSON body. An empty body becomes `{}`.
 ///
 /// # Errors
-/// A body that is too large or not whole.
+///
+/// The body is too large, incomplete or an array.
 pub(super) async fn text(body: Body, wanted: Wanted) -> Result<Vec<u8>, Fault> {
     let body = bytes(body, wanted).await?;
     match body.trim_ascii_start().first() {
@@ -66,7 +69,7 @@ async fn bytes(body: Body, wanted: Wanted) -> Result<Vec<u8>, Fault> {
     Ok(whole)
 }
 
-/// The words of a request's path; what is no text is refused as everything else is.
+/// Like axum's `Path`, but invalid parameters are refused with a [`Problem`].
 pub(super) struct Path<T>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
@@ -80,10 +83,11 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
     }
 }
 
-/// Puts the path's word where a body may repeat it.
+/// Sets a message field from a path parameter.
 ///
 /// # Errors
-/// The body names another.
+///
+/// The body has a different value for the field.
 pub(super) fn of_path(field: &str, said: &mut String, word: String) -> Result<(), Fault> {
     if said.is_empty() || *said == word {
         *said = word;
@@ -93,20 +97,21 @@ pub(super) fn of_path(field: &str, said: &mut String, word: String) -> Result<()
     Err(Fault::invalid(field, detail, "omit this field from the body"))
 }
 
-/// What the headers of a request that changes something say of its sending.
+/// The idempotency headers of a write request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Sending {
-    /// The id of `Idempotency-Key`.
+    /// The request id derived from `Idempotency-Key`.
     pub(super) key: Option<String>,
-    /// `Idempotency-Retry: true`: it was sent before, and what became of it is not known (P8.2).
+    /// `Idempotency-Retry: true`: the request was sent before, and its outcome is unknown (P8.2).
     pub(super) retry: bool,
 }
 
 impl Sending {
-    /// Reads the headers; the key's id has at most `max` characters.
+    /// `max` limits the length of the derived request id.
     ///
     /// # Errors
-    /// A key that cannot be an id of that length; a mark that is neither true nor false.
+    ///
+    /// The key is invalid, or `Idempotency-Retry` is neither `true` nor `false`.
     pub(super) fn read(headers: &HeaderMap, max: usize) -> Result<Self, Fault> {
         let retry = match headers.get("idempotency-retry").map(HeaderValue::as_bytes) {
             None | Some(b"false") => false,
@@ -118,7 +123,7 @@ impl Sending {
         Ok(Self { key: idempotency_id(headers, max)?, retry })
     }
 
-    /// Puts what the headers say over what the message says.
+    /// Overrides a message's `request_id` and `retry` with the headers that are present.
     pub(super) fn mark(self, request_id: &mut String, retry: &mut bool) {
         if let Some(key) = self.key {
             *request_id = key;
@@ -193,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_that_can_be_an_id_is_the_id() {
+    fn key_that_is_a_valid_id_is_used_unchanged() {
         let mut headers = HeaderMap::new();
         headers.insert("idempotency-key", "order-17".parse().expect("a header"));
         assert_eq!(idempotency_id(&headers, 128), Ok(Some("order-17".to_owned())));
@@ -202,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn two_keys_are_never_one_id() {
+    fn different_keys_get_different_ids() {
         let ids: std::collections::BTreeSet<_> =
             ["a b", "key-612062", "key-6b65792d363132303632", "key-61206", "key-61206Z", "key-"]
                 .map(|key| {
@@ -252,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn mark_of_a_repeat_is_true_or_false() {
+    fn retry_header_must_be_true_or_false() {
         let mut headers = HeaderMap::new();
         let marks = |headers: &HeaderMap| Sending::read(headers, 128).map(|sending| sending.retry);
         assert_eq!(marks(&headers), Ok(false));

@@ -1,8 +1,7 @@
-//! The JSON surface of a node (docs/reference/http-api.md): the schema's messages in DTask's own mapping
-//! over the same calls that gRPC has.
+//! The HTTP/JSON API (docs/reference/http-api.md) and the web UI. Handlers convert JSON to the
+//! protobuf messages and call the same operations as gRPC.
 //!
-//! It runs on a runtime of its own beside the node's, so that a long list or a slow reader never
-//! delays a heartbeat.
+//! HTTP runs on its own thread, so that a long list or a slow client never delays a Raft heartbeat.
 
 mod cluster;
 mod conditions;

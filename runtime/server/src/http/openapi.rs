@@ -1,5 +1,5 @@
-//! `GET /openapi.json`: the calls of HTTP for programs (OpenAPI 3.1), written from the table of routes and
-//! the schema, whose comments become the descriptions.
+//! `GET /openapi.json`: an OpenAPI 3.1 document, generated from the route table and the protobuf
+//! schema, whose comments become the descriptions.
 
 mod headers;
 
@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::routes::{Asks, ROUTES, Route};
 
-/// What a request says in its headers: `Idempotency-Key` and `Idempotency-Retry`.
+/// Message fields that HTTP takes from `Idempotency-Key` and `Idempotency-Retry`.
 const IN_HEADERS: [&str; 2] = ["request_id", "retry"];
 /// Routes that need no access token in a secured cluster.
 const PUBLIC: [&str; 4] = ["GET /healthz", "GET /readyz", "GET /openapi.json", "POST /v1/logout"];
@@ -26,7 +26,6 @@ pub(super) async fn page() -> Response {
     ([(CONTENT_TYPE, "application/json")], page.as_str()).into_response()
 }
 
-/// All of it.
 pub(super) fn document() -> Value {
     let schema = Schema::of_clients();
     let mut paths: Map<String, Value> = Map::new();
@@ -192,8 +191,8 @@ fn content(schema: &Schema, route: &Route) -> Value {
     }
 }
 
-/// The fields of a call's message that a query may have. A task's id may be `task_id` there, and an
-/// execution's `execution_id`.
+/// The query parameters for a request message: its fields, except those that come from the path or
+/// from headers. The path's `id` also stands for `task_id` and `execution_id`.
 fn in_query<'a>(
     schema: &'a Schema,
     call: &'a Call,
@@ -208,7 +207,7 @@ fn in_query<'a>(
                 return None;
             }
             let mut parameter = json!({"name": name, "in": "query", "schema": field});
-            // `status=failed,lost`.
+            // Lists are comma-separated, as in `status=failed,lost`.
             if field["type"] == "array" {
                 parameter["explode"] = false.into();
             }
@@ -225,7 +224,7 @@ fn of_json(schema: Value) -> Value {
     json!({"application/json": {"schema": schema}})
 }
 
-/// What `api::json::problem` writes (RFC 9457).
+/// The schema of the error body that `api::json::problem` writes (RFC 9457).
 fn problem() -> Value {
     let text = || json!({"type": "string"});
     json!({

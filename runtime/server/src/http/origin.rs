@@ -1,15 +1,15 @@
-//! Who may ask: what a web page in somebody's browser cannot do (P11.8).
+//! Protects against cross-site request forgery and DNS rebinding (P11.8).
 //!
-//! A browser lets any page send requests to any address, this machine's own too; it only keeps the
-//! answers from the page. Two ways lead from there to a command on a worker, and both end here,
-//! before a body is read:
+//! A browser lets any page send requests to any address, including loopback, and only hides the
+//! responses. That gives a page two ways to run a command on a worker. Both are refused here,
+//! before the body is read:
 //!
-//! 1. A page posts to `127.0.0.1`. The browser says where the page comes from, and asks first (which
-//!    is refused) unless the body pretends to be a form or plain text.
-//! 2. A page of `evil.example` has that name point at `127.0.0.1` after it was loaded, and then
-//!    speaks to its own origin. What gives it away is the name in `Host`.
+//! 1. The page posts to `127.0.0.1`. The browser names the page's origin, and sends a preflight
+//!    request, which is refused, unless the body claims to be a form or plain text.
+//! 2. A page of `evil.example` points that name at `127.0.0.1` after it has loaded, and then calls
+//!    its own origin. The name in `Host` gives it away.
 //!
-//! Programs that are no browsers send neither `Sec-Fetch-Site` nor `Origin`, and pass.
+//! Other clients send neither `Sec-Fetch-Site` nor `Origin`, and pass.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,25 +26,23 @@ use tonic::Code;
 use super::Surface;
 use super::response::Problem;
 
-/// The name of every machine for itself.
 const LOCALHOST: &str = "localhost";
-/// What monitors ask by whatever name they know, and no page can use.
+/// Paths that monitors request under any host name, and that are of no use to an attacking page.
 const TELLS_OF_ITSELF: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
-/// How much of a foreign word an answer repeats.
+/// How much of a client-supplied value an error repeats.
 const SHOWN_CHARS_MAX: usize = 80;
 
-/// The names by which callers reach a node's HTTP, beside `localhost` and any IP address: those are
-/// nobody's to point elsewhere.
+/// The host names under which clients may reach a node's HTTP port. `localhost` and IP addresses
+/// are always allowed, because an attacker cannot rebind them.
 #[derive(Clone, Debug, Default)]
 pub struct Names(Arc<[String]>);
 
 impl Names {
-    /// Of names and addresses, with or without a port.
+    /// Takes host names or addresses, with or without a port.
     pub fn new<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Self {
         Self(addresses.into_iter().map(|address| host_of(address).to_ascii_lowercase()).collect())
     }
 
-    /// All of them.
     #[cfg(not(madsim))]
     pub(crate) fn list(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(String::as_str)
@@ -58,7 +56,7 @@ impl Names {
     }
 }
 
-/// Refuses what a foreign page may have sent.
+/// Middleware that refuses requests that a page of another site may have sent.
 pub(super) async fn guard(
     State(surface): State<Surface>,
     request: Request,
@@ -75,7 +73,7 @@ fn check(names: &Names, request: &Request) -> Result<(), Fault> {
         return Ok(());
     }
     let headers = request.headers();
-    // HTTP/2 and proxies name the host in the request's line.
+    // HTTP/2 and proxies put the host in the request's URI.
     let line = request.uri().authority().map(|authority| authority.as_str().as_bytes());
     let hosts: Vec<&[u8]> =
         line.into_iter().chain(headers.get_all(HOST).iter().map(HeaderValue::as_bytes)).collect();
@@ -90,8 +88,8 @@ fn check(names: &Names, request: &Request) -> Result<(), Fault> {
     if request.body().is_end_stream() || is_json(headers) { Ok(()) } else { Err(no_json(headers)) }
 }
 
-/// Browsers say in `Sec-Fetch-Site` how the page stands to this node, if they reach it by `https` or
-/// as `localhost`; else `Origin` names the page's own host and port.
+/// Refuses a cross-site request. Browsers send `Sec-Fetch-Site` to `https` and `localhost`
+/// addresses. Otherwise `Origin` must match the request's host and port.
 fn check_site(headers: &HeaderMap, hosts: &[&[u8]]) -> Result<(), Fault> {
     let foreign = match (headers.get("sec-fetch-site"), headers.get(ORIGIN)) {
         (Some(site), _) if site == "same-origin" || site == "none" => return Ok(()),
@@ -162,7 +160,7 @@ fn host_of(authority: &str) -> &str {
             Some(_) | None => authority,
         },
     };
-    // A name may end in the root's dot.
+    // A fully qualified name may end in a dot.
     host.strip_suffix('.').unwrap_or(host)
 }
 
@@ -203,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn node_answers_to_addresses_and_its_own_names_only() {
+    fn only_ip_addresses_and_configured_host_names_are_allowed() {
         for host in [
             "localhost:7180",
             "LocalHost",
@@ -215,7 +213,7 @@ mod tests {
         ] {
             assert_eq!(asked("GET", &[("host", host)]), Ok(()), "{host}");
         }
-        // Programs of HTTP/1.0 need not say whom they ask.
+        // HTTP/1.0 clients need not send `Host`.
         assert_eq!(asked("GET", &[]), Ok(()));
         for host in ["evil.example:7180", "localhost.evil.example", "", "127.0.0.1.evil.example"] {
             refused("GET", &[("host", host)], "CROSS_SITE", 403, "--http-name");
@@ -225,12 +223,12 @@ mod tests {
     }
 
     #[test]
-    fn change_comes_from_no_page_or_from_the_nodes_own() {
+    fn cross_site_writes_are_refused() {
         let host = ("host", "localhost:7180");
         let passes = |more: &[(&str, &str)]| asked(POST, &[&[host, JSON], more].concat());
         assert_eq!(passes(&[]), Ok(()));
         assert_eq!(passes(&[("origin", "http://localhost:7180")]), Ok(()));
-        // A proxy in front may speak TLS and have changed the host.
+        // A reverse proxy may terminate TLS and rewrite the host.
         let proxied = [("sec-fetch-site", "same-origin"), ("origin", "https://dtask.example")];
         assert_eq!(passes(&proxied), Ok(()));
         for page in [
@@ -244,12 +242,12 @@ mod tests {
             refused(POST, &headers, "CROSS_SITE", 403, "not a browser");
             refused("DELETE", &headers, "CROSS_SITE", 403, "not a browser");
         }
-        // A link in a chat leads here: what only looks passes.
+        // Cross-site reads pass, so that links from other sites work.
         assert_eq!(asked("GET", &[host, ("sec-fetch-site", "cross-site")]), Ok(()));
     }
 
     #[test]
-    fn body_is_json_and_says_so() {
+    fn body_must_be_declared_as_json() {
         let host = ("host", "localhost");
         for kind in ["application/json", "Application/JSON; charset=utf-8"] {
             assert_eq!(asked(POST, &[host, ("content-type", kind)]), Ok(()), "{kind}");
@@ -261,7 +259,7 @@ mod tests {
             refused(POST, &headers, "MEDIA_TYPE_UNSUPPORTED", 415, "application/json");
         }
         refused(POST, &[host], "MEDIA_TYPE_UNSUPPORTED", 415, "application/json");
-        // What has no body need not say what it is.
+        // A request without a body needs no content type.
         assert_eq!(asked("DELETE", &[host]), Ok(()));
     }
 }

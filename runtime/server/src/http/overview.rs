@@ -1,4 +1,5 @@
-//! Questions over all tasks.
+//! HTTP handlers for queries over all tasks: troubles, fire times, errors, the audit log and
+//! statistics.
 
 use dtask_proto::v1;
 
@@ -20,7 +21,7 @@ pub(super) async fn fires(api: Api, pairs: Pairs) -> Answer {
     answer(&api, &api.fires(request).await?)
 }
 
-/// Whether a query says something of a field: some paths have two questions.
+/// Whether the query has this parameter. Some routes use one to choose between two RPCs.
 fn names(pairs: &Pairs, field: &str) -> bool {
     let fields = pairs.0.as_deref().unwrap_or_default().split('&');
     fields.into_iter().any(|said| said.split('=').next() == Some(field))
@@ -31,7 +32,7 @@ pub(super) async fn cron(api: Api, pairs: Pairs) -> Answer {
     answer(&api, &api.cron(&request).await?)
 }
 
-/// The latest runs of the tasks that are named; or what ended badly, of all.
+/// The latest runs of the given tasks or, without `task_id`, the unsuccessful runs of all tasks.
 pub(super) async fn runs(api: Api, pairs: Pairs) -> Answer {
     if names(&pairs, "task_id") {
         let request: v1::LatestRunsRequest = input::query(&pairs, &[])?;

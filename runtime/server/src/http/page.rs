@@ -1,5 +1,5 @@
-//! The web page: what a browser gets at the addresses that people see. Their data stands behind the
-//! same address with `/v1` in front, and the page asks for it as any other caller does.
+//! Serves the web UI: its HTML page at every UI path, and its static files. The page fetches its
+//! data from the public API, at the same path under `/v1`.
 
 use std::sync::LazyLock;
 
@@ -17,7 +17,7 @@ use super::files::{INDEX, SERVED, served};
 use super::input::Path;
 use super::response::{Answer, no_such_path};
 
-/// Addresses that people see. What stands there is the page's own affair.
+/// The paths of the web UI. All get the same page, which routes in the browser.
 const ADDRESSES: [&str; 15] = [
     "/",
     "/tasks",
@@ -36,18 +36,19 @@ const ADDRESSES: [&str; 15] = [
     "/new",
 ];
 
-/// Nothing runs, shows or leaves but what this node serves. lit-html makes its templates under a
-/// policy of its own; no text of a task ever becomes one.
+/// The content security policy: the page can load from and connect to only this node. lit-html
+/// creates its templates under its own Trusted Types policy, and task text never becomes one.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
      require-trusted-types-for 'script'; trusted-types lit-html";
 
-/// Files lie under the hash of all of them: a browser never asks twice for one, nor mixes two versions.
+/// File URLs contain the hash of all files, so a browser can cache them forever and never mixes two
+/// versions.
 const FOR_EVER: &str = "public, max-age=31536000, immutable";
-/// Where the page names that hash.
+/// The placeholder for that hash in `index.html`.
 const HASH: &str = "{hash}";
 
-/// Of all files, as a release has them; a debug build reads them anew.
+/// The hash of all served files. A debug build recomputes it on each call.
 fn hash() -> String {
     static ONCE: LazyLock<String> = LazyLock::new(fresh_hash);
     if cfg!(debug_assertions) { fresh_hash() } else { ONCE.clone() }
@@ -81,11 +82,12 @@ async fn index(uri: Uri) -> Response {
     (headers, page).into_response()
 }
 
-/// What the page at `path` will ask for first, to the letter: the browser sends it before any script runs.
+/// The `Link` header that preloads the first requests of the page at `path`. The URLs must match
+/// the page's own exactly.
 fn ahead(path: &str, hash: &str) -> String {
     let call = |call: &str| format!("</v1/{call}>; rel=preload; as=fetch; crossorigin");
     let mut links = vec![call("cluster"), call("troubles")];
-    // Anybody can write an address: nothing in it may end a link.
+    // The path is untrusted, and must not be able to end a link.
     let is_plain = |id: &&str| id.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:~".contains(c));
     let task = path.strip_prefix("/tasks/").and_then(|rest| rest.split("/runs/").next());
     if let Some(id) = task.filter(is_plain) {
@@ -97,8 +99,9 @@ fn ahead(path: &str, hash: &str) -> String {
     links.join(", ")
 }
 
-/// While a cluster is upgraded, a page of one version may ask a node of another: it gets that node's
-/// file, and does not keep it. The page itself is never one of them: here it would come without its policy.
+/// Serves a static file. During an upgrade a page may request another version's hash; it gets this
+/// node's file, uncached. `index.html` is never served here, because it would lack its security
+/// policy.
 async fn file(Path((wanted, name)): Path<(String, String)>, uri: Uri) -> Answer {
     let Some(text) = served(&name).filter(|_| name != INDEX) else {
         return Err(no_such_path(uri).await);
@@ -131,9 +134,9 @@ mod tests {
     use crate::http::origin::Names;
     use crate::service::Service;
 
-    /// Everything, as it is sent: more than this is another kind of page.
+    /// The size budget for all files, compressed.
     const ALL_BYTES_MAX: usize = 76 * 1024;
-    /// What the first page and a task's need.
+    /// The size budget for the files that the home and task pages need.
     const FIRST_BYTES_MAX: usize = 40 * 1024;
 
     async fn ask(path: &str, encoding: &str) -> Response {
@@ -146,7 +149,7 @@ mod tests {
         answer.expect("it answers")
     }
 
-    /// Status, what the answer says of keeping it, and its text.
+    /// Returns the status, the `Cache-Control` header and the body.
     async fn get(path: &str) -> (u16, String, String) {
         let answer = ask(path, "identity").await;
         let status = answer.status().as_u16();
@@ -157,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_address_has_the_page_and_the_page_has_its_files() {
+    async fn every_ui_path_serves_the_page_and_its_files() {
         for address in ADDRESSES {
             let (status, keep, page) = get(&address.replace(['{', '}'], "")).await;
             assert_eq!((status, &*keep), (200, "no-cache"), "{address}");
@@ -189,18 +192,18 @@ mod tests {
     }
 
     #[test]
-    fn address_adds_no_link_of_its_own() {
+    fn path_cannot_inject_a_preload_link() {
         assert!(ahead("/tasks/a~1~b/runs/2", "0").contains("</v1/tasks/a~1~b?consistency=stale>"));
         assert_eq!(ahead("/tasks/a>;rel=preconnect,<b", "0"), ahead("/queues", "0"));
     }
 
     #[tokio::test]
-    async fn no_answer_of_the_api_is_kept() {
+    async fn api_responses_are_not_cached() {
         assert_eq!(get("/v1/nothing").await.1, "no-store");
     }
 
     #[tokio::test]
-    async fn file_of_another_version_is_not_kept_and_no_other_file_is_served() {
+    async fn other_versions_are_not_cached_and_unlisted_files_are_not_served() {
         assert_eq!(get("/ui/0/first.js").await.1, "no-store");
         for name in ["app.js", "index.html", "../Cargo.toml", "%2e%2e%2fCargo.toml"] {
             assert_eq!(get(&format!("/ui/0/{name}")).await.0, 404, "{name}");

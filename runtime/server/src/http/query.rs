@@ -1,5 +1,5 @@
-//! The query of a request as a message of the schema. What a word of it is (a number, a switch, a
-//! moment, one of a list) the message's own fields say, so that none can be forgotten here.
+//! Deserializes a query string into a request message. The type of each message field decides how
+//! its parameter is parsed, so a new field needs no change here.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -15,13 +15,15 @@ use serde_json::Value;
 /// and are split at encoded commas too.
 const TAG: &str = "tag";
 
-/// The query of a request, field by field.
+/// A request's undecoded query string.
 pub type Pairs = axum::extract::RawQuery;
 
-/// Reads the query as a message, with what the path says.
+/// Parses the query as a message, and adds the fields in `path`.
 ///
 /// # Errors
-/// An unknown field with the nearest known one; a value that does not fit.
+///
+/// A parameter is unknown, in which case the closest known one is suggested, or has an invalid
+/// value.
 pub fn query<T: DeserializeOwned>(pairs: &Pairs, path: &[(&str, Value)]) -> Result<T, Fault> {
     serde_path_to_error::deserialize(MapDeserializer::new(fields(pairs, path)?.into_iter()))
         .map_err(wrong)
@@ -62,7 +64,7 @@ fn stale(value: &str) -> Result<bool, Fault> {
     }
 }
 
-/// What a query says of one field, as often as it does. Where one word belongs, the last one counts.
+/// All values of one query parameter. For a field that is not a list, the last one counts.
 struct Words {
     words: Vec<String>,
     /// Lists have been split already, so a comma is part of a value.
@@ -122,14 +124,14 @@ impl<'de> Deserializer<'de> for Words {
         }
     }
 
-    /// Several stand between commas, or each for itself.
+    /// A list can be comma-separated, or given by repeating the parameter.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let words = self.words.iter().flat_map(|words| words.split(|c| c == ',' && !self.is_split));
         let words = words.filter(|word| !word.is_empty()).map(|word| Self::one(word.to_owned()));
         visitor.visit_seq(SeqDeserializer::new(words))
     }
 
-    /// A moment is also `-12h`: how long ago.
+    /// A timestamp can also be relative, such as `-12h`.
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
         name: &'static str,
@@ -149,7 +151,7 @@ impl<'de> Deserializer<'de> for Words {
     }
 }
 
-/// `a=b&c=d`, percent-decoded.
+/// Splits `a=b&c=d` into percent-decoded pairs.
 fn parse(query: &str) -> Result<Vec<(String, String)>, Fault> {
     let mut pairs = Vec::new();
     for part in query.split('&').filter(|part| !part.is_empty()) {
@@ -206,9 +208,9 @@ mod tests {
         assert_eq!((query.page_size, query.stale, query.name.as_str()), (Some(7), true, "a b"));
     }
 
-    /// A list of their names once lacked some, which were refused as strings.
+    /// Every numeric, boolean and time field must be parsed by its type, not as a string.
     #[test]
-    fn every_kind_of_field_is_read_as_what_it_is() {
+    fn every_field_is_parsed_by_its_type() {
         let logs: v1::StreamLogsRequest =
             query(&pairs("execution_id=7&offset=8&follow"), &[("task_id", "a".into())])
                 .expect("every field is known");
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_words_name_their_field_and_what_belongs_there() {
+    fn invalid_value_names_its_field_and_the_expected_form() {
         for (text, field, detail) in [
             ("page_size=-1", "page_size", "\"-1\" is not a non-negative integer"),
             ("recurring=yes", "recurring", "expected true or false"),
@@ -260,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn mark_of_a_repeat_may_stand_in_the_query() {
+    fn retry_flag_can_be_a_query_parameter() {
         let request: v1::CancelTaskRequest = query(&pairs("retry=true"), &[]).expect("a switch");
         assert!(request.retry);
     }

@@ -1,4 +1,4 @@
-//! What every answer has: the node's headers, a request id, and refusals as
+//! Builds HTTP responses: JSON bodies, the headers that every response has, and errors as
 //! `application/problem+json` (RFC 9457).
 
 use axum::extract::{FromRequestParts, Request, State};
@@ -19,14 +19,14 @@ use crate::edge::authn::unauthenticated;
 use crate::edge::context::RequestContext;
 use crate::service::Api;
 
-/// The longest request id that is taken over from a caller.
+/// The longest `X-Request-Id` that is accepted from a client.
 const REQUEST_ID_MAX: usize = 128;
 /// The content types of responses that are sent while they are produced.
 const STREAMED: [&str; 2] = ["text/event-stream", "application/octet-stream"];
 /// The values of `Content-Encoding` that mean compression.
 const COMPRESSED: [&str; 6] = ["gzip", "x-gzip", "deflate", "br", "zstd", "compress"];
 
-/// A refused request. It becomes a body in [`dress`], which knows the request's id.
+/// An error response. [`dress`] renders its body, because that needs the request id.
 #[derive(Clone, Debug)]
 pub struct Problem(pub(super) Fault);
 
@@ -58,15 +58,14 @@ impl FromRequestParts<Surface> for Api {
     }
 }
 
-/// What a route answers.
 pub(super) type Answer = Result<Response, Problem>;
 
-/// A message as JSON.
+/// A 200 response with `message` as JSON, with names local to the request's namespace.
 pub(super) fn answer(api: &Api, message: &(impl Serialize + Clone + 'static)) -> Answer {
     answer_with(api, StatusCode::OK, message)
 }
 
-/// A message as JSON under another status.
+/// Like [`answer`], with another status.
 pub(super) fn answer_with(
     api: &Api,
     status: StatusCode,
@@ -91,7 +90,7 @@ pub(super) async fn no_such_method(method: Method, uri: Uri) -> Response {
     response
 }
 
-/// Whoever sets a condition relies on it: one that would be passed over is refused.
+/// Refuses `If-Match` on methods that would ignore it, because the client relies on the condition.
 fn check_condition(request: &Request) -> Result<(), Fault> {
     let heeded = [Method::GET, Method::HEAD, Method::PUT, Method::PATCH];
     if request.headers().contains_key(IF_MATCH) && !heeded.contains(request.method()) {
@@ -105,7 +104,7 @@ fn check_condition(request: &Request) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Puts the node's headers on every answer and renders refusals.
+/// Middleware that adds the common headers to every response, and renders each [`Problem`].
 pub(super) async fn dress(
     State(surface): State<Surface>,
     request: Request,
@@ -148,7 +147,7 @@ pub(super) async fn dress(
         ("dtask-leader", leader),
         ("dtask-applied-index", status.applied().to_string()),
         ("x-request-id", request_id),
-        // A page elsewhere can neither run a log as its script nor show an answer as its picture.
+        // These stop a page of another site from loading a response as a script or image.
         ("x-content-type-options", "nosniff".to_owned()),
         ("cross-origin-resource-policy", "same-origin".to_owned()),
     ] {
@@ -156,7 +155,7 @@ pub(super) async fn dress(
             headers.insert(HeaderName::from_static(name), value);
         }
     }
-    // Else a browser writes what it has preloaded to its disk, and shows that on the way back.
+    // Otherwise a browser caches preloaded data on disk, and shows it after the user goes back.
     headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     // By default, nginx holds a response back until a buffer is full.
     if headers.get(CONTENT_TYPE).is_some_and(|kind| STREAMED.iter().any(|name| kind == name)) {
@@ -185,13 +184,13 @@ fn render(response: &mut Response, fault: &Fault, request_id: &str) {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
     headers.remove(axum::http::header::CONTENT_LENGTH);
     if let Some(millis) = fault.0.retry_after {
-        // Whole seconds, and never "at once".
+        // The header takes whole seconds. Never send 0.
         let seconds = u64::try_from(millis).unwrap_or(0).div_ceil(1_000).max(1);
         headers.insert(RETRY_AFTER, HeaderValue::from(seconds));
     }
 }
 
-/// The caller's own id, or a fresh one.
+/// The client's `X-Request-Id`, or a new id.
 fn request_id(headers: &HeaderMap) -> String {
     let given = headers.get("x-request-id").and_then(|value| value.to_str().ok());
     match given {

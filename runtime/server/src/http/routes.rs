@@ -1,4 +1,5 @@
-//! What there is over HTTP, in one table: the router is built of it, and `/openapi.json` written.
+//! The table of HTTP routes. The router, each route's permission and `/openapi.json` derive from
+//! it.
 
 use axum::Router;
 use axum::extract::{MatchedPath, Request};
@@ -8,30 +9,29 @@ use dtask_core::pass::Role;
 use dtask_proto::Rpc;
 
 use super::{Surface, cluster, events, executions, openapi, overview, settings, tasks, tokens};
-use crate::edge::authz::{self, Needs};
+use crate::edge::authz::{self, Permission};
 
-/// A method of a path.
+/// One HTTP method on one path.
 pub(super) struct Route {
-    /// `GET /v1/tasks`.
+    /// For example `GET /v1/tasks`.
     pub(super) line: &'static str,
-    /// The call of gRPC that does the same, whose comment says what; empty when there is none.
+    /// The name of the equivalent RPC, or empty if there is none.
     pub(super) call: &'static str,
-    /// What it answers, if that is not what the call does.
+    /// The response's schema name if it differs from the RPC's. Empty if the response is not JSON.
     pub(super) answers: Option<&'static str>,
-    /// Where the request stands.
     pub(super) asks: Asks,
-    /// `None`: another route serves it.
+    /// `None` if another route's handler serves it.
     serve: Option<fn() -> MethodRouter<Surface>>,
 }
 
-/// Where a request stands, beside its path.
+/// Where a route takes its parameters from, apart from the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Asks {
-    /// In the query, field by field of the call's message.
+    /// The query string, with the fields of the RPC's request message.
     Query,
-    /// In the body, as the call's message.
+    /// The body, which is the RPC's request message.
     Body,
-    /// In the body, as a task.
+    /// The body, which is a task spec.
     Task,
 }
 
@@ -44,8 +44,8 @@ impl Route {
         Self { line, call, answers: None, asks: Asks::Query, serve: Some(serve) }
     }
 
-    /// What is done to many tasks stands in the place of an id: it hides no task that has the word
-    /// for its id, since one task takes no POST.
+    /// A bulk action, whose name takes the place of a task id. It shadows no task, because
+    /// `/v1/tasks/{id}` has no POST.
     const fn many(line: &'static str, call: &'static str) -> Self {
         Self { line, call, answers: None, asks: Asks::Body, serve: None }
     }
@@ -63,32 +63,32 @@ impl Route {
     }
 }
 
-/// What a request takes, and the call that it makes; `None` when everybody may ask.
-pub(super) fn needs(request: &Request) -> Option<(Needs, Option<Rpc>)> {
+/// The permission that a request requires, and its equivalent RPC. `None` if the route is public.
+pub(super) fn needs(request: &Request) -> Option<(Permission, Option<Rpc>)> {
     let (mut method, path) = (request.method(), request.uri().path());
     if method == Method::HEAD {
         method = &Method::GET;
     }
-    // What matches nothing gets nothing.
+    // A request that matches no route gets only a 404.
     let matched = request.extensions().get::<MatchedPath>()?.as_str();
-    // What is done to many tasks stands in the place of an id.
+    // Try the literal path first, because bulk actions match `/v1/tasks/{id}`.
     let [literal, matched] = [path, matched].map(|path| format!("{method} {path}"));
     let of = |line: &str| ROUTES.iter().find(|route| route.line == line);
     let route = of(&literal).or_else(|| of(&matched));
     let call = route.and_then(|route| Rpc::named(route.call));
     let needs = match &*matched {
-        // The page looks at everything.
-        "POST /v1/login" => Some(Needs::Everything(Role::Read)),
-        "GET /metrics" => Some(Needs::Everything(Role::Metrics)),
+        // The web UI reads everything.
+        "POST /v1/login" => Some(Permission::Unscoped(Role::Read)),
+        "GET /metrics" => Some(Permission::Unscoped(Role::Metrics)),
         "POST /v1/logout" => None,
-        // Upholds P12.7: whatever was forgotten here, or is written in an odd way, is not for everybody.
-        line if call.is_none() && line.contains(" /v1/") => Some(Needs::Everything(Role::Admin)),
+        // Upholds P12.7: an API path that is missing from the table, or is spelled unusually,
+        // requires the admin role.
+        line if call.is_none() && line.contains(" /v1/") => Some(Permission::Unscoped(Role::Admin)),
         _ => call.map(authz::needs),
     };
     Some((needs?, call))
 }
 
-/// All of them.
 pub(super) const ROUTES: &[Route] = &[
     Route::new("POST /v1/tasks", "SubmitTask", || post(tasks::submit)).task(),
     Route::new("GET /v1/tasks", "ListTasks", || get(tasks::list)),
@@ -157,7 +157,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("GET /openapi.json", "", || get(openapi::page)),
 ];
 
-/// The routes, and further methods that are served in another one's place.
+/// Builds the router from [`ROUTES`], plus the handler for bulk actions.
 pub(super) fn router() -> Router<Surface> {
     let mut router = Router::new().route("/v1/tasks/{id}", post(tasks::many));
     for route in ROUTES {

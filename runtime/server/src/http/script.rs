@@ -1,16 +1,16 @@
-//! Joins modules of the web page into one script. A browser pays for each file that it asks for, also
-//! when its cache has it, and the first screen is made of thirty.
+//! Bundles the web UI's JavaScript modules into one script. Every file costs a browser time even if
+//! it is cached, and the first screen has 30 modules.
 //!
-//! This reads lines, not JavaScript: `tests/web/files.test.js` holds the modules to the few forms that
-//! are known here. `define`, `need` and `load` are those of `runtime/web/link.js`.
+//! This works on lines and does not parse JavaScript, so `tests/web/files.test.js` restricts the
+//! modules to the forms that it handles. `runtime/web/link.js` defines `define`, `need` and `load`.
 
-/// A module as a function that takes what it imports and returns what it exports.
+/// Wraps a module in a function that takes its imports and returns its exports.
 pub(super) fn module(name: &str, source: &str) -> String {
     let body = if name.starts_with("vendor/") { published(source) } else { own(&bare(source)) };
     format!("define('{name}', (need, load) => {{\n{body}}});\n")
 }
 
-/// A script or a style sheet without its comments and its indentation.
+/// Strips comments and indentation from a script or style sheet.
 pub(super) fn bare(source: &str) -> String {
     let mut code = String::new();
     let mut rest = source;
@@ -51,7 +51,8 @@ fn own(source: &str) -> String {
     format!("{body}return {{{exports}}};\n")
 }
 
-/// A library keeps its text, with its licence, up to the `export{a as b,…}` with which it ends.
+/// Converts a vendored library. Its text and licence stay, and only the final `export{a as b,…}` is
+/// rewritten.
 fn published(source: &str) -> String {
     let (body, list) = source.rsplit_once("export{").unwrap_or((source, ""));
     let mut exports = String::new();

@@ -1,4 +1,4 @@
-//! `/v1/tasks`: submit, look, list, act, wait.
+//! HTTP handlers for `/v1/tasks`: submitting, reading, changing and waiting for tasks.
 
 use axum::body::Body;
 use axum::http::header::{ALLOW, ETAG, LOCATION};
@@ -15,22 +15,21 @@ use super::response::{Answer, answer, answer_with, no_such_method};
 use super::{conditions, input};
 use crate::service::{Api, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_MANY_MAX};
 
-/// A body with one task: its payload as JSON text, escaped at worst sixfold.
+/// A body with one task. JSON escaping can make its payload up to 6 times larger.
 const TASK: Wanted = Wanted {
     max: limits::MESSAGE_BYTES_MAX,
     too_large: Reason::PayloadTooLarge,
     for_a_list: "this route accepts one task; to submit several, send {\"tasks\":[…]} to POST \
                  /v1/tasks/batch",
 };
-/// A body with many tasks.
 const BATCH: Wanted = Wanted {
     max: limits::BATCH_BYTES_MAX,
     too_large: Reason::BatchTooLarge,
     for_a_list: "send {\"tasks\":[…]}",
 };
-/// A body that names many tasks.
+/// The body of a bulk action.
 const MANY: Wanted = Wanted { for_a_list: "send {\"ids\":[…]} or {\"filter\":{…}}", ..BATCH };
-/// A body that says little.
+/// A body with a few short fields.
 pub(super) const ACT: Wanted = Wanted {
     max: 64 << 10,
     too_large: Reason::PayloadTooLarge,
@@ -47,7 +46,8 @@ pub(super) async fn submit(api: Api, headers: HeaderMap, body: Body) -> Answer {
     let status = if accepted.created { StatusCode::CREATED } else { StatusCode::OK };
     let location = format!("/v1/tasks/{}", api.localize(accepted.clone()).id.replace('/', "%2F"));
     let look = v1::GetTaskRequest { id: accepted.id.clone(), stale: false };
-    // Accepted is accepted: when the task cannot be read at once, what is known of it is the answer.
+    // The task has been accepted, so if it cannot be read now, respond with the fields that are
+    // known.
     let task = api.task(look).await.unwrap_or_else(|_| v1::Task {
         id: accepted.id,
         status: accepted.status,
@@ -62,8 +62,8 @@ pub(super) async fn submit(api: Api, headers: HeaderMap, body: Body) -> Answer {
     Ok(response)
 }
 
-/// What is done to many tasks stands in the place of an id. It hides no task that has the word for
-/// its id: one task takes no POST.
+/// Serves batch submits and bulk actions, whose name takes the place of a task id. It shadows no
+/// task, because `/v1/tasks/{id}` has no other POST.
 pub(super) async fn many(
     api: Api,
     Path(word): Path<String>,
@@ -118,7 +118,7 @@ pub(super) async fn look(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answ
     tagged(&api, api.task(request).await)
 }
 
-/// The whole spec anew.
+/// `PUT`: replaces the whole spec.
 pub(super) async fn replace(
     api: Api,
     Path(id): Path<String>,
@@ -129,7 +129,7 @@ pub(super) async fn replace(
     edit(&api, id, &headers, task, Edit::Whole).await
 }
 
-/// Some fields of it.
+/// `PATCH`: changes some fields of the spec.
 pub(super) async fn change(
     api: Api,
     Path(id): Path<String>,
@@ -194,7 +194,7 @@ pub(super) async fn backfill(
     answer(&api, &api.backfill_task(request).await?)
 }
 
-/// A task with its `ETag`, which `If-Match` takes: which creation of the id it is, and its revision.
+/// Responds with a task and its `ETag`, which consists of its incarnation and revision.
 fn tagged(api: &Api, task: Result<v1::Task, Fault>) -> Answer {
     let task = task?;
     let mut response = answer(api, &task)?;
@@ -292,12 +292,11 @@ pub(super) async fn wait(api: Api, Path(id): Path<String>, pairs: Pairs) -> Answ
     answer(&api, &api.wait_task(request).await?)
 }
 
-/// A run's number in a path.
 pub(super) fn run_number(text: &str) -> Result<u32, Fault> {
     text.parse().map_err(|_| Fault::not_found("run", text))
 }
 
-/// A body that acts says nothing yet: an empty one or an empty object.
+/// Checks that the body is empty, or an object with only `known` keys.
 async fn nothing_but(body: Body, known: &[&str]) -> Result<(), Fault> {
     let value: Value = input::message(body, ACT).await?;
     let unknown =

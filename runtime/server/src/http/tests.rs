@@ -1,4 +1,4 @@
-//! What the routes ask of a node for what their callers send.
+//! Tests of the HTTP routes against a fake node.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::host::inbox::{Answer, Arrival, Inbox, inbox};
 use crate::host::status::NodeStatus;
 use crate::service::Service;
 
-/// A node that refuses what is marked as sent before as forgotten, and all else as too much.
+/// A fake node that rejects retries as `Forgotten`, and everything else as `Full`.
 async fn node(mut inbox: Inbox) {
     let why = |retry| match retry {
         true => Rejection::Forgotten,
@@ -32,13 +32,13 @@ async fn node(mut inbox: Inbox) {
                 Reply::Rejected(why(retry))
             }
             Request::Task { id, .. } => Reply::Rejected(Rejection::NotFound { id }),
-            other => panic!("nobody asks for {other:?}"),
+            other => panic!("unexpected request {other:?}"),
         };
         answer.send(reply).expect("the caller waits");
     }
 }
 
-/// What a POST is answered.
+/// Sends a POST and returns the JSON response.
 async fn post(path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Value {
     let (handle, inbox) = inbox();
     tokio::spawn(node(inbox));
@@ -56,16 +56,16 @@ async fn post(path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Va
     serde_json::from_slice(&body).expect("it is JSON")
 }
 
-/// The reason that a POST is refused for.
+/// Sends a POST and returns the reason for which it is refused.
 async fn refused(path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> String {
     let body = post(path, headers, body).await;
     let own = body["reason"].as_str().or(body["results"][0]["error"]["reason"].as_str());
     own.unwrap_or_default().to_owned()
 }
 
-/// P8.2: what is marked may be answered unknown, and is not done.
+/// P8.2: a request that is marked as a retry can get `OUTCOME_UNKNOWN` instead of being executed.
 #[tokio::test]
-async fn every_post_that_carries_a_key_can_be_marked_as_sent_before() {
+async fn every_idempotent_post_can_be_marked_as_a_retry() {
     let (key, mark) = (("idempotency-key", "k1"), ("idempotency-retry", "true"));
     for (path, body) in [
         ("/v1/tasks", r#"{"type":"noop"}"#),
@@ -82,7 +82,7 @@ async fn every_post_that_carries_a_key_can_be_marked_as_sent_before() {
 }
 
 #[tokio::test]
-async fn body_is_refused_for_what_is_wrong_with_it() {
+async fn incomplete_or_oversized_body_gets_its_own_reason() {
     let broken = io::Error::from(io::ErrorKind::TimedOut);
     let half = Body::from_stream(stream::iter([Ok(r#"{"type":"noop""#), Err(broken)]));
     let told = post("/v1/tasks", &[], half).await;
@@ -94,9 +94,9 @@ async fn body_is_refused_for_what_is_wrong_with_it() {
     assert_eq!(refused("/v1/tasks", &[], large).await, "PAYLOAD_TOO_LARGE");
 }
 
-/// Read as a task it would give the fields by their places.
+/// serde would otherwise read the array as a task's positional fields.
 #[tokio::test]
-async fn list_in_place_of_a_task_is_shown_where_many_go() {
+async fn array_body_gets_a_hint_about_the_batch_route() {
     for (path, hint) in [("/v1/tasks", "POST /v1/tasks/batch"), ("/v1/tasks/batch", r#"{"tasks":"#)]
     {
         let told = post(path, &[], r#" ["a", "", "noop"]"#).await;
@@ -106,9 +106,9 @@ async fn list_in_place_of_a_task_is_shown_where_many_go() {
     }
 }
 
-/// The table of routes is what the router is built of; what it says of others' places must hold, too.
+/// This includes the bulk actions, which have no handler of their own in the route table.
 #[tokio::test]
-async fn whatever_the_document_names_is_served() {
+async fn every_documented_route_is_served() {
     let document = super::openapi::document();
     let (handle, _) = inbox();
     let service = Arc::new(Service::new(handle, Arc::new(NodeStatus::new(NodeId(1))), None));
@@ -124,7 +124,7 @@ async fn whatever_the_document_names_is_served() {
                 .expect("it is well formed");
             let answer = router.clone().oneshot(request).await.expect("it answers");
             let status = answer.status().as_u16();
-            // The node is gone: whoever gets as far as to ask it is told so.
+            // The node has stopped, so a request that reaches a handler gets another error.
             assert!(status != 404 && status != 405, "{method} {path}: {status}");
             seen += 1;
         }
@@ -139,7 +139,7 @@ async fn whatever_the_document_names_is_served() {
 }
 
 #[tokio::test]
-async fn path_that_is_no_text_is_refused_as_everything_else_is() {
+async fn invalid_utf8_in_a_path_gets_a_problem_response() {
     let told = post("/v1/tasks/%ff/cancel", &[], "").await;
     assert_eq!(
         (&told["reason"], &told["status"]),

@@ -1,4 +1,5 @@
-//! Tokens, and the page's log-in: a token that was shown once lies in a cookie that no script can read.
+//! HTTP handlers for access tokens, and the web UI's login, which stores the token in an `HttpOnly`
+//! cookie.
 
 use axum::body::Body;
 use axum::http::header::{AUTHORIZATION, SET_COOKIE};
@@ -14,7 +15,7 @@ use super::tasks::ACT;
 use crate::edge::authn::COOKIE;
 use crate::service::Api;
 
-/// A working day.
+/// The cookie lasts for a working day.
 const KEPT_SECONDS: u32 = 12 * 60 * 60;
 
 /// The cluster stores only a hash of a token's secret, so it cannot repeat the first response.
@@ -42,7 +43,7 @@ pub(super) async fn revoke(api: Api, Path(name): Path<String>) -> Answer {
     answer(&api, &api.revoke_token(request).await?)
 }
 
-/// Whoever comes here has shown a valid token: the door has seen to that.
+/// The edge has already validated the token.
 pub(super) async fn log_in(headers: HeaderMap) -> Answer {
     let said = headers.get(AUTHORIZATION).and_then(|said| said.to_str().ok()).unwrap_or_default();
     let token = said.split_once(' ').map_or("", |(_, token)| token.trim());

@@ -9,14 +9,14 @@ use dtask_client::credentials::proof::Proof;
 use dtask_client::{ClientConfig, admin_socket};
 
 use super::config::{ServeConfig, ServeError};
-use crate::edge::authn::Door;
-use crate::edge::tls::{Locks, Outer};
+use crate::edge::authn::Authenticator;
+use crate::edge::tls::{Outer, ServerTls};
 
 /// Stands in the directory of a node whose door is closed.
 pub(super) const MARK: &str = "closed";
 
 /// Creates the node's authentication layer, which also holds its credentials for outgoing connections.
-pub(super) fn of(config: &ServeConfig) -> Result<Arc<Door>, ServeError> {
+pub(super) fn of(config: &ServeConfig) -> Result<Arc<Authenticator>, ServeError> {
     let option = config.proof.as_ref().map_or("--cluster-key", Proof::option);
     let wrong = |detail| ServeError::Option { option, detail };
     let mark = config.data.join(MARK);
@@ -30,17 +30,17 @@ pub(super) fn of(config: &ServeConfig) -> Result<Arc<Door>, ServeError> {
                 mark.display()
             )));
         }
-        return Ok(Door::open());
+        return Ok(Authenticator::unauthenticated());
     };
     let papers = proof.read().map_err(wrong)?;
     let client = ClientConfig::default().with_credentials(&papers).map_err(wrong)?;
     let outer = Outer { names: names(config), own: config.own_certificate.clone() };
-    let locks = Locks::new(papers, outer).map_err(|detail| match config.own_certificate {
+    let locks = ServerTls::new(papers, outer).map_err(|detail| match config.own_certificate {
         Some(_) => ServeError::Option { option: "--tls-cert", detail },
         None => wrong(detail),
     })?;
     set(&mark).map_err(|error| ServeError::Data(format!("{}: {error}", mark.display())))?;
-    Ok(Door::closed(locks, client))
+    Ok(Authenticator::closed(locks, client))
 }
 
 /// Not every file system has sockets, and a node serves without one: the key opens the same.

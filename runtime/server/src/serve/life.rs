@@ -72,10 +72,10 @@ where
 {
     let Life { id, machine, clock, disk, durable, mut history, read, .. } = life;
     let (handle, inbox) = (life.handle, life.inbox);
-    let status = Arc::new(NodeStatus::behind(listener::door(&life.grpc), id));
+    let status = Arc::new(NodeStatus::behind(listener::authenticator(&life.grpc), id));
     let reporter = status.clone();
     history.report_to(Box::new(move |trouble| reporter.troubles().tell(trouble)));
-    let streams = listener::outgoing(&life.grpc);
+    let streams = listener::proxy_permits(&life.grpc);
     let service = || {
         let service = Service::new(handle.clone(), status.clone(), read.clone());
         Arc::new(service.with_streams(streams.clone()))

@@ -1,4 +1,4 @@
-//! Forwarding to the leader, one hop, over the client API (P3.6).
+//! Forwards requests to the leader over the client API, for one hop only (P3.6).
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -19,29 +19,29 @@ use crate::host::inbox::NodeHandle;
 /// A client of the leader's `TaskService`.
 pub(super) type Tasks = TaskServiceClient<Channel>;
 
-/// Leaders that are kept connected; elections are rare, so more means stale ones.
+/// The most cached connections. Elections are rare, so more than this means that some are stale.
 const CHANNELS_MAX: usize = 8;
 
-/// Whether a call that was cut off may have been done.
+/// Decides which error a lost connection gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// It only looks.
+    /// The request can safely be retried.
     Read,
-    /// It changes something.
+    /// The request may have been applied, so its outcome is unknown.
     Write,
 }
 
-/// Connections to leaders, by address.
+/// A cache of connections to current and former leaders, by address.
 #[derive(Debug)]
 pub(super) struct Leaders {
     node: NodeHandle,
     client: ClientConfig,
     channels: Mutex<HashMap<Box<str>, Channel>>,
-    /// Places for connections that streams have for themselves.
+    /// Permits for the dedicated connections of streams.
     streams: Arc<Semaphore>,
 }
 
-/// A stream's own connection to the leader.
+/// Keeps a stream's dedicated connection to the leader open.
 #[derive(Debug)]
 pub struct Line {
     _client: Tasks,
@@ -49,7 +49,6 @@ pub struct Line {
 }
 
 impl Leaders {
-    /// None yet.
     pub(super) fn new(node: NodeHandle, client: ClientConfig, streams: Arc<Semaphore>) -> Self {
         Self { node, client, channels: Mutex::default(), streams }
     }
@@ -77,13 +76,14 @@ impl Leaders {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        // Boxed: else each call at a leader would carry room for a handshake, and be copied with it.
+        // Boxed, or every request's future would be large enough for a TLS handshake, even on the
+        // leader.
         let channel = Box::pin(self.channel(address)).await?;
         self.judge(address, kind, Box::pin(call(channel)).await)
     }
 
-    /// Calls it over a connection of its own, for an answer that may be read slowly: what its reader
-    /// leaves lying would fill the window that all calls share. The connection ends with the client.
+    /// Opens a stream on a dedicated connection. On the shared one, a slow reader would fill the
+    /// HTTP/2 window for all requests.
     pub(super) async fn stream<T, F>(
         &self,
         address: &str,
@@ -119,7 +119,8 @@ impl Leaders {
         if let Some(fault) = Fault::from_status(&status) {
             return Err(fault);
         }
-        // The connection broke, not the node's word: a write may have reached the log.
+        // The error comes from the connection and not from the leader, so a write may have reached
+        // the log.
         self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
         tracing::debug!(
             address,
@@ -132,8 +133,9 @@ impl Leaders {
         }
     }
 
-    /// The leader may advertise an address at which another cluster lives, with the same key: a file of
-    /// options was copied. What is asked here must not be done there.
+    /// Connects, and checks the cluster id. If a configuration file was copied, the leader may
+    /// advertise the address of another cluster with the same key, and the request must not run
+    /// there.
     async fn connect(&self, address: &str) -> Result<Channel, Fault> {
         let channel = self.client.connect(address).await.map_err(|_| Fault::no_leader())?;
         let mut client = ClusterServiceClient::new(channel.clone());
@@ -161,7 +163,7 @@ impl Leaders {
         if let Some(channel) = known {
             return Ok(channel);
         }
-        // Nothing was sent yet: whatever fails here, nothing was done.
+        // Nothing has been sent yet, so a failure here has a known outcome.
         let channel = self.connect(address).await?;
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if channels.len() >= CHANNELS_MAX {
@@ -172,7 +174,7 @@ impl Leaders {
     }
 }
 
-/// A client that takes messages of any size that ours have.
+/// A client that accepts messages up to DTask's own size limit.
 pub(super) fn tasks(channel: Channel) -> Tasks {
     TaskServiceClient::new(channel)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)

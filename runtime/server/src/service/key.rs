@@ -1,4 +1,4 @@
-//! A request's id: HTTP's `Idempotency-Key`, gRPC's `request_id` (P8.3).
+//! Idempotency keys: `Idempotency-Key` in HTTP and `request_id` in gRPC (P8.3).
 
 use dtask_client::api::Fault;
 use dtask_core::ask::Rejection;
@@ -11,19 +11,20 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::convert::rejected;
 use crate::convert::spec::wrong_fields;
 
-/// The longest id, in characters.
+/// The longest task id or idempotency key, in characters.
 pub const ID_MAX: usize = limits::NAME_CHARS_MAX;
-/// What the place in a batch adds to an id: a colon and the digits of the largest place.
+/// The suffix that a task's position in a batch adds to the key: a colon and up to 5 digits.
 const PLACE_CHARS_MAX: usize = 6;
-/// The longest id of a batch, in characters: the ids of its tasks are made of it.
+/// The longest idempotency key of a batch, in characters. Its tasks' ids are derived from it.
 pub const REQUEST_ID_OF_BATCH_MAX: usize = ID_MAX - PLACE_CHARS_MAX;
 
-/// A request's id. It stands in for the ids that its tasks do not name: a repeat names the same
-/// tasks.
+/// A request's idempotency key, if it has one. Tasks without an id get one derived from it, so that
+/// a retry refers to the same tasks.
 pub(super) struct Idempotency(pub(super) Option<String>);
 
 impl Idempotency {
-    /// Written like a task's id, and at most `max` characters; an empty one is none.
+    /// Validates a key, which has the syntax of a task id and at most `max` characters. An empty
+    /// string means no key.
     pub(super) fn check(request_id: &str, max: usize) -> Result<Self, Fault> {
         if request_id.is_empty() {
             return Ok(Self(None));
@@ -36,21 +37,22 @@ impl Idempotency {
         Ok(Self(Some(request_id.to_owned())))
     }
 
-    /// A task without an id gets one here, before it is forwarded, so that a repeat of the
-    /// forwarded message cannot make a second task. Time-ordered, which keeps the database's index
-    /// cheap, unless the caller named the request.
+    /// Gives a task an id if it has none. This happens before forwarding, so that a resent message
+    /// cannot create a second task. Without a key the id is time-ordered, which keeps database
+    /// inserts cheap.
     pub(super) fn name(&self, place: Option<usize>, draft: &mut v1::TaskSpec) {
         if draft.id.is_empty() {
             draft.id = self.id(place).unwrap_or_else(fresh_id);
         }
     }
 
-    /// Hash of what the request says, with the ids of its tasks; 0 when nobody will ask.
+    /// The hash of the request's content, including its task ids. It is 0 without a key.
     pub(super) fn content(&self, of: impl FnOnce() -> v1::SubmitTasksRequest) -> u64 {
         if self.0.is_some() { xxh3_64(&of().encode_to_vec()) } else { 0 }
     }
 
-    /// The same key with another task is no conflict of ids: the caller never chose one.
+    /// The error for a rejected task. A conflict on a derived id is reported as a reused key,
+    /// because the client never chose that id.
     pub(super) fn refused(&self, place: Option<usize>, id: &str, why: Rejection) -> Fault {
         let own = self.id(place).is_some_and(|own| own == id);
         if own && matches!(why, Rejection::IdConflict { .. }) {
@@ -65,13 +67,13 @@ impl Idempotency {
     }
 }
 
-/// A time-ordered name for what came without one.
+/// A new time-ordered id for a task or request.
 #[cfg(not(madsim))]
 pub fn fresh_id() -> String {
     uuid::Uuid::now_v7().to_string()
 }
 
-/// In simulation, a thread each, ids are counted, so that a run can be repeated.
+/// Simulated ids come from a counter, so that a run is reproducible. Each run has its own thread.
 #[cfg(madsim)]
 pub fn fresh_id() -> String {
     thread_local!(static NEXT: std::cell::Cell<u64> = const { std::cell::Cell::new(1) });
@@ -83,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_names_the_tasks_that_have_no_name_and_no_others() {
+    fn key_gives_ids_only_to_tasks_without_one() {
         let key = Idempotency::check("night-7", ID_MAX).expect("it can be an id");
         let mut tasks = [v1::TaskSpec::default(), v1::TaskSpec::default()];
         tasks[1].id = "own".to_owned();
@@ -94,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_leaves_no_room_for_the_place_is_refused() {
+    fn batch_key_must_leave_space_for_the_index() {
         let key = "k".repeat(REQUEST_ID_OF_BATCH_MAX + 1);
         assert!(Idempotency::check(&key, ID_MAX).is_ok());
         let fault =

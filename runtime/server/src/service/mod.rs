@@ -1,8 +1,8 @@
-//! What callers may do, on any surface: gRPC (`crate::grpc`) and HTTP (`crate::http`) both render
-//! these functions over the schema's messages.
+//! The API operations, implemented once over the protobuf messages for both gRPC and HTTP.
 //!
-//! A call is put to this node; what only the leader may do is forwarded to it, once, with the
-//! message as the caller sent it (P3.6). What is no longer in memory is read from history (P8.7).
+//! An operation first asks this node. If only the leader can serve it, the client's message is
+//! forwarded, at most once (P3.6). Data that has left memory is read from the history database
+//! (P8.7).
 
 mod cluster;
 mod forward;
@@ -58,7 +58,7 @@ pub struct Service {
     successes: overview::reading::Successes,
     leaders: Leaders,
     turns: Turns,
-    /// Places for readers of events.
+    /// Permits for event streams.
     event_readers: Arc<Semaphore>,
 }
 
@@ -80,10 +80,10 @@ impl Deref for Api {
     }
 }
 
-/// Why a question has no answer here.
+/// Why this node did not serve a request.
 enum No {
     Refused(Fault),
-    /// The leader at this address is to be asked.
+    /// The request should be forwarded to the leader at this address.
     AskLeader(Box<str>),
 }
 
@@ -94,7 +94,7 @@ impl From<Fault> for No {
 }
 
 impl No {
-    /// What to do about it, if it is refused for `reason`.
+    /// Appends `remedy` to the error message if the request was refused for `reason`.
     fn with(mut self, reason: Reason, remedy: &str) -> Self {
         if let Self::Refused(Fault(error)) = &mut self
             && error.reason == reason.word()
@@ -106,8 +106,7 @@ impl No {
 }
 
 impl Service {
-    /// The calls of the node behind `node`. Without `history` finished tasks are known only for
-    /// as long as they are in memory.
+    /// Without `history`, finished tasks can be read only while they are in memory.
     pub fn new(
         node: NodeHandle,
         status: Arc<NodeStatus>,
@@ -122,19 +121,17 @@ impl Service {
         Self { node, status, history, whose, counts, successes, leaders, turns, event_readers }
     }
 
-    /// Bounds the connections that it makes for streams.
+    /// Limits the connections that are opened to proxy streams from the leader.
     #[must_use]
     pub fn with_streams(self, places: Arc<Semaphore>) -> Self {
         let client = self.status.door().client().clone();
         Self { leaders: Leaders::new(self.node.clone(), client, places), ..self }
     }
 
-    /// What the node last said of itself.
     pub fn status(&self) -> &NodeStatus {
         &self.status
     }
 
-    /// The way into the node.
     pub const fn node(&self) -> &NodeHandle {
         &self.node
     }
@@ -168,7 +165,7 @@ impl Api {
         request
     }
 
-    /// What became of a write to a task: this node's answer, or else the leader's, which is asked by
+    /// Returns this node's result for a write to a task, or forwards the write to the leader with
     /// `forward`.
     async fn or_leader<T, F>(
         &self,
@@ -181,7 +178,7 @@ impl Api {
         self.or_leader_over(here, |channel| forward(tasks(channel))).await
     }
 
-    /// The same for what is no call about tasks.
+    /// Like [`Self::or_leader`], for gRPC services other than `TaskService`.
     async fn or_leader_over<T, F>(
         &self,
         here: Result<T, No>,
@@ -199,7 +196,8 @@ impl Api {
         }
     }
 
-    /// Who asks, as the log names him. What changes something is nobody's only where the door stands open.
+    /// The caller as the Raft log records it. A write can be anonymous only on an unauthenticated
+    /// cluster.
     fn who(&self, request: &Request) -> Result<Option<Arc<Asker>>, Fault> {
         let by = self.context.principal();
         if by.is_none() && request.is_change() && self.status.door().locks().is_some() {
@@ -211,7 +209,8 @@ impl Api {
         Ok(by)
     }
 
-    /// A question of a hundred bytes may be answered with a megabyte, which the node's thread puts together.
+    /// Sends a request under one of the token's permits, because a request of 100 bytes can make
+    /// the event loop build a reply of 1 MB.
     async fn ask_in_turn(
         &self,
         share: &Share,
@@ -222,7 +221,7 @@ impl Api {
         if !matches!(request, Request::Wait { .. }) {
             return self.node.ask_for(by, request).await;
         }
-        // Its turn is over once the node has looked at the task.
+        // A wait gives its permit back as soon as the node has registered it.
         let looked = async {
             let _or_nobody_leads = self.node.ask(Request::Barrier).await;
             drop(turn);
@@ -283,7 +282,8 @@ fn has_memory_for(request: &Request) -> Result<(), Fault> {
     memory::refusal(request).map_or(Ok(()), |full| Err(rejected(full)))
 }
 
-/// A forwarded call that meets no leader here goes no further: the sender tries again.
+/// Turns a rejection into a redirect to the leader, or into an error. A request that was already
+/// forwarded is never redirected, so its sender retries.
 fn refusal(forwarded: bool, rejection: Rejection) -> No {
     match rejection {
         Rejection::NotLeader { leader: Some((_, address)) }
@@ -295,7 +295,7 @@ fn refusal(forwarded: bool, rejection: Rejection) -> No {
     }
 }
 
-/// The node answered what the question does not have.
+/// The error for a reply whose type does not fit the request.
 fn odd(reply: &Reply) -> Fault {
     tracing::error!(?reply, "internal error: unexpected type of reply to a request");
     Fault::internal("internal error: the node returned an unexpected type of reply")

@@ -1,8 +1,9 @@
-//! Inside a namespace callers say and hear short names. A call makes them whole before it does anything else,
-//! and both doors shorten what it answers; between nodes they are whole (P12.10).
+//! Translates between local and qualified names (P12.10). Inside a namespace, clients use local
+//! names. An operation qualifies them first, and the front ends localize its response. Nodes
+//! exchange qualified names.
 //!
-//! Nobody is kept out by this: a name that is forgotten here is refused, or shown whole. Passes are judged
-//! by `reach` and in `apply`.
+//! This is not access control: a name that is missed here is refused, or shown qualified. Scopes
+//! are checked in `edge::authz` and in `State::apply`.
 
 use std::any::Any;
 
@@ -58,11 +59,11 @@ fn qualify_text(home: &str, text: &mut String) {
     }
 }
 
-/// The namespace of whoever asks.
+/// Rewrites responses for clients in this namespace.
 struct Home<'a>(&'a str);
 
 impl Home<'_> {
-    /// Answers that are not named here have no names, or are about the whole cluster.
+    /// Response types that are not listed have no names, or describe the whole cluster.
     fn answer(&self, answer: &mut dyn Any) {
         if let Some(v1::SubmitTaskResponse { id, .. }) = answer.downcast_mut() {
             self.name(id);
@@ -106,7 +107,8 @@ impl Home<'_> {
         }
     }
 
-    /// Leaves of a worker's queues those that are here; none means all.
+    /// Reduces a worker's queues to those in this namespace, where an empty list means all. Returns
+    /// whether it serves any.
     fn is_served_by(&self, queues: &mut Vec<String>) -> bool {
         let all = namespace::covers(queues, &namespace::whole(self.0, namespace::ALL));
         queues.retain(|queue| !all && namespace::of(queue) == self.0);

@@ -1,4 +1,5 @@
-//! Page tokens: where a list stopped, bound to the filters that it was asked with.
+//! Pagination: page sizes, and page tokens that record where a list stopped and which filters it
+//! had.
 
 use dtask_client::api::Fault;
 use dtask_core::ask::Moment;
@@ -9,53 +10,51 @@ use prost::Message;
 
 use crate::ports::{Found, Occasion};
 
-/// Rows in a page when the caller names no number.
 const PAGE_DEFAULT: u32 = 50;
-/// Rows in a page, at most.
 const PAGE_MAX: u32 = 1_000;
 
-/// A page ends with the row that takes it over this many bytes. With the largest row of a megabyte it
-/// stays below the 4 MiB that gRPC clients take unless they are told otherwise.
+/// A page ends with the row that takes it over this size. With a largest row of 1 MB, it stays
+/// below the default 4 MiB limit of gRPC clients.
 const PAGE_BYTES: usize = 2 << 20;
 
 /// Payloads or outputs of a page that are looked up concurrently: one for each connection to the
 /// history database.
 pub(super) const LOOKUPS_AT_ONCE: usize = 4;
 
-/// What a page weighs so far.
+/// The encoded size of a page so far.
 #[derive(Debug, Default)]
 pub(super) struct Weight(usize);
 
 impl Weight {
-    /// Adds a row; true when the page ends with it.
+    /// Adds a row, and returns whether the page is now full.
     pub(super) fn add(&mut self, row: &impl Message) -> bool {
         self.0 += row.encoded_len();
         self.0 > PAGE_BYTES
     }
 }
 
-/// Where a list stopped.
+/// The position that a page token encodes. The next page starts after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// After this row of `tasks`.
+    /// A row of `tasks`, by creation time and id.
     Task(Timestamp, Box<str>),
-    /// After this task among those whose id or name begins alike.
+    /// A task in a prefix search.
     Found(Found),
-    /// After this row of `runs`: incarnation and run.
+    /// A row of `runs`, by incarnation and run number.
     Run(u64, RunNumber),
-    /// After this run among those of all tasks.
+    /// A run in the list of all tasks' runs.
     Occasion(Occasion),
-    /// After this row of `execution_logs`.
+    /// A row of `execution_logs`.
     Execution(Token),
-    /// After this act: when, and its change number.
+    /// An audit entry, by time and change number.
     Act(Timestamp, u64),
-    /// A walk over live tasks.
+    /// The cursor of a scan over live tasks.
     Walk(u64),
-    /// Behind this moment of a task in the order of what comes next.
+    /// A task's position in the order of next run times.
     Moment(Moment),
 }
 
-/// How many rows a page holds.
+/// Validates the requested page size, and applies the default.
 pub(super) fn size(asked: Option<u32>) -> Result<u32, Fault> {
     match asked {
         None | Some(0) => Ok(PAGE_DEFAULT),
@@ -67,8 +66,7 @@ pub(super) fn size(asked: Option<u32>) -> Result<u32, Fault> {
     }
 }
 
-/// Whether a list begins with the newest row; `usual` when its caller does not say. `column` is what it
-/// is ordered by.
+/// Parses `order_by` for a list that is sorted by `column`. `default` applies if it is empty.
 pub(super) fn newest_first(order: &str, column: &str, usual: bool) -> Result<bool, Fault> {
     match order.strip_prefix(column) {
         None if order.is_empty() => Ok(usual),
@@ -93,7 +91,7 @@ pub(super) fn is_full(view: i32) -> Result<bool, Fault> {
     }
 }
 
-/// The first `limit` rows, and where the next page begins if there are more.
+/// Truncates `rows` to `limit`, and returns the position of the next page if any were dropped.
 pub(super) fn cut<T>(
     mut rows: Vec<T>,
     limit: u32,
@@ -108,18 +106,18 @@ pub(super) fn cut<T>(
     (rows, next)
 }
 
-/// A fingerprint of what was asked, its page aside.
+/// A checksum of a request's filters. Clear its page token and page size first.
 pub(super) fn fingerprint(question: &impl Message) -> u32 {
     crc32c::crc32c(&question.encode_to_vec())
 }
 
 impl Place {
-    /// As the caller gets it.
+    /// Encodes the position as a page token.
     pub(super) fn token(&self, fingerprint: u32) -> String {
         match self {
             Self::Task(at, id) => format!("{fingerprint:08x}.t.{}.{id}", at.as_micros()),
             Self::Found(Found { word, created_at, id }) => {
-                // A name may have any letters, and a token stands in addresses.
+                // A name can contain any character, and page tokens appear in URLs.
                 let word = hex::encode(&**word);
                 format!("{fingerprint:08x}.f.{word}.{}.{id}", created_at.as_micros())
             }
@@ -137,10 +135,11 @@ impl Place {
         }
     }
 
-    /// Reads what [`Place::token`] wrote; an empty token is the beginning.
+    /// Decodes a page token. An empty one means the first page.
     ///
     /// # Errors
-    /// A token of another question, or none of ours.
+    ///
+    /// The token is malformed, or belongs to a request with other filters.
     pub(super) fn read(token: &str, fingerprint: u32) -> Result<Option<Self>, Fault> {
         if token.is_empty() {
             return Ok(None);
@@ -218,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_leads_back_to_its_place() {
+    fn page_token_round_trips() {
         for place in [
             Place::Task(Timestamp::from_micros(-5), "a.b".into()),
             Place::Run(7, RunNumber(2)),
@@ -243,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn token_of_other_filters_is_refused() {
+    fn page_token_for_other_filters_is_refused() {
         let token = Place::Walk(3).token(17);
         for (token, fingerprint) in [(token.as_str(), 18), ("nonsense", 17), ("00000011.x.1", 17)] {
             let fault = Place::read(token, fingerprint).expect_err(token);

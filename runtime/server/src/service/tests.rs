@@ -1,5 +1,5 @@
-//! Reads that meet a task on its way out of memory: it is there neither when its row is read nor when
-//! memory is asked.
+//! Tests of reads that race with a task leaving memory: its stored row is still unfinished when it
+//! is read, and the task is gone when memory is asked.
 
 mod many;
 
@@ -98,18 +98,18 @@ fn attempt(outcome: Option<AttemptOutcome>) -> AttemptRow {
     }
 }
 
-/// A database that stores the task's end just after its page, or its execution, was read.
+/// A fake history database that stores the task's final state right after the first read.
 #[derive(Default)]
 struct Moving {
     read: AtomicBool,
     away: bool,
-    /// Whose it is, if not [`OURS`].
+    /// The cluster that owns it, if not [`OURS`].
     other: Option<ClusterId>,
-    /// It is the one before the one that is written.
+    /// It has the epoch before the current one.
     earlier: bool,
-    /// How the task ends; `None` means well.
+    /// The task's final status. `None` means succeeded.
     end: Option<TaskStatus>,
-    /// It names a gap behind the task.
+    /// It reports a history gap after the task's row.
     gap: bool,
 }
 
@@ -240,7 +240,7 @@ fn cluster_view() -> ClusterView {
     }
 }
 
-/// A node that has nothing in memory, but for what it knows of deletes.
+/// A fake node that has no tasks in memory, and remembers the `deleted` ids.
 async fn empty_node(mut inbox: Inbox, deleted: &[&str]) {
     while let Some(arrival) = inbox.arrivals.recv().await {
         let Arrival::Ask { request, answer: Answer::Once(answer), .. } = arrival else { continue };
@@ -253,7 +253,7 @@ async fn empty_node(mut inbox: Inbox, deleted: &[&str]) {
             }
             _ => Reply::NotLive { stored: 9, ended: 9 },
         };
-        // A caller that has gone needs none.
+        // The caller may have gone.
         let _gone = answer.send(reply);
     }
 }
@@ -270,7 +270,7 @@ fn calls_after(history: Moving, deleted: &'static [&'static str]) -> Api {
 }
 
 #[tokio::test]
-async fn a_list_shows_the_end_of_a_task_that_leaves_memory_after_its_row_was_read() {
+async fn list_shows_the_final_status_of_a_task_that_left_memory() {
     let page = calls(Moving::default()).tasks(v1::ListTasksRequest::default()).await;
     let page = page.expect("a page");
     let shown: Vec<_> = page.tasks.iter().map(v1::Task::status).collect();
@@ -278,7 +278,7 @@ async fn a_list_shows_the_end_of_a_task_that_leaves_memory_after_its_row_was_rea
 }
 
 #[tokio::test]
-async fn a_list_leaves_out_what_was_deleted_before_history_hears_of_it() {
+async fn list_omits_a_deleted_task_that_history_still_has() {
     let ended = || Moving { read: true.into(), ..Moving::default() };
     let page = calls(ended()).tasks(v1::ListTasksRequest::default()).await.expect("a page");
     assert_eq!(page.tasks.len(), 1);
@@ -288,7 +288,7 @@ async fn a_list_leaves_out_what_was_deleted_before_history_hears_of_it() {
 }
 
 #[tokio::test]
-async fn a_list_of_what_runs_leaves_such_a_task_out() {
+async fn list_of_running_tasks_omits_one_that_just_finished() {
     let request =
         v1::ListTasksRequest { status: vec![v1::TaskStatus::Running.into()], ..Default::default() };
     let page = calls(Moving::default()).tasks(request).await.expect("a page");
@@ -296,14 +296,14 @@ async fn a_list_of_what_runs_leaves_such_a_task_out() {
 }
 
 #[tokio::test]
-async fn a_list_whose_database_goes_away_meanwhile_says_that_it_is_partial() {
+async fn list_is_partial_if_the_database_fails_midway() {
     let history = Moving { away: true, ..Moving::default() };
     let page = calls(history).tasks(v1::ListTasksRequest::default()).await.expect("what is live");
     assert_eq!((page.tasks, page.partial), (vec![], true));
 }
 
 #[tokio::test]
-async fn an_execution_that_leaves_memory_after_its_row_was_read_shows_its_end() {
+async fn execution_that_left_memory_shows_its_outcome() {
     let request = v1::GetExecutionRequest { id: 3, ..Default::default() };
     let shown = calls(Moving::default()).execution(request).await.expect("it is known");
     assert_eq!(shown.status(), v1::ExecutionStatus::Succeeded);
@@ -324,7 +324,7 @@ async fn rows_of_another_cluster_are_not_shown_as_ours() {
 }
 
 #[tokio::test]
-async fn an_earlier_database_does_not_say_that_a_task_is_not_there() {
+async fn database_of_an_earlier_epoch_does_not_report_not_found() {
     let calls = calls(Moving { earlier: true, ..Moving::default() });
     let request = v1::GetTaskRequest { id: "a".into(), ..Default::default() };
     let fault = calls.task(request).await.expect_err("nobody knows");
@@ -333,15 +333,15 @@ async fn an_earlier_database_does_not_say_that_a_task_is_not_there() {
 }
 
 #[test]
-fn an_attempt_whose_worker_said_nothing_shows_when_it_was_opened() {
+fn attempt_without_a_start_report_shows_its_open_time() {
     let started = |outcome| crate::convert::views::execution("a", attempt(outcome).view).started_at;
     assert_eq!((started(None), started(Some(AttemptOutcome::Lost))), (Some(1), Some(1)));
     assert_eq!(started(Some(AttemptOutcome::Failed)), None);
 }
 
-/// Its end was dropped while history was away, so its row says "running" for ever.
+/// The task's final change was dropped during a history outage, so its row stays `running`.
 #[tokio::test]
-async fn a_task_whose_end_is_lost_in_a_gap_is_not_waited_for() {
+async fn wait_fails_if_the_outcome_is_lost_in_a_history_gap() {
     let lost = || Moving {
         read: true.into(),
         end: Some(TaskStatus::Running),
@@ -362,21 +362,21 @@ async fn cancel(end: TaskStatus) -> Result<v1::Task, Fault> {
 }
 
 #[tokio::test]
-async fn a_cancel_repeated_after_the_task_left_memory_is_answered_as_the_first() {
+async fn repeated_cancel_succeeds_after_the_task_left_memory() {
     let task = cancel(TaskStatus::Cancelled).await.expect("it was cancelled");
     assert_eq!((task.id.as_str(), task.status()), ("a", v1::TaskStatus::Cancelled));
 }
 
 #[tokio::test]
-async fn a_cancel_after_another_end_is_told_which() {
+async fn cancel_of_a_finished_task_reports_its_status() {
     let fault = cancel(TaskStatus::Succeeded).await.expect_err("it has ended");
     assert_eq!(fault.0.reason, "TERMINAL");
     assert!(fault.0.detail.contains("succeeded"), "{}", fault.0.detail);
 }
 
-/// Its disks were restored since, or the cluster was made anew.
+/// This happens if the cluster was restored or recreated since the reader's last event.
 #[tokio::test]
-async fn reader_that_has_seen_more_than_this_cluster_is_told_that_it_missed_some() {
+async fn event_cursor_from_the_future_gets_a_missed_event() {
     let calls = calls(Moving::default());
     for (seen, told) in [(9, None), (10, Some((9, true)))] {
         let request = v1::WatchEventsRequest { after: Some(seen) };

@@ -1,4 +1,5 @@
-//! Whose the history database is: rows of another cluster are never shown as ours (P9.2).
+//! Verifies that the history database belongs to this cluster and is up to date before it is read,
+//! so that another cluster's rows are never returned (P9.2).
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -12,10 +13,10 @@ use super::reads::one::LEVEL_MAX;
 use super::{Api, odd};
 use crate::ports::{HistoryAway, HistoryRead};
 
-/// For how long a look holds: somebody may put another database in the place of ours.
+/// How long a successful check is trusted. An operator can replace the database at any time.
 const HOLDS: Duration = Duration::from_secs(5);
 
-/// When the database was last seen to be ours.
+/// When the history database was last verified to belong to this cluster.
 #[derive(Debug, Default)]
 pub(super) struct Whose(Mutex<Option<Instant>>);
 
@@ -52,7 +53,7 @@ impl Api {
         Some(self.limited_history.get_or_init(limit).as_deref().unwrap_or(history))
     }
 
-    /// The cluster as this node sees it.
+    /// This node's view of the cluster.
     pub(super) async fn own_view(&self) -> Result<Box<ClusterView>, Fault> {
         match self.ask_here(Request::Cluster).await? {
             Reply::Cluster(view) => Ok(view),
@@ -60,8 +61,9 @@ impl Api {
         }
     }
 
-    /// The history database, if there is one. One that is away, that nobody has claimed, or that is
-    /// another cluster's is unavailable: it proves nothing of our tasks (P8.6, P9.2).
+    /// The history database, if one is configured. It counts as unavailable if it is unreachable,
+    /// uninitialized or another cluster's, because it then proves nothing about this cluster's
+    /// tasks (P8.6, P9.2).
     pub(super) async fn own_history(&self) -> Result<Option<&dyn HistoryRead>, Fault> {
         let Some(history) = self.history_reader() else { return Ok(None) };
         let seen = self.whose.seen();
@@ -69,7 +71,7 @@ impl Api {
             return Ok(Some(history));
         }
         let mut found = history.claim().await;
-        // A young cluster's first leader is making the database: that is not an outage.
+        // A new cluster's first leader may still be creating the database, which is not an outage.
         if seen.is_none() && !matches!(found, Ok(Some(_))) && history.covers(0, LEVEL_MAX).await {
             found = history.claim().await;
         }
@@ -83,7 +85,8 @@ impl Api {
             self.away(&HistoryAway(text));
             return Err(Fault::history_foreign(found));
         }
-        // An earlier one of this cluster's, or one so new that the log does not name it yet.
+        // The database is an earlier one of this cluster, or so new that the log does not name it
+        // yet.
         if named != 0 && named != epoch {
             let text = format!(
                 "it has epoch {epoch}, but the cluster writes to the database with epoch {named}"

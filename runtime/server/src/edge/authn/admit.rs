@@ -1,4 +1,4 @@
-//! Judging a call where it arrives: before a byte of its body is read.
+//! Authenticates a request from its headers and checks its role, before any of its body is read.
 
 use dtask_client::api::{Fault, Reason, when};
 use dtask_core::pass::Role;
@@ -6,39 +6,40 @@ use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, COOKIE as COOKIES, HeaderValue};
 use tonic::Code;
 
-use super::Door;
-use crate::edge::authz::{Needs, outside};
+use super::Authenticator;
+use crate::edge::authz::{Permission, outside};
 use crate::edge::context::{CALLER_HEADER, Caller, Holder, Shown};
 use crate::edge::listener;
 
-/// Where a browser keeps the token of whoever has logged in. Its prefix binds it to this host and to
-/// encrypted connections.
+/// The cookie in which the web UI keeps its access token. The prefix binds it to this host and to
+/// HTTPS.
 pub const COOKIE: &str = "__Host-dtask";
 
-impl Door {
-    /// Lets a call in, or says why not. `shows_key` is what its connection has proven; `passed_on` that
-    /// another node sends it in somebody's name.
+impl Authenticator {
+    /// Identifies the caller and checks that it has the required permission. `is_node` means that
+    /// the connection presented a node certificate, and `forwarded` that this node sends the
+    /// request on a client's behalf.
     pub(crate) fn admit(
         &self,
         (shows_key, passed_on): (bool, bool),
-        needs: Needs,
+        needs: Permission,
         headers: &HeaderMap,
     ) -> Result<Caller, Fault> {
         if self.locks().is_none() {
             return Ok(Caller::Anybody);
         }
         let (least, everything) = match needs {
-            Needs::Node if shows_key => return Ok(Caller::Key),
-            Needs::Node => return Err(unauthenticated()),
-            Needs::Role(least) => (least, false),
-            Needs::Everything(least) => (least, true),
+            Permission::Node if shows_key => return Ok(Caller::Key),
+            Permission::Node => return Err(unauthenticated()),
+            Permission::Role(least) => (least, false),
+            Permission::Unscoped(least) => (least, true),
         };
         let hash = match who(shows_key, passed_on, headers).ok_or_else(unauthenticated)? {
             Shown::Key => return Ok(Caller::Key),
             Shown::Token(hash) => hash,
         };
         let found = self.holder(&hash).filter(|holder| holder.pass.is_valid(when::now()));
-        // A node that has just begun knows nobody yet, and others do.
+        // A node that has just started knows no tokens yet, so the client should try another node.
         let holder = found.ok_or_else(|| {
             if self.has_learned() { unauthenticated() } else { Fault::no_leader() }
         })?;
@@ -51,12 +52,11 @@ impl Door {
         Ok(Caller::Holder(holder))
     }
 
-    /// Judges whoever asks once more: the node that let him in may have caught up since.
+    /// Fails if the caller's access token has been revoked or has expired since it was admitted.
     pub(crate) fn look_again(&self, caller: &Caller) -> Result<(), Fault> {
         if self.still_admits(caller) { Ok(()) } else { Err(unauthenticated()) }
     }
 
-    /// Whether whoever came in so may stay.
     pub(crate) fn still_admits(&self, caller: &Caller) -> bool {
         match caller {
             Caller::Anybody | Caller::Key => true,
@@ -68,10 +68,12 @@ impl Door {
     }
 }
 
-/// As whom somebody asks. A token comes first: who shows one is no more than it says.
+/// The credential that a request presents. An access token takes precedence over the connection's
+/// certificate, so a client that sends one gets only its permissions.
 fn who(shows_key: bool, passed_on: bool, headers: &HeaderMap) -> Option<Shown> {
     if shows_key && passed_on {
-        // Upholds P12.5: a node that does not say in whose name is not taken to ask in its own.
+        // Upholds P12.5: a forwarded request that names no caller does not get the node's own
+        // permissions.
         return headers.get(CALLER_HEADER).and_then(text).and_then(Shown::read);
     }
     let bearer = headers.get(AUTHORIZATION).and_then(text).map(|said| {
@@ -93,7 +95,7 @@ fn text(value: &HeaderValue) -> Option<&str> {
     value.to_str().ok()
 }
 
-/// Never says which part was wrong.
+/// The error for any bad credential. It does not reveal what was wrong with it.
 pub fn unauthenticated() -> Fault {
     Fault::new(
         Code::Unauthenticated,
@@ -124,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_shows_a_token_is_no_more_than_it_says() {
+    fn token_takes_precedence_over_the_node_certificate() {
         let holder = Some(Shown::Token(listener::sha256("t")));
         for shows_key in [false, true] {
             for said in [("authorization", "Bearer t"), ("authorization", "bearer  t")] {
@@ -138,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_speaks_for_others_and_never_for_itself_by_default() {
+    fn only_a_node_can_forward_and_it_must_name_the_caller() {
         let named = headers(&[("dtask-caller", "key")]);
         assert_eq!(who(true, true, &named), Some(Shown::Key));
         assert_eq!(who(true, true, &headers(&[])), None);

@@ -1,9 +1,8 @@
-//! The door of a node: who comes in, and as whom (P11, P12).
+//! Authentication (P11, P12). Without a cluster key every request is anonymous. With one, a client
+//! must present the key, as nodes do, or an access token.
 //!
-//! Without a cluster key it stands open, to this machine alone. With one, all that is said is encrypted,
-//! and whoever comes shows the key, as nodes do, or a token that the cluster knows. A call is judged where
-//! it arrives, and once more by the leader when another node passes it on: that one may not have heard yet
-//! that a token was taken back.
+//! The node that receives a request checks it, and the leader checks a forwarded request again,
+//! because the follower may not have applied a revocation yet.
 
 mod admit;
 
@@ -16,33 +15,33 @@ use tokio::sync::watch;
 
 pub use self::admit::{COOKIE, unauthenticated};
 use super::context::Holder;
-use super::listener::Locks;
+use super::listener::ServerTls;
 
-/// Who comes in to one node.
+/// Checks the credentials of incoming requests against the replicated access tokens, and holds the
+/// node's own credentials.
 #[derive(Debug)]
-pub struct Door {
-    /// `None`: it stands open.
-    locks: Option<Locks>,
+pub struct Authenticator {
+    /// `None` on an unauthenticated cluster.
+    locks: Option<ServerTls>,
     /// The node's own credentials, for its connections to other nodes.
     client: ClientConfig,
     known: RwLock<Known>,
-    /// Told when somebody is turned away, or let in.
+    /// Signals that access tokens were created or revoked.
     changed: watch::Sender<()>,
 }
 
-/// The passes that the cluster has agreed on, as this node last heard.
+/// The access tokens in the replicated state, as far as this node has applied it.
 #[derive(Debug, Default)]
 struct Known {
     by_name: Passes,
-    /// The same by the hashes of their tokens.
     by_hash: HashMap<[u8; 32], Arc<Holder>>,
-    /// Something was heard.
+    /// False until the node has loaded the tokens for the first time.
     learned: bool,
 }
 
-impl Door {
-    /// One that stands open.
-    pub fn open() -> Arc<Self> {
+impl Authenticator {
+    /// The authenticator of an unauthenticated cluster, which admits everything.
+    pub fn unauthenticated() -> Arc<Self> {
         Arc::new(Self {
             locks: None,
             client: ClientConfig::default(),
@@ -51,8 +50,8 @@ impl Door {
         })
     }
 
-    /// One that asks everybody.
-    pub fn closed(locks: Locks, client: ClientConfig) -> Arc<Self> {
+    /// The authenticator of a secured cluster.
+    pub fn closed(locks: ServerTls, client: ClientConfig) -> Arc<Self> {
         let (known, changed) = (RwLock::default(), watch::Sender::new(()));
         Arc::new(Self { locks: Some(locks), client, known, changed })
     }
@@ -61,11 +60,11 @@ impl Door {
         &self.client
     }
 
-    pub const fn locks(&self) -> Option<&Locks> {
+    pub const fn locks(&self) -> Option<&ServerTls> {
         self.locks.as_ref()
     }
 
-    /// From now on the holders of these passes come in, and nobody else.
+    /// Replaces the set of valid access tokens.
     pub(crate) fn learn(&self, passes: Passes) {
         let holder = |name: &str, pass: &Pass| {
             let asker = Arc::new(Asker { name: name.into(), hash: Some(pass.hash) });
@@ -84,17 +83,16 @@ impl Door {
         self.known.read().unwrap_or_else(PoisonError::into_inner).learned
     }
 
-    /// Resolves when passes have changed since the receiver looked.
+    /// A receiver that is notified whenever the set of access tokens is replaced.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// All passes.
     pub(crate) fn passes(&self) -> Passes {
         self.known.read().unwrap_or_else(PoisonError::into_inner).by_name.clone()
     }
 
-    /// Whoever has the token of this hash.
+    /// Looks up an access token by its hash. It may have expired.
     pub(crate) fn holder(&self, hash: &[u8; 32]) -> Option<Arc<Holder>> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known.by_hash.get(hash).cloned()

@@ -7,5 +7,5 @@ mod namespace;
 mod roles;
 mod scope;
 
-pub(crate) use roles::{Needs, needs};
+pub(crate) use roles::{Permission, needs};
 pub(super) use scope::outside;

@@ -1,4 +1,5 @@
-//! In which namespace a call is made: that of its token, or the one that it names (P12.10).
+//! Determines the namespace of a request: the access token's own, or the one in the request's
+//! header (P12.10).
 
 use std::sync::Arc;
 
@@ -8,20 +9,26 @@ use dtask_core::pass::Role;
 use dtask_core::spec::home::check_namespace;
 use hyper::HeaderMap;
 
-use super::{Needs, outside};
+use super::{Permission, outside};
 use crate::convert::spec::wrong_fields;
 use crate::edge::context::{Caller, RequestContext};
 
 impl RequestContext {
-    /// Of somebody who was let in with these headers.
-    pub(crate) fn of(caller: Caller, needs: Needs, headers: &HeaderMap) -> Result<Self, Fault> {
+    /// The context of an authenticated request that was not forwarded. Fails if the header names an
+    /// invalid namespace, or one that the caller or the request cannot use.
+    pub(crate) fn of(
+        caller: Caller,
+        needs: Permission,
+        headers: &HeaderMap,
+    ) -> Result<Self, Fault> {
         let said = headers.get(NAMESPACE).filter(|said| !said.is_empty());
         let mut namespace: Option<Arc<str>> =
             said.map(|said| String::from_utf8_lossy(said.as_bytes()).into());
         if let Some(said) = &namespace {
             check_namespace("namespace", said).map_err(|wrong| wrong_fields(&[wrong]))?;
-            // Whoever pauses the cluster from inside a namespace may think that he pauses less.
-            if matches!(needs, Needs::Everything(Role::Metrics | Role::Read | Role::Operate)) {
+            // An operator who pauses the cluster from a namespace might think that only that
+            // namespace pauses.
+            if matches!(needs, Permission::Unscoped(Role::Metrics | Role::Read | Role::Operate)) {
                 let hint = "omit the namespace, or pass --namespace ''";
                 return Err(Fault::invalid(
                     "namespace",

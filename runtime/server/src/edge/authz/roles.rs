@@ -1,24 +1,24 @@
-//! What each call takes. A new one without a line here does not compile.
+//! The permission that each RPC requires. A new RPC does not compile until it is listed here.
 
 use dtask_core::pass::Role;
 use dtask_proto::Rpc;
 
-/// Who may call.
+/// What a caller needs in order to make a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Needs {
-    /// Another node.
+pub(crate) enum Permission {
+    /// The cluster key or a node certificate.
     Node,
-    /// Whoever has this role, or one that includes it.
+    /// This role, or one that includes it.
     Role(Role),
-    /// The same, for all queues and types: what it looks at or stops is not of single tasks.
-    Everything(Role),
+    /// Like `Role`, and the token must not be limited to queues or types, because the request reads
+    /// or affects the whole cluster.
+    Unscoped(Role),
 }
 
-/// The least that a call takes.
-pub(crate) const fn needs(rpc: Rpc) -> Needs {
+pub(crate) const fn needs(rpc: Rpc) -> Permission {
     match rpc {
-        Rpc::AppendEntries | Rpc::Vote | Rpc::InstallSnapshot | Rpc::Join => Needs::Node,
-        Rpc::Session => Needs::Role(Role::Worker),
+        Rpc::AppendEntries | Rpc::Vote | Rpc::InstallSnapshot | Rpc::Join => Permission::Node,
+        Rpc::Session => Permission::Role(Role::Worker),
         Rpc::GetTask | Rpc::GetGraph
         | Rpc::GetStatus
         | Rpc::ListTasks
@@ -30,7 +30,7 @@ pub(crate) const fn needs(rpc: Rpc) -> Needs {
         | Rpc::ExplainCron
         | Rpc::ListQueues
         | Rpc::ListWorkers
-        | Rpc::GetCluster => Needs::Role(Role::Read),
+        | Rpc::GetCluster => Permission::Role(Role::Read),
         Rpc::WatchEvents
         | Rpc::ListTroubles
         | Rpc::ListFires
@@ -40,7 +40,7 @@ pub(crate) const fn needs(rpc: Rpc) -> Needs {
         | Rpc::ListErrors
         | Rpc::GetSettings
         | Rpc::ListAudit
-        | Rpc::GetStats => Needs::Everything(Role::Read),
+        | Rpc::GetStats => Permission::Unscoped(Role::Read),
         Rpc::SubmitTask
         | Rpc::SubmitTasks
         | Rpc::SubmitStream
@@ -52,22 +52,22 @@ pub(crate) const fn needs(rpc: Rpc) -> Needs {
         | Rpc::RetryTask
         | Rpc::BackfillTask
         | Rpc::DeleteTask
-        // A command waits for whoever reads its output so.
-        | Rpc::AttachLogs => Needs::Role(Role::Submit),
-        // Whether a queue is within reach is judged where it is paused or limited.
-        Rpc::PauseQueue | Rpc::ResumeQueue | Rpc::LimitQueue => Needs::Role(Role::Operate),
-        // It finds its tasks by a list, and each is judged by itself.
-        Rpc::ActOnTasks => Needs::Role(Role::Operate),
+        // An attached reader can stall a command's output, so `Read` is not enough.
+        | Rpc::AttachLogs => Permission::Role(Role::Submit),
+        // The token's scope is checked when the pause or limit is applied.
+        Rpc::PauseQueue | Rpc::ResumeQueue | Rpc::LimitQueue => Permission::Role(Role::Operate),
+        // It finds its tasks through a list, and each task is checked separately.
+        Rpc::ActOnTasks => Permission::Role(Role::Operate),
         Rpc::DrainWorker
         | Rpc::PauseCluster
         | Rpc::ResumeCluster
-        | Rpc::TransferLeader => Needs::Everything(Role::Operate),
+        | Rpc::TransferLeader => Permission::Unscoped(Role::Operate),
         Rpc::Backup
         | Rpc::RemoveNode
         | Rpc::SetSeats
         | Rpc::UpdateSettings
         | Rpc::CreateToken
         | Rpc::ListTokens
-        | Rpc::RevokeToken => Needs::Everything(Role::Admin),
+        | Rpc::RevokeToken => Permission::Unscoped(Role::Admin),
     }
 }

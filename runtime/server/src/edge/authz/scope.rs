@@ -87,7 +87,7 @@ impl RequestContext {
     }
 }
 
-/// Says to what a token is confined, and why that is too little.
+/// The error for a request outside a token's scope. It names the scope, followed by `why`.
 pub(in crate::edge) fn outside(Holder { asker, pass }: &Holder, why: &str) -> Fault {
     let list = |what: &str, words: &[Box<str>]| {
         (!words.is_empty()).then(|| format!("{what} {}", words.join(", ")))

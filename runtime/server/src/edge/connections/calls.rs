@@ -1,7 +1,8 @@
-//! A call on its way through a node: what its request weighs, and from when on it counts as work.
+//! Tracks one request from admission until its response is sent, and charges its memory to the
+//! node's limits and the token's quota.
 //!
-//! It does so once its request is whole or its answer has begun. Before that it is only half said,
-//! and its connection may have to leave for others.
+//! A request becomes *active* once its body is complete or its response has begun. Until then, its
+//! connection counts as idle and can be evicted.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -27,30 +28,31 @@ use tower::{Layer, Service};
 use super::messages::Messages;
 use super::shares::lock;
 use super::{Crowded, Guest};
-use crate::edge::authz::{self, Needs};
+use crate::edge::authz::{self, Permission};
 use crate::edge::context::RequestContext;
 use crate::edge::quota::{Tab, Weight};
 
-/// What a call takes of memory by itself: its task, its stream, its headers.
+/// The fixed memory cost of a request: its task, stream and headers.
 const CALL_BYTES: usize = 8 << 10;
 
-/// A message of a token that is no longer takes no turn to be read; a longer one takes one for so many bytes.
+/// A token's gRPC message up to this size is decoded at once. A larger one needs one pacing permit
+/// for every `PERMIT_BYTES`.
 const READ_AT_ONCE_BYTES: usize = 1 << 10;
 const TURN_BYTES: usize = 4 << 10;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// What a call takes of the room.
+/// Determines which limits apply to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A caller's question, or a change without a payload.
+    /// A client's read, or a write without a payload.
     Plain,
-    /// A caller's, with payloads.
+    /// A client's request that can carry payloads.
     Laden,
-    /// A caller follows a log or events.
+    /// A client's log or event stream.
     Stream,
-    /// Of another node, a worker or a monitor. They do not count among callers, and what they say is not
-    /// refused for the requests of those: the inbox holds them back.
+    /// A request from another node, a worker or a monitor. It does not count against the limits for
+    /// clients; the node's inbox provides its backpressure.
     Machine,
 }
 
@@ -63,7 +65,7 @@ impl From<Rpc> for Kind {
             SubmitTask | SubmitTasks | SubmitStream | UpdateTask | TriggerTask | RetryTask => {
                 Self::Laden
             }
-            // Its ten thousand ids.
+            // It can list 10,000 ids.
             Rpc::ActOnTasks => Self::Laden,
             Rpc::StreamLogs | Rpc::AttachLogs | Rpc::WatchEvents => Self::Stream,
             _ => Self::Plain,
@@ -71,29 +73,28 @@ impl From<Rpc> for Kind {
     }
 }
 
-/// One call. It is over when everything that holds it is gone.
+/// An admitted request. Its resources are released when the last reference is dropped.
 #[derive(Debug)]
 pub struct Call {
     guest: Arc<Guest>,
-    /// In whose name it is.
     context: RequestContext,
     kind: Kind,
-    /// Where its answers are noted until they have left.
+    /// The quota that is charged for unread responses. `None` on a connection that a forwarding
+    /// node shares between clients.
     tab: Option<Arc<Tab>>,
-    /// The call itself, and its largest message: the buffer of a stream never shrinks.
+    /// The fixed cost plus the largest message so far, because a stream's buffer never shrinks.
     held: Mutex<Weight>,
     _place: Option<OwnedSemaphorePermit>,
     works: AtomicBool,
-    /// What its request weighs in the room.
+    /// The request bytes that count against the node's limit.
     bytes: AtomicUsize,
     refused: OnceLock<Crowded>,
 }
 
 impl Call {
-    /// A call that `guest` has begun.
-    ///
     /// # Errors
-    /// Its token holds or follows as much as it may.
+    ///
+    /// The token has nearly used up its memory quota, or has too many streams.
     pub fn new(
         guest: Arc<Guest>,
         kind: Kind,
@@ -116,10 +117,12 @@ impl Call {
         mut context: RequestContext,
         _place: Option<OwnedSemaphorePermit>,
     ) -> Arc<Self> {
-        // A node that passes calls on weighs them itself, and all but streams share its connection.
+        // A forwarding node charges requests itself, and sends all but streams over one shared
+        // connection.
         let is_own = kind == Kind::Stream || !guest.shows_key.load(Ordering::Relaxed);
         if !is_own {
-            // What it holds here counts against its share, and never ends that connection.
+            // Memory held here counts against the token's quota, but never closes the shared
+            // connection.
             context.quota = context.quota.map(|tab| Tab::new(tab.share.clone()));
         }
         let tab = context.quota.clone().filter(|_| is_own);
@@ -136,7 +139,7 @@ impl Call {
         &self.context
     }
 
-    /// It is whole, or answered: its connection stays until it is over.
+    /// Marks the request as active, which protects its connection from eviction until it ends.
     pub fn work(&self) -> Result<(), Crowded> {
         if self.works.swap(true, Ordering::Relaxed) {
             return Ok(());
@@ -147,19 +150,19 @@ impl Call {
         })
     }
 
-    /// Why it was refused while its request was read.
+    /// The reason, if the request was refused while its body was being read.
     pub fn refused(&self) -> Option<Crowded> {
         self.refused.get().copied()
     }
 
-    /// A part of a stream's requests is done with.
+    /// Releases the bytes of a stream's messages that have been processed.
     pub(crate) fn release(&self, bytes: usize) {
         let take = |held: usize| Some(held.saturating_sub(bytes));
         let held = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
         self.guest.room.release(held.unwrap_or_default().min(bytes), &self.context);
     }
 
-    /// A message of so many bytes begins.
+    /// Checks and charges the announced length of the next gRPC message.
     fn expect(&self, bytes: usize) -> Result<(), Status> {
         if matches!(self.kind, Kind::Plain | Kind::Stream) && bytes > PLAIN_REQUEST_BYTES_MAX {
             let detail = format!(
@@ -172,11 +175,11 @@ impl Call {
             )
             .into_status());
         }
-        // What is longer than any is refused where it is read.
+        // tonic refuses a message above the maximum size when it decodes it.
         let Some(tab) = self.tab.as_ref().filter(|_| bytes <= MESSAGE_BYTES_MAX) else {
             return Ok(());
         };
-        // Thousands may be announced before any connection is ended.
+        // Thousands of messages can be announced before the limiter closes any connection.
         let mut held = lock(&self.held);
         if bytes > CALL_BYTES.max(held.bytes()) && tab.share.excess() > 0 {
             return Err(full(self.refuse(Crowded::Held)));
@@ -214,15 +217,16 @@ impl Drop for Call {
     }
 }
 
-/// A request's body on its way in.
+/// A request body that is charged, paced and timed out as it arrives.
 pub struct Received<B> {
     body: B,
     call: Arc<Call>,
-    /// Until when the rest has to come; runs from the first wait for it.
+    /// The deadline for the rest of the body. It starts when the body first has to be waited for.
     patience: Option<Pin<Box<Sleep>>>,
-    /// Of gRPC.
+    /// `None` unless the request is gRPC.
     messages: Option<Messages>,
-    /// The end of a message, until it is its turn to be read: half a megabyte may take a tenth of a second.
+    /// The last frame of a large message, held until it gets its pacing permits. Decoding 500 kB
+    /// can take 100 ms.
     paced: Option<(Frame<Bytes>, JoinHandle<()>)>,
 }
 
@@ -250,7 +254,7 @@ where
             return Poll::Ready(this.paced.take().map(|(frame, _)| Ok(frame)));
         }
         let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
-            // What is at work already is a stream, which may be silent.
+            // A request that is already active is a stream, which may be idle.
             if this.call.works.load(Ordering::Relaxed) {
                 return Poll::Pending;
             }
@@ -273,7 +277,7 @@ where
         if let Some(tab) =
             this.call.context.quota.as_ref().filter(|_| said.whole > READ_AT_ONCE_BYTES)
         {
-            // By itself: a stream that stands still must not keep the turn.
+            // In its own task, because a stream that is not polled must not keep the permits.
             let (share, turns) = (tab.share.clone(), said.whole.div_ceil(TURN_BYTES));
             this.paced = Some((frame, tokio::spawn(async move { share.pace(turns).await })));
             return Pin::new(this).poll_frame(context);
@@ -290,20 +294,20 @@ where
     }
 }
 
-/// tonic hands it on to the caller as it is.
+/// tonic passes a `Status` in a body error on to the client unchanged.
 fn full(crowded: Crowded) -> Status {
     Fault::from(crowded).into_status()
 }
 
-/// An answer's body on its way out.
+/// A response body whose bytes are charged until they have been sent.
 pub struct Answered<B> {
     body: B,
     call: Arc<Call>,
-    /// What its way out takes: a compressor, or a buffer for its largest message.
+    /// The memory for sending it: a compressor, or a buffer for its largest message.
     beside: Weight,
 }
 
-/// Bytes of an answer, which weigh until the network has taken them.
+/// Response bytes that stay charged until the transport drops them.
 struct Unread {
     bytes: Bytes,
     _weight: Weight,
@@ -316,7 +320,7 @@ impl AsRef<[u8]> for Unread {
 }
 
 impl<B> Answered<B> {
-    /// `beside` is what its way out takes, as a compressor does.
+    /// `overhead` is the fixed memory needed to send the body, such as that of a compressor.
     pub fn new(body: B, call: Arc<Call>, beside: usize) -> Self {
         Self { body, beside: Weight::on(call.tab.as_ref(), beside), call }
     }
@@ -349,11 +353,12 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Answered<B> {
     }
 }
 
-/// Watches the calls of the gRPC port.
+/// A tower layer that authenticates gRPC requests and applies the limits. It must wrap every
+/// service.
 #[derive(Clone, Copy, Debug)]
 pub struct Watch;
 
-/// What [`Watch`] makes of the services.
+/// The service that [`Watch`] produces.
 #[derive(Clone, Debug)]
 pub struct Watched<S>(S);
 
@@ -381,20 +386,21 @@ where
 
     fn call(&mut self, mut request: Request<tonic::body::Body>) -> Self::Future {
         let guest = request.extensions().get::<Arc<Guest>>();
-        let guest = guest.expect("`Guarded` names itself as every connection's guest").clone();
+        let guest =
+            guest.expect("every accepted stream provides its connection as connect info").clone();
         if request.version() < Version::HTTP_2 {
-            // By HTTP/1 a page of another site could reach a service. What answers here says where
-            // HTTP is.
+            // A page of another site can send HTTP/1 requests, so they all go to the fallback
+            // route.
             *request.uri_mut() = Uri::from_static("/");
             request.headers_mut().remove(CONTENT_TYPE);
         }
-        // Upholds P11.8: under TLS browsers speak HTTP/2, and send the page's cookie to every port, for
-        // whichever page of a neighbouring host asks them to.
+        // Upholds P11.8: over TLS, browsers use HTTP/2 and send the web UI's cookie to every port
+        // of the host, even on behalf of a page from a neighbouring host.
         request.headers_mut().remove(COOKIE);
         let rpc = Rpc::at(request.uri().path());
         let kind = rpc.map_or(Kind::Plain, Kind::from);
-        // What answers HTTP/1 says where HTTP is, and nothing else.
-        let needs = rpc.map_or(Needs::Role(Role::Read), authz::needs);
+        // HTTP/1 requests need no credentials, because the fallback route only names the HTTP port.
+        let needs = rpc.map_or(Permission::Role(Role::Read), authz::needs);
         let admitted = if request.version() < Version::HTTP_2 {
             Ok(RequestContext::anonymous())
         } else {

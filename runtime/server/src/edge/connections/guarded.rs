@@ -1,5 +1,5 @@
-//! A connection as an open file: taken in when there is room, and closed from this side when its
-//! place is needed or nothing is heard.
+//! Accepts connections within the limit, and performs their TLS handshake. The streams end when the
+//! limiter evicts them, or when the client is too slow to begin.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
@@ -18,40 +18,41 @@ use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::{Guest, Room};
-use crate::edge::tls::Locks;
+use crate::edge::tls::ServerTls;
 
-/// What HTTP/2 begins with. Until it is whole nobody else counts the time.
+/// The length of the HTTP/2 preface. hyper applies no timeout until it is complete.
 const PREFACE_BYTES: usize = 24;
-/// Between tries when the system gives no file.
+/// The delay after a failed accept, for example when no file descriptor is available.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// A connection with its place in the room.
+/// A TCP stream that counts against the connection limit until it is dropped.
 #[derive(Debug)]
 pub struct Guarded {
     stream: TcpStream,
     number: u64,
     guest: Arc<Guest>,
-    /// What was heard before it counts as begun, and until when that may take.
+    /// The bytes received so far and the deadline, until the client has sent a preface's worth.
     opening: Option<(usize, Pin<Box<Sleep>>)>,
-    /// Bytes that have not counted as a knock yet.
+    /// Bytes received since they last counted as an unauthenticated request.
     heard: usize,
 }
 
-/// Waits for the next connection, and for room for it.
+/// Waits until there is capacity, and accepts the next connection.
 pub async fn accept(listener: &TcpListener, room: &Arc<Room>) -> Guarded {
     loop {
-        // P11.5: a crowd waits outside. Taken in, each would be answered when he has given up.
-        drop(Locks::turn().await);
+        // P11.5: while handshakes are queued, new clients wait in the kernel's backlog. If they
+        // were accepted, each would get its reply after it had given up.
+        drop(ServerTls::turn().await);
         room.make_room().await;
         match listener.accept().await {
             Ok((stream, _)) => {
-                // A socket that is closed already refuses; the next read tells.
+                // This fails if the socket is already closed, which the next read reports.
                 let _ = stream.set_nodelay(true);
                 let (number, guest) = room.enter();
                 let opening = Some((0, Box::pin(tokio::time::sleep(HEADERS_MAX))));
                 return Guarded { stream, number, guest, opening, heard: 0 };
             }
-            // The caller has left before it was let in.
+            // The client disconnected before it was accepted.
             Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection; retrying");
@@ -61,7 +62,8 @@ pub async fn accept(listener: &TcpListener, room: &Arc<Room>) -> Guarded {
     }
 }
 
-/// Waits for the next administrator at the socket. He takes no place in the room, so no crowd keeps him out.
+/// Accepts the next connection on the admin socket. It does not count against the connection limit,
+/// so overload cannot lock an administrator out.
 pub async fn accept_admin(listener: &UnixListener, room: &Arc<Room>) -> Line {
     loop {
         match listener.accept().await {
@@ -80,36 +82,34 @@ pub async fn accept_admin(listener: &UnixListener, room: &Arc<Room>) -> Line {
     }
 }
 
-/// A connection on which both sides have agreed how to speak.
+/// A connection that is ready for HTTP or gRPC.
 #[derive(Debug)]
 pub enum Line {
-    /// Through an open door.
+    /// On an unauthenticated cluster.
     Plain(Guarded),
-    /// Through a closed one.
+    /// On a secured cluster.
     Encrypted(Box<TlsStream<Guarded>>),
-    /// Through the admin socket.
     Admin(UnixStream, Arc<Guest>),
 }
 
-/// How long both sides may take to agree.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
-/// How every TLS connection begins.
+/// The first byte of a TLS connection.
 const TLS: u8 = 0x16;
-/// How gRPC begins without it; no request of HTTP/1 does.
+/// The first bytes of cleartext HTTP/2. No HTTP/1 request starts with them.
 const HTTP2: [u8; 3] = *b"PRI";
-/// Empty settings, before which some callers say nothing.
+/// An empty SETTINGS frame. Some clients send no request before they get one.
 const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
-/// The kind of frame that begins a call.
+/// The type of the HTTP/2 frame that starts a request.
 const HEADERS: u8 = 1;
-/// A farewell for the reason INADEQUATE_SECURITY.
+/// A GOAWAY frame with the code INADEQUATE_SECURITY.
 const GO_AWAY: &[u8] = b"\0\0\x08\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0c";
-/// What is read of a caller who does not encrypt.
+/// The most that is read from a client that does not use TLS.
 const UNENCRYPTED_BYTES_MAX: u64 = 128 << 10;
 const GO_BY_HTTPS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
     this node requires TLS; use https://\n";
 
-/// Greets whoever has connected as the node's door does; `None` when they do not come to terms.
+/// Performs the TLS handshake if the cluster is secured. `None` if it fails or times out.
 pub async fn greet(connection: Guarded) -> Option<Line> {
     let guest = connection.guest.clone();
     let Some(locks) = guest.room.door.locks() else { return Some(Line::Plain(connection)) };
@@ -123,7 +123,7 @@ pub async fn greet(connection: Guarded) -> Option<Line> {
     };
     match tokio::time::timeout(HANDSHAKE_MAX, greeting).await {
         Ok(Ok((mut stream, shows_key))) => {
-            // What it has to say begins now.
+            // The deadline for the preface starts after the handshake.
             stream.get_mut().0.opens();
             guest.shows_key.store(shows_key, Ordering::Relaxed);
             Some(Line::Encrypted(Box::new(stream)))
@@ -136,8 +136,9 @@ pub async fn greet(connection: Guarded) -> Option<Line> {
     }
 }
 
-/// Tells a caller that he must encrypt. He hears the reason only when a call of his is under way, and a
-/// connection that is closed with bytes unread is reset: so he speaks first, and last.
+/// Tells a client that it must use TLS. A gRPC client reports the reason only if it has a request
+/// in progress, so this waits for one. It then reads to the end, because closing a socket with
+/// unread bytes resets the connection.
 async fn send_away(connection: Guarded) -> io::Result<()> {
     let mut line = connection.take(UNENCRYPTED_BYTES_MAX);
     let mut begin = [0; HTTP2.len()];
@@ -160,7 +161,6 @@ async fn send_away(connection: Guarded) -> io::Result<()> {
 }
 
 impl Line {
-    /// Whose calls these are.
     pub fn guest(&self) -> &Arc<Guest> {
         match self {
             Self::Plain(connection) => &connection.guest,
@@ -178,7 +178,7 @@ impl Connected for Line {
     }
 }
 
-/// Hands a call on to whichever stream it is.
+/// Delegates a method call to the stream of any variant.
 macro_rules! either {
     ($line:expr, $stream:ident => $call:expr) => {
         match $line.get_mut() {
@@ -239,12 +239,11 @@ impl AsyncWrite for Line {
 }
 
 impl Guarded {
-    /// From now on it has to begin in time.
     fn opens(&mut self) {
         self.opening = Some((0, Box::pin(tokio::time::sleep(HEADERS_MAX))));
     }
 
-    /// The first byte that is heard, which stays to be read.
+    /// Peeks at the first byte.
     fn poll_first(&self, context: &mut Context<'_>) -> Poll<io::Result<u8>> {
         self.guest.reader.register(context.waker());
         if self.leaves() {
@@ -259,7 +258,8 @@ impl Guarded {
         self.guest.leaves.load(Ordering::Acquire)
     }
 
-    /// Whether it took too long to begin. `heard` bytes more have come.
+    /// Counts `received` more bytes, and returns whether the client has missed the deadline for the
+    /// preface.
     fn is_late(&mut self, heard: usize, context: &mut Context<'_>) -> bool {
         let Some((sum, until)) = &mut self.opening else { return false };
         *sum += heard;
@@ -267,7 +267,7 @@ impl Guarded {
             self.opening = None;
             return false;
         }
-        // The shortest requests of HTTP/1.0 are shorter, and are answered by then.
+        // A minimal HTTP/1.0 request is shorter than the preface, but is active or answered by now.
         until.as_mut().poll(context).is_ready() && self.guest.calls.load(Ordering::Relaxed) == 0
     }
 }
@@ -285,14 +285,14 @@ impl AsyncRead for Guarded {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // Before the look: whoever says "leave" after it wakes this task.
+        // Register before the check, so that an eviction after it wakes this task.
         this.guest.reader.register(context.waker());
         if this.leaves() {
             return Poll::Ready(Ok(()));
         }
         let before = buffer.filled().len();
         let read = Pin::new(&mut this.stream).poll_read(context, buffer);
-        // Parsers keep what a stranger says, whether it becomes a request or not.
+        // Parsers buffer an unauthenticated client's bytes even if they never form a request.
         this.heard += buffer.filled().len() - before;
         if this.heard >= super::strangers::KNOCK_BYTES {
             this.heard = 0;
@@ -320,7 +320,7 @@ impl AsyncWrite for Guarded {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        // It may never read again, and must still hear that it is to leave.
+        // The task may never read again, and must still be woken by an eviction.
         this.guest.reader.register(context.waker());
         if this.leaves() {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));

@@ -1,29 +1,28 @@
-//! Where the messages of a gRPC request begin. Each says in five bytes how long it is, and memory is set
-//! aside for all of it at once: so it is weighed by that, and not by what has come.
+//! Finds the message boundaries in a gRPC request body. tonic allocates a message's whole buffer
+//! when it reads the 5-byte prefix, so a message is charged by its announced length.
 
-/// How far a request has been read.
+/// An incremental parser of gRPC length prefixes.
 #[derive(Debug, Default)]
 pub(super) struct Messages {
-    /// A flag and a length, as far as they have come.
+    /// The current prefix: a flag byte and a length. `head_len` bytes of it have arrived.
     head: [u8; 5],
     has: usize,
-    /// What is still to come of the message behind it.
+    /// The bytes of the current message that have not arrived yet.
     rest: usize,
-    /// All of that one.
+    /// The full length of the current message.
     length: usize,
 }
 
-/// What some bytes of a request bring about.
+/// The message lengths found in one chunk of the body.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Said {
-    /// The length of the longest message that they announce.
+    /// The length of the longest message that the chunk announces.
     pub(super) longest: usize,
-    /// That of all which they complete.
+    /// The total length of the messages that the chunk completes.
     pub(super) whole: usize,
 }
 
 impl Messages {
-    /// Takes the next bytes in.
     pub(super) fn read(&mut self, mut bytes: &[u8]) -> Said {
         let mut said = Said::default();
         loop {
@@ -49,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_are_found_wherever_the_bytes_are_cut() {
+    fn lengths_do_not_depend_on_chunk_boundaries() {
         let bytes =
             [&[0, 0, 0, 0, 0][..], &[0, 0, 0, 0, 6], &[0xff; 6], &[0, 0, 1, 0, 0], &[0xff; 9]]
                 .concat();

@@ -1,14 +1,12 @@
-//! How many connections a node holds and what their requests weigh, so that no crowd of callers
-//! takes what its log, its peers and its workers need.
+//! Limits a node's connections and request memory, so that clients cannot take the resources that
+//! its Raft log, peers and workers need.
 //!
-//! Each connection is an open file, and a log that cannot open its next file ends the node. So a part
-//! of the files is never given to connections ([`FILES_RESERVED`]), and when the rest is taken, the
-//! connection leaves that has been quiet for longest. Peers and workers always have a stream open:
-//! they are never quiet. Callers may keep two thirds of the connections at work; one more is told so
-//! ([`Crowded`]). What is only half said counts as quiet.
+//! A node stops if it cannot open its next log file, so [`FILES_RESERVED`] file descriptors are
+//! never used for connections. At the limit, the connection that has been idle longest is evicted.
+//! A half-sent request counts as idle; peers and workers always have an open stream and never do.
+//! Clients may keep two thirds of the connections active, and then get [`Crowded`].
 //!
-//! No holder of a token keeps out the administrator who comes to take it back, nor has all bytes for himself:
-//! he has a share.
+//! Each access token also has a quota, so it cannot lock out the administrator who revokes it.
 
 mod calls;
 mod guarded;
@@ -32,53 +30,53 @@ use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, Semaphore};
 use tonic::Code;
 
-use crate::edge::authn::Door;
-use crate::edge::authz::Needs;
+use crate::edge::authn::Authenticator;
+use crate::edge::authz::Permission;
 use crate::edge::context::{Caller, FORWARDED, RequestContext};
 use crate::edge::quota::{Share, Tab};
 
 pub use calls::{Answered, Call, Kind, Received, Watch};
 pub use guarded::{accept, accept_admin, greet};
 
-/// The fewest connections with which a node is of use: its peers, a worker, a caller.
+/// The fewest connections with which a node can serve its peers, a worker and a client.
 const CONNECTIONS_MIN: usize = 32;
 
-/// Connections that holders of lesser tokens never keep at work.
+/// Connections that non-admin tokens can never keep active.
 const CONNECTIONS_RESERVED: usize = 4;
-/// What administrators may send beyond the others.
+/// Request bytes that administrators may use above the node's limit.
 const BYTES_RESERVED: usize = 1 << 20;
-/// What the requests of one token may weigh.
+/// The limit on one token's request bytes.
 const SHARE_BYTES_MAX: usize = REQUESTS_BYTES_MAX / 2;
 
-/// How long answers may take to leave before their connection is ended.
+/// How long responses get to be sent before a revoked token's connection is closed.
 const LAST_WORDS: std::time::Duration = std::time::Duration::from_millis(100);
-/// How often connections are ended for what they hold, at most.
+/// The minimum interval between evictions for exceeded quotas.
 const SHED_EVERY: std::time::Duration = std::time::Duration::from_millis(10);
-/// How often it is looked whose token has expired.
+/// The interval between checks for expired tokens.
 const EXPIRY_LOOK: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// The connections of one node.
+/// Tracks all connections and requests of one node, and enforces their limits.
 #[derive(Debug)]
 pub struct Room {
-    door: Arc<Door>,
+    door: Arc<Authenticator>,
     began: Instant,
     connections_max: usize,
     guests: Mutex<Guests>,
     strangers: strangers::Strangers,
-    /// Somebody has left.
+    /// Notified when a connection closes or becomes idle.
     left: Notify,
-    /// Connections of callers with a call at work.
+    /// Connections with an active client request.
     callers: AtomicUsize,
-    /// Bytes of requests that are being received or answered.
+    /// Bytes of requests that are being received or processed.
     bytes: AtomicUsize,
     shares: shares::ByToken<Share>,
-    /// A token holds more than its share.
+    /// Notified when a token exceeds its memory quota.
     over: Arc<Notify>,
-    /// Connections of anybody with a call at work.
+    /// Connections with any active request.
     busy: AtomicUsize,
-    /// From which second of the room's life on a refusal is logged again.
+    /// The next second, counted from `started`, in which a refusal may be logged.
     tells_from: AtomicU64,
-    /// Connections to the leader that streams of callers have for themselves.
+    /// Permits for the connections over which streams are proxied from the leader.
     outgoing: Arc<Semaphore>,
 }
 
@@ -88,56 +86,56 @@ struct Guests {
     here: BTreeMap<u64, Arc<Guest>>,
 }
 
-/// One connection.
+/// The limiter's record of one connection.
 #[derive(Debug)]
 pub struct Guest {
     room: Arc<Room>,
-    /// Calls at work: of everybody, and of callers alone.
+    /// Active requests: all of them, and those of clients.
     calls: AtomicUsize,
     asked: AtomicUsize,
-    /// Since when none is, in milliseconds of the room's life.
+    /// When the last request ended, in milliseconds since the limiter started.
     quiet_since: AtomicU64,
-    /// It has to leave: its reads and writes end.
+    /// Once this is set, reads return end of file and writes fail.
     leaves: AtomicBool,
     reader: AtomicWaker,
-    /// It has shown the cluster's key.
+    /// The client presented a node certificate, or connected through the admin socket.
     shows_key: AtomicBool,
-    /// Whoever has shown a token there.
+    /// The access tokens that have been used on this connection.
     callers: Mutex<Vec<Caller>>,
     tabs: shares::ByToken<Tab>,
 }
 
-/// Why a call is refused that somebody else's calls leave no room for.
+/// The limit that made the node refuse a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crowded {
-    /// So many connections of callers have calls at work.
+    /// This many connections have active requests.
     Connections(usize),
-    /// The requests under way weigh too much.
+    /// The node's limit on request bytes.
     Bytes,
-    /// Those of this token do.
+    /// The token's limit on request bytes.
     Share,
-    /// The calls of this token hold nearly all of its share.
+    /// The token has nearly used up its memory quota.
     Held,
-    /// This token follows so many logs and events.
+    /// The token has this many log and event streams.
     Streams(usize),
 }
 
-/// How many connections each of `nodes` in this process may hold; `None` when there are too few
-/// files for any.
+/// The connection limit for each of `nodes` nodes in a process that may open `files` files. `None`
+/// if that is too few.
 pub fn connections(files: usize, nodes: usize) -> Option<usize> {
     let files = (files / nodes.max(1)).saturating_sub(FILES_RESERVED);
-    // Two of five files are for output that is passed on from the leader.
+    // The other 40% are for output that is proxied from the leader.
     let each = (files * 3 / 5).min(CONNECTIONS_MAX);
     (each >= CONNECTIONS_MIN).then_some(each)
 }
 
-/// The fewest open files with which `nodes` start.
+/// The lowest open file limit with which a process can run `nodes` nodes.
 pub const fn files_min(nodes: usize) -> usize {
     nodes * (FILES_RESERVED + CONNECTIONS_MIN * 5 / 3 + 1)
 }
 
 impl Room {
-    pub fn new(connections_max: usize, door: Arc<Door>) -> Arc<Self> {
+    pub fn new(connections_max: usize, door: Arc<Authenticator>) -> Arc<Self> {
         Arc::new(Self {
             door,
             began: Instant::now(),
@@ -155,19 +153,18 @@ impl Room {
         })
     }
 
-    /// Who comes in here.
-    pub(crate) const fn door(&self) -> &Arc<Door> {
+    pub(crate) const fn door(&self) -> &Arc<Authenticator> {
         &self.door
     }
 
-    /// Ends the connections of those whose token was taken back or has expired, or holds too much, for as
-    /// long as it is awaited.
+    /// Evicts the connections of tokens that are revoked, expired or over their quota. Runs until
+    /// it is dropped.
     pub(crate) async fn send_away(&self) {
         let shed = async {
             loop {
                 self.over.notified().await;
                 self.shed();
-                // All connections are looked at for it.
+                // `shed` scans all connections, so it is rate-limited.
                 tokio::time::sleep(SHED_EVERY).await;
             }
         };
@@ -177,7 +174,8 @@ impl Room {
     async fn turn_away(&self) {
         let mut changes = self.door.changes();
         loop {
-            // What was being answered still has to leave: whoever takes his own token back hears of it.
+            // Let responses be sent first, so that a client that revokes its own token gets the
+            // reply.
             tokio::time::sleep(LAST_WORDS).await;
             for guest in self.guests().here.values() {
                 let callers = guest.callers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -190,12 +188,11 @@ impl Room {
         }
     }
 
-    /// Places for connections that this node makes for its callers' streams.
     pub(crate) fn outgoing(&self) -> Arc<Semaphore> {
         self.outgoing.clone()
     }
 
-    /// Takes a connection in; the number is its own.
+    /// Registers a connection, and returns its id.
     fn enter(self: &Arc<Self>) -> (u64, Arc<Guest>) {
         let guest = Arc::new(Guest {
             room: self.clone(),
@@ -215,7 +212,7 @@ impl Room {
         (number, guest)
     }
 
-    /// Waits until another connection fits, for which the quietest leaves.
+    /// Waits until another connection fits, evicting the longest-idle one if necessary.
     async fn make_room(&self) {
         loop {
             let left = self.left.notified();
@@ -226,8 +223,8 @@ impl Room {
         }
     }
 
-    /// Whether every place is taken. Then the quietest guest has been told to leave, unless one is
-    /// on its way out.
+    /// Whether the limit is reached. If so, this evicts the longest-idle connection, unless an
+    /// eviction is already in progress.
     fn is_full(&self) -> bool {
         let guests = self.guests();
         if guests.here.len() < self.connections_max {
@@ -264,7 +261,6 @@ impl Room {
         self.guests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many connections fit.
     pub(crate) const fn connections_max(&self) -> usize {
         self.connections_max
     }
@@ -277,7 +273,7 @@ impl Room {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Takes `bytes` of a request in.
+    /// Counts `bytes` of a request against the node's and the token's limits.
     fn weigh(&self, bytes: usize, context: &RequestContext) -> Result<(), Crowded> {
         let add = |to: &AtomicUsize| to.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let (all, share) =
@@ -298,7 +294,7 @@ impl Room {
         }
     }
 
-    /// One line a second, so that nobody fills a disk with them.
+    /// Allows one log line per second, so that refused requests cannot fill the disk.
     fn may_tell(&self) -> bool {
         let second = self.now() / 1_000;
         self.tells_from.fetch_max(second + 1, Ordering::Relaxed) <= second
@@ -306,7 +302,8 @@ impl Room {
 }
 
 impl Guest {
-    /// A call begins to be worked at. Callers can be too many, and workers that show a token.
+    /// Counts a request as active. Clients can be refused, and so can workers that use an access
+    /// token.
     fn work(&self, is_caller: bool, caller: &Caller) -> Result<(), Crowded> {
         let (room, administers) = (&self.room, caller.administers());
         let busy = room.busy.load(Ordering::Relaxed);
@@ -328,7 +325,7 @@ impl Guest {
         Ok(())
     }
 
-    /// It is over.
+    /// Counts an active request as finished.
     fn rest(&self, is_caller: bool) {
         if is_caller {
             self.rest_of_caller();
@@ -336,7 +333,7 @@ impl Guest {
         self.quiet_since.store(self.room.now(), Ordering::Relaxed);
         if self.calls.fetch_sub(1, Ordering::Relaxed) == 1 {
             self.room.busy.fetch_sub(1, Ordering::Relaxed);
-            // Whoever waits for a place may have this one.
+            // A waiting accept can now evict this connection.
             self.room.left.notify_waiters();
         }
     }
@@ -347,16 +344,16 @@ impl Guest {
         }
     }
 
-    /// Who has come in over this connection.
+    /// Authenticates and authorizes a request on this connection, and returns its context.
     pub(crate) fn admit<B>(
         &self,
-        needs: Needs,
+        needs: Permission,
         request: &hyper::Request<B>,
     ) -> Result<RequestContext, Fault> {
         let (headers, method, path) = (request.headers(), request.method(), request.uri().path());
         let path = &path[..path.floor_char_boundary(200)];
         let shows_key = self.shows_key.load(Ordering::Relaxed);
-        // Only a node passes calls on, whatever others say.
+        // Only a node can forward requests, so the header is ignored for other clients.
         let passed_on = shows_key && headers.contains_key(FORWARDED);
         let caller = self.room.door.admit((shows_key, passed_on), needs, headers);
         let context = caller.and_then(|caller| match passed_on {
@@ -373,7 +370,7 @@ impl Guest {
         })?;
         context.quota = self.tab(&context.caller);
         let caller = &context.caller;
-        let grave = matches!(needs, Needs::Everything(Role::Operate | Role::Admin));
+        let grave = matches!(needs, Permission::Unscoped(Role::Operate | Role::Admin));
         if let Some(actor) = caller.name().filter(|_| grave && !passed_on) {
             tracing::info!(actor, %method, path, "cluster-wide request authorized");
         }

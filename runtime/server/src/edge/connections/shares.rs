@@ -1,4 +1,5 @@
-//! Each token has a share of the room, but for those of administrators: they are who takes a token back.
+//! Creates and enforces the quota of each access token. Admin tokens have none, so that they can
+//! always revoke another token.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -11,7 +12,7 @@ use super::{Guest, Room};
 use crate::edge::context::Caller;
 use crate::edge::quota::{Share, Tab};
 
-/// By the names of tokens.
+/// A map keyed by token name.
 pub(super) type ByToken<T> = Mutex<BTreeMap<Box<str>, Arc<T>>>;
 
 pub(super) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -19,7 +20,8 @@ pub(super) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Guest {
-    /// Where it is noted what a caller holds over this connection.
+    /// The caller's quota on this connection, created on first use. `None` if the caller has no
+    /// quota.
     pub(super) fn tab(&self, caller: &Caller) -> Option<Arc<Tab>> {
         let Caller::Holder(holder) = caller else { return None };
         if caller.administers() {
@@ -39,17 +41,18 @@ impl Guest {
 }
 
 impl Room {
-    /// Streams of one token. Each may have a connection of its own, from here to the leader too.
+    /// The limit on one token's streams. Each can use one incoming connection and one to the
+    /// leader.
     pub(super) fn streams_max(&self) -> usize {
         TOKEN_STREAMS_MAX.min(self.callers_max() / 2)
     }
 
-    /// Forgets the shares that no connection has.
+    /// Drops the quotas that are no longer in use.
     pub(super) fn tidy_shares(&self) {
         lock(&self.shares).retain(|_, share| Arc::strong_count(share) > 1);
     }
 
-    /// Ends the heaviest connections of each token that holds more than its share, until it would not.
+    /// Evicts the largest connections of each token that exceeds its quota, until the rest fit.
     pub(super) fn shed(&self) {
         let mut over = lock(&self.shares).clone();
         over.retain(|_, share| share.excess() > 0);
@@ -58,7 +61,7 @@ impl Room {
             let held =
                 |guest: &Arc<Guest>| Some((lock(&guest.tabs).get(&token)?.held(), guest.clone()));
             let mut guests: Vec<_> = self.guests().here.values().filter_map(held).collect();
-            // Those that are on their way out count first.
+            // Connections that are already being evicted count first.
             guests.sort_unstable_by_key(|(held, guest)| {
                 (guest.leaves.load(Ordering::Relaxed), *held)
             });

@@ -1,5 +1,6 @@
-//! Whoever shows nothing at a closed door is answered too: with the page, or with a refusal. An answer that he
-//! never reads holds up to half a MiB, so only the latest few may still be on their way.
+//! Limits the memory that unauthenticated clients can hold on a secured node. They get responses
+//! too, such as the web UI or a refusal, and each unread one holds up to 512 KiB. Only the
+//! connections with the most recent such requests are kept.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -7,16 +8,17 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use super::Guest;
 
-/// Requests without a token whose connections stay.
+/// How many of the latest unauthenticated requests keep their connections open.
 const KEPT: usize = 512;
-/// So many bytes count as one.
+/// This many received bytes count as one request.
 pub(super) const KNOCK_BYTES: usize = 128 << 10;
 
-/// Who has made them, oldest first.
+/// The connections of the latest unauthenticated requests, oldest first.
 pub(super) type Strangers = Mutex<VecDeque<Weak<Guest>>>;
 
 impl Guest {
-    /// It asks, perhaps without a token. Whoever did so long ago, and has shown none since, leaves.
+    /// Records a request if this connection has never authenticated, and evicts the unauthenticated
+    /// connection whose request drops out of the list.
     pub fn knocks(self: &Arc<Self>) {
         if !self.is_stranger() {
             return;

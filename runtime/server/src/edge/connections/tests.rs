@@ -1,4 +1,4 @@
-//! A room by itself, without connections.
+//! Tests of the connection limiter without sockets.
 
 use dtask_core::pass::Pass;
 
@@ -6,10 +6,11 @@ use super::*;
 use crate::edge::quota::Weight;
 
 fn holder(name: &str, role: Role) -> Caller {
-    let (door, (kinds, queues, made_at, until)) = (Door::open(), Default::default());
+    let (door, (kinds, queues, made_at, until)) =
+        (Authenticator::unauthenticated(), Default::default());
     let pass = Pass { hash: [1; 32], role, kinds, queues, inside: false, made_at, until };
     door.learn([(name.into(), pass)].into());
-    Caller::Holder(door.holder(&[1; 32]).expect("it was just learnt"))
+    Caller::Holder(door.holder(&[1; 32]).expect("the token was just added"))
 }
 
 fn context(guest: &Guest, caller: &Caller) -> RequestContext {
@@ -17,15 +18,15 @@ fn context(guest: &Guest, caller: &Caller) -> RequestContext {
 }
 
 #[test]
-fn who_holds_more_than_his_share_loses_his_heaviest_connections_and_nobody_else_does() {
-    let room = Room::new(CONNECTIONS_MIN, Door::open());
+fn token_over_quota_loses_only_its_own_largest_connections() {
+    let room = Room::new(CONNECTIONS_MIN, Authenticator::unauthenticated());
     let [thief, other] = ["thief", "other"].map(|name| holder(name, Role::Read));
     let hold = |tenths: usize, caller| {
         let guest = room.enter().1;
         (Weight::on(guest.tab(caller).as_ref(), TOKEN_HELD_BYTES_MAX / 10 * tenths), guest)
     };
     let held = [hold(1, &thief), hold(6, &thief), hold(5, &thief), hold(9, &other)];
-    // The second look finds the same one on its way out.
+    // The second pass finds the same connection already being evicted.
     for _ in 0..2 {
         room.shed();
         let leave = held.each_ref().map(|(_, guest)| guest.leaves.load(Ordering::Relaxed));
@@ -34,8 +35,8 @@ fn who_holds_more_than_his_share_loses_his_heaviest_connections_and_nobody_else_
 }
 
 #[test]
-fn a_token_follows_so_much_and_no_more_until_a_stream_ends() {
-    let room = Room::new(CONNECTIONS_MIN, Door::open());
+fn token_streams_are_limited_until_one_ends() {
+    let room = Room::new(CONNECTIONS_MIN, Authenticator::unauthenticated());
     let [thief, other] = ["thief", "other"].map(|name| holder(name, Role::Read));
     let guest = room.enter().1;
     let follow = |caller| Call::new(guest.clone(), Kind::Stream, context(&guest, caller));
@@ -47,8 +48,8 @@ fn a_token_follows_so_much_and_no_more_until_a_stream_ends() {
 }
 
 #[test]
-fn no_token_leaves_others_without_bytes_or_an_administrator_without_a_place() {
-    let room = Room::new(CONNECTIONS_MIN, Door::open());
+fn one_token_cannot_starve_others_or_an_administrator() {
+    let room = Room::new(CONNECTIONS_MIN, Authenticator::unauthenticated());
     let [thief, other] = ["thief", "other"].map(|name| holder(name, Role::Worker));
     let admin = holder("ops", Role::Admin);
     let weigh = |bytes, caller| room.weigh(bytes, &context(&room.enter().1, caller));
@@ -62,8 +63,8 @@ fn no_token_leaves_others_without_bytes_or_an_administrator_without_a_place() {
 }
 
 #[tokio::test]
-async fn whoever_waits_for_a_place_gets_that_of_a_connection_that_falls_quiet() {
-    let room = Room::new(1, Door::open());
+async fn waiting_accept_evicts_a_connection_that_becomes_idle() {
+    let room = Room::new(1, Authenticator::unauthenticated());
     let (number, guest) = room.enter();
     guest.work(false, &Caller::Anybody).expect("peers and workers are never too many");
     let next = room.make_room();
@@ -71,7 +72,7 @@ async fn whoever_waits_for_a_place_gets_that_of_a_connection_that_falls_quiet() 
     for leaves in [false, true] {
         tokio::select! {
             biased;
-            () = &mut next => panic!("the only place is taken"),
+            () = &mut next => panic!("the only connection slot is in use"),
             () = std::future::ready(()) => {}
         }
         assert_eq!(guest.leaves.load(Ordering::Relaxed), leaves);

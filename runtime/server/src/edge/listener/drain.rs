@@ -1,7 +1,7 @@
-//! What is left of a request's body when the answer needs none of it: a refusal, mostly.
+//! Reads the unused rest of a small request body, typically after a refusal.
 //!
-//! HTTP/2 resets a stream whose body nobody wants, and some callers then report that in place of the answer.
-//! So what is small is read to its end.
+//! HTTP/2 resets a stream whose body is dropped unread, and some clients then report the reset
+//! instead of the response.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -11,17 +11,15 @@ use std::time::Duration;
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 use tokio::time::timeout;
 
-/// The longest rest that is read…
+/// A body with more bytes left is not drained.
 const BYTES_MAX: u64 = 64 << 10;
-/// … and for how long.
 const TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A body that is read to its end, whoever drops it.
+/// A request body that is read to its end in the background when it is dropped.
 #[derive(Debug)]
 pub(super) struct Rest(Option<Incoming>);
 
 impl Rest {
-    /// A request's.
     pub(super) const fn new(body: Incoming) -> Self {
         Self(Some(body))
     }

@@ -21,7 +21,7 @@ use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Pr
 
 use super::Socket;
 use super::drain::Rest;
-use crate::edge::authz::Needs;
+use crate::edge::authz::Permission;
 use crate::edge::connections::{self, Answered, Call, Guest, Kind, Received};
 use crate::edge::context::RequestContext;
 
@@ -41,7 +41,7 @@ pub(crate) fn compress(router: Router) -> Router {
 /// [`RequestContext`]. `route` is the required permission and the matching RPC, or `None` for a
 /// public route.
 pub(crate) async fn admit_http(
-    route: Option<(Needs, Option<Rpc>)>,
+    route: Option<(Permission, Option<Rpc>)>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, Fault> {

@@ -14,9 +14,9 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::grpc::{grpc_context, grpc_router, request_releaser, serve_grpc};
 pub(crate) use self::http::{admit_http, compress, serve_http};
-use super::authn::Door;
+use super::authn::Authenticator;
 use super::connections::Room;
-pub(super) use super::tls::Locks;
+pub(super) use super::tls::ServerTls;
 
 /// One port of a node. It is bound early, so that a port in use is reported before anything starts.
 #[derive(Debug)]
@@ -29,11 +29,11 @@ pub struct Socket {
 }
 
 /// The authenticator of the node that owns `socket`.
-pub fn door(socket: &Socket) -> Arc<Door> {
+pub fn authenticator(socket: &Socket) -> Arc<Authenticator> {
     socket.room.door().clone()
 }
 
 /// Permits for the connections that the node opens to proxy streams from the leader.
-pub fn outgoing(socket: &Socket) -> Arc<Semaphore> {
+pub fn proxy_permits(socket: &Socket) -> Arc<Semaphore> {
     socket.room.outgoing()
 }

@@ -1,5 +1,6 @@
-//! The encrypted side of a closed door. Our own programs ask for [`NODE`] and get the certificate of
-//! that name; everybody else gets one with the node's names, the cluster's or the organisation's own.
+//! The server side of TLS. DTask's own nodes, workers and clients request the server name [`NODE`]
+//! and get the node certificate. All others get a certificate for the node's host names, either
+//! derived from the cluster key or supplied by the operator.
 
 #[cfg(test)]
 mod tests;
@@ -19,29 +20,31 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::{Acceptor, NoServerSessionStorage};
 use tokio_rustls::server::TlsStream;
 
-/// Both faces of a node.
+/// The TLS configurations of a secured node: `internal` for DTask's own programs, which may present
+/// a node certificate, and `public` for browsers and other clients.
 #[derive(Debug)]
-pub struct Locks {
+pub struct ServerTls {
     inner: Arc<ServerConfig>,
     outer: Arc<ServerConfig>,
-    /// For the access files of callers.
+    /// The CA certificates as PEM, for access files.
     authorities: String,
-    /// The organisation's own certificates, by their options.
+    /// The certificates that the operator must renew, each with the option that names its file.
     watched: Vec<(&'static str, Arc<Shown>)>,
 }
 
-/// What others are shown.
+/// Describes the certificate for browsers and other third-party clients.
 #[derive(Debug, Default)]
 pub struct Outer {
-    /// Names and addresses by which they reach the node.
+    /// The host names and IP addresses under which clients reach the node.
     pub names: Vec<String>,
-    /// The organisation's own certificate and its key.
+    /// The files of the operator's own certificate chain and its private key.
     pub own: Option<(PathBuf, PathBuf)>,
 }
 
-impl Locks {
+impl ServerTls {
     /// # Errors
-    /// In words: a key or certificate that cannot be used.
+    ///
+    /// A message that says which key or certificate cannot be used.
     pub fn new(papers: Papers, Outer { names, own }: Outer) -> Result<Self, String> {
         let wrong = |error: &dyn std::fmt::Display| format!("cannot configure TLS: {error}");
         let Papers { authorities, inner, keys } = papers;
@@ -62,7 +65,7 @@ impl Locks {
             .with_client_cert_verifier(judge)
             .with_cert_resolver(inner);
         inner.alpn_protocols = vec![b"h2".to_vec()];
-        // A ticket would outlive a key that was withdrawn.
+        // A session ticket would stay valid after the cluster key is rotated.
         inner.session_storage = Arc::new(NoServerSessionStorage {});
         inner.send_tls13_tickets = 0;
         let mut outer = ServerConfig::builder_with_provider(provider())
@@ -74,38 +77,39 @@ impl Locks {
         Ok(Self { inner: Arc::new(inner), outer: Arc::new(outer), authorities, watched })
     }
 
-    /// Certificates that somebody has to renew, a line each.
+    /// One warning for each certificate that expires soon or could not be reloaded.
     pub fn troubles(&self) -> impl Iterator<Item = String> {
         self.watched.iter().filter_map(|(option, shown)| {
             Some(format!("the {option} certificate {}", shown.trouble()?))
         })
     }
 
-    /// The authorities that callers should trust, as PEM.
+    /// The CA certificates that clients should trust, as PEM.
     pub(crate) fn authorities(&self) -> &str {
         &self.authorities
     }
 
-    /// P11.5: a thread works at one handshake at a time, and lets its other tasks go between two. Nobody
-    /// waits for the network while it is his turn.
+    /// Waits for this thread's handshake permit. A thread computes one handshake at a time and runs
+    /// its other tasks in between (P11.5). Do not wait for the network while holding the permit.
     pub(crate) async fn turn() -> OwnedMutexGuard<()> {
         thread_local!(static TURNS: Arc<Mutex<()>> = Arc::default());
         TURNS.with(Arc::clone).lock_owned().await
     }
 
-    /// Agrees with whoever has connected on how to speak, and tells whether he is a node.
+    /// Performs the TLS handshake. The flag is true if the client presented a node certificate.
     pub(crate) async fn open<S>(&self, stream: S) -> std::io::Result<(TlsStream<S>, bool)>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        // A browser that is asked for a certificate opens a dialogue.
+        // Only DTask's own programs are asked for a certificate, because a browser would show a
+        // dialog.
         let ours = start.client_hello().server_name() == Some(NODE);
         let config = if ours { &self.inner } else { &self.outer };
         let stream = {
             let _turn = Self::turn().await;
             tokio::task::yield_now().await;
-            // Agrees on a key and signs, before anything is awaited.
+            // This does the key exchange and the signature synchronously.
             start.into_stream(config.clone())
         };
         let stream = stream.await?;

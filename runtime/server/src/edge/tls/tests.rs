@@ -1,4 +1,4 @@
-//! Both sides of a closed door, over a pipe in memory.
+//! Tests of TLS handshakes over an in-memory pipe, and of key files.
 
 use std::sync::Arc;
 
@@ -8,16 +8,16 @@ use dtask_client::credentials::tls::{ClientTls, NODE};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::{Locks, Outer};
+use super::{Outer, ServerTls};
 
 fn keys(texts: &[&str]) -> Keys {
     Keys::parse(&texts.concat()).expect("they were made here")
 }
 
-/// Whether both come to terms, and what the node then knows of its caller.
+/// Whether the server recognizes the client as a node. `None` if the handshake fails.
 async fn meets(node: Keys, authority: &str, shown: Option<Keys>) -> Option<bool> {
     let papers = |keys| Papers::of(keys).expect("the key is good");
-    let locks = Locks::new(papers(node), Outer::default()).expect("the key is good");
+    let locks = ServerTls::new(papers(node), Outer::default()).expect("the key is good");
     let shown = shown.map(|keys| papers(keys).inner as _);
     let config = ClientTls::new(authority, shown).expect("the authority is one").config;
     let (near, far) = tokio::io::duplex(1 << 16);
@@ -29,7 +29,7 @@ async fn meets(node: Keys, authority: &str, shown: Option<Keys>) -> Option<bool>
 }
 
 #[tokio::test]
-async fn nodes_of_one_key_know_each_other_while_it_is_changed() {
+async fn nodes_trust_each_other_during_key_rotation() {
     let [old, new] = [(); 2].map(|()| Keys::fresh().expect("there is randomness"));
     let authority = |texts: &[&str]| keys(texts).authorities().expect("the keys are good");
     let (old_first, new_first) = ([&*old, &*new], [&*new, &*old]);
@@ -42,16 +42,16 @@ async fn nodes_of_one_key_know_each_other_while_it_is_changed() {
             assert_eq!(met, Some(true));
         }
     }
-    // A caller with a token believes the node, and has proven nothing yet.
+    // A client with only an access token trusts the node, and is not a node itself.
     assert_eq!(meets(keys(&[&old]), &authority(&[&old]), None).await, Some(false));
-    // A node of another cluster is none.
+    // The handshake with a node of another cluster fails.
     assert_eq!(meets(keys(&[&old]), &authority(&[&new]), None).await, None);
     let foreign = keys(&[&new]);
     assert_eq!(meets(keys(&[&old]), &authority(&[&old]), Some(foreign)).await, None);
 }
 
 #[test]
-fn file_that_others_can_read_is_no_secret() {
+fn key_file_that_others_can_read_is_refused() {
     use std::os::unix::fs::PermissionsExt as _;
 
     let folder = tempfile::tempdir().expect("a temporary directory");
@@ -77,23 +77,23 @@ fn only_a_key_file_that_root_owns_may_be_readable_by_its_group() {
 }
 
 #[test]
-fn what_is_derived_from_the_key_is_judged_without_a_clock() {
+fn derived_certificates_are_verified_at_a_fixed_time() {
     let key = Keys::fresh().expect("there is randomness");
     let authority = keys(&[&key]).authorities().expect("the key is good");
     let clock = dtask_client::credentials::trust::clock(&authority).expect("the authority is one");
     assert_eq!(clock.current_time().map(|now| now.as_secs()), Some(2_000_000_000));
 }
 
-/// P11.5: however many have said their first words, other tasks go on between two answers.
+/// P11.5: however many ClientHellos are waiting, other tasks run between two handshakes.
 #[tokio::test]
-async fn handshakes_let_other_tasks_go_on() {
+async fn handshakes_yield_to_other_tasks() {
     use futures_util::FutureExt as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     let key = Keys::fresh().expect("there is randomness");
     let papers = Papers::of(keys(&[&key])).expect("the key is good");
     let config = ClientTls::new(&papers.authorities, None).expect("the authority is one").config;
-    let locks = Arc::new(Locks::new(papers, Outer::default()).expect("the key is good"));
+    let locks = Arc::new(ServerTls::new(papers, Outer::default()).expect("the key is good"));
     let (name, mut words) = (ServerName::try_from(NODE).expect("it is a name"), Vec::new());
     let caller = tokio_rustls::rustls::ClientConnection::new(config, name);
     caller.expect("it begins").write_tls(&mut words).expect("it is memory");

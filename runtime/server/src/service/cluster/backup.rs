@@ -1,4 +1,4 @@
-//! Backups: everything that was agreed before the call, as one file.
+//! Streams a backup of everything that was committed before the request.
 
 use bytes::Bytes;
 use dtask_client::api::Fault;
@@ -8,11 +8,11 @@ use crate::convert::rejected;
 use crate::host::inbox::Pieces;
 use crate::service::{Api, odd};
 
-/// A backup on its way to its caller.
+/// The pieces of a backup file, in order.
 pub struct BackupReader(Option<Pieces>);
 
 impl Api {
-    /// Takes a backup of this node's state, which has caught up with the cluster's first.
+    /// Starts a backup of this node's state, once the node has caught up with the leader.
     pub async fn backup(&self) -> Result<BackupReader, Fault> {
         let mut pieces = self.node.follow(Request::Backup, self.context.quota.clone()).await?;
         match pieces.next().await {
@@ -28,7 +28,7 @@ impl Api {
 }
 
 impl BackupReader {
-    /// The next piece; `None` when the file is whole.
+    /// The next piece, or `None` when the file is complete.
     pub async fn next(&mut self) -> Option<Result<Bytes, Fault>> {
         let reply = self.0.as_mut()?.next().await;
         let piece = match reply {

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, and who leads it (P13).
+//! Membership changes and leadership transfer (P13).
 
 use dtask_client::address;
 use dtask_client::api::Fault;
@@ -12,7 +12,7 @@ use dtask_proto::v1::peer_service_client::PeerServiceClient;
 use crate::service::{Api, No, odd};
 
 impl Api {
-    /// Lets a node with an empty disk into the cluster.
+    /// Adds a node with an empty data directory to the cluster.
     pub async fn join(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, Fault> {
         let joined = self.let_in(&request).await;
         let forward = |channel| async move {
@@ -21,7 +21,7 @@ impl Api {
         self.or_leader_over(joined, forward).await
     }
 
-    /// Removes a node; answered when it may be switched off.
+    /// Removes a node. The response means that it can be shut down.
     pub async fn remove_node(&self, request: v1::RemoveNodeRequest) -> Result<v1::Cluster, Fault> {
         let wish = MemberWish::Remove { node: NodeId(request.id) };
         let removed = self.change_members(Request::Members(wish)).await;
@@ -31,7 +31,7 @@ impl Api {
         self.shown_here(self.or_leader_over(removed, forward).await).await
     }
 
-    /// Lets so many nodes vote.
+    /// Sets the number of voting nodes.
     pub async fn set_seats(&self, request: v1::SetSeatsRequest) -> Result<v1::Cluster, Fault> {
         let wish = MemberWish::Seats { count: request.seats };
         let set = self.change_members(Request::Members(wish)).await;
@@ -41,7 +41,6 @@ impl Api {
         self.shown_here(self.or_leader_over(set, forward).await).await
     }
 
-    /// Lets another node lead.
     pub async fn transfer_leader(
         &self,
         request: v1::TransferLeaderRequest,

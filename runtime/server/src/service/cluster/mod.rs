@@ -1,4 +1,5 @@
-//! Calls about what tasks run in: nodes, queues, workers, tokens, backups.
+//! API operations on the cluster itself: nodes, queues, workers, access tokens, settings and
+//! backups.
 
 pub(super) mod backup;
 mod members;

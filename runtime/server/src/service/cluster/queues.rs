@@ -1,4 +1,4 @@
-//! What queues, and the whole cluster, let start: pauses and limits that touch no task.
+//! Lists, pauses and limits queues, and pauses the whole cluster. None of this changes a task.
 
 use dtask_client::api::Fault;
 use dtask_core::ask::{Reply, Request};
@@ -18,14 +18,14 @@ use crate::service::writes::edit::missed;
 use crate::service::{Api, No, odd};
 
 impl Api {
-    /// Queues that are paused or limited, or have ready or running runs.
+    /// Lists the queues that are paused or limited, or have ready or running runs.
     pub async fn queues(
         &self,
         request: v1::ListQueuesRequest,
     ) -> Result<v1::ListQueuesResponse, Fault> {
         match self.ask_here(Request::Queues { stale: request.stale }).await? {
             Reply::Queues(queues) => {
-                // The one without a name is the cluster, which says so itself.
+                // The entry with the empty name is the cluster's own pause state.
                 let queues = queues.into_iter().filter(|queue| !queue.name.is_empty());
                 // Only the leader knows the workers. Without one, the queues are listed without them.
                 let known = if request.stale { None } else { self.list_workers(false).await.ok() };
@@ -39,7 +39,7 @@ impl Api {
         }
     }
 
-    /// Lets a queue start nothing.
+    /// Stops a queue from starting runs.
     pub async fn pause_queue(
         &self,
         mut request: v1::PauseQueueRequest,
@@ -52,7 +52,6 @@ impl Api {
         self.or_leader_over(paused, forward).await
     }
 
-    /// Lets a queue go on.
     pub async fn resume_queue(
         &self,
         mut request: v1::ResumeQueueRequest,
@@ -65,7 +64,7 @@ impl Api {
         self.or_leader_over(resumed, forward).await
     }
 
-    /// Bounds how many attempts of a queue run at once, or start in a while.
+    /// Sets a queue's concurrency and rate limits.
     pub async fn limit_queue(
         &self,
         mut request: v1::LimitQueueRequest,
@@ -78,7 +77,7 @@ impl Api {
         self.or_leader_over(limited, forward).await
     }
 
-    /// Lets nothing start and nothing fire.
+    /// Stops all runs from starting and all schedules from firing.
     pub async fn pause_cluster(
         &self,
         request: v1::PauseClusterRequest,
@@ -90,7 +89,6 @@ impl Api {
         self.shown_here(self.or_leader_over(paused, forward).await).await
     }
 
-    /// Lets the cluster go on.
     pub async fn resume_cluster(
         &self,
         request: v1::ResumeClusterRequest,
@@ -106,8 +104,8 @@ impl Api {
         self.shown_here(self.or_leader_over(resumed, forward).await).await
     }
 
-    /// The cluster as this node sees it once it has applied what the leader did: whoever looks here next
-    /// sees that too.
+    /// Replaces the leader's response with this node's view once it has applied the change, so that
+    /// the client's next read here sees it too.
     pub(super) async fn shown_here(
         &self,
         done: Result<v1::Cluster, Fault>,
@@ -135,7 +133,7 @@ impl Api {
         Ok(self.cluster().await?)
     }
 
-    /// The empty name is the whole cluster.
+    /// Pauses a queue, or resumes it if `pause` is `None`. The empty name means the whole cluster.
     async fn set_valve(&self, queue: &str, pause: Option<&str>) -> Result<v1::Queue, No> {
         check_note(pause.unwrap_or_default())?;
         let question = Request::Valve { queue: queue.into(), pause: pause.map(Into::into) };

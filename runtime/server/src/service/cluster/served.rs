@@ -1,4 +1,4 @@
-//! Which workers can take the work of a queue.
+//! Determines which workers can run a queue's ready tasks.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use dtask_proto::v1;
 
 use crate::convert::views;
 
-/// Worker names that one queue lists.
+/// The most worker names that are listed for one queue.
 const NAMED_MAX: usize = 20;
 
 /// A queue with the workers that can run its tasks.

@@ -1,5 +1,5 @@
-//! Tokens: made, listed and taken back. What the cluster agrees on are their hashes, and what each allows
-//! (P12.1).
+//! Creates, lists and revokes access tokens. The cluster replicates only each token's hash and
+//! permissions (P12.1).
 
 use dtask_client::api::{Fault, Reason, when};
 use dtask_core::ask::{Reply, Request};
@@ -17,7 +17,7 @@ use crate::edge::listener;
 use crate::service::{Api, No, odd};
 
 impl Api {
-    /// Makes a token. Its text is told here and nowhere else.
+    /// Creates an access token. This response is the only place where its secret appears.
     pub async fn create_token(
         &self,
         mut request: v1::CreateTokenRequest,
@@ -57,7 +57,7 @@ impl Api {
         })
     }
 
-    /// All tokens, by name.
+    /// Lists all access tokens, sorted by name.
     pub async fn tokens(&self) -> Result<v1::ListTokensResponse, Fault> {
         self.applied().await?;
         let passes = self.status.door().passes();
@@ -65,7 +65,6 @@ impl Api {
         Ok(v1::ListTokensResponse { tokens })
     }
 
-    /// Takes a token back.
     pub async fn revoke_token(
         &self,
         request: v1::RevokeTokenRequest,
@@ -91,7 +90,7 @@ impl Api {
     }
 }
 
-/// What a request wants a token to allow.
+/// Validates the requested permissions, and returns them as a grant without a hash.
 fn asked_for(request: &v1::CreateTokenRequest) -> Result<Pass, Fault> {
     let check = |field, word: &str| {
         if word.is_empty() {
@@ -150,7 +149,7 @@ fn asked_for(request: &v1::CreateTokenRequest) -> Result<Pass, Fault> {
     })
 }
 
-/// The queues of a token share a namespace, which is its own.
+/// Checks that a token's queues all lie in one namespace, which becomes the token's.
 fn check_queues(queues: &[String]) -> Result<(), Fault> {
     let home = queues.first().map_or("", |queue| namespace::of(queue));
     if !home.is_empty() {
@@ -217,7 +216,7 @@ fn view(name: &str, pass: &Pass) -> v1::AccessToken {
     }
 }
 
-/// The state speaks of ids as if all were tasks'.
+/// Rewords an id conflict, whose message assumes that the id is a task's.
 fn named_before(no: No) -> No {
     match no {
         No::Refused(Fault(error)) if error.reason == Reason::IdConflict.word() => {

@@ -1,4 +1,4 @@
-//! The workers: who is there, and letting one end.
+//! Lists and drains workers.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use crate::convert::views;
 use crate::service::forward::Kind;
 use crate::service::{Api, No, odd};
 
-/// How long a worker may take to say that it has heard: several round trips, and an election.
+/// How long a worker gets to acknowledge a drain: several round trips and an election.
 const HEARD_MAX: Duration = Duration::from_secs(10);
-/// How often it is looked whether it has: about a round trip.
+/// The interval between checks for that acknowledgement, about one round trip.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Api {
-    /// Connected workers, as the leader knows them.
+    /// Lists the workers that the leader knows.
     pub async fn workers(&self) -> Result<v1::ListWorkersResponse, Fault> {
         self.list_workers(self.context.forwarded).await
     }
@@ -51,8 +51,8 @@ impl Api {
         }
     }
 
-    /// Lets the workers of a name finish and end. Only they remember it when the leader changes, so it is
-    /// said until they have heard.
+    /// Tells the workers with this name to finish their work and exit. A new leader does not know
+    /// of the drain, so the request is repeated until the workers have acknowledged it.
     pub async fn drain_worker(
         &self,
         request: v1::DrainWorkerRequest,
@@ -77,7 +77,7 @@ impl Api {
             if !workers.is_empty() {
                 seen = workers.into_iter().map(views::worker).collect();
             } else {
-                // Whoever had nothing to do has gone already.
+                // Idle workers have already exited.
                 seen.iter_mut().for_each(|worker: &mut v1::Worker| worker.draining = true);
             }
             if heard || begun.elapsed() > HEARD_MAX {

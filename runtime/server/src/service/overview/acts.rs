@@ -1,4 +1,4 @@
-//! Who did what.
+//! Lists the audit log.
 
 use dtask_client::api::Fault;
 use dtask_core::state::Verb;
@@ -10,7 +10,6 @@ use crate::service::page::{Place, cut};
 use crate::service::{Api, page};
 
 impl Api {
-    /// A page of what callers did.
     pub async fn acts(
         &self,
         mut request: v1::ListAuditRequest,
@@ -23,7 +22,7 @@ impl Api {
             return Err(Fault::invalid("act", format!("{shown:?} is not an action"), hint));
         }
         let token = std::mem::take(&mut request.page_token);
-        // Not part of the fingerprint: "twelve hours ago" is another moment on each page.
+        // The range is not part of the fingerprint, because a relative time differs on each page.
         let (from, to) = (request.from.take(), request.to.take());
         request.page_size = None;
         let fingerprint = page::fingerprint(&request);

@@ -1,7 +1,7 @@
-//! Where fire times pile up: how many fall into each minute of a day.
+//! Counts the upcoming fire times in each interval, to show when schedules pile up.
 //!
-//! Many schedules share few rules, so rules are gone through and not schedules. Both are bounded, and
-//! an answer is kept for a minute, so a hundred open pages cost what one does.
+//! Many schedules share a rule, so each distinct rule is expanded once. The work is limited, and
+//! the result is cached for a minute, so 100 open browser tabs cost as much as one.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -20,25 +20,24 @@ use tokio::time::Instant;
 use super::fires::Ahead;
 use crate::service::Api;
 
-/// A minute, in milliseconds.
+/// In milliseconds.
 const MINUTE: i64 = 60_000;
-/// Stretches of one answer: a week by minutes.
+/// The most intervals in one response: a week of minutes.
 const STRETCHES_MAX: i64 = 10_080;
-/// Tasks that one answer looks at.
+/// The most tasks that one request examines.
 const LOOK_MAX: usize = 100_000;
-/// Fire times that one answer works out one by one: about a second's work.
+/// The most cron fire times that one request computes, about 1 s of work.
 const FIRES_MAX: usize = 300_000;
-/// Fire times between which others get their turn: a fraction of a millisecond's work, since this may be
-/// the thread on which raft's heartbeats are sent.
+/// Fire times that are computed between two yields. They take well under 1 ms, which matters
+/// because this thread may send Raft heartbeats.
 const TURN: usize = 64;
-/// For how long an answer holds.
 const HOLDS: Duration = Duration::from_secs(60);
 
-/// The latest answer, with its stretches and when it was worked out.
+/// The latest response, with its intervals and the time at which it was computed.
 #[derive(Debug, Default)]
 pub(in crate::service) struct Kept(Mutex<Option<(Stretches, Instant, v1::CountFiresResponse)>>);
 
-/// Stretches of equal length, in microseconds.
+/// Consecutive time intervals of equal length, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stretches {
     from: i64,
@@ -51,7 +50,7 @@ impl Stretches {
         self.from.saturating_add(self.step.saturating_mul(self.len as i64))
     }
 
-    /// The stretch in which a moment lies.
+    /// The index of the interval that contains `at`.
     fn of(self, at: i64) -> Option<usize> {
         let place = usize::try_from(at.checked_sub(self.from)?.div_euclid(self.step)).ok()?;
         (place < self.len).then_some(place)
@@ -59,7 +58,6 @@ impl Stretches {
 }
 
 impl Api {
-    /// Counts fire times.
     pub async fn count_fires(
         &self,
         request: v1::CountFiresRequest,
@@ -80,7 +78,8 @@ impl Api {
             let (tasks, capped) = ahead.fetch(1_000).await?;
             tasks.into_iter().for_each(|task| counts.add(task));
             counts.partial |= capped;
-            // What comes behind the end has no fire time before it.
+            // Tasks arrive in the order of their next fire time, so those after the end add
+            // nothing.
             let more = ahead.place.is_some_and(|(at, _)| at.as_micros() < stretches.end());
             if !more {
                 break;
@@ -125,19 +124,19 @@ fn stretches(request: &v1::CountFiresRequest) -> Result<Stretches, Fault> {
     Ok(Stretches { from, step, len: len as usize })
 }
 
-/// All that tells the fire times of a calendar: expression and zone, what becomes of them where clocks
-/// change, days that do not count, the next one and the end.
+/// Everything that determines a cron schedule's fire times: expression, time zone, daylight saving
+/// policies, excluded days, next fire time and end.
 type Dates = (Box<str>, Box<str>, DstGap, DstFold, Vec<Day>, Timestamp, Option<Timestamp>);
-/// The same of a period: the next fire time, the period and the end, in microseconds.
+/// An interval schedule's next fire time, period and end, in microseconds.
 type Beats = (i64, i64, i64);
 
-/// Counts on their way.
+/// Accumulates the number of fire times in each interval.
 struct Counts {
     stretches: Stretches,
     counts: Vec<u64>,
-    /// How many schedules have a calendar.
+    /// The number of schedules with each cron rule.
     calendars: BTreeMap<Dates, u64>,
-    /// How many have a period.
+    /// The number of schedules with each interval rule.
     periods: BTreeMap<Beats, u64>,
     partial: bool,
 }
@@ -152,7 +151,7 @@ impl Counts {
     fn add(&mut self, task: TaskView) {
         let Some(next) = task.next_run_at.filter(|_| task.paused.is_none()) else { return };
         match task.recurrence.map(|recurrence| (recurrence.rule, recurrence.details)) {
-            // The next one is known when a run has ended.
+            // Later fire times depend on when the next run finishes.
             Some((Rule::Every { .. }, details)) if details.from_finish => {
                 self.count(next.as_micros(), 1);
             }
@@ -175,10 +174,11 @@ impl Counts {
         }
     }
 
-    /// Adds `next` and what follows it each period up to `last`, stretch by stretch where these are longer.
+    /// Adds `next` and each later fire time up to `last`. If the period is shorter than an
+    /// interval, it counts per interval instead of per fire time.
     fn every(&mut self, (next, period, last): Beats, times: u64) {
         let Stretches { from, step, len } = self.stretches;
-        // How many come before a moment.
+        // The number of fire times before `at`.
         let before = |at: i64| {
             let at = at.min(last.saturating_add(1));
             (at.saturating_sub(next).saturating_add(period - 1) / period).max(0)
@@ -199,7 +199,7 @@ impl Counts {
         }
     }
 
-    /// Adds the fire times of all schedules.
+    /// Expands all collected rules into counts.
     async fn go_through(&mut self) {
         for (beats, times) in std::mem::take(&mut self.periods) {
             self.every(beats, times);
@@ -210,14 +210,14 @@ impl Counts {
         let calendars = std::mem::take(&mut self.calendars);
         for ((expr, zone, gap, fold, except, next, last), times) in calendars {
             yield_now().await;
-            // One that this program cannot read does not fire here either.
+            // A rule that this version cannot parse does not fire on this node either.
             let Ok(calendars) = Calendars::parse(&expr, &zone, gap, fold) else { continue };
             let counts =
                 |at: &Timestamp| at.as_micros() < end && last.is_none_or(|last| *at <= last);
             let mut after = from.max(next).plus_micros(-1);
             loop {
                 let at = calendars.next_but(after, &except);
-                // Each day that is excluded was asked for too.
+                // Each excluded day that was passed cost a lookup too.
                 let days = |at: Timestamp| (at.since(after).as_secs() / 86_400) as usize;
                 let passed = at.map_or(usize::MAX, days).min(except.len());
                 let asked = 1 + passed * expr.split(';').count();
@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn periods_are_counted_alike_whether_shorter_or_longer_than_a_stretch() {
+    fn short_and_long_periods_are_counted_alike() {
         let second = 1_000_000;
         let stretches = Stretches { from: 600 * second, step: 60 * second, len: 5 };
         for (next, period) in [(613, 7), (0, 60), (599, 60), (601, 90), (700, 61), (10, 1_000)] {
@@ -258,9 +258,9 @@ mod tests {
         }
     }
 
-    /// A node's own thread answers gRPC: a second's silence there would cost a leader its term.
+    /// gRPC runs on the node's thread, where a 1 s stall would cost a leader its term.
     #[test]
-    fn others_get_their_turn_between_the_fire_times_of_one_schedule() {
+    fn expanding_one_schedule_yields_regularly() {
         let stretches = Stretches { from: 0, step: 60_000_000, len: 60 };
         let mut counts = Counts::new(stretches);
         let (expr, zone) = ("* * * * * *".into(), "UTC".into());
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_is_divided_from_a_full_step_on() {
+    fn intervals_start_at_a_multiple_of_the_step() {
         let minute = MINUTE * 1_000;
         let request = |from, to, step| v1::CountFiresRequest { from, to, step, stale: false };
         let day = stretches(&request(Some(90 * minute + 5), None, None)).expect("a day");

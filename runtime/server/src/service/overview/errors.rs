@@ -1,4 +1,5 @@
-//! Failures by their error: thousands of them are often three errors.
+//! Groups recent failed attempts by error message, because thousands of failures often have only a
+//! few causes.
 
 use std::collections::BTreeMap;
 
@@ -13,16 +14,14 @@ use crate::ports::ExecutionQuery;
 use crate::service::Api;
 use crate::service::reads::search::{Found, Span, within};
 
-/// Failed attempts that one answer looks at.
+/// The most failed attempts that one request examines.
 const LOOK_MAX: usize = 1_000;
 /// The most tasks, types, queues or workers that a group names.
 const NAMED_MAX: usize = 20;
-/// How attempts fail.
 const FAILED: [AttemptOutcome; 3] =
     [AttemptOutcome::Failed, AttemptOutcome::TimedOut, AttemptOutcome::Lost];
 
 impl Api {
-    /// The newest failures, those with the same error together.
     pub async fn errors(
         &self,
         request: v1::ListErrorsRequest,

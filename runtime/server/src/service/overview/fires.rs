@@ -1,8 +1,9 @@
-//! What runs next: the fire times of all schedules and the moments that tasks wait for, in one order.
+//! Lists upcoming fire times and due times of all tasks in one order, and explains cron
+//! expressions.
 //!
-//! Memory has each task's next moment, in order; what follows it is worked out here, away from the
-//! node's thread. Schedules are fetched only as far as the page reaches: a million of them cost what
-//! a page of them does, unless somebody asks for a day far ahead.
+//! The node has an index of each task's next time, and later ones are computed here, outside its
+//! event loop. Schedules are fetched only as far as the page reaches, so their total number does
+//! not matter unless the range starts far in the future.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -28,19 +29,17 @@ use crate::edge::pacing::Turns;
 use crate::service::page::Place;
 use crate::service::{Api, odd, page};
 
-/// Tasks that one call may name.
+/// The most task ids in one request.
 const TASKS_MAX: usize = 100;
-/// Schedules that one call looks at: beyond that, a moment far ahead is answered in part.
+/// The most schedules that one request examines. Beyond that the response is partial.
 const LOOK_MAX: usize = 20_000;
-/// Tasks in one answer of the node.
+/// Tasks that are fetched from the node at a time.
 const STEP: u32 = 1_000;
-/// Fire times of an expression when the caller names no number.
+/// How many fire times `ExplainCron` returns by default.
 const COUNT_DEFAULT: u32 = 5;
-/// Fire times of an expression, at most.
 const COUNT_MAX: u32 = 1_000;
 
 impl Api {
-    /// A page of fire times.
     pub async fn fires(
         &self,
         mut request: v1::ListFiresRequest,
@@ -67,7 +66,8 @@ impl Api {
         let mut answer = v1::ListFiresResponse::default();
         let mut last = None;
         loop {
-            // A task that was not fetched yet comes behind the place where that stopped.
+            // Tasks that are not fetched yet come after the cursor, so fetch until the earliest
+            // known time is not after it.
             while more && coming.begins_behind(ahead.place) {
                 if ahead.looked >= LOOK_MAX {
                     (more, answer.partial) = (false, true);
@@ -99,7 +99,6 @@ impl Api {
         Ok(answer)
     }
 
-    /// Live tasks by their ids.
     async fn live_tasks(&self, ids: &[String], stale: bool) -> Result<Vec<TaskView>, Fault> {
         if ids.len() > TASKS_MAX {
             let detail = format!("too many tasks ({})", ids.len());
@@ -114,10 +113,11 @@ impl Api {
         }
     }
 
-    /// What an expression means. No node is asked: any may be wrong about none of it.
+    /// Describes a cron expression and lists its next fire times. This needs no replicated state.
     ///
     /// # Errors
-    /// The expression or the zone is wrong.
+    ///
+    /// The expression or time zone is invalid.
     pub async fn cron(
         &self,
         request: &v1::ExplainCronRequest,
@@ -129,7 +129,7 @@ impl Api {
             return Err(Fault::invalid("count", detail, format!("use at most {COUNT_MAX}")));
         }
         let wrong = |mut error: FieldError| {
-            // The field as this call names it.
+            // This request has another name for the field.
             if error.field == "cron_expr" {
                 error.field = "expr".to_owned();
             }
@@ -149,18 +149,18 @@ impl Api {
     }
 }
 
-/// The tasks of the node in the order of their next moments, fetched in steps.
+/// Fetches the node's tasks in batches, in the order of their next times.
 pub(super) struct Ahead<'c> {
     pub(in crate::service) api: &'c Api,
     pub(in crate::service) stale: bool,
-    /// Where the latest step ended.
+    /// Where the previous batch ended.
     pub(in crate::service) place: Option<Moment>,
     pub(in crate::service) looked: usize,
 }
 
 impl Ahead<'_> {
-    /// The next step, and whether some of what waits was passed over. Afterwards there is no place
-    /// when that was the last one.
+    /// Returns the next batch, and whether the node skipped some waiting tasks. After the last
+    /// batch, the cursor is `None`.
     pub(super) async fn fetch(&mut self, page: usize) -> Result<(Vec<TaskView>, bool), Fault> {
         let limit = if self.looked == 0 { page as u32 + 1 } else { STEP };
         let (filter, after, stale) = (Box::<TaskFilter>::default(), self.place, self.stale);
@@ -168,7 +168,7 @@ impl Ahead<'_> {
         match self.api.ask_here(question).await? {
             Reply::Upcoming { tasks, next, capped } => {
                 self.looked += limit as usize;
-                // What this node has applied stays applied.
+                // The first read has waited for the leader, which suffices for the rest.
                 (self.place, self.stale) = (next, true);
                 Ok((tasks, capped))
             }
@@ -177,29 +177,29 @@ impl Ahead<'_> {
     }
 }
 
-/// An expression, its zone, and what becomes of its fire times where clocks change.
+/// A cron expression with its time zone and daylight saving policies.
 type Expression = (Box<str>, Box<str>, DstGap, DstFold);
 
-/// Tasks by the fire time that comes next of each.
+/// Merges the fire times of many tasks into one sorted sequence.
 #[derive(Default)]
 struct Coming {
-    /// Earlier fire times are left out.
+    /// Earlier fire times are omitted.
     from: Option<Timestamp>,
     tasks: BTreeMap<Moment, (v1::Fire, Clock)>,
-    /// Schedules share few calendars, and one is dear to read.
+    /// A cache, because many schedules share an expression and parsing is expensive.
     calendars: BTreeMap<Expression, Option<Arc<Calendar>>>,
 }
 
-/// What tells the fire times of a task after the first.
+/// Produces a task's fire times after the first.
 enum Clock {
     Once,
     Every(Clockwork, Details),
     Calendar(Dates, Box<str>),
 }
 
-/// The fire times that the expressions of a calendar name, on the days that count.
+/// Iterates over the fire times of a schedule's cron expressions, skipping excluded days.
 struct Dates {
-    /// What is to come of each expression.
+    /// The remaining fire times of each expression.
     each: Vec<Peekable<Marked<Arc<Calendar>>>>,
     calendars: Vec<Arc<Calendar>>,
     ends_at: Option<Timestamp>,
@@ -213,7 +213,8 @@ impl Dates {
         Self { each, calendars, ends_at, except }
     }
 
-    /// What has found its next fire time years ahead is not searched for again.
+    /// Skips past `time`. An expression whose next fire time is already later is not searched
+    /// again, because that can span years.
     fn go_on_after(&mut self, moment: Timestamp) {
         for (marked, calendar) in self.each.iter_mut().zip(&self.calendars) {
             if marked.peek().is_some_and(|fire| fire.at <= moment) {
@@ -235,12 +236,12 @@ impl Iterator for Dates {
             }
             let zone = self.calendars.first()?.zone();
             let Some(end) = end_of_excluded(first, zone, &self.except) else {
-                // An instant that two expressions name is one fire time.
+                // A time that two expressions match fires once.
                 let all = self.each.iter_mut();
                 let same = all.filter_map(|it| it.next_if(|fire| fire.at == first));
                 return same.reduce(|first, _| first);
             };
-            // A calendar may name each second of such a day.
+            // Skip the whole excluded day, because an expression may match every second of it.
             self.go_on_after(end.plus_micros(-1));
         }
         None
@@ -248,7 +249,7 @@ impl Iterator for Dates {
 }
 
 impl Coming {
-    /// Whether all that is here comes behind a place; before the first step that is so.
+    /// Whether every known fire time is after the cursor. This is true before the first batch.
     fn begins_behind(&self, place: Option<Moment>) -> bool {
         let first = self.tasks.first_key_value().map(|(first, _)| *first);
         first.is_none_or(|first| place.is_none_or(|place| first > place))
@@ -263,7 +264,7 @@ impl Coming {
         }
     }
 
-    /// Adds a task, unless nothing of it runs by the clock.
+    /// Adds a task, unless it has no upcoming scheduled time.
     fn add(&mut self, task: TaskView) {
         let retries = task.wait.as_ref().is_some_and(|wait| wait.code == WaitCode::Backoff);
         let Some(next) = task.next_run_at.filter(|_| task.paused.is_none()) else { return };
@@ -275,7 +276,7 @@ impl Coming {
             Some((rule @ Rule::Every { .. }, details)) => {
                 let Ok(clockwork) = Clockwork::new(&rule) else { return };
                 let clock = schedule::Clock::new(&clockwork, &details);
-                // What counts from the end of a run has none after the next one yet.
+                // A schedule that counts from the end of a run has no known time after the next.
                 let following = || clock.next_after(next, begin.plus_micros(-1));
                 let first = if next >= begin { Some(next) } else { following() };
                 let Some(first) = first else { return };
@@ -283,7 +284,8 @@ impl Coming {
             }
             Some((Rule::Cron { expr, zone, gap, fold }, details)) => {
                 let calendars = expr.split(';').map(|expr| self.calendar(expr, &zone, gap, fold));
-                // A zone that this program does not know: memory has its next fire time alone.
+                // This version does not know the time zone, so only the stored next fire time is
+                // listed.
                 let Some(calendars) = calendars.collect::<Option<Vec<_>>>() else {
                     return self.put(&task.id, task.serial, (next, plain(next).1), Clock::Once);
                 };
@@ -295,7 +297,7 @@ impl Coming {
         self.put(&task.id, task.serial, first, clock);
     }
 
-    /// One expression's calendar; `None` when this program cannot read it.
+    /// The parsed expression, or `None` if this version cannot parse it.
     fn calendar(
         &mut self,
         expr: &str,
@@ -315,7 +317,7 @@ impl Coming {
         self.tasks.insert((at, Serial(serial)), (fire, clock));
     }
 
-    /// Takes the earliest fire time.
+    /// Removes and returns the earliest fire time.
     fn next(&mut self) -> Option<(Moment, v1::Fire)> {
         let ((at, serial), (fire, mut clock)) = self.tasks.pop_first()?;
         let following = match &mut clock {
@@ -332,7 +334,7 @@ impl Coming {
     }
 }
 
-/// A moment that no calendar names.
+/// A fire time in UTC, for a task without a cron expression.
 fn plain(at: Timestamp) -> (Timestamp, v1::Fire) {
     let Reading { local, abbreviation } = Reading::of(at, &jiff::tz::TimeZone::UTC);
     let fire = v1::Fire {
@@ -345,7 +347,7 @@ fn plain(at: Timestamp) -> (Timestamp, v1::Fire) {
     (at, fire)
 }
 
-/// A calendar's fire time.
+/// A cron fire time as the API shows it.
 fn shown(fire: MarkedFire, zone: &str) -> v1::Fire {
     let mark = match fire.mark {
         None => v1::FireMark::Unspecified,

@@ -1,4 +1,4 @@
-//! How the latest runs went: of some tasks, for a strip beside each; and what ended badly, of all.
+//! Lists the latest runs of given tasks, and the unsuccessful runs of all tasks.
 
 use std::collections::BTreeMap;
 
@@ -17,20 +17,19 @@ use crate::ports::{BadRunQuery, Occasion};
 use crate::service::page::{Place, cut};
 use crate::service::{Api, page};
 
-/// Tasks that one call may name.
+/// The most task ids in one request.
 const TASKS_MAX: usize = 100;
-/// Runs of each when the caller names no number.
+/// How many runs of each task are returned by default.
 const LATEST_DEFAULT: u32 = 20;
-/// Runs of each, at most.
 const LATEST_MAX: u32 = 100;
-/// How runs end badly.
+/// The statuses of an unsuccessful run.
 const BAD: [TaskStatus; 3] = [TaskStatus::Failed, TaskStatus::Cancelled, TaskStatus::Skipped];
 
-/// Runs of a task by its serial and their number.
+/// One task's runs, by incarnation and run number.
 type Strip = BTreeMap<(u64, RunNumber), RunView>;
 
 impl Api {
-    /// The latest runs of some tasks: one question to the database, whatever their number.
+    /// The latest runs of some tasks, read with one query however many tasks there are.
     pub async fn latest_runs(
         &self,
         request: v1::LatestRunsRequest,
@@ -51,7 +50,8 @@ impl Api {
                 format!("specify 1 to {TASKS_MAX} tasks"),
             ));
         }
-        // Memory first: what is not in it any more is stored by the time that the database is read.
+        // Read memory first, so that a run that has left it is stored by the time the database is
+        // read.
         let live = join_all(ids.iter().map(|id| self.live(id, request.stale))).await;
         let (history, mut partial) = self.readable(request.stale).await?;
         let stored = match history {
@@ -69,7 +69,7 @@ impl Api {
             let Some(live) = live? else { continue };
             let serial = live.task.serial;
             let strip = strips.entry(id.clone()).or_default();
-            // Those of an earlier task with this id are not this one's.
+            // Drop the runs of an earlier task with this id.
             strip.retain(|(incarnation, _), _| *incarnation == serial);
             strip.extend(live.runs.into_iter().map(|run| ((serial, run.run), run)));
         }
@@ -83,7 +83,7 @@ impl Api {
                 }
                 Ok(None) => {}
                 Err(fault) if fault.code() == Code::NotFound => {}
-                // Without the database nobody knows of it.
+                // The task has left memory, and the database is unavailable.
                 Err(fault) if fault.code() == Code::Unavailable => partial = true,
                 Err(fault) if fault.is(Reason::HistoryGap) => partial = true,
                 Err(fault) => return Err(fault),
@@ -97,7 +97,7 @@ impl Api {
         Ok(v1::LatestRunsResponse { runs: runs.collect(), partial })
     }
 
-    /// A page of runs that ended badly.
+    /// A page of failed, cancelled and skipped runs.
     pub async fn bad_runs(
         &self,
         mut request: v1::ListBadRunsRequest,
@@ -126,7 +126,7 @@ impl Api {
                 Err(Fault::no_history())
             };
         };
-        // What has ended stays as it ended: memory knows nothing better.
+        // A finished run never changes, so memory has nothing newer.
         let rows = self.rows(history.bad_runs(query).await, &mut partial);
         let (rows, next) = cut(rows, limit, |row| {
             Place::Occasion(Occasion {
@@ -155,7 +155,7 @@ impl Api {
     }
 }
 
-/// The statuses of a list of what ended badly; all of them when the caller names none.
+/// Parses the status filter. An empty one means all unsuccessful statuses.
 fn bad(numbers: &[i32]) -> Result<Vec<TaskStatus>, Fault> {
     if numbers.is_empty() {
         return Ok(BAD.to_vec());

@@ -1,4 +1,5 @@
-//! Questions over all tasks.
+//! API operations that summarize all tasks: troubles, fire times, errors, statistics, metrics and
+//! the audit log.
 
 mod acts;
 pub(super) mod counts;

@@ -1,6 +1,6 @@
-//! What the metrics page shows of the moment. It is read every few seconds, perhaps by several
-//! readers, so nothing here goes through all tasks: lines are counted already, and schedules are
-//! looked at once a minute, a few at a time.
+//! Collects the gauges for `/metrics`. Several monitors may scrape every few seconds, so nothing
+//! here scans all tasks: queues keep their own counts, and schedules are scanned in small batches
+//! once a minute.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,32 +19,32 @@ use crate::convert::views;
 use crate::host::metrics::{Format, MemberHealth, Reading};
 use crate::service::{Api, No, odd};
 
-/// Queues that have a metric of their own: names are the callers', and each is a series.
+/// The most queues with their own series. Clients choose queue names, so the number must be
+/// limited.
 const QUEUES_MAX: usize = 100;
-/// Schedules that have one.
+/// The most schedules with their own series.
 const SCHEDULES_MAX: usize = 1_000;
-/// Schedules in one answer of the node: its thread has other work.
+/// Schedules that are fetched at a time, so that the event loop is not blocked for long.
 const STEP: u32 = 500;
-/// Answers among whose schedules those with a metric are chosen.
+/// The most batches that are fetched to choose the schedules from.
 const STEPS_MAX: usize = 20;
-/// For how long a choice holds.
+/// How long the chosen schedules and their times are cached.
 const HOLDS: Duration = Duration::from_secs(60);
 
-/// A schedule's times, in seconds since 1970.
+/// A schedule's last success and next due success, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Times {
     last_success: i64,
     success_due: Option<i64>,
 }
 
-/// Ids of schedules with their times.
 type Latest = Vec<(String, Times)>;
 
-/// When schedules last succeeded, and when that was looked up.
+/// The cached times of the chosen schedules, and when they were read.
 #[derive(Debug, Default)]
 pub(in crate::service) struct Successes(Mutex<Option<(Instant, Latest)>>);
 
-/// Schedules by how much they matter, then by their ids, with their times.
+/// Schedules sorted by importance, then by id.
 type Ranked = BTreeMap<(u8, String), Times>;
 
 impl Api {
@@ -55,7 +55,7 @@ impl Api {
         Ok((format.content_type(), self.status.metrics().render(reading, format)))
     }
 
-    /// What the metrics page shows of the moment.
+    /// The current values of the gauges.
     pub async fn reading(&self) -> Result<Reading, Fault> {
         let view = match self.ask_here(Request::Cluster).await? {
             Reply::Cluster(view) => view,
@@ -93,19 +93,19 @@ impl Api {
         Ok(reading)
     }
 
-    /// What only the leader tells, or a sum over nodes would count it several times.
+    /// Adds the gauges that only the leader reports, so that a sum over nodes counts them once.
     async fn read_as_leader(&self, reading: &mut Reading) -> Result<(), Fault> {
         let workers = match self.put(Request::Workers).await {
             Ok(Reply::Workers(workers)) => workers,
             Ok(reply) => return Err(odd(&reply)),
-            // It has stepped down since.
+            // The node has stepped down meanwhile.
             Err(No::Refused(_) | No::AskLeader(_)) => return Ok(()),
         };
         let mut queues = match self.ask_here(Request::Queues { stale: true }).await? {
             Reply::Queues(queues) => queues,
             reply => return Err(odd(&reply)),
         };
-        // The one without a name is the cluster.
+        // The entry with the empty name is the cluster's own pause state.
         queues.retain(|queue| !queue.name.is_empty());
         let connected = workers.iter().filter(|worker| worker.connected);
         reading.slots = Some(connected.fold((0, 0), |(taken, free), worker| {
@@ -131,7 +131,7 @@ impl Api {
         Ok(())
     }
 
-    /// When schedules last succeeded.
+    /// The times of the most important schedules, from the cache if it is fresh.
     async fn successes(&self) -> Result<Latest, Fault> {
         let known = |kept: &Successes| {
             let kept = kept.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -142,7 +142,7 @@ impl Api {
             return Ok(successes);
         }
         let mut ranked = Ranked::new();
-        // Those that fail stand in a set of their own, and are found among however many others.
+        // Failing schedules have their own index, so they are found however many others exist.
         self.rank_schedules(true, &mut ranked).await?;
         if ranked.len() < SCHEDULES_MAX {
             self.rank_schedules(false, &mut ranked).await?;
@@ -154,7 +154,7 @@ impl Api {
         Ok(successes)
     }
 
-    /// Adds schedules, all or only those that fail, as far as one look goes.
+    /// Adds all schedules, or only the failing ones, up to the limit on batches.
     async fn rank_schedules(&self, failing: bool, ranked: &mut Ranked) -> Result<(), Fault> {
         let mut next = Some(0);
         for _ in 0..STEPS_MAX {
@@ -174,14 +174,14 @@ impl Api {
     }
 }
 
-/// A schedule's place and its times. One that is paused is not expected to succeed.
+/// A schedule's rank and times. `None` if it is paused, and so not expected to succeed.
 fn rank(task: &TaskView) -> Option<((u8, String), Times)> {
     let rank = match (task.consecutive_failures, &*task.profile.about.owner) {
         (0, "") => 2,
         (0, _) => 1,
         (1.., _) => 0,
     };
-    // One that never has was expected to since it was made: an alert needs no second rule for it.
+    // A schedule that has never succeeded counts from its creation, so alerts need no second rule.
     let at = task.last_success_at.unwrap_or(task.created_at);
     let key = (rank, task.id.to_string());
     let seconds = |at: Timestamp| at.as_micros().div_euclid(1_000_000);
@@ -189,7 +189,7 @@ fn rank(task: &TaskView) -> Option<((u8, String), Times)> {
     task.paused.is_none().then(|| (key, times()))
 }
 
-/// The queues with the largest numbers.
+/// The `QUEUES_MAX` queues with the largest values.
 fn largest<'a>(numbers: impl Iterator<Item = (&'a str, u64)>) -> Vec<(String, u64)> {
     let mut numbers: Vec<_> = numbers.collect();
     numbers.sort_unstable_by_key(|(queue, number)| (Reverse(*number), *queue));
@@ -197,9 +197,9 @@ fn largest<'a>(numbers: impl Iterator<Item = (&'a str, u64)>) -> Vec<(String, u6
     numbers.into_iter().map(|(queue, number)| (queue.to_owned(), number)).collect()
 }
 
-/// How many runs stand in line, by why they do not start.
+/// The number of queued runs, by the reason why they have not started.
 fn waiting(queues: &[QueueView], workers: &[WorkerView]) -> BTreeMap<&'static str, u64> {
-    // Many workers offer the same.
+    // Deduplicate, because many workers serve the same queues and types.
     let takes = workers.iter().filter(|worker| worker.connected && !worker.draining);
     let offers: BTreeSet<_> = takes.map(|worker| (&worker.queues, &worker.kinds)).collect();
     let has = |names: &[Box<str>], name: &str| names.iter().any(|own| **own == *name);
@@ -233,7 +233,7 @@ mod tests {
     use crate::service::tests::task;
 
     #[test]
-    fn what_waits_is_counted_by_what_it_waits_for() {
+    fn queued_runs_are_counted_by_wait_reason() {
         let queue = |name: &str, held, types: &[(&str, u64)]| QueueView {
             name: name.into(),
             paused: None,
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn schedules_that_fail_come_first_then_those_that_somebody_owns() {
+    fn failing_schedules_rank_first_then_those_with_an_owner() {
         let plain = task(TaskStatus::Waiting);
         let mut owned = plain.clone();
         let mut profile = (*owned.profile).clone();

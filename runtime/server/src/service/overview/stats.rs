@@ -10,9 +10,9 @@ use dtask_proto::v1;
 use crate::ports::{HourQuery, HourRow, MINUTES_KEPT};
 use crate::service::Api;
 
-/// A minute, in microseconds.
+/// In microseconds.
 const MINUTE: i64 = 60_000_000;
-/// An hour, in microseconds.
+/// In microseconds.
 const HOUR: i64 = 3_600_000_000;
 /// The most rows that one request reads: enough for a year by status, or a day of 1,000 queues.
 const ROWS_MAX: usize = 50_000;
@@ -80,7 +80,7 @@ fn rows(hours: Vec<HourRow>, step: i64) -> Vec<v1::Stats> {
         span.run_ms += hour.run_ms;
         span.run_max_ms = span.run_max_ms.max(hour.run_max_ms);
     }
-    // Far below 2^53: exact to the millisecond.
+    // The sums are far below 2^53, so this is exact to the millisecond.
     let seconds = |millis: u64| millis as f64 / 1_000.0;
     let rows = spans.into_iter().map(|((at, status, queue), sums)| v1::Stats {
         at,
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn hours_are_put_together_from_midnight_on() {
+    fn hours_are_merged_into_days_from_midnight() {
         let hour = |hour: i64, queue: &str, count, run_max_ms| HourRow {
             at: Timestamp::from_micros(hour * HOUR),
             queue: Some(queue.into()),

@@ -1,5 +1,5 @@
-//! What a person should look at: the leader tells what is wrong with tasks, and the cluster what is
-//! wrong with itself.
+//! Lists the problems that need an operator's attention. The leader reports those of tasks, and the
+//! cluster's status gives those of nodes and the history database.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use crate::convert::{REMEDY, behind};
 use crate::service::forward::Kind;
 use crate::service::{Api, No, odd};
 
-/// How long the leader may take: a frozen one leads on, by others' word, until they elect another.
+/// How long to wait for the leader. A frozen one remains the known leader until the next election.
 const LEADER_MAX: Duration = Duration::from_secs(2);
-/// How far a clock may be off, in milliseconds.
+/// The largest clock offset that is not reported, in milliseconds.
 const CLOCK_OFF_MAX: u64 = 1_000;
 
 impl Api {
-    /// All troubles, those of tasks first.
+    /// Lists all troubles, those of tasks first.
     pub async fn troubles(&self) -> Result<v1::ListTroublesResponse, Fault> {
         let silent = match self.put(Request::Troubles).await {
             Ok(Reply::Troubles { troubles, capped }) => {
@@ -40,7 +40,7 @@ impl Api {
                     Ok(Err(_)) | Err(_) => format!("the leader at {address} is not responding"),
                 }
             }
-            // Whoever was sent here by another node lets that one speak.
+            // The forwarding node builds its own response.
             Err(No::Refused(fault)) if self.context.forwarded => return Err(fault),
             Err(No::Refused(_)) => "the cluster has no leader".to_owned(),
         };
@@ -53,7 +53,7 @@ impl Api {
         Ok(told)
     }
 
-    /// Adds what is wrong with nodes and the history database, as this node knows it.
+    /// Adds the troubles of nodes and of the history database, as this node sees them.
     async fn with_nodes(
         &self,
         mut told: v1::ListTroublesResponse,
@@ -64,7 +64,7 @@ impl Api {
     }
 }
 
-/// What is wrong with a cluster at a moment.
+/// The troubles in a cluster's status at the time `at`.
 fn of_nodes(cluster: &v1::Cluster, at: i64) -> Vec<v1::Trouble> {
     let mut troubles = Vec::new();
     let mut add = |kind, since, message| troubles.push(trouble(kind, since, 1, message));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_nodes_is_told_with_a_remedy() {
+    fn node_problems_are_reported_with_a_remedy() {
         let node = |id| v1::Node { id, alive: Some(true), ..v1::Node::default() };
         let nodes = vec![
             node(1),

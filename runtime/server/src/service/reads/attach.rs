@@ -1,5 +1,5 @@
-//! The reader that an attempt's output waits for (P7.9): pieces go out, and back comes how far it has
-//! read, so that the worker keeps the rest.
+//! `AttachLogs`: streams an attempt's output with backpressure (P7.9). The client acknowledges the
+//! offset that it has read, and the worker keeps everything after it.
 
 use std::future::ready;
 
@@ -19,28 +19,27 @@ use crate::host::inbox::Pieces;
 use crate::service::forward::{Line, Tasks};
 use crate::service::{Api, No, odd};
 
-/// How far a reader has come, by his latest word.
+/// The latest offset that the client has acknowledged.
 type Said = watch::Receiver<u64>;
 
-/// An attached reader's stream.
+/// The output stream of an attached client.
 pub enum Attachment {
-    /// This node leads and relays the worker's output.
+    /// This node is the leader, and relays the worker's output.
     Here {
-        /// The output.
         pieces: Pieces,
-        /// What the reader says; `None` once it says no more.
+        /// `None` once the client has closed its half of the stream.
         said: Option<Said>,
-        /// The next byte that it wants.
+        /// The offset of the next byte to send.
         place: u64,
     },
-    /// The leader's stream, and the connection that it comes over.
+    /// The leader's stream, and its connection.
     Leader(Box<(Streaming<v1::LogChunk>, Line)>),
-    /// The attempt has ended: this is left to say.
+    /// The attempt has finished, and at most this chunk remains.
     Ended(Option<v1::LogChunk>),
 }
 
 impl Api {
-    /// Attaches a reader to an attempt's output.
+    /// Attaches a client to an attempt's output.
     pub async fn attach(
         &self,
         mut said: Streaming<v1::AttachLogsRequest>,
@@ -59,7 +58,7 @@ impl Api {
         let id = first.task_id.as_str().into();
         let question = Request::Follow { id, token, offset: place, attached: true };
         let mut pieces = self.node.follow(question, self.context.quota.clone()).await?;
-        // The first answer says where the output is.
+        // The first reply tells where the output is.
         match pieces.next().await {
             Some(Reply::Rejected(rejection)) => {
                 match crate::service::refusal(self.context.forwarded, rejection) {
@@ -80,7 +79,7 @@ impl Api {
             }
             Some(Reply::NotLive { .. }) => self.ended_before(&first, token).await,
             Some(piece) => {
-                // It may have moved while it was waited for.
+                // The task may have moved to another queue during the wait.
                 self.may_look_at(&first.task_id).await?;
                 pieces.put_back(piece);
                 Ok(Attachment::Here { pieces, said: Some(said), place })
@@ -89,8 +88,8 @@ impl Api {
         }
     }
 
-    /// Nobody keeps stdout and stderr apart of an attempt that has left memory: the reader is told
-    /// where its output ended, and so what it lacks.
+    /// Attaches to an attempt that has left memory. History does not keep stdout and stderr apart,
+    /// so the client only learns where the output ended, and thus what it has missed.
     async fn ended_before(
         &self,
         first: &v1::AttachLogsRequest,
@@ -116,7 +115,6 @@ impl Api {
 }
 
 impl Attachment {
-    /// The next piece; `None` at the end.
     pub async fn next(&mut self) -> Option<Result<v1::LogChunk, Fault>> {
         let reply = match self {
             Self::Ended(last) => return last.take().map(Ok),
@@ -142,7 +140,7 @@ impl Attachment {
             }
             Some(Reply::Rejected(rejection)) => Err(rejected(rejection)),
             Some(reply) => Err(odd(&reply)),
-            // The node stops: the reader goes on at another.
+            // The node is stopping, so the client resumes at another.
             None => Err(Fault::no_leader()),
         };
         *self = Self::Ended(None);
@@ -150,8 +148,8 @@ impl Attachment {
     }
 }
 
-/// Hears a reader at all times, also while he waits for an attempt or does not read: what was left unheard would lie
-/// in his connection, megabytes of it.
+/// Reads the client's acknowledgements continuously, even while it waits for an attempt or does not
+/// read. Otherwise megabytes of them could pile up in the connection.
 fn listen(mut reader: Streaming<v1::AttachLogsRequest>) -> Said {
     let (latest, said) = watch::channel(0);
     tokio::spawn(async move {
@@ -164,7 +162,7 @@ fn listen(mut reader: Streaming<v1::AttachLogsRequest>) -> Said {
                     Ok(None) | Err(_) => return,
                 },
             }
-            // A frame may hold thousands.
+            // One HTTP/2 frame can hold thousands of them.
             #[cfg(not(madsim))]
             tokio::task::coop::consume_budget().await;
         }
@@ -172,11 +170,11 @@ fn listen(mut reader: Streaming<v1::AttachLogsRequest>) -> Said {
     said
 }
 
-/// The next piece, while the node is told how far the reader has come.
+/// Waits for the next piece, and passes acknowledgements on to the node meanwhile.
 async fn hear(pieces: &mut Pieces, said: &mut Option<Said>, place: u64) -> Option<Reply> {
     loop {
         let Some(more) = said else {
-            // It says no more, and reads on: what was handed to it counts as read.
+            // The client sends no more acknowledgements, so everything sent to it counts as read.
             pieces.taken(place).await;
             return pieces.next().await;
         };

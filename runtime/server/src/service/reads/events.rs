@@ -1,5 +1,5 @@
-//! Following what changes: events are read from the history database, in the order of the change numbers,
-//! so that any node goes on where another one ended.
+//! Streams task and run events. They are read from the history database in the order of their
+//! change numbers, so a client can resume at any node.
 
 use std::time::Duration;
 
@@ -13,25 +13,24 @@ use tonic::Code;
 
 use crate::service::Api;
 
-/// Readers of events on one node: each asks the database ten times a second.
+/// The most event streams on one node. Each polls the database 10 times per second.
 pub(in crate::service) const READERS_MAX: usize = 100;
-/// Between two looks for news: less than people notice.
+/// The polling interval, which is short enough to seem immediate.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// After a look at a database that is away.
+/// The delay after a failed read.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Events on their way to their reader.
+/// One client's position in the event stream.
 pub struct EventReader {
     api: Api,
     after: u64,
-    /// It has to be told that it missed some.
+    /// The client must first be told that it has missed events.
     missed: bool,
-    /// The node's, and its token's.
+    /// The node's permit, and the token's.
     _places: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
 }
 
 impl Api {
-    /// Begins to follow what changes.
     pub async fn watch_events(
         &self,
         request: v1::WatchEventsRequest,
@@ -53,8 +52,8 @@ impl Api {
             let full = Fault::new(Code::ResourceExhausted, Reason::QueueFull, detail);
             return Err(full.retry_after_ms(1_000));
         };
-        // Whatever was seen of this cluster was agreed on before, and is known here by then. A change
-        // beyond that is an earlier cluster's, or was on disks that have been restored since.
+        // Every event that a client has seen from this cluster is committed, and is applied here by
+        // now. A later cursor comes from an earlier cluster, or from before a restore.
         let (after, missed) = match (request.after, self.applied().await) {
             (Some(seen), Ok(last)) if seen > last => (last, true),
             (Some(seen), Ok(_) | Err(_)) => (seen, false),
@@ -70,7 +69,7 @@ impl EventReader {
         self.after
     }
 
-    /// The next events; waits until there are any, however long the database is away.
+    /// Waits for the next events, even through an outage of the database.
     pub async fn next(&mut self) -> v1::WatchEventsResponse {
         if std::mem::take(&mut self.missed) {
             return v1::WatchEventsResponse { events: vec![missed_up_to(self.after)] };
@@ -85,7 +84,7 @@ impl EventReader {
         }
     }
 
-    /// What the next transaction has changed, if there is one.
+    /// The events of the next stored transaction, if there is one.
     async fn look(&mut self) -> Result<Option<Vec<v1::Event>>, Away> {
         let history = self.api.own_history().await.map_err(|_| Away)?.ok_or(Away)?;
         let Some(changes) = history.changes(self.after).await.map_err(|_| Away)? else {
@@ -106,5 +105,5 @@ fn missed_up_to(cursor: u64) -> v1::Event {
     v1::Event { cursor, missed: true, ..v1::Event::default() }
 }
 
-/// The database cannot tell at the moment.
+/// The history database is unavailable.
 struct Away;

@@ -33,7 +33,7 @@ impl Api {
         let token = std::mem::take(&mut request.page_token);
         request.page_size = None;
         let moment = |micros: &mut Option<i64>| micros.take().map(Timestamp::from_micros);
-        // Not part of the fingerprint: "twelve hours ago" is another moment on each page.
+        // The range is not part of the fingerprint, because a relative time differs on each page.
         let span = Span { from: moment(&mut request.from), to: moment(&mut request.to) };
         let in_view =
             |view| page::fingerprint(&v1::ListExecutionsRequest { view, ..request.clone() });
@@ -117,7 +117,7 @@ impl Api {
                 break;
             }
         }
-        // Unfinished lookups hold turns of the token, which the requests below need.
+        // Unfinished lookups hold permits of the token, which the requests below need.
         drop(lookups);
         if let Some(id) = &query.task_id {
             self.add_progress(id, &mut executions, request.stale).await;
@@ -131,7 +131,8 @@ impl Api {
 
     /// A listed attempt, with its output if `full`. `None` if the database rejected its last row.
     async fn listed(&self, row: AttemptRow, full: bool) -> Result<Option<AttemptRow>, Fault> {
-        // An attempt of no worker has a result while it runs: how its steps stand.
+        // A workflow's attempt has no worker, and has output while it runs: the status of its
+        // steps.
         if !full || row.view.outcome.is_none() && !row.view.worker.is_empty() {
             return Ok(Some(row));
         }
@@ -144,7 +145,7 @@ impl Api {
     }
 }
 
-/// Stored rows and live attempts by token; the live one is newer.
+/// Merges stored rows with live attempts, by fencing token. The live attempt is newer.
 fn merge(
     stored: Vec<AttemptRow>,
     live: Option<Live>,
@@ -201,7 +202,7 @@ fn execution_query(
     limit: u32,
 ) -> Result<ExecutionQuery, Fault> {
     let given = |text: &str| (!text.is_empty()).then(|| text.into());
-    // Each becomes a part of a statement.
+    // Remove duplicates, because each status adds to the SQL statement.
     let mut asked = request.status.clone();
     asked.sort_unstable();
     asked.dedup();
@@ -221,7 +222,7 @@ fn execution_query(
     })
 }
 
-/// `None` is an attempt that runs.
+/// `None` means a running attempt.
 fn outcome(number: i32) -> Result<Option<AttemptOutcome>, Fault> {
     match v1::ExecutionStatus::try_from(number) {
         Ok(v1::ExecutionStatus::Running) => Ok(None),

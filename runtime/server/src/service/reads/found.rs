@@ -1,4 +1,4 @@
-//! Tasks by the beginning of their id or name: what a person remembers of it.
+//! Searches tasks by a prefix of their id or name.
 
 use dtask_client::api::Fault;
 use dtask_core::state::view::TaskView;
@@ -15,8 +15,8 @@ pub(super) fn first_match<'a>(prefix: &str, task: &'a TaskView) -> Option<&'a st
 }
 
 impl Api {
-    /// A page of them, in the order of the word that begins so. While the database is away, what is in
-    /// memory.
+    /// A page of matching tasks, sorted by the matching id or name. While the database is
+    /// unavailable, only live tasks are searched.
     pub(in crate::service) async fn found(
         &self,
         prefix: Box<str>,
@@ -29,7 +29,8 @@ impl Api {
             Some(Place::Found(found)) => Some(found),
             Some(_) | None => None,
         };
-        // The token of a page names its last row, before any filter.
+        // A page token names the last row before filtering, which could reveal a task outside the
+        // scope.
         if self.context.prefix_may_exceed_scope() {
             return self.walk(walk, 0).await;
         }

@@ -1,8 +1,9 @@
-//! Lists of tasks (P8.7): one path through the history database, overlaid with what memory knows
-//! better; without a database the live tasks alone, and the answer says so.
+//! Lists tasks (P8.7). A page comes from the history database, and is overlaid with newer data from
+//! memory. If the database is unavailable, only live tasks are listed and the page is marked as
+//! partial.
 //!
-//! Rows are selected without their payloads. Unless the client asks for the brief view, each payload is
-//! then looked up separately until the page reaches its size limit.
+//! Rows are selected without their payloads. Unless the client asks for the brief view, each
+//! payload is then looked up separately until the page reaches its size limit.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,11 +23,10 @@ use crate::ports::{HistoryRead, TaskQuery};
 use crate::service::page::{LOOKUPS_AT_ONCE, Place, Weight, cut};
 use crate::service::{Api, odd, page};
 
-/// The order of schedules by what comes next.
+/// The `order_by` value that sorts schedules by their next fire time.
 const BY_NEXT_RUN: &str = "next_run_at";
 
 impl Api {
-    /// A page of tasks.
     pub async fn tasks(
         &self,
         request: v1::ListTasksRequest,
@@ -54,13 +54,13 @@ impl Api {
         check_prefix(&request)?;
         let token = std::mem::take(&mut request.page_token);
         request.page_size = None;
-        // Not part of the fingerprint: "twelve hours ago" is another moment on each page.
+        // The range is not part of the fingerprint, because a relative time differs on each page.
         (request.created_after, request.created_before) = (None, None);
         let in_view = |view| page::fingerprint(&v1::ListTasksRequest { view, ..request.clone() });
         let fingerprint = in_view(request.view);
         let full = page::is_full(request.view)?;
         let stale = request.stale;
-        // Schedules that have not ended are all in memory; without a database so is whatever is kept.
+        // Memory has all unfinished schedules and, without a database, every task that is kept.
         let partial = !filter.is_of_schedules() && self.history.is_some();
         let walk = Walk { filter: filter.clone(), limit, stale, full, partial, fingerprint };
         if filter.is_of_schedules() && !request.order_by.is_empty() && !planned {
@@ -165,7 +165,7 @@ impl Api {
         Ok(v1::ListTasksResponse { tasks, next_page_token, partial })
     }
 
-    /// The row as it is, or with its payload. `None` when the id names another task by now, or the
+    /// The row, with its payload if `full`. `None` if the id now belongs to another task, or the
     /// task's new status does not match `filter`.
     pub(super) async fn in_view(
         &self,
@@ -181,7 +181,7 @@ impl Api {
                 whole.serial == row.serial
                     && (whole.status == row.status || filter.matches(&whole.glance()))
             })),
-            // It is gone, or has a step that its caller does not reach.
+            // The task is gone, or has a step outside the caller's scope.
             Err(fault) if matches!(fault.code(), Code::NotFound | Code::PermissionDenied) => {
                 Ok(None)
             }
@@ -207,8 +207,8 @@ impl Api {
         self.stored(&row.id).await
     }
 
-    /// Rows with the live fields of those that are in memory; one that does not match as it is now is
-    /// left out: somebody may act on what is shown. `None` when the database went away meanwhile.
+    /// Replaces rows with their live versions, and drops those that no longer match, because the
+    /// client may act on the list. `None` if the database fails meanwhile.
     async fn overlay(
         &self,
         history: &dyn HistoryRead,
@@ -244,11 +244,11 @@ impl Api {
                 Some(live) if live.serial == row.serial => live.clone(),
                 // The row is of an earlier task with this id.
                 Some(live) if live.serial > row.serial => continue,
-                // Upholds S19: history has not heard of it yet.
+                // Upholds S19: history does not have the deletion yet.
                 _ if deleted.contains(&row.id) || unstored.rejected.contains(&row.id) => continue,
                 _ if row.status.is_terminal() => row,
-                // It left memory after the page was read, so its last row is stored by now. A row
-                // of a later creation has a place of its own in the list.
+                // The task left memory after the page was read, so its last row is stored by now. A
+                // later incarnation has its own position in the list.
                 _ => match history.task(&row.id).await {
                     Ok(Some(last)) if last.serial == row.serial => last,
                     Ok(_) => continue,
@@ -266,7 +266,7 @@ impl Api {
     }
 }
 
-/// The beginning of an id or name is found by its own index, in its own order.
+/// Refuses other filters or a sort order with `prefix`, which has its own index and order.
 fn check_prefix(request: &v1::ListTasksRequest) -> Result<(), Fault> {
     let v1::ListTasksRequest { status, r#type, queue, name, owner, order_by, .. } = request;
     let alone = status.is_empty()

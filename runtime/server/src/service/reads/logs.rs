@@ -1,4 +1,5 @@
-//! What an attempt prints: live from its worker through the leader, or what was kept of it.
+//! `StreamLogs`: an attempt's output, either live from its worker through the leader, or the stored
+//! tail.
 
 use std::time::Duration;
 
@@ -17,37 +18,37 @@ use crate::host::inbox::Pieces;
 use crate::service::forward::{Line, Tasks};
 use crate::service::{Api, No, odd};
 
-/// A reader that does not follow is given what the worker holds: what comes within this.
+/// Without `follow`, the stream ends when the worker sends nothing for this long.
 const HELD_MAX: Duration = Duration::from_millis(500);
-/// A command may print without a pause: such a reader gets no more than a few times what a worker holds.
+/// Without `follow`, the stream ends after this many bytes, a few times the worker's buffer,
+/// because a command may print continuously.
 const GIVEN_BYTES_MAX: usize = 4 << 20;
-/// Nor does it wait for more after this.
+/// Without `follow`, the stream ends after this time.
 const GIVEN_MAX: Duration = Duration::from_secs(5);
-/// A reader that follows leaves by itself.
+/// In effect no limit: a following client ends the stream itself.
 const FOLLOW_MAX: Duration = Duration::from_secs(365 * 86_400);
 
-/// A log on its way to its reader.
+/// The stream of one attempt's output.
 pub struct LogReader {
     source: Source,
-    /// The reader stays until the attempt has ended.
+    /// Continue until the attempt has finished.
     follow: bool,
-    /// The next byte that the reader wants.
+    /// The offset of the next byte to send.
     place: u64,
-    /// When it began, and what it has been given.
+    /// When the stream began, and how many bytes it has sent.
     given: (Instant, usize),
 }
 
 enum Source {
-    /// This node leads and relays the worker's output.
+    /// This node is the leader, and relays the worker's output.
     Here(Pieces),
-    /// The leader's stream, and the connection that it comes over.
+    /// The leader's stream, and its connection.
     Leader(Box<(Streaming<v1::LogChunk>, Line)>),
-    /// What was kept.
+    /// The stored tail, unless it has been sent.
     Kept(Option<v1::LogChunk>),
 }
 
 impl Api {
-    /// Opens an attempt's log.
     pub async fn logs(&self, mut request: v1::StreamLogsRequest) -> Result<LogReader, Fault> {
         self.qualify(&mut [&mut request.task_id]);
         let meant = self.meant(&mut request).await?;
@@ -63,7 +64,7 @@ impl Api {
         let question =
             Request::Follow { id: request.task_id.as_str().into(), token, offset, attached: false };
         let mut pieces = self.node.follow(question, self.context.quota.clone()).await?;
-        // The first answer says where the log is; only then is it known what to do.
+        // The first reply tells where the output is.
         let wait = if follow { FOLLOW_MAX } else { HELD_MAX };
         match tokio::time::timeout(wait, pieces.next()).await {
             Ok(Some(Reply::Rejected(rejection))) => {
@@ -80,18 +81,19 @@ impl Api {
             }
             Ok(Some(Reply::NotLive { .. })) => self.ended(&request, token).await,
             Ok(Some(first)) => {
-                // It may have moved while it was waited for.
+                // The task may have moved to another queue during the wait.
                 self.may_look_at(&request.task_id).await?;
                 pieces.put_back(first);
                 Ok(reader(Source::Here(pieces)))
             }
             Ok(None) => Err(Fault::stopping()),
-            // Nothing was printed yet.
+            // The attempt has printed nothing yet.
             Err(_) => Ok(reader(Source::Kept(None))),
         }
     }
 
-    /// The attempt that is meant when the request names one, or a run. Fills in the task.
+    /// The attempt that the request selects, or `None` to follow the current one. Fills in
+    /// `task_id` if the request has only an execution id.
     async fn meant(
         &self,
         request: &mut v1::StreamLogsRequest,
@@ -169,7 +171,8 @@ impl Api {
         if let Some(view) = view {
             return Ok(kept(request, view));
         }
-        // No attempt was ever made: an unknown task says so, a known one printed nothing.
+        // There is no attempt. That is an error if the task does not exist, and an empty log
+        // otherwise.
         self.view(&request.task_id, false).await?;
         Ok(LogReader {
             source: Source::Kept(None),
@@ -180,7 +183,7 @@ impl Api {
     }
 }
 
-/// What was kept of an attempt that has ended, from where the reader stands.
+/// A reader for an attempt's stored tail, from the requested offset.
 fn kept(request: &v1::StreamLogsRequest, view: AttemptView) -> LogReader {
     let (begin, data) = tail::read(&view.tail);
     let offset = begin.max(request.offset);
@@ -196,7 +199,7 @@ fn kept(request: &v1::StreamLogsRequest, view: AttemptView) -> LogReader {
 }
 
 impl LogReader {
-    /// Whether more may come than what is at hand.
+    /// Whether the stream waits for new output.
     pub const fn is_live(&self) -> bool {
         match self.source {
             Source::Here(_) | Source::Leader(_) => self.follow,
@@ -204,7 +207,6 @@ impl LogReader {
         }
     }
 
-    /// The next piece; `None` at the end.
     pub async fn next(&mut self) -> Option<Result<v1::LogChunk, Fault>> {
         let (since, bytes) = self.given;
         let left = GIVEN_MAX.saturating_sub(since.elapsed());
@@ -241,7 +243,7 @@ impl LogReader {
                 self.source = Source::Kept(None);
                 Some(Err(odd(&reply)))
             }
-            // Cut off because it read too slowly, or because the node stops: it resumes by offset.
+            // The client read too slowly, or the node is stopping. The client resumes by offset.
             Ok(None) => {
                 self.source = Source::Kept(None);
                 Some(Err(Fault::no_leader()))
@@ -251,7 +253,8 @@ impl LogReader {
     }
 }
 
-/// A piece for a reader that wants what begins at `place`.
+/// A chunk for a client that expects the offset `expected`. Bytes skipped in between count as
+/// missing.
 pub(super) fn chunk(token: Token, place: u64, (offset, data): (u64, Bytes)) -> v1::LogChunk {
     let missing = offset.saturating_sub(place);
     v1::LogChunk { execution_id: token.0, offset, data, missing, ..v1::LogChunk::default() }

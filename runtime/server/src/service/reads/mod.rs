@@ -1,4 +1,5 @@
-//! Calls that look at tasks and at what they have done: memory first, then history (P8.7).
+//! API operations that read tasks, runs, executions and logs: first from memory, then from the
+//! history database (P8.7).
 
 mod attach;
 pub(super) mod events;

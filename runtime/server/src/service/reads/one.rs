@@ -1,4 +1,4 @@
-//! Looking at one thing: a task, its status, an execution, the cluster; and waiting.
+//! Reads a single task, execution or the cluster's status, and checks readiness.
 
 use std::time::Duration;
 
@@ -16,17 +16,16 @@ use crate::convert::{behind, views};
 use crate::ports::{HistoryRead, LossQuery};
 use crate::service::{Api, odd};
 
-/// How long a read waits for the history database to come level (P8.7).
+/// How long a read waits for the history database to catch up (P8.7).
 pub(in crate::service) const LEVEL_MAX: Duration = Duration::from_secs(2);
 /// How long a stale read waits for the cursor of a database that seems to be behind.
 const STALE_LEVEL_MAX: Duration = Duration::from_millis(200);
-/// How long the leader is waited for when it only adds a reason.
+/// How long to wait for the leader when it only adds details to a response.
 pub(super) const REASON_MAX: Duration = Duration::from_secs(1);
-/// How far this node may lag and still be ready.
+/// How far this node may lag behind the leader and still be ready.
 const READY_MAX: Duration = Duration::from_secs(5);
 
 impl Api {
-    /// One task.
     pub async fn task(&self, mut request: v1::GetTaskRequest) -> Result<v1::Task, Fault> {
         self.qualify(&mut [&mut request.id]);
         let mut task = views::task(self.view(&request.id, request.stale).await?);
@@ -36,7 +35,6 @@ impl Api {
         Ok(task)
     }
 
-    /// How one task stands.
     pub async fn task_status(
         &self,
         mut request: v1::GetTaskRequest,
@@ -49,7 +47,7 @@ impl Api {
         Ok(status)
     }
 
-    /// State first, then history (P8.7).
+    /// Reads a task from memory, or else from history (P8.7).
     pub(in crate::service) async fn view(&self, id: &str, stale: bool) -> Result<TaskView, Fault> {
         match self.ask_here(Request::Task { id: id.into(), stale }).await? {
             Reply::Task(view) => Ok(*view),
@@ -58,8 +56,8 @@ impl Api {
         }
     }
 
-    /// Refuses a run that the task has not had: they are counted from 1 without a gap. Whoever names
-    /// one would else wait for ever, or take the silence for a run that did nothing.
+    /// Fails if the task has no run with this number. Otherwise a client could wait forever, or
+    /// mistake an empty result for a run that did nothing. Runs are numbered from 1 without gaps.
     pub(in crate::service) async fn has_run(
         &self,
         id: &str,
@@ -79,14 +77,15 @@ impl Api {
         Err(Fault::new(Code::NotFound, Reason::NotFound, detail))
     }
 
+    /// Logs a failed history query, and returns the error for the client.
     pub(in crate::service) fn away(&self, away: &crate::ports::HistoryAway) -> Fault {
         tracing::warn!(node = self.status.id.0, error = %away, "history query failed");
         Fault::history_unavailable()
     }
 
-    /// Waits until this node has applied what was committed when the call came, and the database
-    /// has what was applied then. False when the database stays behind. A stale read waits for
-    /// neither, unless changes have already waited longer than any other read would.
+    /// Waits until this node has applied everything committed so far, and the database has stored
+    /// it. Returns false if the database stays behind. A stale read waits for neither, unless the
+    /// history backlog is already older than `CATCH_UP_MAX`.
     pub(in crate::service) async fn level(
         &self,
         history: &dyn HistoryRead,
@@ -101,8 +100,8 @@ impl Api {
         Ok(history.covers(changes, LEVEL_MAX).await)
     }
 
-    /// Waits until this node has applied what was committed when the call came; tells the last change
-    /// that exists then.
+    /// Waits until this node has applied everything committed so far, and returns the latest change
+    /// number.
     pub(in crate::service) async fn applied(&self) -> Result<u64, Fault> {
         match self.ask_here(Request::Barrier).await? {
             Reply::Applied { changes, .. } => Ok(changes),
@@ -110,7 +109,6 @@ impl Api {
         }
     }
 
-    /// One execution.
     pub async fn execution(
         &self,
         request: v1::GetExecutionRequest,
@@ -128,7 +126,7 @@ impl Api {
         Ok(execution)
     }
 
-    /// The row of an attempt, with what memory knows better.
+    /// An attempt's row, updated from memory if the attempt is live.
     pub(in crate::service) async fn attempt(
         &self,
         token: Token,
@@ -164,7 +162,7 @@ impl Api {
         row.ok_or_else(|| if level { missing() } else { Fault::history_unavailable() })
     }
 
-    /// An attempt that is in memory, whole.
+    /// An attempt from memory, including its output.
     async fn live_attempt(&self, task_id: &str, token: Token) -> Option<AttemptView> {
         let question = Request::Attempts { id: task_id.into(), whole: Some(token), stale: true };
         match self.put(question).await {
@@ -175,7 +173,7 @@ impl Api {
         }
     }
 
-    /// An attempt of a list with what it gave and printed. `None` when nobody has it any more.
+    /// An attempt with its result and log tail. `None` if neither memory nor history has it.
     pub(in crate::service) async fn whole_attempt(
         &self,
         task_id: &str,
@@ -197,18 +195,18 @@ impl Api {
         }
     }
 
-    /// What somebody is told who came to the wrong one of this node's two ports. `wanted` picks the
-    /// address that was meant.
+    /// The address to give a client that came to the wrong one of this node's two ports. `wanted`
+    /// selects it.
     pub async fn other_port(&self, wanted: impl Fn(v1::Node) -> String) -> String {
         let id = self.status().id;
         let cluster = self.cluster().await.unwrap_or_default();
         let own = cluster.nodes.into_iter().find(|node| node.id == id.0);
-        // A node that serves no HTTP, or that does not answer.
+        // The node serves no HTTP, or did not reply.
         let at = own.map(wanted).filter(|address| !address.is_empty());
         at.unwrap_or_else(|| "the node's other port".to_owned())
     }
 
-    /// The cluster as this node sees it, at once.
+    /// This node's view of the cluster, without waiting for the leader.
     pub async fn cluster(&self) -> Result<v1::Cluster, Fault> {
         match self.ask_here(Request::Cluster).await? {
             Reply::Cluster(view) => {
@@ -216,7 +214,8 @@ impl Api {
                 cluster.troubles.extend(self.status().troubles().list());
                 cluster.closed = self.status().door().locks().is_some();
                 cluster.caller_role = self.context.token().map(|it| it.pass.role.name().into());
-                // P9.5: without a database what has ended stays for a while, and waits for nothing.
+                // P9.5: without a database, finished tasks stay in memory for a while, which is not
+                // a backlog.
                 if self.history.is_none() {
                     cluster.history_age = 0;
                 }
@@ -226,15 +225,16 @@ impl Api {
         }
     }
 
-    /// Whether a leader is known and this node is less than five seconds behind it, and what an
-    /// operator should know although it serves. History that is behind stops nothing, so the node
-    /// stays in service until new tasks are refused for it (P9.5).
+    /// Succeeds if a leader is known and this node is less than 5 s behind it, and returns any
+    /// warning for operators. A history backlog makes the node unready only once new tasks are
+    /// refused because of it (P9.5).
     ///
     /// # Errors
-    /// The reason, for people.
+    ///
+    /// The reason why the node is not ready.
     pub async fn ready(&self) -> Result<Option<String>, Fault> {
         let mut cluster = self.cluster().await?;
-        // Strangers may ask, and the trouble names the database.
+        // This check needs no credentials, and the real message names the database.
         if cluster.closed {
             cluster.history_trouble = "run `dtask cluster doctor` for the cause".to_owned();
         }

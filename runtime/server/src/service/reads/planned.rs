@@ -1,4 +1,4 @@
-//! Lists of schedules by what comes next, from memory, where they stand in that order.
+//! Lists schedules by their next fire time, from an in-memory index.
 
 use dtask_client::api::Fault;
 use dtask_core::ask::{Reply, Request, TaskFilter};
@@ -10,7 +10,7 @@ use crate::service::page::{Place, Weight};
 use crate::service::{Api, odd};
 
 impl Api {
-    /// A page of schedules by their next fire time. Those whose clocks stand come last, in no order.
+    /// A page of schedules by next fire time. Those without one come last, in no particular order.
     pub(in crate::service) async fn planned(
         &self,
         walk: Walk,
@@ -27,7 +27,7 @@ impl Api {
         };
         let (mut tasks, mut weight) = (Vec::new(), Weight::default());
         loop {
-            // A page of full rows may end behind each of them.
+            // With payloads, the page can reach its size limit after any row.
             let limit = if full { 1 } else { (most - tasks.len()) as u32 };
             let filter = Box::new(walk.filter.clone());
             let question = Request::Upcoming { filter, after, limit, stale };
@@ -45,7 +45,7 @@ impl Api {
                 heavy |= weight.add(&task);
                 tasks.push(task);
             }
-            // What this node has applied stays applied.
+            // The first read has waited for the leader, which suffices for the rest.
             stale = true;
             let Some(moment) = after else { break };
             if heavy || tasks.len() >= most {

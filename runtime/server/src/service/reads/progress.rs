@@ -1,5 +1,5 @@
-//! How far running attempts have come. Only the leader knows; when it says nothing, an answer goes
-//! without.
+//! Adds the progress of running attempts to executions. Only the leader has it, and it is omitted
+//! if the leader does not reply.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ impl Api {
         Some(each.collect())
     }
 
-    /// The leader is asked for a stale answer, and so it asks nobody else.
+    /// The request is a stale read, so the leader does not forward it again.
     async fn leaders_progress(&self, id: &str) -> Option<ByExecution> {
         let leader = self.leader_address().await?;
         let request = v1::ListExecutionsRequest {

@@ -1,4 +1,5 @@
-//! Why a ready task does not run, at a node that does not lead: only the leader knows its workers (S27).
+//! Asks the leader why a ready task has not started, because only the leader knows the workers
+//! (S27).
 
 use std::collections::BTreeMap;
 
@@ -9,12 +10,12 @@ use super::one::REASON_MAX;
 use crate::service::Api;
 use crate::service::forward::{Kind, Tasks};
 
-/// Questions to the leader for one page; tasks of further sorts are shown without a reason.
+/// The most requests to the leader for one page. Further groups of tasks get no reason.
 const SORTS_MAX: usize = 32;
 
 impl Api {
-    /// Of one task. The leader is asked for a stale answer, from its memory, and so it asks nobody else. One
-    /// that says nothing leaves the answer as it is.
+    /// The reason for one task, or `None` if the leader does not reply. The request is a stale
+    /// read, so the leader does not forward it again.
     pub(super) async fn why_ready(&self, id: String) -> Option<v1::Wait> {
         let leader = self.leader_address().await?;
         let request = v1::GetTaskRequest { id, stale: true };
@@ -23,7 +24,8 @@ impl Api {
         tokio::time::timeout(REASON_MAX, asked).await.ok()?.ok()?.wait
     }
 
-    /// Of a page. Tasks that need the same of workers wait for the same, so one of each sort is asked for.
+    /// Adds reasons to a page. Tasks with the same worker requirements wait for the same reason, so
+    /// one of each group is looked up.
     pub(super) async fn add_reasons(&self, tasks: &mut [v1::Task]) {
         let mut sorts = BTreeMap::<_, Vec<&mut v1::Task>>::new();
         for task in tasks {

@@ -15,7 +15,7 @@ use crate::ports::{HistoryAway, HistoryRead, LossQuery, RunQuery};
 use crate::service::page::{Place, cut};
 use crate::service::{Api, odd, page};
 
-/// What memory holds of one task.
+/// A task with the runs and attempts that are in memory.
 pub(in crate::service) struct Live {
     pub(in crate::service) task: TaskView,
     pub(in crate::service) runs: Vec<RunView>,
@@ -23,7 +23,6 @@ pub(in crate::service) struct Live {
 }
 
 impl Api {
-    /// A page of a task's runs.
     pub async fn runs(
         &self,
         mut request: v1::ListRunsRequest,
@@ -66,7 +65,7 @@ impl Api {
             losses.check_task()?;
         }
         if live.is_none() && stored.is_empty() && after.is_none() {
-            // A one-shot has no row of its own in `runs`: the task tells its only run.
+            // A one-off task has no row in `runs`, so its only run is derived from the task.
             let only = self.only_run(&task_id).await?.filter(in_range);
             let runs = only.map(|run| views::run(&task_id, run)).into_iter().collect();
             return Ok(v1::ListRunsResponse { runs, next_page_token: String::new(), partial });
@@ -94,7 +93,8 @@ impl Api {
         })
     }
 
-    /// One run of a task's newest life: three reads by key at most, however many runs it has had.
+    /// One run of a task's latest incarnation. It takes at most 3 lookups by key, however many runs
+    /// there are.
     pub async fn run(&self, task_id: &str, number: u32, stale: bool) -> Result<v1::Run, Fault> {
         let task_id = &mut task_id.to_owned();
         self.qualify(&mut [task_id]);
@@ -130,7 +130,7 @@ impl Api {
             None => read(true, None).await?.map(|newest| newest.incarnation),
         };
         let Some(serial) = serial else {
-            // A one-shot has no row of its own in `runs`.
+            // A one-off task has no row in `runs`.
             let only = self.only_run(task_id).await?.filter(|run| run.run == number);
             return only.map(shown).ok_or_else(missing);
         };
@@ -146,7 +146,7 @@ impl Api {
         row.map(|row| shown(row.view)).ok_or_else(missing)
     }
 
-    /// The run of a one-shot that history alone has: its task's row, and the times of its latest
+    /// The only run of a one-off task that has left memory, built from its row and its latest
     /// attempt.
     pub(in crate::service) async fn only_run(
         &self,
@@ -168,8 +168,8 @@ impl Api {
         Ok(Some(run))
     }
 
-    /// The history database once it is level, and whether rows may be missing: from one that is away
-    /// or behind. Without a database there is nothing to miss.
+    /// The history database after waiting for it to catch up, and whether rows may be missing
+    /// because it is unavailable or behind. Without a database, nothing counts as missing.
     pub(in crate::service) async fn readable(
         &self,
         stale: bool,
@@ -184,7 +184,7 @@ impl Api {
         }
     }
 
-    /// What was read; nothing, and that it is partial, of a database that has gone away.
+    /// Unwraps a history read. If it failed, this sets `partial` and returns no rows.
     pub(in crate::service) fn rows<T: Default>(
         &self,
         read: Result<T, HistoryAway>,
@@ -197,7 +197,7 @@ impl Api {
         })
     }
 
-    /// What memory holds of a task; `None` when it holds nothing.
+    /// A task's data in memory, or `None` if it is not there.
     pub(in crate::service) async fn live(
         &self,
         id: &str,
@@ -220,7 +220,8 @@ impl Live {
     }
 }
 
-/// Until history has the row of a new task, it answers with those of an earlier one of that id.
+/// Whether a row belongs to the right incarnation. Until history has a new task's row, it returns
+/// the rows of an earlier task with the same id.
 pub(super) fn is_meant(incarnation: u64, only: Option<u64>, live: Option<&Live>) -> bool {
     only.or(live.map(|live| live.task.serial)).is_none_or(|serial| serial == incarnation)
 }

@@ -96,7 +96,7 @@ impl Losses {
     }
 }
 
-/// The answer for something whose row the database rejected.
+/// The error for a task, run or execution whose row the database rejected.
 pub(in crate::service) fn rejected(what: &str) -> Fault {
     let detail = format!(
         "the history database rejected the row for {what}, so its outcome is unknown; see table \

@@ -33,7 +33,7 @@ impl Api {
         let question = Request::Wait { id: id.clone(), run: request.run.map(RunNumber) };
         let waited = tokio::time::timeout(timeout, self.put(question)).await;
         if let Some(tab) = &self.context.quota {
-            // Thousands of waits may end at once, each with a megabyte.
+            // Thousands of waits can end at once, each with a response of 1 MB.
             tab.share.pace(1).await;
         }
         match waited {
@@ -48,7 +48,7 @@ impl Api {
             }
             Ok(Ok(Reply::NotLive { .. })) => {
                 let (view, attempt) = self.stored_task(&id, request.include_execution).await?;
-                // It has ended, and its row does not say how.
+                // The task has finished, but a history gap has lost its outcome.
                 if !view.status.is_terminal() {
                     return Err(rejected(Rejection::InGap));
                 }

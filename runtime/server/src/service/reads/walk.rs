@@ -11,25 +11,25 @@ use crate::convert::views;
 use crate::service::page::{Place, Weight};
 use crate::service::{Api, odd};
 
-/// How long one call looks for live tasks that match; then the caller goes on from there.
+/// The time limit for one page's scan. The client continues from the page token.
 pub(super) const WALK_MAX: Duration = Duration::from_secs(1);
 
-/// What a walk over live tasks was asked for.
+/// The parameters of a task list, as the scan needs them.
 pub(in crate::service) struct Walk {
     pub(in crate::service) filter: TaskFilter,
     pub(in crate::service) limit: u32,
     pub(in crate::service) stale: bool,
     pub(in crate::service) full: bool,
-    /// Memory does not hold all that could match.
+    /// Tasks that have left memory could match too.
     pub(in crate::service) partial: bool,
     pub(in crate::service) fingerprint: u32,
 }
 
-/// Rows that are asked for before the page is weighed again: with their tags they may have 16 KiB each.
+/// Rows that are fetched between two checks of the page's size. With tags, each can have 16 KiB.
 pub(super) const WALKED_AT_ONCE: u32 = 128;
 
 impl Api {
-    /// Live tasks alone, from slot `cursor` on.
+    /// A page of live tasks, starting at slot `cursor`.
     pub(in crate::service) async fn walk(
         &self,
         walk: Walk,
@@ -43,7 +43,7 @@ impl Api {
             if left == 0 || begun.elapsed() > WALK_MAX {
                 break;
             }
-            // A page of full rows may end behind each of them.
+            // With payloads, the page can reach its size limit after any row.
             let limit = if full { 1 } else { left.min(WALKED_AT_ONCE) };
             let question = Request::Tasks {
                 ids: None,
@@ -69,7 +69,7 @@ impl Api {
             if heavy {
                 break;
             }
-            // What this node has applied stays applied.
+            // The first read has waited for the leader, which suffices for the rest.
             stale = true;
         }
         let next_page_token =

@@ -1,4 +1,4 @@
-//! Work on many tasks, by a node that has them in memory.
+//! Tests of bulk actions against a fake node that has the tasks in memory.
 
 use dtask_core::ask::TaskFilter;
 use dtask_core::spec::{Details, Misfire, Overlap, Recurrence, Rule};
@@ -7,13 +7,13 @@ use dtask_proto::v1::Act;
 
 use super::*;
 
-/// A task that is older than the cluster's clock shows.
+/// A task that was created before the fake cluster's current time.
 fn old(id: &str, status: TaskStatus) -> TaskView {
     let at = Timestamp::from_micros(1);
     TaskView { id: id.into(), name: id.into(), created_at: at, updated_at: at, ..task(status) }
 }
 
-/// A node that has these tasks, and refuses to retry or cancel one for this reason.
+/// A fake node that has these tasks, and rejects a retry or cancel if `refuse` returns a reason.
 async fn node(
     mut inbox: Inbox,
     tasks: Vec<TaskView>,
@@ -42,9 +42,9 @@ async fn node(
                 Some(why) => Reply::Rejected(why),
                 None => Reply::Task(Box::new(named(&id).expect("it was found"))),
             },
-            other => panic!("nobody asks for {other:?}"),
+            other => panic!("unexpected request {other:?}"),
         };
-        // A caller that has gone needs none.
+        // The caller may have gone.
         let _gone = answer.send(reply);
     }
 }
@@ -68,7 +68,7 @@ async fn act(calls: &Api, request: v1::ActOnTasksRequest) -> v1::ActOnTasksRespo
 }
 
 #[tokio::test]
-async fn a_task_that_is_full_for_long_holds_up_no_other() {
+async fn task_at_its_run_limit_does_not_delay_the_others() {
     let tasks = ["a", "b", "c"].map(|id| old(id, TaskStatus::Failed));
     let full = |id: &str| {
         let what = "it has 400 unfinished runs".into();
@@ -80,7 +80,7 @@ async fn a_task_that_is_full_for_long_holds_up_no_other() {
 }
 
 #[tokio::test]
-async fn a_task_that_ends_just_before_its_cancel_is_left_alone() {
+async fn task_that_finishes_just_before_its_cancel_is_left_alone() {
     let tasks = ["a", "b"].map(|id| old(id, TaskStatus::Running));
     let ended = Rejection::Terminal { status: TaskStatus::Succeeded };
     let ended = move |id: &str| (id == "b").then(|| ended.clone());
@@ -89,7 +89,7 @@ async fn a_task_that_ends_just_before_its_cancel_is_left_alone() {
 }
 
 #[tokio::test]
-async fn an_outage_ends_the_call_and_each_task_is_told_once() {
+async fn outage_ends_the_request_and_each_task_is_counted_once() {
     let tasks = (0..100).map(|n| old(&format!("t{n:02}"), TaskStatus::Failed)).collect();
     let mut lost = false;
     let outage = move |id: &str| {
@@ -99,7 +99,7 @@ async fn an_outage_ends_the_call_and_each_task_is_told_once() {
     };
     let calls = calls(tasks, None, outage);
     let some = act(&calls, all(Act::Retry)).await;
-    // Its first sending may have been done.
+    // The first attempt to retry it may have been applied.
     let why = some.faults[0].error.as_ref().map(|error| &*error.reason);
     assert_eq!((some.done, some.refused, why), (63, 1, Some("OUTCOME_UNKNOWN")));
     let page_token = some.next_page_token;
@@ -108,7 +108,7 @@ async fn an_outage_ends_the_call_and_each_task_is_told_once() {
 }
 
 #[tokio::test]
-async fn a_dry_run_looks_beyond_those_to_which_it_was_done_before() {
+async fn dry_run_looks_past_tasks_that_need_no_change() {
     let pause = PauseView { since: Timestamp::from_micros(1), note: "".into() };
     let paused = TaskView { paused: Some(pause), ..old("paused", TaskStatus::Ready) };
     let mut tasks = vec![paused; 10_001];
@@ -120,7 +120,7 @@ async fn a_dry_run_looks_beyond_those_to_which_it_was_done_before() {
 }
 
 #[tokio::test]
-async fn of_schedules_those_are_repeated_that_fail() {
+async fn bulk_retry_selects_only_failing_schedules() {
     let schedule = |id, consecutive_failures| TaskView {
         recurrence: Some(Recurrence {
             rule: Rule::Every { period_ms: 60_000, start: None },
@@ -138,9 +138,9 @@ async fn of_schedules_those_are_repeated_that_fail() {
     assert_eq!(act(&calls, request).await.first, ["fails"]);
 }
 
-/// History is behind: somebody has moved the task since.
+/// The task has moved to another queue, and history does not have that change yet.
 #[tokio::test]
-async fn a_task_is_not_found_by_what_it_was() {
+async fn task_does_not_match_its_outdated_row() {
     let before = task(TaskStatus::Running);
     let profile = Profile { queue: "billing".into(), ..(*before.profile).clone() };
     let moved = TaskView { profile: profile.into(), ..before };

@@ -1,7 +1,7 @@
-//! Acting on one task: cancel, trigger, retry, delete.
+//! Cancels, triggers, retries and deletes a single task.
 //!
-//! What has ended and left memory is acted on as history tells it (P8.5): the node says that it
-//! does not hold the task, its row is read, and the node is asked again with the row.
+//! If the task has finished and left memory, the node says so. Its row is then read from the
+//! history database, and the request is sent again with that row (P8.5).
 
 use bytes::Bytes;
 use dtask_client::api::{Fault, Reason};
@@ -21,11 +21,11 @@ use crate::service::forward::Tasks;
 use crate::service::reads::one::LEVEL_MAX;
 use crate::service::{Api, No, odd};
 
-/// How often history is read for one call: each time others may have acted on the task meanwhile.
+/// How often one request rereads history. Another client may have changed the task each time.
 const LOOKS_MAX: u32 = 3;
 
 impl Api {
-    /// Ends a task, or one run of it.
+    /// Cancels a task, or one of its runs.
     pub async fn cancel_task(&self, mut request: v1::CancelTaskRequest) -> Result<v1::Task, Fault> {
         self.qualify(&mut [&mut request.id, &mut request.request_id]);
         let cancelled = self.cancel(&request).await;
@@ -34,7 +34,7 @@ impl Api {
         self.or_leader(cancelled, forward).await
     }
 
-    /// Adds a run now.
+    /// Starts an additional run now.
     pub async fn trigger_task(
         &self,
         mut request: v1::TriggerTaskRequest,
@@ -49,7 +49,7 @@ impl Api {
         self.or_leader(run, forward).await
     }
 
-    /// Adds a run now that repeats one that has ended.
+    /// Starts a run that repeats a finished one.
     pub async fn retry_task(&self, mut request: v1::RetryTaskRequest) -> Result<v1::Task, Fault> {
         self.qualify(&mut [&mut request.id, &mut request.request_id]);
         let wish = request.run.map_or(Wish::RetryLatest, |run| Wish::Retry(RunNumber(run)));
@@ -57,7 +57,7 @@ impl Api {
             Own { overlap: 0, payload: request.payload.clone(), all_steps: request.all_steps };
         let asked = (&*request.request_id, request.retry);
         let mut run = self.rerun(&request.id, (wish, own), asked).await;
-        // Whoever names a run that never was is told which there are.
+        // If the run does not exist, say which runs do.
         if let Err(No::Refused(fault)) = &run
             && fault.0.errors.iter().any(|wrong| wrong.field == "run")
             && let Err(fault) = self.has_run(&request.id, request.run, false).await
@@ -69,7 +69,6 @@ impl Api {
         self.or_leader(run, forward).await
     }
 
-    /// Removes a task.
     pub async fn delete_task(&self, mut request: v1::DeleteTaskRequest) -> Result<v1::Task, Fault> {
         self.qualify(&mut [&mut request.id]);
         let (id, cancel) = (&*request.id, request.cancel);
@@ -124,7 +123,7 @@ impl Api {
         Err(Fault::busy("the task kept starting new runs; specify which run to retry").into())
     }
 
-    /// The inputs of the run that `wish` repeats, from the history database.
+    /// The inputs of the run to be retried, from the history database.
     async fn stored_run(&self, id: &str, wish: Wish) -> Result<Option<Box<RunInput>>, Fault> {
         let Some(history) = self.history().await? else { return Ok(None) };
         let task = self.view(id, false).await?;
@@ -140,8 +139,8 @@ impl Api {
         }
     }
 
-    /// A run's own payload is checked as the task's was: its type says how. Who acts on the task says
-    /// whether there is one.
+    /// Validates a run's own payload by the rules of the task's type. If the task does not exist,
+    /// the mutation itself reports that.
     async fn check_own_payload(&self, id: &str, payload: &Bytes) -> Result<(), Fault> {
         let (bytes, max) = (payload.len(), limits::PAYLOAD_BYTES_MAX);
         if bytes > max {
@@ -182,7 +181,7 @@ impl Api {
         wrong.map_or(Ok(()), |wrong| Err(wrong_fields(&[wrong])))
     }
 
-    /// Asks, and when the task has left memory asks again with what history tells (P8.5).
+    /// Sends a mutation. If the task has left memory, sends it again with its stored row (P8.5).
     pub(super) async fn act(
         &self,
         id: &str,
@@ -204,8 +203,8 @@ impl Api {
         Err(Fault::busy("the task kept being changed by concurrent requests").into())
     }
 
-    /// The row of a task that has ended and left memory with change `stored` at the latest, and
-    /// whether history names a gap behind it.
+    /// The row of a finished task that left memory at or before change `stored`, and whether
+    /// history has a gap after that row.
     pub(in crate::service) async fn ended_row(
         &self,
         id: &str,
@@ -213,21 +212,22 @@ impl Api {
     ) -> Result<(TaskView, bool), Fault> {
         self.level_with(stored).await?;
         let view = self.stored(id).await?;
-        // It may have been restored just before that look, and its gap not have been named yet.
+        // The database may have been restored just before that read, with its gap not yet recorded.
         self.level_with(stored).await?;
         let before_gap = match self.history_reader() {
             Some(history) => history.is_before_gap(id).await.map_err(|away| self.away(&away))?,
             None => false,
         };
-        // In a gap its end may be lost for good: the leader says so. Else the row is older than it.
+        // An unfinished row is outdated, unless a gap has lost the outcome, which the leader then
+        // reports.
         if !view.status.is_terminal() && !before_gap {
             return Err(Fault::history_unavailable());
         }
         Ok((view, before_gap))
     }
 
-    /// P8.6: a database that is away, or that was restored from an older backup and has not come
-    /// level, proves nothing.
+    /// Fails unless history has change `stored`. A database that is unreachable, or was restored
+    /// and has not caught up, proves nothing (P8.6).
     async fn level_with(&self, stored: u64) -> Result<(), Fault> {
         match self.history_reader() {
             Some(history) if !history.covers(stored, LEVEL_MAX).await => {
@@ -250,21 +250,22 @@ impl Api {
         }
     }
 
-    /// Asks for what can be done only to a task that has not ended.
+    /// Sends a mutation that applies only to an unfinished task.
     pub(super) async fn act_on_live(&self, id: &str, question: Request) -> Result<v1::Task, No> {
         self.live_view(id, question).await.map(views::task)
     }
 
-    /// The same, with the task as the node tells of it.
+    /// Like [`Self::act_on_live`], but returns the node's own view of the task.
     pub(super) async fn live_view(&self, id: &str, question: Request) -> Result<TaskView, No> {
         match self.put(question).await {
             Ok(Reply::Task(view)) => Ok(*view),
             Ok(Reply::Repeated { stored }) => Ok(self.repeated(id, stored).await?),
             Ok(Reply::NotLive { .. }) => Err(self.not_live(id).await.into()),
             Ok(reply) => Err(odd(&reply).into()),
-            // The node knows what is in memory; whether the id once was a task history knows.
+            // The node knows only live tasks. History knows whether the id belongs to a finished
+            // one.
             Err(No::Refused(fault)) if fault.code() == Code::NotFound => {
-                // History keeps the row of a deleted task for a moment. A read is not misled by it.
+                // History briefly keeps the row of a deleted task, but `view` accounts for that.
                 match self.view(id, false).await {
                     Err(missing) if missing.code() == Code::NotFound => Err(missing.into()),
                     Ok(_) | Err(_) => Err(self.not_live(id).await.into()),
@@ -274,13 +275,13 @@ impl Api {
         }
     }
 
-    /// A request that was answered before is answered once more, with the task as it ended (P8.3).
+    /// The final state of a task, as the response to a repeated request (P8.3).
     async fn repeated(&self, id: &str, stored: u64) -> Result<TaskView, Fault> {
         self.level_with(stored).await?;
         self.stored(id).await
     }
 
-    /// Why nothing can be done to a task that is not in memory.
+    /// The error for a task that is not in memory: it has finished, or does not exist.
     async fn not_live(&self, id: &str) -> Fault {
         match self.stored(id).await {
             Ok(TaskView { status, .. }) => Fault::new(
@@ -293,18 +294,18 @@ impl Api {
     }
 }
 
-/// What a run by hand has for itself.
+/// The options of a manually started run.
 struct Own {
-    /// None is taken over from the run that it repeats.
+    /// Rerun every workflow step instead of reusing the successful ones.
     all_steps: bool,
-    /// As the message has it.
+    /// The raw `v1::Overlap` value.
     overlap: i32,
-    /// Empty: the task's.
+    /// Empty means the task's own payload.
     payload: Bytes,
 }
 
 impl Own {
-    /// Whether it runs beside the others.
+    /// Whether the run may overlap other runs of the task.
     fn is_beside(&self) -> Result<bool, Fault> {
         match v1::Overlap::try_from(self.overlap) {
             Ok(v1::Overlap::Unspecified) => Ok(false),
@@ -318,7 +319,7 @@ impl Own {
     }
 }
 
-/// A caller's request id, if there is one.
+/// Validates an idempotency key. An empty string means no key.
 pub(in crate::service) fn checked(request_id: &str) -> Result<Option<Box<str>>, Fault> {
     if request_id.is_empty() {
         return Ok(None);

@@ -1,7 +1,8 @@
-//! Backfills. Their fire times are counted before the first of them runs: whoever mistypes a year
-//! is told, and does not have half a million runs.
+//! Starts and stops backfills. Their fire times are counted first, so that a mistyped year gives an
+//! error instead of half a million runs.
 //!
-//! The leader says where a backfill would begin and end. What lies between is worked out here.
+//! The leader determines where a backfill begins and ends, and this module counts the fire times in
+//! between.
 
 use dtask_client::api::Fault;
 use dtask_core::ask::{Request, Stretch};
@@ -19,19 +20,19 @@ use crate::edge::pacing::Turns;
 use crate::service::forward::Tasks;
 use crate::service::{Api, No};
 
-/// Fire times between which others get their turn: this may be the thread of the node.
+/// Fire times that are computed between two yields, because this may run on the node's thread.
 const TURN: u32 = 100;
 
-/// The fire times of a backfill.
+/// The number of a backfill's fire times, and the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Fires {
-    /// How many; one more than may be stands for all beyond.
+    /// Counting stops at one more than the limit.
     count: u32,
     last: Timestamp,
 }
 
 impl Api {
-    /// Runs fire times of the past once more, or stops that.
+    /// Runs a schedule for a range of past fire times, or stops the backfill in progress.
     pub async fn backfill_task(
         &self,
         mut request: v1::BackfillTaskRequest,
@@ -66,7 +67,7 @@ impl Api {
         }
         if !asked.dry_run {
             task = self.live_view(&asked.id, question(Some(range))).await?;
-            // A fire time that has passed meanwhile is one of them.
+            // Count again, because another fire time may have passed meanwhile.
             counted = fires(&task, &self.turns).await;
         }
         let mut task = views::task(task);
@@ -78,7 +79,7 @@ impl Api {
     }
 }
 
-/// Which fire times a request means; none when it ends what is under way.
+/// Validates the request and returns its range, or `None` if it stops the current backfill.
 fn range(asked: &v1::BackfillTaskRequest) -> Result<Option<Stretch>, Fault> {
     let from = match (asked.from, asked.stop) {
         (Some(_), true) => {
@@ -115,7 +116,7 @@ fn range(asked: &v1::BackfillTaskRequest) -> Result<Option<Stretch>, Fault> {
     Ok(Some(Stretch { from, to, parallel, dry_run: false }))
 }
 
-/// The fire times that a task's backfill has before it, counted as far as one may go.
+/// Counts the remaining fire times of a task's backfill, up to one more than the limit.
 async fn fires(task: &TaskView, turns: &Turns) -> Option<Fires> {
     let (backfill, recurrence) = (task.backfill?, task.recurrence.as_ref()?);
     turns.wait().await;
@@ -134,7 +135,7 @@ async fn fires(task: &TaskView, turns: &Turns) -> Option<Fires> {
     Some(fires)
 }
 
-/// `first_beyond` is the fire time that is one too many.
+/// `first_beyond` is the first fire time over the limit.
 fn too_many(first_beyond: Timestamp) -> Fault {
     let most = limits::BACKFILL_FIRES_MAX;
     let detail = format!("the schedule has more than {most} fire times in this range");
@@ -155,7 +156,7 @@ mod tests {
 
     const HOUR: i64 = 3_600;
 
-    /// A task whose backfill goes from `next` to `end`, in seconds.
+    /// A task with a backfill from `next` to `end`, in seconds.
     fn backfilled(rule: Rule, next: i64, end: i64) -> TaskView {
         let recurrence = Recurrence {
             rule,
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_too_many_is_told_how_far_he_may_go() {
+    fn too_large_range_gets_a_hint_with_the_latest_valid_end() {
         let fault = too_many(Timestamp::from_seconds(600_000));
         let wrong = &fault.0.errors[0];
         assert!(wrong.detail.contains("more than 10000"), "{wrong:?}");

@@ -1,7 +1,8 @@
-//! Changing, pausing and resuming a task.
+//! Updates, pauses and resumes a task.
 //!
-//! What a caller does not name stays as it is, so an edit is written here, on the task as it stands,
-//! and counts only if the task is still that one. While others change it meanwhile it is written anew.
+//! Fields that a request omits keep their values, so an update is a read-modify-write: it is merged
+//! with the current task here, and applies only if the revision is unchanged. On a conflict it is
+//! merged again.
 
 use dtask_client::api::{Fault, Reason};
 use dtask_core::ask::{Rejection, Request, Seen};
@@ -16,11 +17,10 @@ use crate::convert::views;
 use crate::service::forward::Tasks;
 use crate::service::{Api, No};
 
-/// How often one edit is written: each time somebody else was faster.
+/// How often one update is attempted while concurrent updates win.
 const EDITS_MAX: u32 = 8;
 
 impl Api {
-    /// Changes a task.
     pub async fn update_task(&self, mut request: v1::UpdateTaskRequest) -> Result<v1::Task, Fault> {
         self.qualify_tasks(&mut String::new(), request.task.as_mut_slice());
         let remedy = "submit a new task, or restart a cancelled schedule with `dtask task resume`";
@@ -37,7 +37,8 @@ impl Api {
             self.turns.wait().await;
             let is = held.revision;
             let task = new_task(edited(held.clone(), request)?, String::new)?;
-            // Sent again after a lost answer it finds its own work, also when the task has ended since.
+            // A request that is resent after a lost response finds its change applied, even if the
+            // task has finished since.
             if new_task(spec_of(&held)?, String::new)? == task {
                 return Ok(held);
             }
@@ -55,7 +56,7 @@ impl Api {
         Err(Fault::busy("the task kept being changed by concurrent requests").into())
     }
 
-    /// Holds a task's runs and stops its clock.
+    /// Holds a task's runs back, and stops its schedule from firing.
     pub async fn pause_task(&self, mut request: v1::PauseTaskRequest) -> Result<v1::Task, Fault> {
         self.qualify(&mut [&mut request.id]);
         let (id, note) = (&*request.id, &*request.note);
@@ -85,7 +86,7 @@ impl Api {
     }
 }
 
-/// What is to become of fire times that have passed; `usual` where nobody says.
+/// Parses the policy for missed fire times. `default` applies if it is unspecified.
 pub(in crate::service) fn missed(number: i32, usual: Missed) -> Result<Missed, Fault> {
     match v1::Missed::try_from(number) {
         Ok(v1::Missed::Unspecified) => Ok(usual),

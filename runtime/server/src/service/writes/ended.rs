@@ -1,5 +1,5 @@
-//! A cancel that comes after the end: a repeat of one that was carried out is answered as the first
-//! was (P8.3), any other is told how the task ended.
+//! Handles a cancel of a task or run that has already finished. If it finished as cancelled, the
+//! request succeeds as a repeat (P8.3). Otherwise the error names its status.
 
 use dtask_client::api::{Fault, Reason};
 use dtask_core::state::view::TaskStatus;
@@ -11,7 +11,7 @@ use crate::convert::views;
 use crate::service::Api;
 
 impl Api {
-    /// `fault` is why the cancel found nothing to end.
+    /// `error` is the node's reason for having nothing to cancel.
     pub(super) async fn cancelled_before(
         &self,
         request: &v1::CancelTaskRequest,
@@ -26,7 +26,7 @@ impl Api {
         let run = self.run(id, number, false).await?;
         match run.status() {
             v1::TaskStatus::Cancelled => Ok(views::task(self.view(id, false).await?)),
-            // It ended just now, or waits for its own cancel to be carried out.
+            // The run has only just finished, or its cancellation is still in progress.
             v1::TaskStatus::Unspecified
             | v1::TaskStatus::Waiting
             | v1::TaskStatus::Ready

@@ -1,6 +1,6 @@
-//! One deed on many tasks: a loop over the calls about one, so it is not atomic, and harmless to
-//! repeat. What changed since the moment that the caller has seen is left alone: he decided on what was
-//! there then.
+//! Bulk actions. Each is a loop over the single-task operations, so it is not atomic, but it is
+//! safe to repeat. Tasks that changed after the client's `as_of` time are skipped, because the
+//! client decided on what it saw then.
 
 use std::time::Duration;
 
@@ -21,25 +21,25 @@ use crate::service::key::{ID_MAX, Idempotency};
 use crate::service::reads::one::LEVEL_MAX;
 use crate::service::{Api, fresh_id};
 
-/// How many tasks are acted on at a time: what arrives together shares a sync of the log, and leaves
-/// most of the leader's inbox to others.
+/// Tasks that are changed concurrently. They share one sync of the log, and leave most of the
+/// leader's inbox to other clients.
 const AT_ONCE: u32 = 64;
-/// Tasks that a dry run looks up together.
+/// The page size of a dry run.
 const PAGE: u32 = 1_000;
-/// Where a dry run stops counting.
+/// A dry run stops counting here.
 const COUNT_MAX: u32 = 10_000;
-/// Ids, and refusals, that an answer names.
+/// The most ids, and the most errors, that a response lists.
 const NAMED_MAX: usize = 20;
-/// One call begins no further page after this time: below what clients and proxies wait.
+/// A request starts no new page after this time, which is below common client and proxy timeouts.
 const WORK_MAX: Duration = Duration::from_secs(20);
-/// How long a task waits for a leader; an election is shorter.
+/// How long one task's action is retried while there is no leader. An election takes less.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// What a task's creation adds to the request's id: a point and its number in hexadecimal.
+/// The suffix that a task adds to the request id: a dot and its incarnation in hexadecimal.
 const MARK_CHARS_MAX: usize = 17;
-/// The longest request id, in characters.
+/// The longest request id of a bulk action, in characters.
 pub const REQUEST_ID_OF_MANY_MAX: usize = ID_MAX - MARK_CHARS_MAX;
 
-/// Which tasks.
+/// The tasks that a bulk action applies to.
 enum Which {
     Named(Vec<String>),
     Matching {
@@ -49,7 +49,7 @@ enum Which {
     },
 }
 
-/// Some of them, and where the next ones begin; empty at the end.
+/// One page of selected tasks. `next` is the next page's token, and is empty at the end.
 #[derive(Default)]
 struct Found {
     tasks: Vec<v1::Task>,
@@ -59,7 +59,8 @@ struct Found {
 }
 
 impl Api {
-    /// Acts on all tasks that a filter or a list names, or counts them.
+    /// Applies an action to all tasks that match a filter or a list of ids. A dry run only counts
+    /// them.
     pub async fn act_on_tasks(
         &self,
         mut request: v1::ActOnTasksRequest,
@@ -78,12 +79,12 @@ impl Api {
             *was_level = level;
             let later = as_of.saturating_add(1);
             filter.created_before = filter.created_before.or(Some(later)).min(Some(later));
-            // Schedules that have not ended are all in memory.
+            // Unfinished schedules are all in memory.
             answer.partial = !level && !filter.recurring && !filter.failing;
         }
         let (begun, mut looked) = (Instant::now(), 0);
         let (page, wanted) = match (request.dry_run, request.page_size) {
-            // Until it has counted enough: to most of them there may be nothing left to do.
+            // Continue until enough are counted, because most tasks may need no change.
             (true, _) => (PAGE, u32::MAX),
             (false, None | Some(0)) => (AT_ONCE, u32::MAX),
             (false, Some(wanted)) => (AT_ONCE, wanted),
@@ -93,7 +94,8 @@ impl Api {
             let some = (&which, &mut place, size);
             let some = self.act_on_some(&request, some, &mut seen, &mut answer).await;
             let trouble = some.is_err();
-            // What is done is told. Whoever goes on hears of the trouble if it lasts.
+            // Report the work that is done. If the error persists, the client gets it with the next
+            // page.
             if answer.done == 0 {
                 some?;
             }
@@ -111,8 +113,8 @@ impl Api {
         }
     }
 
-    /// The cluster's time once this node has applied whatever was committed before, and whether the
-    /// history database has all that had happened by then.
+    /// The cluster's time once this node has applied everything committed so far, and whether the
+    /// history database has caught up to that point.
     async fn moment(&self) -> Result<(i64, bool), Fault> {
         let changes = self.applied().await?;
         let at = self.cluster().await?.at;
@@ -124,8 +126,8 @@ impl Api {
         Ok((at, level))
     }
 
-    /// Acts on the tasks of a page, or counts them, and moves `place` behind them. An error is nobody's
-    /// own: the tasks beyond would meet it, too.
+    /// Applies the action to one page, or counts it, and advances the page token. An error is not
+    /// specific to one task, so later pages would get it too.
     async fn act_on_some(
         &self,
         request: &v1::ActOnTasksRequest,
@@ -150,7 +152,7 @@ impl Api {
             if matches!(which, Which::Matching { .. }) && is_idle(request.act(), &task) {
                 continue;
             }
-            // Whoever has not looked before means what is there now.
+            // Without `as_of`, the client means the tasks as they are now.
             let is_known = task.revision <= 1 || seen.names(&task);
             let changed = |as_of| changed_after((request.act(), is_known), &task, as_of);
             if request.as_of.is_some_and(changed) || seen.is_edited(&task) {
@@ -175,12 +177,12 @@ impl Api {
                 answer.done += 1;
                 continue;
             };
-            // It has ended between the look and the deed.
+            // The task finished between the read and the action.
             if lived && fault.is(Reason::Terminal) {
                 answer.left += 1;
                 continue;
             }
-            // "Nothing was done" is not said where one task may have been.
+            // Keep an unknown outcome, so that the error never claims that nothing was done.
             if passes(&fault).is_some() && !trouble.as_ref().is_some_and(is_unknown) {
                 trouble = Some(fault.clone());
             }
@@ -230,7 +232,8 @@ impl Api {
         Ok(Found { tasks, next, partial, missing: Vec::new() })
     }
 
-    /// Acts on one task, again and again while nobody leads: a repeat is known by its request id.
+    /// Applies the action to one task, and retries transient errors. The request id makes that
+    /// safe.
     async fn patiently(
         &self,
         request: &v1::ActOnTasksRequest,
@@ -240,7 +243,7 @@ impl Api {
         loop {
             let fault = match self.act_on_one(request, &task, again).await {
                 Ok(()) => return (task.id, Ok(())),
-                // An earlier sending has deleted it, and its answer was lost.
+                // An earlier try deleted it, and the reply was lost.
                 Err(fault) if again && is_gone(request, &fault.0) => return (task.id, Ok(())),
                 Err(fault) => fault,
             };
@@ -249,7 +252,7 @@ impl Api {
                     again |= is_unknown(&fault);
                     sleep(wait).await;
                 }
-                // An earlier sending may have been done, and nobody is there to ask.
+                // An earlier try may have been applied, and no leader can confirm it.
                 Some(_) if again => return (task.id, Err(Fault::outcome_unknown())),
                 Some(_) | None => return (task.id, Err(fault)),
             }
@@ -263,7 +266,7 @@ impl Api {
         retry: bool,
     ) -> Result<(), Fault> {
         let id = task.id.clone();
-        // Another creation of the id is another task, to which nothing was done before.
+        // A new task with the same id must not be mistaken for one that was already handled.
         let request_id = format!("{}.{:x}", request.request_id, task.incarnation);
         let done = match request.act() {
             Act::Unspecified => return Err(no_act()),
@@ -292,8 +295,9 @@ impl Api {
     }
 }
 
-/// After which time another try may help: nobody leads, or the history database is away. What lasts
-/// longer than a task waits is its own: as many of its runs are unfinished as may be.
+/// The delay before a retry, if the error is transient: there is no leader, or history is
+/// unavailable. A longer delay means that the error is the task's own, such as too many unfinished
+/// runs.
 fn passes(fault: &Fault) -> Option<Duration> {
     let wait = Duration::from_millis(fault.0.retry_after?.unsigned_abs());
     (wait < PATIENCE).then_some(wait)
@@ -316,10 +320,11 @@ fn no_act() -> Fault {
     )
 }
 
-/// Whether a task is not what it was at `as_of`. A schedule changes with each of its runs: of it only
-/// its creation counts here, and [`Seen`] knows of edits. What is to stop may have begun meanwhile: those
-/// that are cancelled make room for the next, and these are meant too, where it `is_known` that nobody has
-/// edited them.
+/// Whether a task has changed since `as_of`. A schedule changes with every run, so only its
+/// creation counts here, and [`Seen`] detects edits.
+///
+/// For cancel, pause and resume, a task may have started meanwhile, because cancelled tasks free
+/// slots for the next ones. It is still included if `is_known` says that edits would be detected.
 fn changed_after((act, is_known): (Act, bool), task: &v1::Task, as_of: i64) -> bool {
     let schedule = task.every.is_some() || task.cron_expr.is_some();
     let by_itself = match act {
@@ -329,7 +334,7 @@ fn changed_after((act, is_known): (Act, bool), task: &v1::Task, as_of: i64) -> b
     task.created_at > as_of || !schedule && !by_itself && task.updated_at > as_of
 }
 
-/// Whether a filter that is silent about it did not mean this task: there is nothing to do.
+/// Whether the action would have no effect on a task that a filter has matched.
 fn is_idle(act: Act, task: &v1::Task) -> bool {
     match act {
         Act::Pause => task.paused.is_some(),
@@ -337,13 +342,13 @@ fn is_idle(act: Act, task: &v1::Task) -> bool {
             let is_schedule = task.every.is_some() || task.cron_expr.is_some();
             task.paused.is_none() && !(is_schedule && task.status() == TaskStatus::Cancelled)
         }
-        // A step runs again with its task.
+        // A workflow step is retried with its workflow.
         Act::Retry => steps::named_by(&task.id).is_some(),
         Act::Unspecified | Act::Cancel | Act::Delete => false,
     }
 }
 
-/// Which tasks a request names. One that names none by mistake would mean all of them.
+/// Parses the request's selection. An empty one is refused, because it would match every task.
 fn which(request: &mut v1::ActOnTasksRequest) -> Result<Which, Fault> {
     let mut filter = request.filter.take().unwrap_or_default();
     let ids = std::mem::take(&mut request.ids);
@@ -379,7 +384,7 @@ fn which(request: &mut v1::ActOnTasksRequest) -> Result<Which, Fault> {
     }
     let schedules = filter.recurring || filter.failing;
     if filter.status.is_empty() {
-        // A schedule that has failed goes on: it has no such status.
+        // A schedule keeps running after a failure, so it never has the status `failed`.
         filter.failing |= schedules && request.act() == Act::Retry;
         filter.status = match request.act() {
             Act::Unspecified => return Err(no_act()),
@@ -390,20 +395,20 @@ fn which(request: &mut v1::ActOnTasksRequest) -> Result<Which, Fault> {
             Act::Retry | Act::Delete => Vec::new(),
         };
     }
-    // Schedules come in no order.
+    // Schedules cannot be sorted by creation time.
     filter.order_by = if schedules { "" } else { "created_at" }.to_owned();
-    // What the first look has waited for is enough for all pages.
+    // The request's first read has waited for the leader, which suffices for all pages.
     filter.stale = true;
     filter.view = v1::View::Brief.into();
     Ok(Which::Matching { filter: Box::new(filter), level: false })
 }
 
-/// Whether a task is not there any more that was to be deleted.
+/// Whether the error means that a task to be deleted is already gone.
 fn is_gone(request: &v1::ActOnTasksRequest, error: &v1::Error) -> bool {
     request.act() == Act::Delete && error.reason == Reason::NotFound.word()
 }
 
-/// Counts a refusal, and names the first ones.
+/// Counts a refused task, and lists it if it is among the first.
 fn refuse(answer: &mut v1::ActOnTasksResponse, refused: v1::RefusedTask) {
     answer.refused += 1;
     if answer.faults.len() < NAMED_MAX {

@@ -1,4 +1,4 @@
-//! Calls that make tasks, or change them.
+//! API operations that create or change tasks.
 
 mod act;
 mod backfill;

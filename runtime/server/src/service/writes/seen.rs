@@ -1,30 +1,32 @@
-//! What a dry run has seen of the tasks that it counted, in one word for the act that follows.
+//! The `seen` value, in which a dry run records the revisions of the tasks that it counted, so that
+//! the real bulk action can skip tasks edited since.
 //!
-//! A schedule changes with each of its runs, so the time of its latest change does not tell whether
-//! somebody has edited it. Its revision does. Few tasks were ever edited, and only those are named.
+//! A schedule changes with every run, so only its revision reveals an edit. Few tasks are ever
+//! edited, and only those are listed.
 
 use std::collections::BTreeMap;
 
 use dtask_client::api::Fault;
 use dtask_proto::v1;
 
-/// What the word begins with: all tasks were looked at, or there were more.
+/// The first character of the encoding: the dry run saw all tasks, or it stopped early.
 const ALL: char = '=';
 const MORE: char = '+';
 
-/// Revisions by incarnation, of tasks that somebody has edited.
+/// The revisions of edited tasks, by incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Seen {
     edited: BTreeMap<u64, u32>,
-    /// A task that is not named had its first revision; else nothing is known of it.
+    /// If true, a task that is not listed had revision 1. Otherwise its revision is unknown.
     all: bool,
 }
 
 impl Seen {
-    /// Reads what [`Seen::word`] wrote; no word knows nothing.
+    /// Decodes the result of [`Seen::word`]. An empty string records nothing.
     ///
     /// # Errors
-    /// It is not from a dry run.
+    ///
+    /// The value did not come from a dry run.
     pub(in crate::service) fn read(word: &str) -> Result<Self, Fault> {
         if word.is_empty() {
             return Ok(Self { edited: BTreeMap::new(), all: false });
@@ -45,19 +47,19 @@ impl Seen {
         Some(Self { edited: named.map(pair).collect::<Option<_>>()?, all })
     }
 
-    /// Remembers a task as it is.
+    /// Records a task's current revision.
     pub(in crate::service) fn add(&mut self, task: &v1::Task) {
         if task.revision > 1 {
             self.edited.insert(task.incarnation, task.revision);
         }
     }
 
-    /// Whether it can tell of a task that was edited before whether it was again.
+    /// Whether the task's revision was recorded.
     pub(in crate::service) fn names(&self, task: &v1::Task) -> bool {
         self.edited.contains_key(&task.incarnation)
     }
 
-    /// Whether somebody has edited a task since.
+    /// Whether the task has been edited since the dry run.
     pub(super) fn is_edited(&self, task: &v1::Task) -> bool {
         match self.edited.get(&task.incarnation) {
             Some(revision) => *revision != task.revision,
@@ -65,7 +67,7 @@ impl Seen {
         }
     }
 
-    /// All of it, for who sends it back; `more` tasks may have been there.
+    /// Encodes the revisions for the client. `more` means that the dry run stopped early.
     pub(in crate::service) fn word(&self, more: bool) -> String {
         let pair = |(incarnation, revision)| format!("{incarnation:x}.{revision}");
         let named: Vec<String> = self.edited.iter().map(pair).collect();
@@ -82,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_edited_since_is_told_from_what_was_edited_before() {
+    fn edits_after_the_dry_run_are_detected() {
         let mut seen = Seen::read("").expect("it knows nothing");
         assert!(!seen.is_edited(&task(42, 9)));
         [task(7, 1), task(42, 3), task(43, 2)].iter().for_each(|task| seen.add(task));
@@ -91,13 +93,13 @@ mod tests {
             let read = Seen::read(word).expect("its own word");
             let edited = [task(7, 1), task(7, 2), task(42, 3), task(42, 4)];
             let edited = edited.map(|task| read.is_edited(&task));
-            // Of a task beyond those that were counted nobody knows what it was.
+            // The earlier revision of a task that the dry run did not reach is unknown.
             assert_eq!(edited, [false, !more, false, true], "{word}");
         }
     }
 
     #[test]
-    fn another_word_is_refused() {
+    fn malformed_value_is_refused() {
         for word in ["2a.3", "=2a", "=x.3", "=2a.3;2b.2"] {
             let fault = Seen::read(word).expect_err(word);
             assert_eq!(fault.0.errors[0].field, "seen");

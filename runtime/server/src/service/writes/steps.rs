@@ -1,5 +1,5 @@
-//! What steps and upstreams need of history: how the steps of a run ended, which of them a retry takes over
-//! (P18.5), and how a task ended that a new one comes after (P18.6).
+//! Reads the history that workflows and dependencies need: the outcomes of a run's steps, the steps
+//! that a retry can reuse (P18.5), and the outcomes of a new task's upstream tasks (P18.6).
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::convert::spec::wrong_fields;
 use crate::service::Api;
 
 impl Api {
-    /// The steps of a run, and how each stands.
+    /// The steps of a workflow run, with their statuses.
     pub async fn graph(&self, mut request: v1::GetGraphRequest) -> Result<v1::Graph, Fault> {
         self.qualify(&mut [&mut request.id]);
         let task = self.view(&request.id, false).await?;
@@ -38,7 +38,8 @@ impl Api {
         Ok(v1::Graph { task_id: request.id, run: None, steps: steps.collect() })
     }
 
-    /// A run with steps is one execution, of no worker, whose result is the graph.
+    /// The graph of a run that has started. A workflow run is stored as one execution without a
+    /// worker, whose output is the graph.
     async fn begun(&self, task: &TaskView, run: Option<u32>) -> Result<Option<v1::Graph>, Fault> {
         let request = v1::ListExecutionsRequest {
             task_id: task.id.to_string(),
@@ -71,15 +72,15 @@ impl Api {
         }
     }
 
-    /// What a further run brings along: a table in which steps are taken over, and the ends of those that
-    /// its task comes after.
+    /// The inputs of a rerun: a step table that marks the reused steps, and the outcomes of the
+    /// task's upstream tasks.
     pub(super) async fn for_further_run(
         &self,
         id: &str,
         wish: Wish,
         all_steps: bool,
     ) -> Result<(Option<Bytes>, Recalled), Fault> {
-        // Of a task that is not there the wish itself tells.
+        // If the task does not exist, the rerun itself reports that.
         let Some(task) = found(self.view(id, false).await)? else { return Ok(Default::default()) };
         let run = match wish {
             Wish::Retry(run) => run.0,
@@ -89,15 +90,16 @@ impl Api {
         Ok((table, self.ends_before(&task.profile, &mut BTreeMap::new()).await?))
     }
 
-    /// The table for a retry, if that takes any step over.
+    /// The step table for a retry, or `None` if it reuses no step.
     async fn rest_of(&self, task: &TaskView, run: u32) -> Result<Option<Bytes>, Fault> {
         let table = steps::read(&task.payload).ok().filter(|_| *task.profile.kind == *steps::KIND);
         let Some(mut table) = table.filter(|_| (1..=task.runs_count).contains(&run)) else {
             return Ok(None);
         };
         let Some(graph) = self.last_tried(task, run).await? else { return Ok(None) };
-        // The leader refuses to repeat what is under way, or knows the request for a repeat. Should the run
-        // end before it looks, a retry without steps fails: nothing that has just succeeded runs again.
+        // The leader refuses to retry a run in progress, or recognizes the request as a repeat. If
+        // the run finishes first, the empty table makes the retry fail, so no step that has just
+        // succeeded runs again.
         let goes_on = |it: &v1::StepState| {
             matches!(it.status(), TaskStatus::Waiting | TaskStatus::Ready | TaskStatus::Running)
         };
@@ -111,7 +113,7 @@ impl Api {
         let good: BTreeMap<&str, _> =
             graph.steps.iter().filter(is_good).map(|it| (&*it.name, it)).collect();
         let taken = steps::to_take_over(&table, |name| good.contains_key(name));
-        // Who repeats a success wants something to run.
+        // A retry of a successful run reruns every step.
         if taken.is_empty() || taken.len() == table.len() {
             return Ok(None);
         }
@@ -131,7 +133,8 @@ impl Api {
         steps::table(&table).map(Some).map_err(|fault| wrong_fields(&[fault]))
     }
 
-    /// The steps of a run or, if that was a retry which came to none of them, of the run that it repeated.
+    /// The graph of a run. If that run was a retry that started no step, this is the graph of the
+    /// run that it retried.
     async fn last_tried(&self, task: &TaskView, mut run: u32) -> Result<Option<v1::Graph>, Fault> {
         loop {
             let graph = self.begun(task, Some(run)).await?;
@@ -159,11 +162,12 @@ impl Api {
         }
     }
 
-    /// Gives tasks what is known of those that they come after, as far as these have ended. Tells whether
-    /// any has learnt something.
+    /// Gives tasks the outcomes of their finished upstream tasks. Returns whether any task got a
+    /// new one.
     pub(super) async fn recall(&self, tasks: &mut [NewTask]) -> Result<bool, Fault> {
         let (mut known, mut news) = (BTreeMap::new(), false);
-        // Of one call, so that a batch of many behind one large result stays a batch.
+        // The budget is shared, so that many tasks that depend on one large result still fit in one
+        // batch.
         let mut left = limits::INFLIGHT_BYTES_MAX / 4;
         for task in tasks {
             let ends = self.ends_before(&task.profile, &mut known).await?;
@@ -198,7 +202,8 @@ impl Api {
 
     async fn result_of(&self, task: &str, token: Option<Token>) -> Result<Option<Bytes>, Fault> {
         let Some(token) = token else { return Ok(None) };
-        // The step may have been in a queue that the task has left since, and its caller never reached.
+        // The step may have run in a queue that the workflow has since left, and that is outside
+        // the caller's scope.
         if found(self.may_look_at(task).await)?.is_none() {
             return Ok(None);
         }

@@ -1,4 +1,4 @@
-//! Submitting: the fast path.
+//! Submits single tasks and batches. This is the hot path.
 
 use std::time::Instant;
 
@@ -18,9 +18,9 @@ use crate::service::forward::Kind;
 use crate::service::key::{ID_MAX, Idempotency, REQUEST_ID_OF_BATCH_MAX};
 use crate::service::{Api, No, has_memory_for, odd, refusal};
 
-/// Wrong tasks of a batch whose faults are all told; of further ones the first is.
+/// How many invalid tasks of a batch get all their field errors. Later ones get only the first.
 const TOLD_IN_FULL_MAX: usize = 100;
-/// In so many bytes.
+/// The length to which those later messages are truncated.
 const BRIEF_BYTES_MAX: usize = 300;
 
 /// A spec as an idempotency key identifies it. A resent request may belong to another trace.
@@ -29,7 +29,6 @@ fn untraced(spec: &v1::TaskSpec) -> v1::TaskSpec {
 }
 
 impl Api {
-    /// Accepts one task.
     pub async fn submit_task(
         &self,
         mut request: v1::SubmitTaskRequest,
@@ -49,7 +48,7 @@ impl Api {
         let key =
             Idempotency::check(&request.request_id, ID_MAX).map_err(|fault| self.refused(fault))?;
         key.name(None, draft);
-        // Only a node that does not lead needs the message once more.
+        // Only a follower needs a copy, for forwarding.
         let again = (!self.status.leads()).then(|| request.clone());
         let content = key.content(|| v1::SubmitTasksRequest {
             tasks: request.task.as_deref().into_iter().map(untraced).collect(),
@@ -87,7 +86,7 @@ impl Api {
         }
     }
 
-    /// Accepts many tasks, each by itself.
+    /// Submits a batch. Each task is accepted or refused separately.
     pub async fn submit_tasks(
         &self,
         request: v1::SubmitTasksRequest,
@@ -95,7 +94,7 @@ impl Api {
         self.submit_batch(request, None).await
     }
 
-    /// Accepts a batch of a stream, after the batches that were sent before it.
+    /// Submits a batch of a stream, after the batches that were sent before it.
     pub(crate) async fn submit_in_order(
         &self,
         request: v1::SubmitTasksRequest,
@@ -163,7 +162,7 @@ impl Api {
         Ok(v1::SubmitTasksResponse { results: results.collect() })
     }
 
-    /// The tasks of a batch that are well formed, and for each task its id or what is wrong.
+    /// Validates a batch. Returns the valid tasks, and each task's id or error.
     async fn drafts(
         &self,
         mut drafts: Vec<v1::TaskSpec>,
@@ -173,7 +172,7 @@ impl Api {
         let mut results = Vec::with_capacity(drafts.len());
         let mut bytes = 0;
         for draft in &mut drafts {
-            // Steps inherit from their task, and so weigh more than they did on the wire.
+            // Steps inherit fields from their workflow, so they grow beyond their encoded size.
             if bytes > limits::MESSAGE_BYTES_MAX {
                 let detail = "earlier workflows in this batch used up its size limit; send this \
                               task in another batch";
@@ -190,7 +189,7 @@ impl Api {
                     results.push(Ok(id));
                 }
                 Err(mut fault) => {
-                    // A task of a kilobyte may have a hundred faults, and all answers must fit one message.
+                    // A task of 1 kB can have 100 errors, and all results must fit in one message.
                     if results.len() - tasks.len() >= TOLD_IN_FULL_MAX {
                         fault.0.errors.truncate(1);
                         fault
@@ -208,9 +207,9 @@ impl Api {
         Ok((tasks, results))
     }
 
-    /// Puts the request's id on record, if it has one, before its tasks are created (P8.3). When
-    /// this node stops between the two a repeat creates them. Tells whether the id came before: then
-    /// this is a re-send.
+    /// Records the idempotency key, if there is one, before the tasks are created (P8.3). If the
+    /// node stops in between, a retry creates them. Returns whether the key had been recorded
+    /// before.
     async fn claim(&self, key: &Idempotency, content: u64) -> Result<bool, No> {
         let Some(request) = key.0.as_deref() else { return Ok(false) };
         match self.put(Request::Claim { request: request.into(), content }).await? {
@@ -219,8 +218,8 @@ impl Api {
         }
     }
 
-    /// A task that comes after one which has left memory is refused, and comes again with what history
-    /// tells (P18.6).
+    /// Proposes tasks. One that depends on a task that has left memory is rejected, and is proposed
+    /// again with that task's outcome from history (P18.6).
     async fn accept(
         &self,
         tasks: Vec<NewTask>,
@@ -250,7 +249,7 @@ impl Api {
                 Ok(Some(answers)) => answers,
                 Ok(None) => return Ok(results),
                 Err(no) if places.len() == results.len() => return Err(no),
-                // Others of the batch were accepted, and must be told as that.
+                // Other tasks of the batch were accepted, and must be reported as such.
                 Err(No::Refused(fault)) if fault.is(Reason::Forbidden) => {
                     vec![Err(Rejection::Forbidden); places.len()]
                 }
@@ -291,14 +290,15 @@ impl Api {
         }
     }
 
-    /// Counts a refusal on its way out.
+    /// Counts a refusal in the metrics.
     pub(in crate::service) fn refused(&self, fault: Fault) -> Fault {
         self.status.metrics().refused(&fault.0.reason);
         fault
     }
 }
 
-/// A batch has two bounds; what surrounds payloads is bounded by the number of tasks.
+/// Checks a batch's number of tasks and total payload size. The former also limits all other
+/// fields.
 fn check_size(request: &v1::SubmitTasksRequest) -> Result<(), Fault> {
     let count = request.tasks.len();
     let bytes: usize = request.tasks.iter().map(|task| task.payload.len()).sum();
@@ -327,12 +327,12 @@ fn weigh(context: &RequestContext, request: &v1::SubmitTasksRequest) -> Result<W
     }
 }
 
-/// A task or a step of two bytes on the wire takes a kilobyte once it is read.
+/// The memory of a decoded batch. A task or step of 2 encoded bytes takes 1 kB.
 pub(crate) fn batch_bytes(batch: &v1::SubmitTasksRequest) -> usize {
     batch.tasks.iter().map(|task| size_of_val(task) + size_of_val(&*task.steps)).sum()
 }
 
-/// Why a token may send no further batch for now.
+/// The error for a token that has no quota left for another batch.
 pub(crate) fn share_is_spent() -> Fault {
     let detail =
         "this access token has reached its quota for batches and streams in progress; retry later";
