@@ -1,8 +1,8 @@
-//! What a node's host asks of the outside besides the network: a disk and a history database.
+//! The traits through which a node uses its disk and its history database, with their query and row
+//! types. The simulator and `--history none` provide other implementations.
 //!
-//! They are traits so that the host also runs on a simulated disk and without a database. The
-//! answers to effects come back as inputs through the node's inbox, but for the durable number,
-//! which has a way of its own that nothing can delay.
+//! The results of writes return as inputs through the node's inbox. The exception is the number of
+//! the newest durable record, which has its own channel so that nothing can delay it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,19 +19,19 @@ use futures_util::future::BoxFuture;
 
 use crate::edge::quota::Share;
 
-/// A node's log and snapshot files. Calls return at once. Records are written in their order and
-/// snapshot files in theirs, apart from each other: a record that names a file comes only after
-/// `Input::SnapshotSaved` (P4.3). A failure ends the process (P4.4).
+/// A node's log and snapshot files. The methods return immediately. Log records are written in
+/// order, and so are snapshot files, but independently of each other. A record may therefore refer
+/// to a snapshot only after `Input::SnapshotSaved` (P4.3). A failure stops the process (P4.4).
 pub trait Disk: Send + 'static {
     /// Makes a record durable, then raises the durable number to `persist.n` (P3.1).
     fn persist(&mut self, persist: Persist);
-    /// Appends to the temporary snapshot file, then answers `Input::SnapshotWritten`.
+    /// Appends to the temporary snapshot file, then sends `Input::SnapshotWritten`.
     fn snapshot_write(&mut self, index: u64, data: Bytes);
-    /// Syncs the temporary file and puts it in place, then answers `Input::SnapshotSaved`.
+    /// Syncs and renames the temporary file, then sends `Input::SnapshotSaved`.
     fn snapshot_finish(&mut self, index: u64);
-    /// Throws the temporary file away.
+    /// Deletes the temporary snapshot file.
     fn snapshot_abort(&mut self, index: u64);
-    /// Reads a snapshot file that is in place; `None` when it is not (any more).
+    /// Opens a finished snapshot file. Returns `None` if it does not exist, or no longer does.
     fn snapshot_read(&self, index: u64) -> Option<Box<dyn SnapshotRead>>;
     /// The data directory, if this disk is a real file system.
     fn directory(&self) -> Option<&std::path::Path> {
@@ -39,20 +39,19 @@ pub trait Disk: Send + 'static {
     }
 }
 
-/// An open snapshot file.
+/// A snapshot file that is open for reading.
 pub trait SnapshotRead: Send + 'static {
-    /// The next piece of at most `max` bytes; empty at the end.
+    /// Reads up to `max` bytes. The result is empty at the end of the file.
     fn next(&mut self, max: usize) -> std::io::Result<Bytes>;
 }
 
-/// The writer of the history database. Calls return at once; answers are `Input::HistoryReady`,
-/// `HistoryStored` and `HistoryFailed`.
+/// The writer of the history database. The methods return immediately, and their results arrive as
+/// `Input::HistoryReady`, `HistoryStored` and `HistoryFailed`.
 pub trait History: Send + 'static {
-    /// Opens the database and claims its cursor row; tries until it succeeds or is closed.
+    /// Opens the database and claims its cursor row. It retries until it succeeds or is closed.
     fn open(&mut self, cluster: ClusterId);
     /// Stores a batch and moves the cursor in one transaction.
     fn store(&mut self, batch: Box<HistoryBatch>);
-    /// Lets go of the database.
     fn close(&mut self);
     /// Sets the callback for problems that do not stop the writer.
     fn report_to(&mut self, _report: Report) {}
@@ -79,80 +78,68 @@ impl<H: History + ?Sized> History for Box<H> {
     }
 }
 
-/// The history database cannot be read at the moment.
+/// The history database is unavailable for reading.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot read the history database: {0}")]
 pub struct HistoryAway(pub String);
 
-/// What a read of history answers.
+/// The future result of a history query.
 pub type Rows<'a, T> = BoxFuture<'a, Result<T, HistoryAway>>;
 
-/// A page of `tasks`, by creation time and id.
+/// Selects a page of the table `tasks`, ordered by creation time and id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskQuery {
-    /// Which. Statuses are compared with the row's; deleted tasks are never listed.
+    /// Statuses are compared with the stored status. Deleted tasks never match.
     pub filter: TaskFilter,
-    /// Newest first, or oldest first.
     pub newest_first: bool,
-    /// The last row of the page before: (created at, id).
+    /// The creation time and id of the previous page's last row.
     pub after: Option<(Timestamp, Box<str>)>,
-    /// At most this many.
     pub limit: u32,
 }
 
-/// A task found by the beginning of a word: its id or its name.
+/// The position of a result in a prefix search over task ids and names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Found {
-    /// The word.
+    /// The id or name that matched.
     pub word: Box<str>,
-    /// When the task was accepted.
     pub created_at: Timestamp,
-    /// Its id.
     pub id: Box<str>,
 }
 
-/// A page of `runs`, by incarnation and run.
+/// Selects a page of one task's runs, ordered by incarnation and run number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunQuery {
-    /// Whose.
     pub task_id: Box<str>,
-    /// Newest first, or oldest first.
     pub newest_first: bool,
-    /// The last row of the page before.
+    /// The incarnation and number of the previous page's last run.
     pub after: Option<(u64, RunNumber)>,
     /// Only runs that were due at or after this time.
     pub from: Option<Timestamp>,
     /// Only runs that were due before this time.
     pub to: Option<Timestamp>,
-    /// At most this many.
     pub limit: u32,
 }
 
-/// A page of the runs of all tasks that ended badly, the latest first.
+/// Selects a page of the unsuccessful runs of all tasks, latest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BadRunQuery {
     /// Any of failed, cancelled and skipped.
     pub statuses: Vec<TaskStatus>,
-    /// Due at this moment or later.
+    /// Only runs that were due at or after this time.
     pub from: Option<Timestamp>,
-    /// Due before.
+    /// Only runs that were due before this time.
     pub to: Option<Timestamp>,
-    /// The last row of the page before.
+    /// The previous page's last run.
     pub after: Option<Occasion>,
-    /// At most this many.
     pub limit: u32,
 }
 
-/// A run among those of all tasks: when it was due, and which it is.
+/// The position of a run in the list of all tasks' runs, which is ordered by due time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Occasion {
-    /// When it was due.
     pub scheduled_for: Timestamp,
-    /// Whose it is.
     pub task_id: Box<str>,
-    /// The task's serial.
     pub incarnation: u64,
-    /// Its number.
     pub run: RunNumber,
 }
 
@@ -166,34 +153,31 @@ pub struct HourQuery {
     pub by_minute: bool,
     /// Only this queue, or the queues of this namespace.
     pub queue: Option<Box<str>>,
-    /// The beginning of the first hour or minute.
+    /// The start of the first hour or minute.
     pub from: Timestamp,
-    /// Before this moment.
+    /// The exclusive end of the range.
     pub to: Timestamp,
-    /// Apart by status.
+    /// Return separate rows for each status.
     pub by_status: bool,
-    /// Apart by queue.
+    /// Return separate rows for each queue.
     pub by_queue: bool,
-    /// At most this many.
     pub limit: u32,
 }
 
 /// The statistics of one hour or minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HourRow {
-    /// The beginning of the hour or minute.
+    /// The start of the hour or minute.
     pub at: Timestamp,
-    /// Unless all statuses are taken together: that of an execution, or `skipped`.
+    /// An execution status or `skipped`, if the query groups by status.
     pub status: Option<Box<str>>,
-    /// Unless all queues are taken together.
+    /// The queue, if the query groups by queue.
     pub queue: Option<Box<str>>,
-    /// How many.
     pub count: u64,
-    /// How long their first attempts waited, in milliseconds, all together.
+    /// The total wait of the first attempts.
     pub wait_ms: u64,
-    /// How long they ran, all together.
+    /// The total running time.
     pub run_ms: u64,
-    /// How long the longest ran.
     pub run_max_ms: u64,
     /// First attempts whose wait is in `first_wait_ms`. Earlier releases do not count them.
     pub first_attempts: u64,
@@ -201,43 +185,32 @@ pub struct HourRow {
     pub first_wait_ms: u64,
 }
 
-/// A page of `execution_logs`, by token.
+/// Selects a page of the table `execution_logs`, ordered by fencing token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExecutionQuery {
-    /// Whose; `None` means of all tasks.
+    /// `None` selects the executions of all tasks.
     pub task_id: Option<Box<str>>,
-    /// Any of these outcomes, `None` among them means running; empty means all.
+    /// The outcomes to include, where `None` means still running. An empty list includes all.
     pub outcomes: Vec<Option<AttemptOutcome>>,
-    /// The worker's name.
     pub worker: Option<Box<str>>,
-    /// The task's queue.
     pub queue: Option<Box<str>>,
     /// The current type of the task. No index has it, so limit the query with `after` and `before`.
     pub kind: Option<Box<str>>,
-    /// Only of this run.
     pub run: Option<RunNumber>,
-    /// Newest first, or oldest first.
     pub newest_first: bool,
-    /// Only later ones than this.
     pub after: Option<Token>,
-    /// Only earlier ones than this.
     pub before: Option<Token>,
-    /// At most this many.
     pub limit: u32,
 }
 
 /// The columns of a task that lists of its runs and attempts show.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskLabel {
-    /// The task's id.
     pub id: Box<str>,
-    /// The task's incarnation.
     pub incarnation: u64,
     /// The display name, which defaults to the id.
     pub name: Box<str>,
-    /// The type.
     pub kind: Box<str>,
-    /// The queue.
     pub queue: Box<str>,
 }
 
@@ -253,63 +226,53 @@ impl From<&TaskView> for TaskLabel {
     }
 }
 
-/// A page of what callers did, the latest first.
+/// Selects a page of the audit log, latest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ActQuery {
-    /// At this moment or later.
+    /// Only entries at or after this time.
     pub from: Option<Timestamp>,
-    /// Before.
+    /// Only entries before this time.
     pub to: Option<Timestamp>,
-    /// By whom.
     pub actor: Option<Box<str>>,
-    /// To which task, queue or token.
+    /// The task, queue or access token that was changed.
     pub target: Option<Box<str>>,
-    /// Only this action.
     pub act: Option<Box<str>>,
-    /// The last row of the page before: when, and its change number.
+    /// The time and change number of the previous page's last entry.
     pub after: Option<(Timestamp, u64)>,
-    /// At most this many.
     pub limit: u32,
 }
 
-/// A row of what callers did.
+/// One entry of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActedRow {
-    /// When.
     pub at: Timestamp,
-    /// Its change number.
     pub change: u64,
-    /// Who.
     pub actor: Box<str>,
-    /// What, in a word.
     pub act: Box<str>,
-    /// To which task, queue or token.
+    /// The task, queue or access token that was changed.
     pub target: Box<str>,
-    /// More of it, for people.
+    /// A description for people.
     pub detail: Box<str>,
 }
 
-/// What changed in one transaction of the writer: changes `first..=last`.
+/// The events of one history transaction, which covers the change numbers `first..=last`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// The first change's number.
     pub first: u64,
-    /// The last one's.
     pub last: u64,
-    /// An encoded `WatchEventsResponse`: an event for each task and run.
+    /// An encoded `WatchEventsResponse`, with an event for each task and run.
     pub events: Bytes,
 }
 
-/// Selects rejected rows.
+/// Selects rows that the database rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LossQuery {
     /// Rows of `tasks`, of any task.
     Tasks,
     /// A task's own row, and the rows of its runs and executions.
     OfTask {
-        /// The task's id.
         id: Box<str>,
-        /// Leaves out the rows of all other runs.
+        /// If set, the rows of all other runs are left out.
         run: Option<RunNumber>,
     },
     /// The rows of these executions.
@@ -320,29 +283,21 @@ pub enum LossQuery {
 /// version of it, or an outdated one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The task that the row belongs to.
     pub task_id: Box<str>,
-    /// The task's incarnation.
     pub incarnation: u64,
-    /// What the row describes.
     pub lost: Lost,
 }
 
 /// What a rejected row describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lost {
-    /// The task itself.
     Task {
         /// The row would have marked the task as deleted.
         deleted: bool,
     },
-    /// One run.
     Run(RunNumber),
-    /// One execution.
     Execution {
-        /// The run that it belongs to.
         run: RunNumber,
-        /// The execution's id.
         token: Token,
     },
 }
@@ -350,7 +305,6 @@ pub enum Lost {
 /// What the history database has of one task.
 #[derive(Debug)]
 pub struct StoredTask {
-    /// The task's rejected rows.
     pub losses: Vec<Loss>,
     /// The newest incarnation, unless it was deleted.
     pub task: Option<TaskView>,
@@ -358,22 +312,22 @@ pub struct StoredTask {
     pub execution: Option<AttemptRow>,
 }
 
-/// The reader of the history database; any node reads. Called from the second runtime and from
-/// the node's own, so it does its work on threads of its own.
+/// Reads the history database, on any node. Both the API's runtime and the event loop's runtime
+/// call it, so it does its work on its own threads.
 pub trait HistoryRead: Send + Sync + 'static {
     /// A reader of the same database whose concurrent queries count against an access token's
     /// quota. `None` if this reader has no connections to ration.
     fn with_quota(&self, _quota: &Arc<Share>) -> Option<Arc<dyn HistoryRead>> {
         None
     }
-    /// Waits until the cursor covers change `number`; false when `within` passes first (P8.7).
+    /// Waits until the cursor covers change `number`. Returns false after `within` (P8.7).
     fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool>;
-    /// Whose database it is, and its epoch: which of theirs.
+    /// Returns the cluster that owns the database, and the epoch that distinguishes its databases.
     fn claim(&self) -> Rows<'_, Option<(ClusterId, u64)>>;
     /// The newest incarnation of a task that was not deleted.
     fn task<'a>(&'a self, id: &'a str) -> Rows<'a, Option<TaskView>>;
-    /// Tells whether the database names a gap behind the row of that task (P9.5). Asked after the
-    /// row was read: a gap that was named meanwhile counts.
+    /// Whether the database records a gap after the task's row (P9.5). Call it after reading the
+    /// row, so that a gap that was recorded in between counts.
     fn is_before_gap<'a>(&'a self, id: &'a str) -> Rows<'a, bool>;
     /// Up to 1,000 rejected rows: those of `tasks` first, then the newest first.
     fn losses(&self, _query: LossQuery) -> Rows<'_, Vec<Loss>> {
@@ -392,15 +346,14 @@ pub trait HistoryRead: Send + Sync + 'static {
     }
     /// A page of tasks, without payloads.
     fn tasks(&self, query: TaskQuery) -> Rows<'_, Vec<TaskView>>;
-    /// A page of tasks whose id or name begins with `prefix`, by that word, without payloads. One
-    /// whose id and name both do comes twice.
+    /// Searches for tasks whose id or name starts with `prefix`. Results have no payloads and are
+    /// ordered by the matching text. A task appears twice if both match.
     fn found<'a>(
         &'a self,
         prefix: &'a str,
         after: Option<Found>,
         limit: u32,
     ) -> Rows<'a, Vec<(Box<str>, TaskView)>>;
-    /// A page of runs.
     fn runs(&self, query: RunQuery) -> Rows<'_, Vec<RunRow>>;
     /// One run, with its own payload.
     fn run<'a>(
@@ -409,19 +362,18 @@ pub trait HistoryRead: Send + Sync + 'static {
         incarnation: u64,
         run: RunNumber,
     ) -> Rows<'a, Option<RunRow>>;
-    /// The latest runs of each of these tasks, up to `latest` of each, in no order.
+    /// Up to `latest` of the newest runs of each task, in any order.
     fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> Rows<'_, Vec<RunRow>>;
-    /// A page of runs that ended badly.
     fn bad_runs(&self, query: BadRunQuery) -> Rows<'_, Vec<RunRow>>;
     /// The labels of the newest tasks with these ids, including deleted ones.
     fn labels(&self, task_ids: Vec<Box<str>>) -> Rows<'_, Vec<TaskLabel>>;
-    /// A page of what callers did. A database that keeps none has none.
+    /// A page of the audit log. It is empty if the database keeps none.
     fn acts(&self, _query: ActQuery) -> Rows<'_, Vec<ActedRow>> {
         Box::pin(async { Ok(Vec::new()) })
     }
     /// Statistics by hour or by minute.
     fn hours(&self, query: HourQuery) -> Rows<'_, Vec<HourRow>>;
-    /// A page of executions, without what they gave and printed.
+    /// A page of executions, without their results and output.
     fn executions(&self, query: ExecutionQuery) -> Rows<'_, Vec<AttemptRow>>;
     /// The last execution of a page, or `None` if the page has fewer than `query.limit` rows.
     fn page_end(&self, query: ExecutionQuery) -> Rows<'_, Option<Token>> {
@@ -435,13 +387,11 @@ pub trait HistoryRead: Send + Sync + 'static {
         task_id: &'a str,
         run: Option<RunNumber>,
     ) -> Rows<'a, Option<AttemptRow>>;
-    /// The first execution from this token on, and when it was opened: tokens rise with time, so a
-    /// moment is found by halving, without an index of its own.
+    /// The first execution with at least this fencing token, and its dispatch time. Tokens increase
+    /// with time, so a binary search finds a time without an index.
     fn opened(&self, from: Token) -> Rows<'_, Option<(Token, Timestamp)>>;
-    /// One execution.
     fn execution(&self, token: Token) -> Rows<'_, Option<AttemptRow>>;
-    /// The oldest transaction that is known and has changes behind `after`. A database that keeps none
-    /// has none.
+    /// The oldest retained transaction with changes after `after`, if the database keeps any.
     fn changes(&self, _after: u64) -> Rows<'_, Option<Changes>> {
         Box::pin(async { Ok(None) })
     }

@@ -1,4 +1,4 @@
-//! Backups on their way to callers: the file is read as fast as it is taken.
+//! Streams a backup to a client. The snapshot file is read only as fast as the client receives it.
 
 use bytes::Bytes;
 use dtask_core::ask::{Rejection, Reply};
@@ -7,10 +7,10 @@ use super::inbox::Reader;
 use super::peers::snapshot::read_piece;
 use crate::ports::SnapshotRead;
 
-/// Sends `head` and the file, then the end; a caller that is gone ends it.
+/// Sends `head`, the contents of the file and an end marker. Stops early if the client disconnects.
 pub(super) async fn give(to: Reader, head: Bytes, file: Option<Box<dyn SnapshotRead>>) {
     let Some(mut file) = file else {
-        // A newer one has taken its place in this very moment.
+        // A newer snapshot has just replaced the file.
         let reason = "the snapshot has just been replaced; try again".into();
         let refused = Reply::Rejected(Rejection::Unavailable { reason });
         to.give(refused).await;

@@ -1,9 +1,8 @@
-//! The way into a node: one bounded queue of inputs, and callers' questions with the place where
-//! their answer goes.
+//! The bounded queue that feeds a node's event loop, and the channels that carry replies back.
 //!
-//! Everything that talks to a node (services, peers' streams, worker sessions, disk and history)
-//! holds a [`NodeHandle`]; the host loop (`turns.rs`) alone holds the [`Inbox`]. Full means wait:
-//! each sender is one connection's task, so the wait is that connection's backpressure.
+//! API services, peer streams, worker sessions and the disk and history threads each hold a
+//! [`NodeHandle`]. Only the event loop holds the [`Inbox`]. A sender waits while the queue is full.
+//! Each sender is the task of one connection, so the wait applies backpressure to that connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,49 +17,40 @@ use tokio::sync::{mpsc, oneshot};
 use super::session::{Hearing, Saying, session};
 use crate::edge::quota::{Tab, Weight};
 
-/// Inputs that wait for the node: some milliseconds of its work.
+/// The capacity of the queue, which is a few milliseconds of work for the node.
 pub const INBOX_MAX: usize = 8_192;
-/// Pieces of live output that wait for one reader; a reader further behind is cut off and resumes
-/// by offset (P7.9).
+/// Chunks of live output that can wait for one reader. A slower reader is disconnected, and resumes
+/// at its offset (P7.9).
 pub const READER_PIECES_MAX: usize = 256;
-/// Pieces of a backup that wait for one reader: each is a megabyte.
+/// Chunks of a backup that can wait for one reader. Each is 1 MiB.
 const COPY_PIECES_MAX: usize = 4;
 
-/// What arrives at the host.
+/// A message to the event loop.
 #[derive(Debug)]
 pub enum Arrival {
-    /// For the node, as it is.
+    /// An input that goes to the node unchanged.
     Input(Input),
-    /// A question, and where its answers go.
+    /// A client's request, and the channel for its replies.
     Ask {
-        /// Names the answer.
         ticket: Ticket,
-        /// The question.
         request: Request,
-        /// Who asks, where passes are asked for.
+        /// The authenticated sender. `None` for the node's own requests, and without
+        /// authentication.
         by: Option<Arc<Asker>>,
-        /// Where the answer goes.
         answer: Answer,
     },
-    /// A worker has connected; its frames follow as inputs.
-    SessionOpened {
-        /// Its number.
-        session: SessionId,
-        /// Where the node's frames go.
-        frames: Saying,
-    },
+    /// A worker has connected. Its frames follow as inputs.
+    SessionOpened { session: SessionId, frames: Saying },
 }
 
-/// Where an answer goes.
+/// The channel for the reply to a request, or for its stream of replies.
 #[derive(Debug)]
 pub enum Answer {
-    /// One answer.
     Once(oneshot::Sender<Reply>),
-    /// Pieces of output until the end.
     Pieces(Reader),
 }
 
-/// Where the pieces of an answer go.
+/// The sending end of a [`ReplyStream`].
 #[derive(Debug)]
 pub struct Reader {
     pieces: mpsc::Sender<(Reply, Weight)>,
@@ -68,20 +58,20 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// False when it is gone, or too far behind.
+    /// Sends a chunk without waiting. Returns false if the receiver is gone or too far behind.
     pub fn offer(&self, piece: Reply) -> bool {
         let bytes = if let Reply::Output { data, .. } = &piece { data.len() } else { 0 };
         self.pieces.try_send((piece, Weight::on(self.tab.as_ref(), bytes))).is_ok()
     }
 
-    /// Waits for room; false when it is gone.
+    /// Sends a chunk once there is capacity. Returns false if the receiver is gone.
     pub(super) async fn give(&self, piece: Reply) -> bool {
         self.pieces.send((piece, Weight::default())).await.is_ok()
     }
 }
 
 impl Answer {
-    /// Whether nobody waits for it any more.
+    /// Whether the client has stopped waiting.
     pub fn is_unwanted(&self) -> bool {
         match self {
             Self::Once(sender) => sender.is_closed(),
@@ -90,7 +80,7 @@ impl Answer {
     }
 }
 
-/// The node is shutting down: the question was not put, nothing was done.
+/// The node is shutting down, so it did not process the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gone;
 
@@ -100,42 +90,40 @@ impl From<Gone> for Fault {
     }
 }
 
-/// The host's end.
+/// The receiving end of the queue, which the event loop owns.
 #[derive(Debug)]
 pub struct Inbox {
-    /// What has arrived and was not fed yet.
     pub arrivals: mpsc::Receiver<Arrival>,
     shared: Arc<Shared>,
 }
 
 impl Inbox {
-    /// Whether callers have gone, since the last call, whose `Abandon` found the queue full. The
-    /// host then looks for answers that nobody wants any more.
+    /// Returns and clears the flag that an `Abandon` input did not fit into the queue. The event
+    /// loop must then search for the reply channels that have closed.
     pub fn take_unheard(&self) -> bool {
         self.shared.unheard.load(Ordering::Relaxed)
             && self.shared.unheard.swap(false, Ordering::Acquire)
     }
 }
 
-/// Everybody else's end: cheap to clone.
+/// The sending end of the queue. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct NodeHandle {
     arrivals: mpsc::Sender<Arrival>,
     shared: Arc<Shared>,
 }
 
-/// What both ends know.
+/// State that the two ends of the queue share.
 #[derive(Debug, Default)]
 struct Shared {
-    /// The last ticket given.
+    /// The last ticket issued.
     ticket: AtomicU64,
-    /// The last session given.
+    /// The last session id issued.
     session: AtomicU64,
-    /// An `Abandon` found the queue full; the host takes it back.
+    /// Set when an `Abandon` input did not fit into the queue.
     unheard: AtomicBool,
 }
 
-/// A queue into a node, and its two ends.
 pub fn inbox() -> (NodeHandle, Inbox) {
     let (sender, receiver) = mpsc::channel(INBOX_MAX);
     let shared = Arc::<Shared>::default();
@@ -144,17 +132,18 @@ pub fn inbox() -> (NodeHandle, Inbox) {
 }
 
 impl NodeHandle {
-    /// Puts a question of this node's own and waits for its one answer. Dropping the future withdraws it.
+    /// Sends a request on the node's own behalf and waits for the reply. Dropping the future
+    /// cancels the request.
     pub async fn ask(&self, request: Request) -> Result<Reply, Gone> {
         self.ask_for(None, request).await
     }
 
-    /// The same for a caller.
+    /// Like [`Self::request`], on behalf of an authenticated client.
     pub async fn ask_for(&self, by: Option<Arc<Asker>>, request: Request) -> Result<Reply, Gone> {
         self.ask_and_then(by, request, || {}).await
     }
 
-    /// Like [`Self::ask_for`], and calls `queued` once no later request can overtake this one.
+    /// Like [`Self::request_as`], and calls `queued` once no later request can overtake this one.
     pub async fn ask_and_then(
         &self,
         by: Option<Arc<Asker>>,
@@ -173,8 +162,8 @@ impl NodeHandle {
         reply.map_err(|_| Gone)
     }
 
-    /// Puts a question that is answered piece by piece. Dropping the answer withdraws it. Unread
-    /// pieces are charged to `tab`.
+    /// Sends a request that has a stream of replies. Dropping the stream cancels the request.
+    /// Unread chunks are charged to the connection's quota.
     pub async fn follow(&self, request: Request, tab: Option<Arc<Tab>>) -> Result<Pieces, Gone> {
         let ticket = self.next_ticket();
         let ahead = if request == Request::Backup { COPY_PIECES_MAX } else { READER_PIECES_MAX };
@@ -185,18 +174,17 @@ impl NodeHandle {
         Ok(Pieces { handle: self.clone(), ticket, receiver, first: None })
     }
 
-    /// Hands an input to the node.
     pub async fn tell(&self, input: Input) -> Result<(), Gone> {
         self.arrivals.send(Arrival::Input(input)).await.map_err(|_| Gone)
     }
 
-    /// Hands an input to the node from a thread outside the runtime.
+    /// Sends an input from a thread outside the async runtime.
     #[cfg(not(madsim))]
     pub fn tell_blocking(&self, input: Input) -> Result<(), Gone> {
         self.arrivals.blocking_send(Arrival::Input(input)).map_err(|_| Gone)
     }
 
-    /// Registers a worker's connection; the frames that the node says to it arrive at the receiver.
+    /// Registers a worker's connection. Returns its id and the receiver of the node's frames.
     pub async fn open_session(&self, tab: Option<Arc<Tab>>) -> Result<(SessionId, Hearing), Gone> {
         let (frames, receiver) = session(tab);
         let session = SessionId(self.shared.session.fetch_add(1, Ordering::Relaxed) + 1);
@@ -210,18 +198,18 @@ impl NodeHandle {
     }
 }
 
-/// The answer to a question that is answered piece by piece.
+/// The replies to a streaming request, such as live output or a backup.
 #[derive(Debug)]
 pub struct Pieces {
     handle: NodeHandle,
     ticket: Ticket,
     receiver: mpsc::Receiver<(Reply, Weight)>,
-    /// A piece that was looked at and put back.
+    /// A reply that was read and then put back.
     first: Option<Reply>,
 }
 
 impl Pieces {
-    /// The next piece; `None` when the node has said everything, or cut this reader off.
+    /// Returns `None` once the stream is complete, or the node has dropped this reader.
     pub async fn next(&mut self) -> Option<Reply> {
         match self.first.take() {
             Some(first) => Some(first),
@@ -229,14 +217,13 @@ impl Pieces {
         }
     }
 
-    /// Tells the node that an attached reader has everything before `offset`.
+    /// Reports that an attached reader has received all output before `offset`.
     pub async fn taken(&self, offset: u64) {
         let input = Input::Taken { ticket: self.ticket, offset };
-        // An error means that the node stops, which ends the pieces too.
+        // An error means that the node is stopping, which also ends the stream.
         let _ = self.handle.tell(input).await;
     }
 
-    /// Makes `piece` the next one again.
     pub fn put_back(&mut self, piece: Reply) {
         self.first = Some(piece);
     }
@@ -249,7 +236,7 @@ impl Drop for Pieces {
     }
 }
 
-/// Tells the node that a caller has gone, unless it was answered.
+/// Cancels a request when dropped, unless it has been answered.
 struct Withdraw<'a> {
     handle: &'a NodeHandle,
     ticket: Ticket,
@@ -264,8 +251,8 @@ impl Drop for Withdraw<'_> {
     }
 }
 
-/// Called once the answer's receiver has closed. A caller that leaves cannot wait for room in the
-/// queue: when there is none, the host is told to look who has gone.
+/// Cancels a request whose reply channel has closed. A destructor cannot wait for capacity, so if
+/// the queue is full this sets a flag for the event loop instead.
 fn withdraw(handle: &NodeHandle, ticket: Ticket) {
     if handle.arrivals.try_send(Arrival::Input(Input::Abandon { ticket })).is_err() {
         handle.shared.unheard.store(true, Ordering::Release);

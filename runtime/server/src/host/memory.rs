@@ -16,15 +16,9 @@ static SHORTAGE: RwLock<Option<Shortage>> = RwLock::new(None);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortage {
     /// The process uses its whole share of the limit.
-    Process {
-        /// The limit.
-        limit: u64,
-    },
+    Process { limit: u64 },
     /// The processes of the cgroup together are close to the limit.
-    Cgroup {
-        /// The limit.
-        limit: u64,
-    },
+    Cgroup { limit: u64 },
 }
 
 impl fmt::Display for Shortage {

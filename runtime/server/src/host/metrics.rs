@@ -1,9 +1,9 @@
-//! What a node counts and measures (docs/reference/metrics.md).
+//! The Prometheus metrics of a node (docs/reference/metrics.md).
 //!
-//! Outcomes, waiting and running times are taken from the rows that the leader hands to history:
-//! each attempt passes there exactly once as closed, whatever way it went. Where there is no database
-//! such rows come all the same, to be counted. The metrics by queue and type do not depend on the
-//! history database: they are counted as log entries are applied (`pairs`).
+//! Outcomes, waiting times and running times come from the rows that the leader sends to the
+//! history database, because every finished attempt appears there exactly once. The rows are
+//! produced even without a database. The metrics by queue and type are instead counted as log
+//! entries are applied (`pairs`).
 
 mod format;
 mod health;
@@ -67,43 +67,37 @@ struct TaskLabel {
     task: String,
 }
 
-/// What the page shows of the moment, asked for when it is read.
+/// The current values of the gauges, which are collected for each scrape.
 #[derive(Clone, Debug, Default)]
 pub struct Reading {
-    /// Raft's term.
     pub term: u64,
-    /// Whether this node leads.
     pub is_leader: bool,
-    /// The newest applied index.
     pub applied_index: u64,
-    /// Changes that history does not have yet.
+    /// The number of changes that the history database does not have yet.
     pub history_lag: u64,
-    /// For how long one of them has waited.
+    /// The age of the history backlog.
     pub history_age: Duration,
-    /// Live tasks in memory.
     pub live_tasks: u64,
     /// How far this node's clock is ahead of the voters' median, in milliseconds.
     pub clock_offset_ms: i64,
-    /// Its state differs from the majority's.
+    /// Whether this node's state differs from the majority's.
     pub diverged: bool,
-    /// Slots of connected workers: taken and free. The leader knows.
+    /// The taken and free slots of connected workers. Only the leader knows them.
     pub slots: Option<(u64, u64)>,
-    /// How many runs wait in the longest queues. Only on the leader, or a sum over nodes would count them
-    /// several times.
+    /// The number of ready runs in the longest queues. Empty on a follower, so that a sum over all
+    /// nodes counts each run once.
     pub queues: Vec<(String, u64)>,
-    /// For how many seconds somebody has waited in the queues where that is longest.
+    /// The wait of the oldest ready run in seconds, for the queues where it is longest.
     pub oldest: Vec<(String, u64)>,
-    /// How many runs wait, by why.
+    /// The number of waiting runs, by wait reason.
     pub waiting: BTreeMap<&'static str, u64>,
-    /// When schedules last succeeded, in seconds since 1970.
+    /// The Unix time of each schedule's last success.
     pub successes: Vec<(String, i64)>,
-    /// When the next success of those schedules is due, in seconds since 1970.
+    /// The Unix time at which the next success of those schedules is due.
     pub due: Vec<(String, i64)>,
-    /// Whether this node knows a leader.
     pub has_leader: bool,
     /// Whether the history backlog blocks new tasks.
     pub history_full: bool,
-    /// Whether the cluster is paused.
     pub cluster_paused: bool,
     /// The members of the cluster. Empty on a follower.
     pub members: Vec<MemberHealth>,
@@ -113,7 +107,7 @@ pub struct Reading {
     pub paused_queues: Vec<String>,
 }
 
-/// The counters of one node.
+/// The registry and all metrics of one node.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Mutex<Registry>,
@@ -145,12 +139,11 @@ pub struct Metrics {
     successes: Family<TaskLabel, Gauge>,
     pairs: Pairs,
     health: Health,
-    /// Rows up to this change number were counted: a batch that is offered again counts once.
+    /// The last change number that was counted, so that a retried batch counts only once.
     counted: AtomicU64,
 }
 
 impl Metrics {
-    /// All at zero.
     pub fn new() -> Self {
         let fine = || Histogram::new(exponential_buckets(0.000_1, 2.0, 18));
         let coarse = || Histogram::new(exponential_buckets(0.001, 4.0, 14));
@@ -201,7 +194,7 @@ impl Metrics {
         metrics
     }
 
-    /// Reports the disk space of this directory from now on.
+    /// Sets the directory whose disk space is reported.
     pub fn watch_disk(&self, data_directory: &Path) {
         self.health.data_directory.get_or_init(|| data_directory.to_owned());
     }
@@ -211,47 +204,42 @@ impl Metrics {
         self.pairs.record(Instant::now(), samples);
     }
 
-    /// Tasks were accepted here.
     pub fn submitted(&self, tasks: u64) {
         self.submitted.inc_by(tasks);
     }
 
-    /// A call was refused.
     pub fn refused(&self, reason: &str) {
         self.refused.get_or_create(&ReasonLabel { reason: reason.to_owned() }).inc();
     }
 
-    /// From a submit's arrival to its commit.
+    /// Records the time from a submit's arrival to its commit.
     pub fn committed(&self, took: Duration) {
         self.commit_seconds.observe(took.as_secs_f64());
     }
 
-    /// From handing a record to the disk to its durability.
+    /// Records the time that a log record took to become durable.
     pub fn synced(&self, took: Duration) {
         self.fsync_seconds.observe(took.as_secs_f64());
     }
 
-    /// A lease ended without a word.
     pub fn lease_expired(&self) {
         self.leases_expired.inc();
     }
 
-    /// A stale report was refused.
+    /// Counts a result that was rejected for its stale fencing token.
     pub fn fenced(&self) {
         self.fenced.inc();
     }
 
-    /// An invariant is broken.
     pub fn violation(&self) {
         self.violations.inc();
     }
 
-    /// A snapshot of this size was written.
     pub fn snapshot(&self, bytes: u64) {
         self.snapshot_bytes.set(signed(bytes));
     }
 
-    /// Rows on their way to history.
+    /// Counts the finished runs and attempts in a batch for the history database.
     pub fn stored(&self, batch: &HistoryBatch) {
         let counted = self.counted.fetch_max(batch.through, Ordering::Relaxed);
         let scheduled: Vec<&RunRow> =
@@ -282,9 +270,10 @@ impl Metrics {
         }
     }
 
-    /// The body of `/metrics`.
+    /// Returns the body of `/metrics`.
     pub fn render(&self, reading: Reading, format: Format) -> String {
-        // Held all along: another reader's page would lack what is set anew here.
+        // Hold the lock throughout, or a concurrent scrape could miss the series that are reset
+        // here.
         let registry = self.registry.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         self.health.set(&reading);
         self.term.set(signed(reading.term));
@@ -293,7 +282,7 @@ impl Metrics {
         self.history_lag.set(signed(reading.history_lag));
         self.history_age.set(reading.history_age.as_secs_f64());
         self.live_tasks.set(signed(reading.live_tasks));
-        // Below 2^53: exact.
+        // The value is below 2^53, so the conversion is exact.
         self.clock_offset.set(reading.clock_offset_ms as f64 / 1_000.0);
         self.diverged.set(i64::from(reading.diverged));
         if let Some((taken, free)) = reading.slots {
@@ -338,7 +327,7 @@ fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// A fire time counts when its run has come to an end.
+/// Returns the `result` label of a scheduled run, or `None` until the run has finished.
 const fn fire_result(status: TaskStatus) -> Option<&'static str> {
     match status {
         TaskStatus::Waiting | TaskStatus::Ready | TaskStatus::Running => None,
@@ -354,7 +343,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn page_names_counters_as_the_interface_does() {
+    fn metric_names_match_the_reference() {
         let metrics = Metrics::new();
         metrics.submitted(3);
         metrics.refused("NO_LEADER");

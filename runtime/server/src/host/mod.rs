@@ -1,4 +1,5 @@
-//! What drives a scheduler node: its turns, what comes in and goes out, and how it stands.
+//! The production host of a scheduler node: its event loop, the queues to and from clients, workers
+//! and peers, and its status and metrics.
 
 mod copies;
 pub mod inbox;

@@ -1,8 +1,9 @@
-//! Streams to the other nodes (P3.8): one for log traffic, one for votes and introductions, one
-//! for each snapshot on its way, so that none waits behind another.
+//! The Raft transport: outgoing gRPC streams to the other nodes (P3.8). Each peer gets one stream
+//! for log traffic, one for votes and introductions, and one for each snapshot transfer, so that
+//! none waits behind another.
 //!
-//! A stream carries messages one way; the answers of the other node's raft come as messages on
-//! that node's own stream. Every queue is bounded, and what does not fit is dropped: raft repeats.
+//! A stream is one-way, and the peer's responses arrive on its own streams. Every queue is bounded.
+//! A message that does not fit is dropped, because Raft sends it again.
 
 mod backlog;
 pub(super) mod snapshot;
@@ -36,28 +37,28 @@ use super::inbox::NodeHandle;
 use super::status::NodeStatus;
 use crate::ports::SnapshotRead;
 
-/// Envelopes that wait for a log stream: more than raft keeps in flight.
+/// The capacity of a log stream's queue. It is more than Raft keeps in flight.
 const APPEND_ENVELOPES_MAX: usize = 1_024;
-/// Envelopes that wait for a vote stream: some elections' worth.
+/// The capacity of a vote stream's queue, enough for several elections.
 const VOTE_ENVELOPES_MAX: usize = 64;
-/// The wait before the first new try of a broken stream; it doubles up to the longest.
+/// The first reconnect delay. It doubles up to [`RETRY_LONGEST`].
 const RETRY_FIRST: Duration = Duration::from_millis(50);
-/// The longest wait between tries: an election's length, so that a node that came back is heard
+/// The longest reconnect delay. It is an election timeout, so that a restarted node is reached
 /// within one.
 const RETRY_LONGEST: Duration = Duration::from_millis(500);
-/// A stream that has held for so long is well, and what was wrong before is over.
+/// A stream that has lasted this long counts as healthy, and its earlier problems are cleared.
 const SETTLED: Duration = Duration::from_secs(1);
 
-/// The streams to every other node.
+/// The outgoing streams to all other nodes.
 pub struct Peers {
     links: BTreeMap<NodeId, Link>,
     node: NodeHandle,
     status: Arc<NodeStatus>,
-    /// Group, cluster and sender as the node last wrote them: a snapshot's pieces carry the same.
+    /// The header (group, cluster and sender) of the last envelope. Snapshot pieces reuse it.
     stamp: Option<Envelope>,
 }
 
-/// One other node. Its streams end when this is dropped.
+/// The queues of the streams to one peer. Dropping it closes them.
 struct Link {
     addresses: Arc<Addresses>,
     append: mpsc::Sender<Envelope>,
@@ -65,10 +66,11 @@ struct Link {
     backlog: Backlog,
 }
 
-/// Where a node may be reached, the likeliest first. Each try takes the next one.
+/// The known addresses of a peer, most likely first. Connection attempts rotate through them.
 #[derive(Debug, Default)]
 struct Addresses(Mutex<Vec<Arc<str>>>);
 
+/// Which of a peer's two permanent streams carries a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lane {
     Append,
@@ -85,7 +87,7 @@ impl Addresses {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
     }
 
-    /// Where to try for the `turn`th time.
+    /// Returns the address for the given connection attempt.
     fn get(&self, turn: usize) -> Arc<str> {
         let list = self.list();
         list.get(turn % list.len().max(1)).cloned().unwrap_or_default()
@@ -93,12 +95,12 @@ impl Addresses {
 }
 
 impl Peers {
-    /// Nobody yet: the node says whom.
+    /// Starts without peers. The node lists them in `Effect::Links`.
     pub const fn new(node: NodeHandle, status: Arc<NodeStatus>) -> Self {
         Self { links: BTreeMap::new(), node, status, stamp: None }
     }
 
-    /// Keeps streams open to these and to nobody else; must be called inside the runtime.
+    /// Opens streams to these peers and closes all others. Must be called inside the async runtime.
     pub fn keep(&mut self, links: &Links) {
         self.links.retain(|id, _| links.contains_key(id));
         for (id, addresses) in links {
@@ -107,13 +109,12 @@ impl Peers {
         }
     }
 
-    /// Whether there is no other node.
     pub fn is_empty(&self) -> bool {
         self.links.is_empty()
     }
 
-    /// Queues an envelope, its raft messages split by stream. A recipient that is not known, or
-    /// whose queue is full, does not get it.
+    /// Queues an envelope, and splits its Raft messages between the streams. It is dropped if the
+    /// recipient is unknown or its queue is full.
     pub fn send(&mut self, mut envelope: Envelope) {
         self.stamp = Some(envelope.clone_head());
         let Some(link) = self.links.get_mut(&envelope.to) else { return };
@@ -141,7 +142,7 @@ impl Peers {
         }
     }
 
-    /// Sends a snapshot file in pieces on a stream of its own, then says how it went.
+    /// Sends a snapshot file on a new stream, and reports the outcome to the node.
     pub fn send_snapshot(
         &self,
         to: NodeId,
@@ -169,7 +170,7 @@ impl Peers {
     }
 }
 
-/// Begins to keep the streams to a node open.
+/// Spawns the tasks that keep the streams to a peer connected.
 fn open(id: NodeId, node: &NodeHandle, status: &Arc<NodeStatus>) -> Link {
     let addresses = Arc::new(Addresses::default());
     let (append, append_queue) = mpsc::channel(APPEND_ENVELOPES_MAX);
@@ -186,7 +187,7 @@ fn open(id: NodeId, node: &NodeHandle, status: &Arc<NodeStatus>) -> Link {
     Link { addresses, append, vote, backlog }
 }
 
-/// An envelope's head, without copying its body.
+/// Copies the header of an envelope without its body.
 trait CloneHead {
     fn clone_head(&self) -> Envelope;
 }
@@ -198,13 +199,13 @@ impl CloneHead for Envelope {
     }
 }
 
-/// raft-rs's numbers of the messages that elections are made of: request vote and its response,
-/// pre-vote and its response, time out now.
+/// Whether a message belongs to an election. The numbers are raft-rs's vote request and response,
+/// `MsgTimeoutNow`, and pre-vote request and response.
 const fn is_vote(message: &RaftMessage) -> bool {
     matches!(message.kind, 5 | 6 | 14 | 17 | 18)
 }
 
-/// Keeps one stream open for as long as the link lives.
+/// Keeps one stream connected until its link is dropped.
 async fn run_lane(
     lane: Lane,
     to: NodeId,
@@ -215,12 +216,12 @@ async fn run_lane(
     status: Arc<NodeStatus>,
 ) {
     let mut wait = RETRY_FIRST;
-    // One that held has broken, and was told.
+    // Set when the loss of a healthy connection has been logged.
     let mut broken = false;
     let mut turn = 0;
     while !queue.is_closed() {
         let address = addresses.get(turn);
-        // What lines about its troubles begin with.
+        // The prefix of all trouble messages about this address.
         let place = format!("node {to} at {address}: ");
         let began = tokio::time::Instant::now();
         let result = match status.door().client().connect_with(&address, activity.clone()).await {
@@ -250,7 +251,7 @@ async fn run_lane(
         if lane == Lane::Vote {
             status.troubles().meet(&format!("{place}{error}"));
         }
-        // What waited for the broken stream is stale: raft says it again, from what it then knows.
+        // The queued messages are stale. Raft sends new ones from its current state.
         queue.clear();
         activity.clear();
         if lane == Lane::Append && node.tell(Input::PeerUnreachable { to }).await.is_err() {
@@ -262,15 +263,15 @@ async fn run_lane(
         tokio::time::sleep(wait).await;
         wait = (wait * 2).min(RETRY_LONGEST);
     }
-    // Nobody looks for it any more.
+    // The peer was removed, so its troubles no longer apply.
     for address in addresses.list() {
         status.troubles().heal(&format!("node {to} at {address}: "));
     }
 }
 
-/// Resolves when whoever answers is not the node that was looked for: a list with a wrong address or
-/// id, which else says nothing to anybody, since each node drops what is not for it. `place` is what the
-/// lines about its troubles begin with: all is well when none has come for a while.
+/// Resolves if the address belongs to another node than `to`. Each node silently drops messages
+/// that are not for it, so a wrong address or id would otherwise go unnoticed. Once the right node
+/// has been connected for a while, this clears the troubles that start with `prefix`.
 async fn stranger(
     to: NodeId,
     channel: Channel,
@@ -295,11 +296,11 @@ async fn stranger(
     std::future::pending().await
 }
 
-/// What is wrong with a node that answers where `to` was looked for.
+/// Explains why the node that responded is not the peer `to`, or returns `None` if it is.
 fn why_stranger(to: NodeId, found: &v1::Cluster, own: &ClusterView) -> Option<String> {
     let who = NodeId(found.node_id);
     if who != to {
-        // Of two nodes with one id both may ask: neither is told that the other one is wrong.
+        // Two nodes with the same id may both connect, so do not say which of them is wrong.
         let is_gone = !found.nodes.is_empty() && found.nodes.iter().all(|node| node.id != to.0);
         return Some(match home(who, own) {
             _ if is_gone => {
@@ -315,14 +316,14 @@ fn why_stranger(to: NodeId, found: &v1::Cluster, own: &ClusterView) -> Option<St
         return None;
     }
     if let Some(cluster) = own.cluster {
-        // One that joined is not known to all yet: that they are of one cluster is enough.
+        // Not every member knows a new node yet, so the same cluster id is enough.
         let (cluster, found) = (format!("{:016x}", cluster.0), &found.cluster_id);
         return (cluster != *found).then(|| {
             format!("found a node of cluster {found}, but this node is in cluster {cluster}")
         });
     }
     if found.nodes.iter().all(|node| node.id != own.node.0) {
-        // It has no way to this node, and so cannot say it itself.
+        // That node cannot connect to this one, so it cannot report the problem itself.
         let nodes: Vec<String> = found.nodes.iter().map(|node| node.id.to_string()).collect();
         return Some(format!(
             "that node's cluster has the members {} and does not include node {}",
@@ -333,7 +334,8 @@ fn why_stranger(to: NodeId, found: &v1::Cluster, own: &ClusterView) -> Option<St
     None
 }
 
-/// What is wrong when a cluster has this node's id elsewhere and does not answer it: its answers go there.
+/// Explains that the peer's cluster has this node's id at another address, if so. The cluster sends
+/// its responses there, so this node never hears from it.
 fn namesake(found: &v1::Cluster, own: &ClusterView) -> Option<String> {
     let formed = !found.cluster_id.is_empty() && own.cluster.is_none();
     let there = found.nodes.iter().find(|node| formed && node.id == own.node.0)?;
@@ -347,12 +349,12 @@ fn namesake(found: &v1::Cluster, own: &ClusterView) -> Option<String> {
     })
 }
 
-/// Where a node is, as far as this one knows; empty when it does not.
+/// Returns a node's address, or an empty string if it is unknown.
 fn home(id: NodeId, own: &ClusterView) -> &str {
     own.nodes.iter().find(|node| node.id == id).map_or("", |node| &node.grpc)
 }
 
-/// Sends what the queue holds until the stream breaks (an error) or the link ends.
+/// Sends the queued messages until the stream fails or the link is dropped.
 async fn forward(lane: Lane, channel: Channel, queue: Outgoing) -> Result<(), Status> {
     let mut client = PeerServiceClient::new(channel)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
@@ -364,7 +366,7 @@ async fn forward(lane: Lane, channel: Channel, queue: Outgoing) -> Result<(), St
     Ok(())
 }
 
-/// A lane's queue as a stream of messages. It outlives each connection: the next one goes on.
+/// A lane's queue as a gRPC request stream. It outlives each connection.
 #[derive(Clone)]
 struct Outgoing(Arc<Mutex<mpsc::Receiver<Envelope>>>);
 
@@ -407,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_joined_is_no_stranger_to_those_who_have_not_heard_of_it() {
+    fn new_member_is_accepted_by_its_cluster_id() {
         let them = found(4, &[1, 4]);
         assert_eq!(why_stranger(NodeId(4), &them, &own(5, Some(7))), None);
         let why = why_stranger(NodeId(4), &them, &own(5, Some(8)));
@@ -417,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn another_node_in_its_place_is_one() {
+    fn other_node_at_the_address_is_reported() {
         let why = why_stranger(NodeId(3), &found(4, &[1, 4]), &own(1, Some(7)));
         assert_eq!(why.as_deref(), Some("found node 4 instead, whose cluster has no node 3"));
     }

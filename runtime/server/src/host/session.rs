@@ -1,4 +1,5 @@
-//! What waits for one worker. The network takes it when the worker reads, which a hostile one never does.
+//! The bounded queue of frames from the node to one worker. The network drains it only as the
+//! worker reads, and a hostile worker may never read.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,10 +12,11 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 
 use crate::edge::quota::{Tab, Weight};
 
-/// Frames that wait for one worker; one further behind loses its session. Each arrival of a turn may make three.
+/// The queue's capacity. A worker that falls further behind loses its session. Each input of an
+/// event-loop iteration can produce 3 frames.
 const FRAMES_MAX: usize = 8_192;
-/// With more than this waiting a worker is behind. No more is left when its session is over, either: its
-/// successor gets the attempts anyway.
+/// A worker with more queued bytes than this is behind. If its session then closes, the queue is
+/// discarded, because the next session receives the attempts again.
 const WAITING_BYTES_MAX: usize = 1 << 20;
 /// Sending a smaller attempt twice costs less than remembering every one.
 const LARGE_ATTEMPT_BYTES: usize = 4 << 10;
@@ -23,7 +25,7 @@ const LARGE_ATTEMPTS_MAX: usize = 2_048;
 
 type Waiting = Receiver<(LeaderFrame, Weight)>;
 
-/// The host's end. The session ends with it.
+/// The event loop's end of the queue. Dropping it closes the session.
 #[derive(Debug)]
 pub struct Saying {
     frames: Sender<(LeaderFrame, Weight)>,
@@ -33,7 +35,7 @@ pub struct Saying {
     tab: Option<Arc<Tab>>,
 }
 
-/// The network's end.
+/// The end of the queue that the worker's gRPC stream reads.
 #[derive(Debug)]
 pub struct Hearing(Arc<Queue>);
 
@@ -43,7 +45,7 @@ struct Queue {
     bytes: AtomicUsize,
 }
 
-/// Both ends; what waits is noted on `tab`.
+/// Creates the queue. Queued bytes are charged to the connection's quota.
 pub(super) fn session(tab: Option<Arc<Tab>>) -> (Saying, Hearing) {
     let (frames, waiting) = mpsc::channel(FRAMES_MAX);
     let queue = Arc::new(Queue { waiting: Mutex::new(waiting), bytes: AtomicUsize::new(0) });
@@ -60,7 +62,7 @@ impl Queue {
 }
 
 impl Saying {
-    /// False when the worker is gone, or too far behind.
+    /// Queues a frame. Returns false if the worker has disconnected or the queue is full.
     pub(super) fn say(&self, mut frame: LeaderFrame) -> bool {
         let Some(queue) = self.hearing.upgrade() else { return false };
         if let LeaderFrame::Open(attempts) = &mut frame {
@@ -88,7 +90,7 @@ impl Saying {
         is_repeat
     }
 
-    /// Whether the worker is to be given no further attempts for now.
+    /// Whether the worker should get no further attempts for now.
     pub(super) fn is_behind(&self) -> bool {
         let queue = self.hearing.upgrade();
         queue.is_some_and(|queue| queue.bytes.load(Ordering::Relaxed) > WAITING_BYTES_MAX)
@@ -96,8 +98,8 @@ impl Saying {
 }
 
 impl Drop for Saying {
-    /// Else each Hello on a new stream would leave a copy of all payloads behind on the old one. All or
-    /// nothing: a worker never hears a frame without those before it.
+    /// Discards a large backlog. Otherwise each Hello on a new stream would leave a copy of all
+    /// payloads on the old one. All frames go together, so that a worker never sees a gap.
     fn drop(&mut self) {
         if let Some(queue) = self.hearing.upgrade().filter(|_| self.is_behind()) {
             let mut waiting = queue.waiting();
@@ -107,7 +109,7 @@ impl Drop for Saying {
 }
 
 impl Hearing {
-    /// The next frame; `None` when the session is over.
+    /// Polls for the next frame. Returns `None` once the session has closed.
     pub fn poll_recv(&self, context: &mut Context<'_>) -> Poll<Option<LeaderFrame>> {
         let taken = |(frame, _): (LeaderFrame, Weight)| {
             self.0.bytes.fetch_sub(frame.weight(), Ordering::Relaxed);
@@ -116,7 +118,6 @@ impl Hearing {
         self.0.waiting().poll_recv(context).map(|frame| frame.map(taken))
     }
 
-    /// The same, awaited.
     pub async fn recv(&self) -> Option<LeaderFrame> {
         std::future::poll_fn(|context| self.poll_recv(context)).await
     }
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_session_that_is_over_keeps_its_last_words_and_no_megabytes() {
+    async fn closed_session_delivers_a_small_backlog_and_drops_a_large_one() {
         for (bytes, kept) in [(WAITING_BYTES_MAX / 2, true), (WAITING_BYTES_MAX, false)] {
             let (saying, hearing) = session(None);
             let frames = [open(bytes), LeaderFrame::Dismiss];
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_worker_is_behind_until_the_network_has_taken_its_megabyte() {
+    async fn worker_is_behind_until_its_backlog_is_read() {
         let (saying, hearing) = session(None);
         assert!(saying.say(open(WAITING_BYTES_MAX)) && saying.is_behind());
         assert!(hearing.recv().await.is_some() && !saying.is_behind());

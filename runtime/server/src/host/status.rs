@@ -1,4 +1,5 @@
-//! What a node last said of itself: for headers, readiness and metrics, read from any thread.
+//! A node's latest role, term and applied index, which any thread can read for response headers,
+//! readiness checks and metrics. This module also logs the node's events.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,10 +11,9 @@ use super::metrics::Metrics;
 use super::troubles::Troubles;
 use crate::edge::authn::Authenticator;
 
-/// The newest notes of a node. The host writes, everybody reads.
+/// The state that the event loop shares with the API services.
 #[derive(Debug)]
 pub struct NodeStatus {
-    /// The node.
     pub id: NodeId,
     leads: AtomicBool,
     leader: AtomicU64,
@@ -25,12 +25,11 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// A node of which nothing is known yet, and whose door stands open.
+    /// Creates the status of a node without authentication.
     pub fn new(id: NodeId) -> Self {
         Self::behind(Authenticator::unauthenticated(), id)
     }
 
-    /// A node of which nothing is known yet.
     pub fn behind(door: Arc<Authenticator>, id: NodeId) -> Self {
         Self {
             id,
@@ -44,12 +43,11 @@ impl NodeStatus {
         }
     }
 
-    /// Whether it leads.
     pub fn leads(&self) -> bool {
         self.leads.load(Ordering::Relaxed)
     }
 
-    /// Who leads, as far as it knows.
+    /// The current leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
         match self.leader.load(Ordering::Relaxed) {
             0 => None,
@@ -57,27 +55,24 @@ impl NodeStatus {
         }
     }
 
-    /// The newest index that it has applied.
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Relaxed)
     }
 
-    /// Who comes in to it.
     pub const fn door(&self) -> &Arc<Authenticator> {
         &self.door
     }
 
-    /// Its counters.
     pub const fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
-    /// What is wrong between it and others.
+    /// The current problems between this node and its peers.
     pub const fn troubles(&self) -> &Troubles {
         &self.troubles
     }
 
-    /// Takes a note: to the log for operators, and to the counters.
+    /// Logs an event of the node, and updates the status and the metrics.
     pub fn note(&self, note: &Note) {
         let node = self.id.0;
         match note {

@@ -1,9 +1,9 @@
-//! What is wrong between this node and others, in lines for people: a wrong address, a wrong list, a
-//! node that is not there.
+//! Tracks and logs problems between this node and its peers, such as a wrong address, a wrong peer
+//! list or an unreachable node.
 //!
-//! Whoever meets a trouble tells it each time, twice a second. It is logged once it has lasted for a
-//! second (nodes of a cluster do not start in the same instant), again every ten minutes, and shown
-//! by `dtask cluster status` as long as it is met.
+//! The code that detects a problem reports it on every attempt, about twice a second. It is logged
+//! once it has lasted for 1 second, because nodes do not start at the same instant, and again every
+//! 10 minutes. `dtask cluster status` shows it while it lasts.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long a trouble lasts before it is worth a line.
+/// How long a problem must last before it is logged.
 const SAY_AFTER: Duration = Duration::from_secs(1);
-/// How often the line is repeated.
 const SAY_EVERY: Duration = Duration::from_secs(600);
-/// One that was not met for so long is over: the slowest tries are less than two seconds apart.
+/// A problem that is not reported for this long has ended. The slowest retries are less than 2
+/// seconds apart.
 const OVER_AFTER: Duration = Duration::from_secs(4);
-/// Different troubles at a time: some for each node of the largest cluster.
+/// The most problems that are tracked, which allows several for each node of the largest cluster.
 const TROUBLES_MAX: usize = 64;
 
-/// The troubles of one node.
+/// The current problems of one node, by message.
 #[derive(Debug, Default)]
 pub struct Troubles(Mutex<BTreeMap<String, Trouble>>);
 
@@ -32,32 +32,31 @@ struct Trouble {
 }
 
 impl Troubles {
-    /// A trouble is met, perhaps again.
+    /// Reports a problem. It is logged if it persists.
     pub fn meet(&self, text: &str) {
         if self.is_due(Instant::now(), text, SAY_AFTER) {
             tracing::warn!("{text}");
         }
     }
 
-    /// The same for one that may be told only once: it is logged at once.
+    /// Reports a problem that may be detected only once, and logs it immediately.
     pub fn tell(&self, text: &str) {
         if self.is_due(Instant::now(), text, Duration::ZERO) {
             tracing::warn!("{text}");
         }
     }
 
-    /// All is well there: whatever was wrong is over, and need not be waited out. `place` is what the
-    /// lines about it begin with.
+    /// Clears the problems whose messages start with `prefix`, without waiting for them to expire.
     pub fn heal(&self, place: &str) {
         self.lasting(Instant::now()).retain(|text, _| !text.starts_with(place));
     }
 
-    /// Those that last.
+    /// Returns the messages of the current problems.
     pub fn list(&self) -> Vec<String> {
         self.lasting(Instant::now()).keys().cloned().collect()
     }
 
-    /// Takes a trouble in; tells whether it is to be said.
+    /// Records a problem, and returns whether to log it now.
     fn is_due(&self, now: Instant, text: &str, after: Duration) -> bool {
         let mut troubles = self.lasting(now);
         if troubles.len() >= TROUBLES_MAX && !troubles.contains_key(text) {
@@ -85,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trouble_lasts_as_long_as_it_is_met() {
+    fn trouble_expires_when_no_longer_reported() {
         let (troubles, begin) = (Troubles::default(), Instant::now());
         let lasts = |seconds| !troubles.lasting(begin + Duration::from_secs(seconds)).is_empty();
         troubles.is_due(begin, "x", SAY_AFTER);
@@ -95,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_healed_is_listed_no_more() {
+    fn cleared_trouble_is_not_listed() {
         let troubles = Troubles::default();
         troubles.meet("node 2 at a:1: connection refused");
         troubles.meet("node 21 at b:1: connection refused");
@@ -104,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_after_a_second_and_then_rarely() {
+    fn trouble_is_logged_after_a_second_and_then_every_ten_minutes() {
         let (troubles, begin) = (Troubles::default(), Instant::now());
         let due =
             |tick: &u64| troubles.is_due(begin + Duration::from_millis(500 * tick), "x", SAY_AFTER);

@@ -1,8 +1,8 @@
-//! The host of one node: waits, feeds what has arrived, ends the turn, performs the effects.
+//! The event loop of a node. Each iteration (a turn) feeds the queued inputs to the state machine,
+//! flushes it and performs its effects. It makes no decisions about tasks.
 //!
-//! It decides nothing. One loop on the same `current_thread` runtime as the network: what arrived
-//! while the node was at work is fed together, so that one entry, one append per follower and one
-//! fsync serve all of it.
+//! The loop shares a `current_thread` runtime with the network. All inputs that arrive during one
+//! turn are fed in the next, so they share one log entry, one append per follower and one fsync.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -24,47 +24,41 @@ use super::session::Saying;
 use super::status::NodeStatus;
 use crate::ports::{Disk, History};
 
-/// Arrivals fed in one turn: with an entry's bounds it keeps a turn to a few milliseconds (P1.3).
+/// The most messages in one turn. With the limits on an entry, this keeps a turn to a few
+/// milliseconds (P1.3).
 const TURN_ARRIVALS_MAX: usize = 2_000;
-/// How long a leader that shuts down waits for another to take over.
+/// How long a stopping leader waits for its leadership transfer.
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
-/// How long a node that shuts down without a successor goes on answering what it has proposed.
+/// How long a stopping node without peers keeps replying to requests that it has proposed.
 const SETTLE_MAX: Duration = Duration::from_millis(300);
 
-/// Why the loop ended.
+/// Why the event loop stopped.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// It was asked to.
+    /// A shutdown was requested.
     ShutDown,
-    /// The node cannot go on; one line with the remedy.
+    /// The node cannot continue. The message says why and what to do.
     Halted(String),
-    /// The disk could not persist: no answer will come (P4.4).
+    /// A write or fsync failed, so nothing more can be acknowledged (P4.4).
     DiskFailed,
 }
 
-/// What a host is made of.
+/// The state machine and the I/O resources that the event loop runs on.
 pub struct HostParts<M, C, D, H> {
-    /// The node.
     pub node: M,
-    /// Both clocks.
     pub clock: C,
-    /// Log and snapshots.
     pub disk: D,
-    /// The newest durable `Persist`, as the disk reports it.
+    /// The number of the newest durable `Persist`, which the disk publishes.
     pub durable: watch::Receiver<u64>,
-    /// The history database.
     pub history: H,
-    /// Streams to the other nodes.
     pub peers: Peers,
-    /// What arrives.
     pub inbox: Inbox,
-    /// What services show in headers and metrics.
     pub status: Arc<NodeStatus>,
-    /// True once the process is to stop.
+    /// Becomes true when the process must stop.
     pub shutdown: watch::Receiver<bool>,
 }
 
-/// Runs a node until it is told to stop, halts, or its disk fails.
+/// Runs a node until it is shut down or halts, or its disk fails.
 pub async fn run<M, C, D, H>(parts: HostParts<M, C, D, H>) -> Ended
 where
     M: Machine<Input = Input, Effect = Effect>,
@@ -97,17 +91,17 @@ where
 struct Host<M: Machine, C, D, H> {
     driver: Driver<M>,
     clock: C,
-    /// Dropped before the disk, whose thread may wait for room in it while the disk's end waits
-    /// for the thread.
+    /// Must be dropped before the disk. Dropping the disk joins its thread, which may be waiting
+    /// for capacity in the inbox.
     inbox: Inbox,
     outside: Outside<D, H>,
     durable: watch::Receiver<u64>,
-    /// The newest durable number that the node was told.
+    /// The newest durable number that the node has received.
     told: u64,
     shutdown: watch::Receiver<bool>,
 }
 
-/// Why the loop woke.
+/// The event that ended the wait between two turns.
 enum Woken {
     Stop,
     Durable,
@@ -124,7 +118,7 @@ where
     H: History,
 {
     async fn run(mut self) -> Ended {
-        // A first turn lets a node that has nothing to wait for (a sole voter) begin at once.
+        // A sole voter has no input to wait for, so it needs a first turn to start.
         self.turn();
         let mut stopping: Option<tokio::time::Instant> = None;
         loop {
@@ -143,8 +137,8 @@ where
                 Woken::Arrived(arrival) => self.feed(arrival),
                 Woken::Durable | Woken::Time => {}
             }
-            // One yield lets every connection that became readable meanwhile hand in its part, so
-            // that they share this turn's entry and fsync.
+            // Yield once, so that every readable connection adds its requests to this turn's entry
+            // and fsync.
             tokio::task::yield_now().await;
             self.turn();
         }
@@ -158,7 +152,7 @@ where
         }
         let timer = async {
             match sleep {
-                // The timer's grain is a millisecond; work that is due now does not wait for it.
+                // The timer has a resolution of 1 ms, and work that is already due must not wait.
                 Some(Duration::ZERO) => {}
                 Some(sleep) => tokio::time::sleep(sleep).await,
                 None => std::future::pending().await,
@@ -167,7 +161,7 @@ where
         tokio::select! {
             biased;
             asked = self.shutdown.wait_for(|stop| *stop), if stopping.is_none() => {
-                // A dropped sender is a request too: nobody is left who could make one.
+                // A dropped sender also counts as a request to stop.
                 drop(asked);
                 Woken::Stop
             }
@@ -180,7 +174,8 @@ where
         }
     }
 
-    /// One turn: feed what has arrived, end it, perform what it asked for (P1.2).
+    /// Runs one iteration: feeds the queued inputs, flushes the node and performs its effects
+    /// (P1.2).
     fn turn(&mut self) {
         let now = self.clock.now();
         let n = *self.durable.borrow_and_update();
@@ -227,7 +222,7 @@ where
                 }
                 self.driver.feed(now, input);
             }
-            // Its caller has left while it waited here.
+            // The client disconnected while its request was queued.
             Arrival::Ask { answer, .. } if answer.is_unwanted() => {}
             Arrival::Ask { ticket, request, by, answer } => {
                 self.outside.waiters.insert(ticket, answer);
@@ -239,8 +234,9 @@ where
         }
     }
 
-    /// Mostly the network has taken it all since the last turn. A worker that catches up says something of
-    /// what it got, which makes a turn.
+    /// Tells the node which workers have fallen behind or caught up. The network has usually
+    /// drained the queue since the last turn. A worker that catches up sends a frame, which causes
+    /// a turn.
     fn tell_who_is_behind(&mut self) {
         let Outside { behind, sessions, .. } = &mut self.outside;
         behind.retain(|&session, told| {
@@ -252,7 +248,7 @@ where
         });
     }
 
-    /// Withdraws every question whose answer nobody waits for.
+    /// Cancels every request whose client has disconnected.
     fn forget_callers_that_left(&mut self) {
         let now = self.clock.now();
         for (ticket, _) in self.outside.waiters.extract_if(|_, answer| answer.is_unwanted()) {
@@ -267,23 +263,23 @@ where
     }
 }
 
-/// Everything that effects touch.
+/// Performs the node's effects, and owns the resources that they need.
 struct Outside<D, H> {
     disk: D,
     history: H,
     peers: Peers,
     status: Arc<NodeStatus>,
-    /// Callers that wait; the host adds and removes them.
+    /// The reply channels of the requests in progress.
     waiters: HashMap<Ticket, Answer>,
-    /// Readers that were too slow, until the node has heard of it.
+    /// Streams that were dropped for being too slow. The node learns of them in the next turn.
     cut_off: Vec<Ticket>,
-    /// Connected workers; an entry ends with its connection or by `CloseSession`.
+    /// The connected workers. An entry is removed on disconnect or by `CloseSession`.
     sessions: HashMap<SessionId, Saying>,
-    /// Those of them that were behind when something was last said to them, and whether the node knows.
+    /// The sessions that were behind at their last frame, and whether the node knows it.
     behind: BTreeMap<SessionId, bool>,
-    /// Records on their way to the disk, for the metric.
+    /// The records that are being written, with their start times, for the fsync metric.
     unsynced: VecDeque<(u64, Instant)>,
-    /// Of the snapshot that is being written, for the metric.
+    /// The size so far of the snapshot that is being written, for its metric.
     snapshot_bytes: u64,
     halted: Option<String>,
 }
@@ -341,7 +337,7 @@ impl<D: Disk, H: History> Outside<D, H> {
         }
     }
 
-    /// A receiver that is gone has withdrawn; its `Abandon` is on its way.
+    /// Sends a reply. If the receiver is gone, its `Abandon` input is already in flight.
     fn answer(&mut self, ticket: Ticket, reply: Reply) {
         let more = matches!(reply, Reply::Output { end: false, .. });
         let Some(answer) = self.waiters.remove(&ticket) else { return };
@@ -349,8 +345,8 @@ impl<D: Disk, H: History> Outside<D, H> {
             Answer::Once(sender) => return drop(sender.send(reply)),
             Answer::Pieces(sender) => sender,
         };
-        // A full queue means a reader that is too slow: it is cut off here and resumes by offset
-        // (P7.9). The node hears of it at the next turn.
+        // A full queue means that the reader is too slow. Drop it, so that it resumes at its offset
+        // (P7.9). The node learns of this in the next turn.
         let sent = sender.offer(reply);
         if more && sent {
             self.waiters.insert(ticket, Answer::Pieces(sender));
@@ -359,8 +355,8 @@ impl<D: Disk, H: History> Outside<D, H> {
         }
     }
 
-    /// A worker that is too slow to take its frames loses its session and connects again; the
-    /// Hello tells both sides where they stand.
+    /// Sends a frame. A worker whose queue is full loses its session and reconnects, and its Hello
+    /// synchronizes both sides again.
     fn say_to_worker(&mut self, session: SessionId, frame: LeaderFrame) {
         let Some(frames) = self.sessions.get(&session) else { return };
         if !frames.say(frame) {

@@ -5,7 +5,6 @@ use prometheus_client::encoding::prometheus_text;
 /// A text format for metrics. Both have the same metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// OpenMetrics 1.0.0.
     OpenMetrics,
     /// The classic Prometheus text format, version 0.0.4.
     Classic,

@@ -16,7 +16,6 @@ pub(super) type Optional = Family<Vec<(&'static str, String)>, Gauge>;
 /// The leader's view of a cluster member.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberHealth {
-    /// The node's id.
     pub id: u64,
     /// The leader has heard from it within an election timeout.
     pub up: bool,

@@ -23,8 +23,8 @@ const PIECES_AHEAD: usize = 2;
 /// transfer as a whole has no limit. The connection itself notices a dead receiver much sooner.
 const STALL_MAX: Duration = Duration::from_secs(600);
 
-/// The channel, if this node answers there: an address may be another one's, and who is not meant drops what it
-/// is sent without a word.
+/// Returns the channel if the expected node responds on it. The address may belong to another node,
+/// which would silently drop the snapshot.
 async fn is_at(node: NodeId, channel: Channel) -> Result<Channel, Status> {
     let mut there = ClusterServiceClient::new(channel.clone());
     match there.get_cluster(v1::GetClusterRequest {}).await?.into_inner().node_id {
@@ -33,7 +33,7 @@ async fn is_at(node: NodeId, channel: Channel) -> Result<Channel, Status> {
     }
 }
 
-/// Sends a file's pieces and waits until the receiver has taken the last one.
+/// Sends a snapshot file, and waits until the receiver has accepted its last piece.
 pub(super) async fn transfer(
     client: &ClientConfig,
     addresses: &Addresses,
@@ -92,7 +92,7 @@ fn stalled() -> Status {
     ))
 }
 
-/// A file that is being sent, and its next piece.
+/// A snapshot file and the piece that was just read from it.
 pub(in crate::host) type Read = (Box<dyn SnapshotRead>, bytes::Bytes);
 
 pub(in crate::host) async fn read_piece(file: Box<dyn SnapshotRead>) -> Result<Read, Status> {
@@ -101,7 +101,7 @@ pub(in crate::host) async fn read_piece(file: Box<dyn SnapshotRead>) -> Result<R
     Ok((file, piece.map_err(failed)?))
 }
 
-/// What reading one piece gave.
+/// A snapshot file and the result of reading a piece from it.
 type Tried = (Box<dyn SnapshotRead>, std::io::Result<bytes::Bytes>);
 
 /// Reads on another thread: a cold file would stall every connection of the node (P10.1).
