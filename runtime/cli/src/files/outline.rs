@@ -3,11 +3,37 @@
 //! so this pass runs first. It only finds token boundaries; syntax errors are left to the parser.
 
 use std::collections::BTreeMap;
-
-use super::yaml::Error;
+use std::fmt;
 
 /// The nesting limit. It equals the parsers' own limit and leaves a payload more than 100 levels.
 pub(crate) const MAX_DEPTH: usize = 128;
+
+/// The reason why a text was refused.
+#[derive(Debug)]
+pub(super) struct Error {
+    /// The line of the problem, counted from 1.
+    pub line: Option<usize>,
+    /// A description of the problem.
+    pub detail: String,
+    /// Whether the parser refused the text. Its description then includes the line.
+    pub is_syntax: bool,
+}
+
+impl Error {
+    /// An error for a text that may be valid YAML but exceeds a limit.
+    pub(super) fn limit(line: Option<usize>, detail: String) -> Self {
+        Self { line, detail, is_syntax: false }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line.filter(|_| !self.is_syntax) {
+            Some(line) => write!(out, "line {line}: {}", self.detail),
+            None => out.write_str(&self.detail),
+        }
+    }
+}
 
 /// The facts about a text that the YAML parser's caller needs.
 #[derive(Debug, Default)]

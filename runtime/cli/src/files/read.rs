@@ -180,8 +180,8 @@ fn json_of(yaml: Yaml) -> Result<serde_json::Value, String> {
 }
 
 /// What is no YAML. Most of it are cron expressions: `*` and `@` begin something else there.
-fn malformed(source: &Source, error: yaml::Error) -> Wrong {
-    let yaml::Error { line, detail, is_syntax } = error;
+fn malformed(source: &Source, error: outline::Error) -> Wrong {
+    let outline::Error { line, detail, is_syntax } = error;
     Wrong {
         place: line.map_or_else(|| source.name.clone(), |line| format!("{}:{line}", source.name)),
         detail: if is_syntax { format!("invalid YAML: {detail}") } else { detail },

@@ -8,7 +8,7 @@ use serde::de::{self, DeserializeSeed, EnumAccess, MapAccess, SeqAccess, Variant
 use serde_norway::value::{Tag, TaggedValue};
 use serde_norway::{Mapping, Value};
 
-use super::outline;
+use super::outline::{self, Error};
 
 /// The most values in one document. The parser holds about 200 bytes for each.
 const MAX_VALUES: usize = 2_000_000;
@@ -17,33 +17,6 @@ const MAX_VALUES: usize = 2_000_000;
 /// few dozen fields. A value counts as [`VALUE_BYTES`] plus its text.
 const MAX_EXPANSION: usize = 128 << 20;
 const VALUE_BYTES: usize = 32;
-
-/// The reason why a text was refused.
-#[derive(Debug)]
-pub(super) struct Error {
-    /// The line of the problem, counted from 1.
-    pub line: Option<usize>,
-    /// A description of the problem.
-    pub detail: String,
-    /// Whether the parser refused the text. Its description then includes the line.
-    pub is_syntax: bool,
-}
-
-impl Error {
-    /// An error for a text that may be valid YAML but exceeds a limit.
-    pub(super) fn limit(line: Option<usize>, detail: String) -> Self {
-        Self { line, detail, is_syntax: false }
-    }
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.line.filter(|_| !self.is_syntax) {
-            Some(line) => write!(out, "line {line}: {}", self.detail),
-            None => out.write_str(&self.detail),
-        }
-    }
-}
 
 /// Checks the limits, then parses one document at a time. Stop at the first error: the parser
 /// repeats it forever.
