@@ -1,4 +1,4 @@
-//! `dtask-scheduler`: `dtask serve`.
+//! The `dtask-scheduler` binary, which is equivalent to `dtask serve`.
 
 mod version;
 

@@ -1,4 +1,4 @@
-//! `dtask-worker`: `dtask work`.
+//! The `dtask-worker` binary, which is equivalent to `dtask work`.
 
 mod version;
 

@@ -1,4 +1,4 @@
-//! `dtask`: everything.
+//! The `dtask` binary, which has every command.
 
 mod version;
 

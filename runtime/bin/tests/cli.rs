@@ -1,5 +1,4 @@
-//! The command line as a process, without a cluster: what is wrong is told in one line with a
-//! remedy, and the exit code says whose move it is.
+//! Runs the `dtask` binary without a cluster, and checks its error messages, hints and exit codes.
 #![cfg(not(madsim))]
 
 use std::io::Read as _;
@@ -25,7 +24,7 @@ fn run(words: &[&str]) -> Output {
     dtask(folder().path(), words).output().expect("the binary runs")
 }
 
-/// Runs `words`, demands this exit code, an error line, and these texts in it or in its hint.
+/// Runs `dtask` and asserts that it exits with `code` and prints an error that contains `texts`.
 #[track_caller]
 fn refused(words: &[&str], code: i32, texts: &[&str]) {
     let output = run(words);
@@ -47,7 +46,7 @@ fn prints(words: &[&str], expected: &str) {
 }
 
 #[test]
-fn a_bad_cron_expression_is_pointed_at() {
+fn invalid_cron_field_is_underlined() {
     let output = run(&["cron", "next", "0 25 * * *"]);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(2));
@@ -59,7 +58,7 @@ fn a_bad_cron_expression_is_pointed_at() {
 }
 
 #[test]
-fn wrong_input_is_told_before_anything_is_asked() {
+fn invalid_input_fails_before_any_request() {
     let zone = ["submit", "--cron", "0 9 * * *", "--timezone", "Europe/Pariss", "x"];
     refused(&zone, 2, &["timezone", "did you mean Europe/Paris?"]);
     refused(&["submit", "--priority", "12", "x"], 2, &["priority", "12", "9"]);
@@ -78,7 +77,7 @@ fn wrong_input_is_told_before_anything_is_asked() {
 }
 
 #[test]
-fn wrong_usage_is_one_line_with_a_hint() {
+fn usage_error_has_a_hint() {
     refused(&["submit", "--prority", "3", "x"], 2, &["--prority", "hint: ", "--priority"]);
     refused(&["submit"], 2, &["dtask submit --help"]);
     refused(&["sbmit"], 2, &["sbmit", "submit"]);
@@ -90,7 +89,7 @@ fn wrong_usage_is_one_line_with_a_hint() {
 }
 
 #[test]
-fn what_an_update_takes_is_what_a_submit_takes() {
+fn update_validates_options_like_submit() {
     refused(&["task", "update"], 2, &["<ID>", "dtask task update --help"]);
     refused(&["task", "update", "a", "--id", "b"], 2, &["--id"]);
     refused(&["task", "update", "a", "--at", "x", "--cron", "y"], 2, &["--at", "--cron"]);
@@ -98,7 +97,7 @@ fn what_an_update_takes_is_what_a_submit_takes() {
 }
 
 #[test]
-fn a_command_without_its_dashes_is_shown_with_them() {
+fn command_without_dashes_gets_a_corrected_example() {
     refused(&["submit", "ls", "-l"], 2, &["dtask submit -- ls -l"]);
     let words = ["submit", "--id", "a", "echo", "it's late"];
     refused(&words, 2, &[r"dtask submit --id a -- echo 'it'\''s late'"]);
@@ -108,7 +107,7 @@ fn a_command_without_its_dashes_is_shown_with_them() {
 }
 
 #[test]
-fn values_below_or_beyond_what_can_be_are_told_as_such() {
+fn out_of_range_values_are_reported() {
     for option in ["--in", "--catch-up", "--timeout", "--backoff-base"] {
         let told = format!("{option}: -5s is negative");
         refused(&["submit", option, "-5s", "x"], 2, &[&told, "zero or more"]);
@@ -122,7 +121,7 @@ fn values_below_or_beyond_what_can_be_are_told_as_such() {
 }
 
 #[test]
-fn an_address_of_another_form_is_shown_as_it_is_written() {
+fn malformed_address_error_shows_the_expected_form() {
     let right = "HOST:PORT, such as 127.0.0.1:21100";
     refused(&["task", "list", "--server", "21100"], 2, &["--server", right]);
     refused(&["submit", "x", "--server", "http://127.0.0.1:21100"], 2, &["--server", right]);
@@ -130,7 +129,7 @@ fn an_address_of_another_form_is_shown_as_it_is_written() {
 }
 
 #[test]
-fn a_new_node_refuses_history_in_a_file_that_is_no_database() {
+fn new_node_rejects_history_file_that_is_not_sqlite() {
     let folder = folder();
     std::fs::write(folder.path().join("notes.txt"), "buy milk").expect("it writes");
     let words = ["serve", "--id", "1", "--data", "d", "--peer", "1=127.0.0.1:1"];
@@ -156,12 +155,12 @@ fn an_unreachable_cluster_has_its_own_exit_code() {
     refused(&["task", "get", "a", "--server", here], 5, &[here]);
     refused(&["cluster", "status", "--server", here], 5, &[here]);
     refused(&["queue", "pause", "mail", "--server", here], 5, &[here]);
-    // The other codes are the command's own.
+    // `dtask run` reserves the lower exit codes for the command.
     refused(&["run", "--server", here, "--", "true"], 125, &[here]);
 }
 
 #[test]
-fn an_address_beyond_this_machine_needs_insecure() {
+fn non_loopback_address_needs_insecure() {
     let serve = |grpc| ["serve", "--id", "1", "--data", "d", "--peer", "1=h:1", "--grpc", grpc];
     refused(&serve("0.0.0.0:7100"), 2, &["--grpc", "0.0.0.0:7100", "--insecure"]);
     refused(&serve("localhost"), 2, &["--grpc", "HOST:PORT"]);
@@ -188,7 +187,7 @@ fn cron_works_offline() {
 }
 
 #[test]
-fn help_and_version_are_no_errors() {
+fn help_and_version_exit_successfully() {
     for words in [&["--help"][..], &["submit", "--help"], &["task", "logs", "--help"]] {
         let output = run(words);
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -198,7 +197,7 @@ fn help_and_version_are_no_errors() {
 }
 
 #[test]
-fn a_reader_that_leaves_ends_the_command_quietly() {
+fn closed_stdout_exits_quietly() {
     let words = ["cron", "next", "* * * * * *", "--count", "10000"];
     let mut child = dtask(folder().path(), &words)
         .stdout(Stdio::piped())
@@ -250,7 +249,7 @@ fn flag_beats_environment_beats_file_beats_default() {
 }
 
 #[test]
-fn a_mistake_in_the_file_is_named_with_its_line() {
+fn config_error_names_its_line() {
     let folder = folder();
     let path = folder.path().join("other.toml");
     let words = ["--config", path.to_str().expect("UTF-8"), "config", "print"];
@@ -269,7 +268,7 @@ fn a_mistake_in_the_file_is_named_with_its_line() {
 }
 
 #[test]
-fn a_wrong_value_in_the_file_is_blamed_on_the_file() {
+fn invalid_config_value_names_the_file() {
     let folder = folder();
     std::fs::write(folder.path().join("dtask.toml"), "\noutput = \"xml\"\n").expect("written");
     let output = dtask(folder.path(), &["cron", "explain", "@daily"]).output().expect("it runs");
@@ -279,7 +278,7 @@ fn a_wrong_value_in_the_file_is_blamed_on_the_file() {
 }
 
 #[test]
-fn a_worker_says_what_its_options_lack() {
+fn worker_rejects_invalid_options() {
     refused(&["work"], 2, &["--handler TYPE=COMMAND", "--allow-exec"]);
     refused(&["work", "--handler", "resize"], 2, &["--handler", "resize", "TYPE=COMMAND"]);
     refused(&["work", "--allow-exec", "--label", "x"], 2, &["--label", "K=V"]);
@@ -291,12 +290,12 @@ fn a_worker_says_what_its_options_lack() {
 }
 
 #[test]
-fn a_worker_that_finds_no_cluster_still_stops_when_asked() {
+fn worker_without_cluster_stops_on_sigterm() {
     let mut child = dtask(folder().path(), &["work", "--allow-exec", "--server", "127.0.0.1:1"])
         .stderr(Stdio::null())
         .spawn()
         .expect("the binary runs");
-    // Until it catches the signal, the signal kills it.
+    // SIGTERM would kill the worker until it has installed its handler.
     let status = format!("/proc/{}/status", child.id());
     let catches_term = || {
         let text = std::fs::read_to_string(&status).expect("the process lives");
@@ -312,7 +311,7 @@ fn a_worker_that_finds_no_cluster_still_stops_when_asked() {
 }
 
 #[test]
-fn what_could_only_fail_later_is_told_at_submit() {
+fn submit_rejects_tasks_that_could_never_run() {
     refused(&["submit", "--env", "A=b", "resize"], 2, &["--env", "resize", "--"]);
     refused(&["submit", "--cwd", "/tmp", "resize"], 2, &["--cwd"]);
     refused(&["submit", "exec", "--payload", r#"{"argv":"ls -l"}"#], 2, &["payload", "argv"]);
@@ -354,7 +353,7 @@ fn packaged_units_and_their_configuration_files_are_valid() {
 }
 
 #[test]
-fn files_are_checked_before_anything_is_asked() {
+fn apply_validates_files_before_any_request() {
     let folder = folder();
     let file = |name: &str, text: &str| {
         std::fs::write(folder.path().join(name), text).expect("it is written");
@@ -378,7 +377,7 @@ fn files_are_checked_before_anything_is_asked() {
 }
 
 #[test]
-fn other_schedulers_files_become_tasks() {
+fn import_converts_files_of_other_schedulers() {
     let folder = folder();
     let crontab = "30 2 * * * /opt/backup\n@reboot /opt/warm-up\n";
     std::fs::write(folder.path().join("crontab"), crontab).expect("it is written");
@@ -396,7 +395,7 @@ fn other_schedulers_files_become_tasks() {
 }
 
 #[test]
-fn completion_without_a_cluster_says_nothing() {
+fn completion_without_a_cluster_prints_nothing() {
     for line in ["--server 127.0.0.1:1 task get ", "--config /no/such/file task get ", "nothing"] {
         prints(&["__complete", line], "");
         assert!(run(&["__complete", line]).stderr.is_empty(), "{line}");

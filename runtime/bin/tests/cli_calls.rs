@@ -1,5 +1,5 @@
-//! The command line against a scripted node: repeats with the same id, resumed output, and the
-//! exit codes that say how a task or a call ended.
+//! Runs the `dtask` binary against a mock node: retries with the same id, resumed output streams,
+//! and the exit code for each outcome of a task or request.
 #![cfg(not(madsim))]
 
 mod scripted;
@@ -31,7 +31,7 @@ fn ended(status: ExecutionStatus) -> v1::Execution {
     v1::Execution { id: 7, status: status.into(), ..v1::Execution::default() }
 }
 
-/// `dtask run` of a command that prints and ends like this: its exit code.
+/// The exit code of `dtask run` for a command whose attempt finishes as `end`.
 fn run_exit(end: v1::Execution) -> Option<i32> {
     let logs = [vec![piece(0, "out\n", true)]].into();
     let (_, server) = Node::start(Script { logs, end: Some(end), ..Script::default() });
@@ -41,7 +41,7 @@ fn run_exit(end: v1::Execution) -> Option<i32> {
 }
 
 #[test]
-fn run_exits_with_the_command_s_code_or_says_what_happened() {
+fn run_exit_code_reflects_the_outcome() {
     let failed = |exit_code| v1::Execution { exit_code, ..ended(ExecutionStatus::Failed) };
     assert_eq!(run_exit(ended(ExecutionStatus::Succeeded)), Some(0));
     assert_eq!(run_exit(failed(Some(42))), Some(42));
@@ -71,7 +71,7 @@ fn run_submits_an_exec_task_without_retries() {
 fn output_is_resumed_by_offset_and_printed_once() {
     let logs = [
         vec![piece(0, "one ", false), piece(4, "two ", false), Err(Status::unavailable("broken"))],
-        // The next node sends from a little before the reader's place.
+        // After the reconnect, the node resends output that the client already has.
         vec![piece(4, "two three\n", false), piece(14, "", true)],
     ];
     let end = Some(ended(ExecutionStatus::Succeeded));
@@ -87,7 +87,7 @@ fn output_is_resumed_by_offset_and_printed_once() {
 fn run_keeps_stdout_and_stderr_apart_and_fails_when_output_is_lost() {
     let err = v1::LogChunk { execution_id: 7, offset: 4, ..chunk("err\n") };
     let err = Ok(v1::LogChunk { stderr: true, end: false, ..err });
-    // The end stands 92 bytes behind the last piece.
+    // The last chunk starts 92 bytes after the end of the previous one.
     let logs = || [vec![piece(0, "out\n", false), err.clone(), piece(100, "", true)]].into();
     let run = |end| {
         let (_, server) = Node::start(Script { logs: logs(), end: Some(end), ..Script::default() });
@@ -106,7 +106,7 @@ fn run_keeps_stdout_and_stderr_apart_and_fails_when_output_is_lost() {
 }
 
 #[test]
-fn each_attempt_s_output_is_printed() {
+fn output_of_every_attempt_is_printed() {
     let of = |id, data| vec![Ok(v1::LogChunk { execution_id: id, ..chunk(data) })];
     let attempt = |id, status| v1::Execution { id, ..ended(status) };
     let script = || Script {
@@ -120,13 +120,13 @@ fn each_attempt_s_output_is_printed() {
     assert_eq!(String::from_utf8_lossy(&output.stdout), "one\ntwo\nthree\n");
     let asked: Vec<_> = node.script().read.iter().map(|(execution, _)| *execution).collect();
     assert_eq!(asked, [None, Some(8), Some(9)]);
-    // Whoever has not asked for that must not take it for the command's output.
+    // Without --max-retries, the output of several attempts must not pass for that of one.
     let unasked = dtask(&Node::start(script()).1, &["run", "--", "true"]);
     assert_eq!((output.status.code(), unasked.status.code()), (Some(0), Some(123)));
 }
 
 #[test]
-fn a_submit_is_repeated_with_the_same_id_until_it_is_answered() {
+fn submit_is_retried_with_the_same_id() {
     let submits = [Fault::no_leader(), Fault::outcome_unknown(), Fault::stopping()];
     let submits = submits.map(Fault::into_status).into();
     let (node, server) = Node::start(Script { submits, ..Script::default() });
@@ -139,7 +139,7 @@ fn a_submit_is_repeated_with_the_same_id_until_it_is_answered() {
 }
 
 #[test]
-fn a_refusal_is_told_and_not_repeated() {
+fn rejection_is_reported_and_not_retried() {
     let conflict = Fault::new(Code::AlreadyExists, Reason::IdConflict, "the id \"a\" is taken");
     let submits = [conflict.into_status()].into();
     let (node, server) = Node::start(Script { submits, ..Script::default() });
@@ -153,7 +153,7 @@ fn a_refusal_is_told_and_not_repeated() {
 }
 
 #[test]
-fn a_trigger_whose_answer_was_lost_is_repeated_with_its_request_id() {
+fn trigger_is_retried_with_its_request_id_after_a_lost_reply() {
     let (node, server) = Node::start(Script::default());
     let output = dtask(&server, &["task", "trigger", "a"]);
     assert_eq!(output.status.code(), Some(0));
@@ -163,7 +163,7 @@ fn a_trigger_whose_answer_was_lost_is_repeated_with_its_request_id() {
 }
 
 #[test]
-fn a_retry_names_its_run_and_a_request_id_of_its_own() {
+fn retry_sends_its_run_and_a_fresh_request_id() {
     let (node, server) = Node::start(Script::default());
     assert_eq!(dtask(&server, &["task", "retry", "a"]).status.code(), Some(0));
     assert_eq!(dtask(&server, &["task", "retry", "a", "--run", "3"]).status.code(), Some(0));
@@ -174,7 +174,7 @@ fn a_retry_names_its_run_and_a_request_id_of_its_own() {
 }
 
 #[test]
-fn a_cancel_whose_answer_was_lost_is_repeated_with_its_request_id_and_marked() {
+fn cancel_is_resent_as_a_retry_after_a_lost_reply() {
     let (node, server) = Node::start(Script::default());
     assert_eq!(dtask(&server, &["task", "cancel", "a", "--run", "3"]).status.code(), Some(0));
     let asked = node.script().cancelled.clone();
@@ -184,7 +184,7 @@ fn a_cancel_whose_answer_was_lost_is_repeated_with_its_request_id_and_marked() {
 }
 
 #[test]
-fn many_tasks_are_shown_before_anything_is_done_to_them() {
+fn bulk_action_is_previewed_before_it_runs() {
     let seen = v1::ActOnTasksResponse {
         count: 1_204,
         first: (0..20).map(|n| format!("m-{n}")).collect(),
@@ -255,7 +255,7 @@ fn ids_are_completed_in_bash() {
         ("task get shop:re", "report rest"),
         ("task get -", "--stale"),
     ] {
-        // A machine that is too busy gives nothing of the cluster's: one presses Tab again.
+        // On a busy machine the completion request times out, so try again as a user would.
         let shown = std::iter::repeat_with(|| tab(line)).take(100).find(|it| it.contains(names));
         let shown = shown.unwrap_or_else(|| panic!("{line:?}: {}", tab(line)));
         assert!(line.ends_with('-') || shown == names, "{line:?}: {shown}");
@@ -263,7 +263,7 @@ fn ids_are_completed_in_bash() {
 }
 
 #[test]
-fn named_tasks_are_meant_as_they_are_when_their_turn_comes() {
+fn bulk_action_on_explicit_ids_sends_no_as_of() {
     let rest = v1::ActOnTasksResponse { done: 1, as_of: 7, ..Default::default() };
     let some = v1::ActOnTasksResponse { next_page_token: "on".into(), ..rest.clone() };
     let (node, server) = Node::start(Script { acts: [some, rest].into(), ..Script::default() });
@@ -275,7 +275,7 @@ fn named_tasks_are_meant_as_they_are_when_their_turn_comes() {
 }
 
 #[test]
-fn a_delete_whose_answer_was_lost_has_done_its_work_when_the_task_is_gone() {
+fn delete_succeeds_if_task_is_gone_after_a_lost_reply() {
     let lost = VecDeque::from([Fault::outcome_unknown().into_status()]);
     let (_, server) = Node::start(Script { deletes: lost, ..Script::default() });
     let output = dtask(&server, &["task", "delete", "a"]);
@@ -284,14 +284,14 @@ fn a_delete_whose_answer_was_lost_has_done_its_work_when_the_task_is_gone() {
 }
 
 #[test]
-fn a_delete_that_certainly_did_nothing_before_says_that_nothing_is_there() {
+fn delete_reports_not_found_if_earlier_try_had_no_effect() {
     let nobody = VecDeque::from([Fault::no_leader().into_status()]);
     let (_, server) = Node::start(Script { deletes: nobody, ..Script::default() });
     assert_eq!(dtask(&server, &["task", "delete", "a"]).status.code(), Some(3));
 }
 
 #[test]
-fn a_wait_ends_with_the_task_or_with_its_time() {
+fn wait_returns_on_completion_or_timeout() {
     let wait = v1::Wait { message: "no worker runs x".into(), ..v1::Wait::default() };
     let (_, server) = Node::start(Script { wait: Some(wait), ..Script::default() });
     let output = dtask(&server, &["task", "wait", "a", "--timeout", "100ms"]);
@@ -299,7 +299,7 @@ fn a_wait_ends_with_the_task_or_with_its_time() {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(said.contains("100ms") && said.contains("no worker runs x"), "{said}");
 
-    // Of a command the log has what it printed, too.
+    // A command's log also contains its standard output.
     let logs = [vec![piece(0, "found\nno such file\n", true)]].into();
     let failed = v1::Execution {
         exit_code: Some(2),
@@ -321,7 +321,7 @@ fn a_wait_ends_with_the_task_or_with_its_time() {
 }
 
 #[test]
-fn a_type_that_nobody_runs_may_be_a_command_and_is_shown_as_one() {
+fn unhandled_type_suggests_submitting_a_command() {
     let wait = v1::Wait {
         code: v1::WaitCode::NoWorkerForType.into(),
         message: "no connected worker handles type date in queue default".into(),
@@ -341,7 +341,7 @@ fn a_type_that_nobody_runs_may_be_a_command_and_is_shown_as_one() {
 }
 
 #[test]
-fn history_that_begins_later_than_the_task_says_so() {
+fn truncated_history_is_noted() {
     let runs = vec![v1::Run { run: 7, ..v1::Run::default() }];
     let end = Some(ended(ExecutionStatus::Succeeded));
     let (_, server) = Node::start(Script { runs, end, ..Script::default() });
@@ -355,7 +355,7 @@ fn history_that_begins_later_than_the_task_says_so() {
 }
 
 #[test]
-fn run_says_why_it_waits() {
+fn run_prints_its_wait_reason() {
     let wait =
         v1::Wait { message: "no connected worker handles exec".into(), ..v1::Wait::default() };
     let (_, server) = Node::start(Script { wait: Some(wait), ..Script::default() });
@@ -397,7 +397,7 @@ fn nightly() -> v1::Task {
 }
 
 #[test]
-fn an_update_sends_what_is_given_and_shows_it_before_and_after() {
+fn update_sends_given_fields_and_prints_the_diff() {
     let (node, server) = Node::start(Script { task: Some(nightly()), ..Script::default() });
     let later = ["task", "update", "report", "--cron", "0 4 * * *", "--priority", "7"];
     for (more, sent) in [(&["--dry-run"][..], 0), (&[], 1)] {
@@ -415,7 +415,7 @@ fn an_update_sends_what_is_given_and_shows_it_before_and_after() {
     };
     assert_eq!(node.script().updated[0].task, Some(task));
 
-    // A new command in the old place.
+    // A new command keeps the task's environment and working directory.
     let output = dtask(&server, &["task", "update", "report", "--", "report", "--all"]);
     assert!(output.status.success(), "{output:?}");
     let sent = node.script().updated[1].clone();
@@ -440,7 +440,7 @@ fn an_update_sends_what_is_given_and_shows_it_before_and_after() {
 }
 
 #[test]
-fn a_submit_says_which_pause_holds_it_and_what_ends_it() {
+fn submit_reports_a_pause_and_how_to_resume() {
     for (code, ends) in [
         (v1::WaitCode::PausedQueue, "`dtask queue resume mail`"),
         (v1::WaitCode::PausedCluster, "`dtask cluster doctor`"),

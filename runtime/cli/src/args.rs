@@ -1,4 +1,4 @@
-//! The command line as a whole: what every command takes, and which commands there are.
+//! The top-level command line: the global options and the list of commands.
 
 use std::path::PathBuf;
 

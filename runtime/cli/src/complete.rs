@@ -1,9 +1,8 @@
-//! Completion: the scripts that shells load, and `dtask __complete LINE`, by which these ask what a
-//! running cluster knows: ids, and names of queues and workers.
+//! Shell completion: the scripts, and the hidden `dtask __complete LINE`, which they call to get
+//! task ids, queue names and worker names from the cluster. It replies quickly or prints nothing.
 //!
-//! Whoever presses Tab waits, and sees whatever is printed, so there is an answer soon or none.
-//! Commands and options stand in the script itself. clap_complete can also ask the program for
-//! everything, but such a script goes with one version of it alone, and people keep theirs in files.
+//! Commands and options are in the script itself. clap_complete's dynamic mode is not used, because
+//! its script works with only one version of the program, and users keep scripts in files.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -26,17 +25,18 @@ use super::found::Found;
 use super::{identify, names_servers};
 use crate::config;
 
-/// How scripts ask. It is no command of [`Line`], or they would offer it.
+/// The hidden command that the scripts call. It is not part of [`CommandLine`], or they would offer
+/// it.
 pub(super) const ASK: &str = "__complete";
 
-/// With the start of the process this stays below 300 ms, which people would notice.
+/// Together with process startup, this stays below the 300 ms that users would notice.
 const ANSWER_MAX: Duration = Duration::from_millis(250);
-/// Nobody reads more.
+/// The most tasks to fetch.
 const NAMES_MAX: u32 = 200;
-/// Stands behind the word in question: no keyboard writes it.
+/// Marks the end of the word being completed. It cannot be typed.
 const CURSOR: char = '\u{1}';
 
-/// Bash keeps what stands before the last colon of a word, and wants the rest.
+/// Bash keeps the part of a word before its last colon, so that part is stripped from the results.
 const BASH: &str = r#"_dtask_known() {
     local line="${COMP_LINE:0:COMP_POINT}" known kept
     known=$("$1" __complete "${line#*"$1"}" 2>/dev/null)
@@ -60,7 +60,7 @@ const ZSH: &str = r#"_dtask_known() {
 
 "#;
 
-/// An option's value is completed by lines of that option alone.
+/// Fish completes an option's value only from the rules for that option.
 const FISH: &str = r#"
 function __dtask_known
     set -l line (commandline -cp | string replace --regex '^\s*\S+' '')
@@ -72,7 +72,7 @@ complete -c dtask -n __dtask_known -x -l queue -a '$__dtask_names'
 complete -c dtask -n __dtask_known -x -l worker -a '$__dtask_names'
 "#;
 
-/// What a cluster knows.
+/// The kind of name being completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Task,
@@ -80,22 +80,22 @@ enum Kind {
     Worker,
 }
 
-/// What is asked of a cluster.
+/// A completion request for the cluster.
 #[derive(Debug)]
 struct Question {
     kind: Kind,
-    /// How the word begins.
+    /// The part of the word that is already typed.
     prefix: String,
     servers: Vec<String>,
     config: ClientConfig,
 }
 
-/// The script for a shell.
+/// Generates the completion script for a shell.
 pub(super) fn script(shell: Shell) -> String {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Line::command(), "dtask", &mut script);
     let script = String::from_utf8_lossy(&script).into_owned();
-    // Where the cluster knows something, the script's own advice is not asked for.
+    // Names from the cluster take precedence over the script's static completions.
     let ask_first = |ask: &str| {
         let begin = "_dtask() {\n";
         script.replacen(begin, &format!("{ask}{begin}    _dtask_known \"$@\" && return\n"), 1)
@@ -108,7 +108,7 @@ pub(super) fn script(shell: Shell) -> String {
     }
 }
 
-/// How a command line may go on that ends here, if a cluster knows it: one word a line.
+/// Returns the cluster's completions for the last word of `line`, one per line.
 pub(super) fn names(line: &str) -> String {
     let begun = Instant::now();
     let Some(question) = question(line) else { return String::new() };
@@ -118,15 +118,15 @@ pub(super) fn names(line: &str) -> String {
     let client = Client::new(&servers, question.config.clone());
     let left = ANSWER_MAX.saturating_sub(begun.elapsed());
     let known = runtime.block_on(async { timeout(left, known(&client, &question)).await });
-    // A name that is still looked up is waited for by nobody.
+    // Do not wait for a pending DNS lookup.
     runtime.shutdown_background();
     let mut names = known.ok().and_then(Result::ok).unwrap_or_default();
-    // A shell would part others, or read signs of its own in them.
+    // Drop names that the shell would split or interpret.
     names.retain(|name| name.starts_with(&question.prefix) && quoted(name) == *name);
     Vec::from_iter(names).join("\n")
 }
 
-/// What the end of a command line asks for.
+/// Works out what the last word of `line` names, and which cluster to query.
 fn question(line: &str) -> Option<Question> {
     let line = format!("dtask {line}{CURSOR}");
     let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
@@ -148,7 +148,7 @@ fn question(line: &str) -> Option<Question> {
     let namespace = matches.try_get_one::<String>("namespace").ok()?.map_or("", |it| it);
     let config = ClientConfig::default().with_namespace(namespace).ok()?;
     let named = (&*servers, names_servers(matches, &file));
-    // Rather nothing than the names of another cluster.
+    // With --socket, offer nothing rather than the names of a different cluster.
     if path("socket").is_some() {
         return None;
     }
@@ -157,7 +157,7 @@ fn question(line: &str) -> Option<Question> {
     Some(Question { kind: kind(noun, arg)?, prefix, servers, config })
 }
 
-/// What an argument names, by what its help calls it.
+/// Infers the kind of an argument from its long name or value name.
 fn kind(noun: &str, arg: &Arg) -> Option<Kind> {
     let value = arg.get_value_names().and_then(|names| names.first()).map(|name| name.as_str());
     match (arg.get_long(), value, noun) {
@@ -169,7 +169,7 @@ fn kind(noun: &str, arg: &Arg) -> Option<Kind> {
 }
 
 async fn known(client: &Client, question: &Question) -> Result<BTreeSet<String>, Failure> {
-    // The latest ones, whatever their ids, where a queue is asked for.
+    // For queue names, fetch the latest tasks regardless of their ids.
     let prefix = match question.kind {
         Kind::Task => question.prefix.clone(),
         Kind::Queue | Kind::Worker => String::new(),
@@ -186,7 +186,7 @@ async fn known(client: &Client, question: &Question) -> Result<BTreeSet<String>,
             let list = async |mut to: Services| {
                 to.queues.list_queues(v1::ListQueuesRequest { stale }).await
             };
-            // One in which nothing waits is known by its tasks alone.
+            // An idle queue is not listed, so its name is known only from its tasks.
             let (queues, tasks) = tokio::try_join!(client.call(Repeat::Read, list), tasks())?;
             let waiting = queues.queues.into_iter().map(|queue| queue.name);
             waiting.chain(tasks.map(|task| task.queue)).collect()
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_line_says_what_is_asked_for() {
+    fn last_word_determines_the_query() {
         for (line, asked) in [
             ("task get re", Some((Kind::Task, "re"))),
             ("task get ", Some((Kind::Task, ""))),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_ask_before_they_advise() {
+    fn scripts_query_the_cluster_before_static_completion() {
         for shell in [Shell::Bash, Shell::Zsh] {
             let script = script(shell);
             let (_, advice) = script.split_once("\n_dtask() {\n").expect("clap's function");

@@ -1,4 +1,4 @@
-//! `dtask cron …`: what an expression means, offline.
+//! The `dtask cron` commands, which evaluate and explain cron expressions without a cluster.
 
 use clap::{Args, Subcommand};
 use dtask_core::spec::cron::{self, Calendars, explain};
@@ -11,7 +11,7 @@ use super::fail::Failure;
 use super::show::out::{self, Out};
 use super::show::pitfalls;
 
-/// A longer expression does not fit a terminal: nothing in it is pointed at.
+/// The longest expression whose error is underlined. A longer one would wrap in a terminal.
 const LINE: usize = 100;
 
 /// `dtask cron …`
@@ -62,7 +62,7 @@ pub(crate) struct NextArgs {
     dst_fold: Option<String>,
 }
 
-/// What scripts get.
+/// The machine-readable output of `dtask cron next`.
 #[derive(Debug, Serialize)]
 struct Next<'a> {
     cron_expr: &'a str,
@@ -77,10 +77,6 @@ struct Explained<'a> {
 }
 
 impl CronCommand {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// A bad expression, zone, time or rule.
     pub(crate) fn run(&self, out: &Out) -> Result<(), Failure> {
         match self {
             Self::Next(args) => args.run(out),
@@ -128,10 +124,7 @@ fn warn(notes: impl IntoIterator<Item = String>) {
     }
 }
 
-/// Refuses a bad expression and points at what is wrong in it.
-///
-/// # Errors
-/// A bad expression.
+/// Validates a cron expression. The error underlines the invalid part.
 pub(super) fn check(expr: &str) -> Result<(), Failure> {
     let Err(error) = cron::check(expr) else { return Ok(()) };
     if expr.len() > LINE {

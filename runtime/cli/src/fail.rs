@@ -1,4 +1,4 @@
-//! How a command fails: one line, a hint with the remedy, and an exit code.
+//! The error type of the CLI: a one-line message, a hint and an exit code.
 
 use std::fmt;
 use std::io;
@@ -9,21 +9,18 @@ use tonic::Code;
 
 /// The exit codes of docs/reference/errors.md.
 pub(crate) mod code {
-    /// Done.
     pub(crate) const DONE: u8 = 0;
-    /// The task failed; of `dtask apply`: some failed, or there are changes.
+    /// The task failed. For `dtask apply`: some tasks failed, or `--exit-code` found changes.
     pub(crate) const TASK_FAILED: u8 = 1;
-    /// Usage, or invalid input.
+    /// Invalid usage or input.
     pub(crate) const USAGE: u8 = 2;
-    /// Not found.
     pub(crate) const NOT_FOUND: u8 = 3;
-    /// Refused, or degraded.
+    /// The request was refused, or the cluster is degraded.
     pub(crate) const REFUSED: u8 = 4;
-    /// Unreachable; nothing was done.
+    /// The cluster is unreachable, and nothing was changed.
     pub(crate) const UNREACHABLE: u8 = 5;
-    /// Outcome unknown; repeat with the same id.
+    /// The outcome is unknown. Repeat the request with the same id.
     pub(crate) const UNKNOWN: u8 = 6;
-    /// The wait timed out.
     pub(crate) const WAIT_TIMED_OUT: u8 = 7;
     /// `dtask run`: the command succeeded, and part of its output is lost.
     pub(crate) const OUTPUT_LOST: u8 = 123;
@@ -35,31 +32,30 @@ pub(crate) mod code {
     pub(crate) const SIGNAL: u8 = 128;
 }
 
-/// Why a command ends without success.
+/// The error of a failed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
-    /// The exit code.
+    /// The process exit code, from [`code`].
     pub code: u8,
-    /// One line, lower case; empty ends quietly.
+    /// One line in lower case. If it is empty, nothing is printed.
     pub message: String,
-    /// What to do about it; empty when there is nothing to say.
+    /// How to fix the problem. May be empty.
     pub hint: String,
     /// The request certainly had no effect. The printed error says so after the message.
     pub no_effect: bool,
 }
 
 impl Failure {
-    /// A failure with its exit code.
     pub(crate) fn new(code: u8, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), hint: String::new(), no_effect: false }
     }
 
-    /// Wrong usage.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(code::USAGE, message)
     }
 
-    /// Output failed. A reader that has left ends the command quietly (`dtask … | head`).
+    /// The failure for an error in writing output. A closed pipe (`dtask … | head`) is a silent
+    /// success.
     pub(crate) fn output(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::quiet(code::DONE),
@@ -67,12 +63,11 @@ impl Failure {
         }
     }
 
-    /// Ends with this code and says nothing.
+    /// Exits with `code` without printing a message.
     pub(crate) fn quiet(code: u8) -> Self {
         Self::new(code, "")
     }
 
-    /// The same, with a remedy.
     #[must_use]
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = hint.into();
@@ -81,7 +76,6 @@ impl Failure {
 }
 
 impl fmt::Display for Failure {
-    /// `error: …` and, on a line of its own, `hint: …`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error: {}", self.message)?;
         if self.no_effect {
@@ -95,7 +89,7 @@ impl fmt::Display for Failure {
 }
 
 impl From<Fault> for Failure {
-    /// What a node refused.
+    /// Maps an API error to an exit code and a hint.
     fn from(fault: Fault) -> Self {
         let exit = match (fault.code(), fault.reason()) {
             (_, Some(Reason::OutcomeUnknown)) => code::UNKNOWN,
@@ -115,7 +109,7 @@ impl From<Fault> for Failure {
             })
             .collect();
         let hint = match fault.reason() {
-            // No time to retry after: a repeat would be told the same.
+            // Without `retry_after`, a retry would get the same reply.
             Some(Reason::OutcomeUnknown) if fault.0.retry_after.is_none() => {
                 "run `dtask task get ID` to check whether it ran; to run it again, use a new --id"
                     .to_owned()
@@ -144,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_have_the_exit_codes_of_the_interface() {
+    fn api_errors_map_to_documented_exit_codes() {
         let cases = [
             (Fault::invalid("queue", "too long", "shorten it"), code::USAGE),
             (Fault::not_found("task", "a"), code::NOT_FOUND),

@@ -1,23 +1,23 @@
-//! Which of several nodes answered the last command: the next one asks it first, so that a frozen
-//! node is waited for once and not by each command.
+//! Remembers which node replied to the last command, so that the next command tries it first and a
+//! frozen node delays only one command.
 //!
-//! One line in a file of the user's own, for each list of nodes. It is a hint: where it cannot be
-//! written or read, or names a node that is not in the list, the list's order counts.
+//! Each list of nodes has its own cache file. If the file is unusable or names a node that is not
+//! in the list, the list's order applies.
 
 use std::path::PathBuf;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The file for one list of nodes.
+/// The cache file for one list of nodes.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
     path: Option<PathBuf>,
-    /// The first of the list, as the user gave it.
+    /// The first node of the list as the user gave it.
     named_first: Option<String>,
 }
 
 impl Found {
-    /// For this list. One node is no choice, and needs no file.
+    /// A list with only one node needs no file.
     pub(super) fn of(servers: &[String]) -> Self {
         let path = (servers.len() > 1).then(folder).flatten().map(|folder| {
             folder.join(format!("server-{:016x}", xxh3_64(servers.join(",").as_bytes())))
@@ -25,7 +25,7 @@ impl Found {
         Self { path, named_first: servers.first().cloned() }
     }
 
-    /// The list, who answered last first.
+    /// Rotates the list so that the node that replied last comes first.
     pub(super) fn first(&self, servers: &[String]) -> Vec<String> {
         let mut servers = servers.to_vec();
         if let Some(place) = servers.iter().position(|server| Some(server) == self.last().as_ref())
@@ -35,14 +35,14 @@ impl Found {
         servers
     }
 
-    /// Remembers who answered.
+    /// Records the node that replied.
     pub(super) fn remember(&self, server: Option<String>) {
         let (Some(path), Some(server)) = (&self.path, server) else { return };
-        // Where all is well nothing is written.
+        // Nothing is written as long as the same node replies.
         let known = self.last().or_else(|| self.named_first.clone());
         if known.as_ref() != Some(&server) {
             let folder = path.parent().map(std::fs::create_dir_all);
-            // A home that is read-only costs a quarter of a second a command, and nothing else.
+            // Errors are ignored: a read-only home directory only costs 250 ms per command.
             let _hint = folder.and_then(Result::ok).map(|()| std::fs::write(path, server));
         }
     }
@@ -52,7 +52,7 @@ impl Found {
     }
 }
 
-/// Of this login, or else of the user.
+/// The cache directory: that of the login session if there is one, or else the user's.
 fn folder() -> Option<PathBuf> {
     let named = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let cache = || Some(named("HOME")?.join(".cache"));

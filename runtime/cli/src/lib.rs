@@ -1,7 +1,8 @@
-//! The command line: arguments and configuration in, calls to the cluster, text out.
+//! The `dtask` command line: parses arguments and configuration, calls the cluster and prints the
+//! results (docs/reference/cli.md).
 //!
-//! Verbs start processes, nouns manage things (docs/reference/cli.md). Nothing is decided here about
-//! tasks; a mistake is told before anything is asked, with the same checks that nodes apply.
+//! The CLI makes no scheduling decisions. It validates input before sending a request, with the
+//! same checks that the nodes apply.
 
 mod args;
 mod client;
@@ -42,14 +43,14 @@ use fail::{Failure, code};
 use found::Found;
 use show::out::Out;
 
-/// Which binary this is.
+/// The binary that is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
-    /// `dtask`: everything.
+    /// `dtask`, which has every command.
     Dtask,
-    /// `dtask-scheduler`: `dtask serve`.
+    /// `dtask-scheduler`, which is equivalent to `dtask serve`.
     Scheduler,
-    /// `dtask-worker`: `dtask work`.
+    /// `dtask-worker`, which is equivalent to `dtask work`.
     Worker,
 }
 
@@ -64,7 +65,7 @@ impl Program {
     }
 }
 
-/// The command line: every command with its options, as `config` lays a file under it.
+/// The clap definition of every command, without the defaults of a configuration file.
 pub fn command() -> clap::Command {
     Line::command()
 }
@@ -106,7 +107,8 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
     let named = names_servers(&matches, &file);
     let mut shared = line.shared;
     let flag = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
-    // Whom to believe from now on, no access file knows.
+    // `token refresh` needs the new CA, which the old access file lacks. Also, a key given as a
+    // flag overrides an access file from the environment or the configuration.
     let refreshes =
         matches!(line.command, Command::Token(cluster::token::TokenCommand::Refresh { .. }));
     if refreshes || (flag("cluster_key") || flag("node_cert")) && !flag("access") {
@@ -153,7 +155,7 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
         Command::Token(token) => call(to, async |client| token.run(client, &out).await),
         Command::Cluster(cluster::ClusterCommand::Key { file }) => cluster::make_key(&file),
         Command::Cluster(cluster) => call(to, async |client| cluster.run(client, &out).await),
-        // Its own processes are another cluster.
+        // A local benchmark starts its own cluster, so the configured credentials do not apply.
         Command::Bench(args) if args.is_local() => {
             let open = Shared { access: None, ..to.shared.clone() };
             call(
@@ -167,24 +169,24 @@ fn run(program: Program, words: &[OsString], version: String) -> Result<(), Fail
     }
 }
 
-/// Whether somebody said which nodes to ask. What stands in the file is a default to clap.
+/// Whether the user set `--server`. clap reports a value from the configuration file as a default.
 fn names_servers(matches: &ArgMatches, file: &File) -> bool {
     matches.value_source("server") != Some(ValueSource::DefaultValue)
         || file.values.contains_key(&(String::new(), "server".to_owned()))
 }
 
-/// Which cluster a command is for.
+/// The cluster that a command connects to, and the credentials for it.
 struct To {
     shared: Shared,
-    /// Its nodes were named, and are not the usual ones.
+    /// Whether the user set `--server`.
     named: bool,
     proof: Option<Proof>,
-    /// The admin socket as an address, if it is meant. A doubt stops only those who ask somebody.
+    /// The admin socket's address, if it was selected. A conflict fails only commands that connect.
     socket: Result<Option<String>, Failure>,
 }
 
 impl To {
-    /// The same as `addresses`, for those who follow the leader from machine to machine.
+    /// Like `addresses`, but refuses the admin socket. For commands that must follow the leader.
     fn servers(&self) -> Result<(Vec<String>, ClientConfig), Failure> {
         if self.socket.clone()?.is_some() {
             let why = "--socket: this command must connect to every node, not only the local one";
@@ -230,7 +232,7 @@ fn identify(
     Ok((servers.to_vec(), config))
 }
 
-/// Runs a caller's work; one thread is plenty.
+/// Runs a client command on a single-threaded runtime.
 fn call(to: &To, work: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Result<(), Failure> {
     let (servers, config) = to.addresses()?;
     let found = Found::of(&servers);
@@ -242,7 +244,7 @@ fn call(to: &To, work: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Resu
     done
 }
 
-/// Refuses nodes to ask whose address is none.
+/// Checks that every address has the form `HOST:PORT`.
 fn check_servers(servers: &[String]) -> Result<(), Failure> {
     servers.iter().try_for_each(|server| process::serve::check_address("--server", server, GRPC))
 }
@@ -264,12 +266,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definition_is_valid() {
         Line::command().debug_assert();
     }
 
     #[test]
-    fn an_empty_word_does_not_widen_what_is_deleted() {
+    fn empty_value_cannot_widen_a_delete() {
         for line in ["dtask apply -f a --prune --owner", "dtask task delete --recurring --queue"] {
             let with = |word| command().try_get_matches_from(line.split(' ').chain([word]));
             assert!(with("mail").is_ok() && with("").is_err(), "{line}");
@@ -301,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn no_text_promises_a_command_that_does_not_exist() {
+    fn every_mentioned_command_exists() {
         let mut line = Line::command();
         // Building adds the `help` subcommand.
         line.build();

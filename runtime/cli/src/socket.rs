@@ -1,5 +1,5 @@
-//! `--socket`: a command goes through a node's admin socket when somebody says so, and never because one is
-//! there. And no worker runs commands that could (P11.7).
+//! Selects a node's admin socket, which is used only if `--socket` is set. Also detects admin
+//! access that a worker's commands would inherit (P11.7).
 
 use std::path::{Path, PathBuf};
 
@@ -10,11 +10,11 @@ use super::args::Shared;
 use super::fail::Failure;
 use crate::config::File;
 
-/// Where the documents put a node's directory, and its key.
+/// The data directory and cluster key that the documentation uses.
 const USUAL: (&str, &str) = ("/var/lib/dtask", "/etc/dtask/cluster.key");
 
-/// The socket as the address to ask, if it is meant. It competes with whatever else says which cluster:
-/// a flag wins over what is set elsewhere, and between equals nothing is guessed.
+/// Returns the admin socket's address if `--socket` applies. A flag overrides the environment and
+/// the configuration file. If another option selects a cluster at the same precedence, this fails.
 pub(super) fn meant(
     shared: &Shared,
     names_servers: bool,
@@ -38,8 +38,7 @@ pub(super) fn meant(
     Ok(Some(format!("{SOCKET}{}", file_of(path).display())))
 }
 
-/// What would make an administrator of a command that this process starts: at the usual places, and at those
-/// that its options name.
+/// Finds an admin socket or key that this user can open, at the default or configured paths.
 pub(super) fn within_reach(shared: &Shared, file: &File) -> Option<PathBuf> {
     let data = file.values.get(&("serve".to_owned(), "data".to_owned()));
     let data = data.and_then(|data| data.texts.first()).map(PathBuf::from);
@@ -51,7 +50,7 @@ pub(super) fn within_reach(shared: &Shared, file: &File) -> Option<PathBuf> {
     open.or_else(|| keys.into_iter().flatten().find(|key| std::fs::File::open(key).is_ok()))
 }
 
-/// The socket may be named by its directory.
+/// Accepts the socket's path or the data directory that contains it.
 fn file_of(path: &Path) -> PathBuf {
     if path.is_dir() { path.join(NAME) } else { path.to_owned() }
 }

@@ -1,4 +1,4 @@
-//! What clap says about a command line, in the one line and the hint that every failure has.
+//! Converts clap errors into the CLI's format of a one-line message and a hint.
 
 use std::ffi::OsString;
 
@@ -10,11 +10,8 @@ use super::show::out;
 use crate::config::File;
 use crate::{Program, help};
 
-/// Prints help or the version; anything else is a failure, with the place in the file when the
-/// wrong value came from there.
-///
-/// # Errors
-/// Wrong usage.
+/// Prints the help or version, or converts the error to a failure. If the invalid value came from
+/// the configuration file, the hint names its line.
 pub(crate) fn explain(
     program: Program,
     error: &clap::Error,
@@ -32,7 +29,6 @@ pub(crate) fn explain(
     }
 }
 
-/// The failure that an error of clap's is.
 pub(crate) fn failure(error: &clap::Error) -> Failure {
     let text = error.render().to_string();
     if let ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand =
@@ -68,8 +64,8 @@ fn nested(error: &clap::Error) -> Option<Failure> {
         .then(|| failure(error).hint(format!("did you mean {}?", lines.join(" or "))))
 }
 
-/// What clap's own advice misses: it takes a value below zero for an option, and a command without `--`
-/// for arguments too many.
+/// Gives better hints for two mistakes that clap misreads: a negative value, which it takes for an
+/// option, and a command without `--`, which it takes for extra arguments.
 fn meant(error: &clap::Error, words: &[OsString]) -> Option<Failure> {
     let (ErrorKind::UnknownArgument, Some(ContextValue::String(unexpected))) =
         (error.kind(), error.get(ContextKind::InvalidArg))
@@ -77,7 +73,7 @@ fn meant(error: &clap::Error, words: &[OsString]) -> Option<Failure> {
         return None;
     };
     let words: Vec<_> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    // Of `-5s` clap names `-5`, and of `--all=x` what is before the sign.
+    // clap reports `-5s` as `-5`, and `--all=x` as `--all`.
     let is_it = |word: &String| match unexpected.starts_with('-') {
         true => word.starts_with(unexpected.as_str()),
         false => word == unexpected,
@@ -97,13 +93,13 @@ fn meant(error: &clap::Error, words: &[OsString]) -> Option<Failure> {
         return None;
     }
     let at = verb + 1 + words[verb + 1..].iter().position(is_it)?;
-    // `submit` has taken the command's first word for a type.
+    // `submit` took the command's first word as the task type.
     let is_type = words[verb] == "submit" && at > verb + 1;
     let (before, command) = words.split_at(if is_type { at - 1 } else { at });
     if command[0].starts_with('-') {
         return None;
     }
-    // Behind an option that word may be its value.
+    // After an option, that word may be the option's value.
     let hint = match is_type && words[at - 2].starts_with("--") {
         true => format!("put the command after --, for example: dtask {} -- ls -l", words[verb]),
         false => {
@@ -116,7 +112,7 @@ fn meant(error: &clap::Error, words: &[OsString]) -> Option<Failure> {
     Some(failure(error).hint(hint))
 }
 
-/// The command that a usage line is about: its words before options and arguments.
+/// Extracts the command path from the usage line of a clap message.
 fn command(text: &str) -> String {
     let usage = text.lines().find_map(|line| line.trim().strip_prefix("Usage: "));
     let mut words = usage.unwrap_or("dtask").split_whitespace().peekable();
@@ -128,7 +124,7 @@ fn command(text: &str) -> String {
     if path.is_empty() { "dtask".to_owned() } else { path.join(" ") }
 }
 
-/// The line of the file whose value a message is about.
+/// The `file:line` of the configuration value that a message refers to.
 fn blamed(message: &str, file: &File, words: &[OsString]) -> Option<String> {
     let path = file.path.as_ref()?.display();
     file.values.iter().find_map(|((_, key), value)| {

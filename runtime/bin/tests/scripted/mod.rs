@@ -1,4 +1,4 @@
-//! A node that says what a script has, and remembers what it was asked.
+//! A mock scheduler node that replies from a script and records the requests it receives.
 
 use std::collections::VecDeque;
 use std::net::TcpListener;
@@ -12,37 +12,37 @@ use futures_util::{Stream, stream};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// What the node says, and what it was asked.
+/// The replies that a [`MockNode`] gives, and the requests that it has received.
 #[derive(Default)]
 pub(crate) struct Script {
-    /// Refusals of the first submits; later ones are accepted.
+    /// Errors for the first submits. Later submits are accepted.
     pub(crate) submits: VecDeque<Status>,
-    /// What later ones are answered.
+    /// The reply to an accepted submit.
     pub(crate) accepted: v1::SubmitTaskResponse,
     pub(crate) submitted: Vec<v1::TaskSpec>,
-    /// What each stream of output brings, one after the other.
+    /// The chunks of each successive log stream.
     pub(crate) logs: VecDeque<Vec<Result<v1::LogChunk, Status>>>,
-    /// Which attempt was read from where.
+    /// The execution id and offset of each log request.
     pub(crate) read: Vec<(Option<u64>, u64)>,
-    /// How the task's attempt ended; `None` while it runs.
+    /// The task's last attempt, or `None` while the task is unfinished.
     pub(crate) end: Option<v1::Execution>,
-    /// Its attempts before that one.
+    /// The attempts before the last one.
     pub(crate) earlier: Vec<v1::Execution>,
-    /// Its runs, as far as history has them.
+    /// The runs that the history database returns.
     pub(crate) runs: Vec<v1::Run>,
-    /// All of it, where more than its state matters.
+    /// The complete task, for tests that need more than its status.
     pub(crate) task: Option<v1::Task>,
-    /// Why it waits.
+    /// The task's wait reason.
     pub(crate) wait: Option<v1::Wait>,
     pub(crate) triggered: Vec<String>,
     pub(crate) cancelled: Vec<v1::CancelTaskRequest>,
     pub(crate) updated: Vec<v1::UpdateTaskRequest>,
-    /// What the node says to the first deletes; later ones find nothing.
+    /// Errors for the first deletes. Later deletes fail with "not found".
     pub(crate) deletes: VecDeque<Status>,
-    /// What each call about many tasks is answered.
+    /// The reply to each successive bulk request.
     pub(crate) acts: VecDeque<v1::ActOnTasksResponse>,
     pub(crate) acted: Vec<v1::ActOnTasksRequest>,
-    /// The ids of a list.
+    /// The ids that `list_tasks` returns.
     pub(crate) listed: Vec<&'static str>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Script {
 pub(crate) struct Node(Arc<Mutex<Script>>);
 
 impl Node {
-    /// Serves the script on a port of its own until the test's process ends.
+    /// Serves the script on a free port until the test process exits. Also returns the address.
     pub(crate) fn start(script: Script) -> (Self, String) {
         let node = Self(Arc::new(Mutex::new(script)));
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -78,7 +78,7 @@ impl Node {
         script.read.push((execution, offset));
         match script.logs.pop_front() {
             Some(pieces) => Box::pin(stream::iter(pieces)),
-            // Nothing is printed: a reader that follows waits.
+            // Without output, a following reader waits forever.
             None => Box::pin(stream::pending()),
         }
     }
@@ -238,7 +238,7 @@ impl TaskService for Node {
         let mut script = self.script();
         script.cancelled.push(request.into_inner());
         match script.cancelled.len() {
-            // The first answer is lost.
+            // The first reply is lost.
             1 => Err(Fault::outcome_unknown().into_status()),
             _ => Ok(Response::new(v1::Task { id: "a".into(), ..v1::Task::default() })),
         }

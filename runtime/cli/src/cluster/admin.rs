@@ -1,4 +1,4 @@
-//! `dtask queue …` and `dtask worker …`.
+//! The `dtask queue` and `dtask worker` commands.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use crate::fail::{Failure, code};
 use crate::show::out::{Out, counted, table};
 use crate::show::tables;
 
-/// How long the cluster may take until a worker has heard that it is to end.
+/// How long the node may hold a drain request while it waits for the worker to confirm.
 const HEARD_MAX: Duration = Duration::from_secs(10);
-/// How often it is looked whether a worker has ended.
+/// How often `dtask worker drain --wait` checks whether the worker has exited.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// `dtask worker …`
@@ -88,7 +88,7 @@ pub(crate) enum QueueCommand {
     },
 }
 
-/// A bound, or none.
+/// The value of a limit option. `None` removes the limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Most(Option<u32>);
 
@@ -103,7 +103,7 @@ fn most(text: &str) -> Result<Most, String> {
     }
 }
 
-/// A rate, or none.
+/// The value of `--rate`. `None` removes the limit.
 #[derive(Clone, Debug)]
 pub(crate) struct Often(Option<String>);
 
@@ -120,10 +120,6 @@ fn rate(text: &str) -> Result<Often, String> {
 }
 
 impl QueueCommand {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// What the cluster refused.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let queue = match self {
             Self::List => {
@@ -177,10 +173,6 @@ impl QueueCommand {
 }
 
 impl WorkerCommand {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// What the cluster refused.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         match self {
             Self::List => {
@@ -211,7 +203,7 @@ async fn drain(client: &Client, out: &Out, name: &str, wait: bool) -> Result<(),
         return Err(Failure::new(code::REFUSED, why)
             .hint("the worker may run an older version than the nodes; stop it with SIGTERM"));
     }
-    // Who starts again under the same name is another one.
+    // Compare instances, because a worker may restart under the same name.
     let is_told =
         |worker: &v1::Worker| told.workers.iter().any(|it| it.instance == worker.instance);
     while wait && workers(client).await?.workers.iter().any(is_told) {
@@ -229,7 +221,7 @@ async fn drain(client: &Client, out: &Out, name: &str, wait: bool) -> Result<(),
     })
 }
 
-/// What a queue lets start.
+/// Describes a queue's limits in one line.
 fn limited(queue: &v1::Queue) -> String {
     let limits = [
         queue.concurrency.map(|most| format!("concurrency limit {most}")),
@@ -247,7 +239,6 @@ fn limited(queue: &v1::Queue) -> String {
     format!("queue {}: {}; {} running now", queue.name, limits.join(", "), queue.running)
 }
 
-/// Queues.
 fn queue_table(queues: &[v1::Queue]) -> String {
     let rows = queues.iter().map(|queue| {
         let paused = queue.paused.as_ref().map(tables::pause).unwrap_or_default();
@@ -266,7 +257,7 @@ fn queue_table(queues: &[v1::Queue]) -> String {
             Some(_) | None => of_type.r#type.clone(),
         });
         let types = types.collect::<Vec<_>>().join(", ");
-        // No worker would help these.
+        // These runs are shown separately, because more workers would not start them.
         let ready = match queue.behind {
             0 => queue.ready.to_string(),
             behind => format!("{} (+{behind} blocked by the per-key limit)", queue.ready),
@@ -280,7 +271,6 @@ fn queue_table(queues: &[v1::Queue]) -> String {
     table(["QUEUE", "RUNNING", "RATE", "PER KEY", "READY", "TYPES", "WORKERS", "PAUSED"], rows)
 }
 
-/// Workers.
 fn worker_table(workers: &[v1::Worker]) -> String {
     let rows = workers.iter().map(|worker| {
         let state = match (worker.connected, worker.draining) {

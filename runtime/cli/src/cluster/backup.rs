@@ -16,15 +16,12 @@ use crate::fail::{Failure, code};
 use crate::process::serve;
 use crate::show::out;
 
-/// A snapshot of ten million tasks takes minutes.
+/// The time limit for a backup. A snapshot of ten million tasks takes minutes.
 const WALK_MAX: Duration = Duration::from_secs(600);
-/// Fire times that `verify` shows.
+/// The number of upcoming fire times in a backup's summary.
 const NEXT_MAX: usize = 5;
 
-/// Takes a backup of a running cluster.
-///
-/// # Errors
-/// Nobody answers to the end, or the file cannot be written.
+/// Streams a backup of a running cluster into `file`.
 pub(super) async fn of_cluster(client: &Client, file: &Path) -> Result<(), Failure> {
     let mut growing = Growing::new(file).map_err(Failure::usage)?;
     let mut pieces = client
@@ -43,18 +40,12 @@ pub(super) async fn of_cluster(client: &Client, file: &Path) -> Result<(), Failu
     show(file, &growing.finish().map_err(|why| Failure::new(code::REFUSED, why))?)
 }
 
-/// Takes a backup of a stopped node's directory.
-///
-/// # Errors
-/// The directory cannot be read, or the file not written.
+/// Writes a backup of a stopped node's data directory to `file`.
 pub(super) fn of_directory(data: &Path, file: &Path) -> Result<(), Failure> {
     show(file, &backup::take(data, file).map_err(|why| Failure::new(code::REFUSED, why))?.1)
 }
 
-/// Reads a backup, all of it, and shows what is in it.
-///
-/// # Errors
-/// It is damaged, or no backup.
+/// Reads a whole backup, which checks its integrity, and prints a summary.
 pub(super) fn verify(file: &Path) -> Result<(), Failure> {
     show(file, &read(file)?)
 }
@@ -99,14 +90,14 @@ pub(crate) struct Anew {
 }
 
 impl Anew {
-    /// Makes a directory whose node begins a cluster with what a backup holds.
+    /// Restores a backup into a data directory for the first node of a new cluster.
     pub(super) async fn restore(&self, config: &ClientConfig, file: &Path) -> Result<(), Failure> {
         let history = self.history()?;
         crate::process::serve::write_privately();
         self.tell(restore::restore(config, read(file)?, &self.data, &history, now()).await)
     }
 
-    /// Lets a stopped node begin a cluster with what it holds.
+    /// Turns a stopped node's data directory into that of the first node of a new cluster.
     pub(super) async fn recover(&self, config: &ClientConfig, lost: &[u64]) -> Result<(), Failure> {
         crate::process::serve::write_privately();
         self.tell(restore::recover(config, &self.data, lost, &self.history()?, now()).await)

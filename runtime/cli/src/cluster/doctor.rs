@@ -1,4 +1,4 @@
-//! What is wrong with a cluster, in words, and what mends it.
+//! Describes a cluster's problems and their fixes, for `dtask cluster doctor` and `status`.
 
 use std::fmt;
 
@@ -10,14 +10,13 @@ use dtask_server::convert::{REMEDY, behind};
 
 use crate::show::out::counted;
 
-/// Something that is wrong.
+/// A cluster problem, worded for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
-    /// What is.
     pub(crate) what: String,
-    /// The command that mends it, or what else does; may be empty.
+    /// The command or action that fixes the problem. May be empty.
     pub(crate) remedy: String,
-    /// It does harm already. Else it would, with the next failure.
+    /// Whether the cluster is already degraded, as opposed to at risk.
     pub(super) is_grave: bool,
 }
 
@@ -28,7 +27,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// All that is wrong, the gravest first.
+/// Lists the cluster's problems, critical ones first.
 pub(super) fn findings(cluster: &v1::Cluster) -> Vec<Finding> {
     let node = |node: &v1::Node| NodeSigns {
         id: NodeId(node.id),
@@ -166,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn each_finding_says_what_mends_it() {
+    fn every_diagnosis_has_a_fix() {
         finds(&cluster(None, Some(true)), "no leader", "start the nodes");
         finds(&cluster(Some(1), Some(false)), "node 2 is not responding", "dtask cluster remove 2");
         let late = v1::Cluster { history_age: 60_000, ..cluster(Some(1), Some(true)) };

@@ -1,4 +1,4 @@
-//! `dtask cluster …`.
+//! The `dtask cluster` commands.
 
 pub(super) mod admin;
 mod backup;
@@ -23,10 +23,10 @@ use super::show::out::{self, Out};
 use super::show::tables;
 use super::task::options;
 
-/// How long the leader may take to answer: a frozen one leads on, by others' word, until they elect
-/// another.
+/// The time limit for a status request to a specific node. The other nodes report a frozen node as
+/// the leader until they elect a new one.
 const LEADER_WAIT: Duration = Duration::from_secs(1);
-/// How long a change of the membership may take: the leader may first have to hand on.
+/// The time limit for a membership change, which may need a leadership transfer first.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
 
 /// `dtask cluster …`
@@ -172,10 +172,7 @@ pub(crate) enum ClusterCommand {
 }
 
 impl ClusterCommand {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// Nobody answers; or somebody does, and says that something is wrong.
+    /// Runs the command. `status` and `doctor` also fail if they find a problem.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         match self {
             Self::Status => show(client, out).await,
@@ -241,7 +238,7 @@ fn held(out: &Out, cluster: &v1::Cluster) -> Result<(), Failure> {
     out.show(cluster, |cluster| tables::held("the cluster", cluster.paused.as_ref()))
 }
 
-/// Who votes, and who may be missed.
+/// Describes the number of voters and learners.
 fn voters(cluster: &v1::Cluster) -> String {
     let learner = |node: &&v1::Node| node.role() == v1::Role::Learner;
     let learners = cluster.nodes.iter().filter(learner).count();
@@ -253,7 +250,7 @@ fn voters(cluster: &v1::Cluster) -> String {
     format!("the cluster has {} (target: {}){waits}", out::counted(vote, "voter"), cluster.seats)
 }
 
-/// What to type on a machine that is to join.
+/// The instructions for joining a new machine to the cluster.
 fn invitation(cluster: &v1::Cluster) -> String {
     let known = cluster.nodes.iter().filter(|node| !node.grpc.is_empty());
     let join: Vec<&str> = known.map(|node| &*node.grpc).collect();
@@ -274,10 +271,7 @@ fn invitation(cluster: &v1::Cluster) -> String {
     )
 }
 
-/// Makes a cluster's key.
-///
-/// # Errors
-/// The file is there, or cannot be written.
+/// Creates a cluster key file. Fails if the file exists.
 pub(crate) fn make_key(file: &Path) -> Result<(), Failure> {
     keys::make(file).map_err(Failure::usage)?;
     let file = file.display();
@@ -296,7 +290,8 @@ fn authority(client: &Client) -> Result<(), Failure> {
     out::raw(authority.as_bytes())
 }
 
-/// The cluster as its leader sees it, if that can be reached: it alone knows who is alive.
+/// Fetches the cluster status from the leader if it is reachable, because only the leader knows
+/// which nodes are alive.
 async fn from_leader(client: &Client) -> Result<v1::Cluster, Failure> {
     let cluster = status(client).await?;
     if client.last_server().is_some_and(|at| dtask_client::net::socket_of(&at).is_some()) {
@@ -316,7 +311,7 @@ async fn from_leader(client: &Client) -> Result<v1::Cluster, Failure> {
     Ok(cluster)
 }
 
-/// Shows how the cluster is; fails when it is not well.
+/// Prints the cluster status, and fails if the cluster is degraded.
 async fn show(client: &Client, out: &Out) -> Result<(), Failure> {
     let cluster = from_leader(client).await?;
     out.show(&cluster, tables::cluster)?;
@@ -329,10 +324,11 @@ async fn show(client: &Client, out: &Out) -> Result<(), Failure> {
     }
 }
 
-/// Says all that is wrong, and what mends it.
+/// Prints every problem with its fix.
 async fn diagnose(client: &Client, out: &Out) -> Result<(), Failure> {
     let mut cluster = from_leader(client).await?;
-    // Of its certificates, its links, its disk, and whether it has stopped serving, each node knows by itself.
+    // Only a node itself knows about problems with its certificates, links and disk, and whether it
+    // has stopped serving.
     let mut troubles = Vec::new();
     for node in cluster.nodes.iter_mut().filter(|node| node.alive == Some(true)) {
         let own = client.for_node(node.grpc.clone());
@@ -357,7 +353,7 @@ async fn diagnose(client: &Client, out: &Out) -> Result<(), Failure> {
     if findings.is_empty() { Ok(()) } else { Err(Failure::quiet(code::REFUSED)) }
 }
 
-/// Says below a list of what is to come that nothing of it will, while the cluster is paused.
+/// Prints a note if the cluster is paused. It follows lists of upcoming fire times.
 pub(super) async fn say_paused(client: &Client, out: &Out) {
     if !out.is_table() {
         return;

@@ -1,4 +1,4 @@
-//! `dtask token …`: who may come in.
+//! The `dtask token` commands, which manage access tokens and access files.
 
 use std::fmt::Write as _;
 use std::fs::Permissions;
@@ -97,10 +97,6 @@ pub(crate) enum Role {
 }
 
 impl TokenCommand {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// What the cluster refused.
     pub(crate) async fn run(self, client: &Client, out: &Out) -> Result<(), Failure> {
         match self {
             Self::Create { name, role, types, queue, expires, out: file } => {
@@ -114,7 +110,7 @@ impl TokenCommand {
                     queues: queue,
                     expires_at: span.map(|span| now().plus_micros(span).as_micros()),
                 };
-                // Before anything is made that nobody could read.
+                // Create the file first, so that no token is created whose secret cannot be saved.
                 let file = file.map(|path| Ok::<_, Failure>((secret_file(&path)?, path)));
                 let file = file.transpose()?;
                 let made = client
@@ -140,7 +136,7 @@ impl TokenCommand {
                     (Ok(made), None) => out::raw(access_file(made)?.as_bytes()),
                     (Err(failure), file) => {
                         if let Some((_, path)) = file {
-                            // It was made a moment ago, and is empty.
+                            // Remove the empty file that was created above.
                             let _ = std::fs::remove_file(path);
                         }
                         Err(failure)
@@ -161,7 +157,7 @@ impl TokenCommand {
                 let gone = client
                     .call(Repeat::SameId, async |mut to| {
                         let answer = to.access.revoke_token(request.clone()).await;
-                        // The first sending has done it.
+                        // If a resent request finds no token, the first one revoked it.
                         let done = to.again && answer.as_ref().is_err_and(is_gone);
                         let name = request.name.clone();
                         let gone = v1::AccessToken { name, ..Default::default() };
@@ -174,16 +170,17 @@ impl TokenCommand {
     }
 }
 
-/// Where a file names further users who may read it.
+/// The extended attribute that holds a file's POSIX access control list.
 const ACL: &str = "system.posix_acl_access";
 
-/// Never leaves half a file: whoever reads it meanwhile finds the old one.
+/// Updates an access file atomically, keeping its owner, mode and ACL.
 async fn refresh(path: &Path, client: &Client) -> Result<(), Failure> {
     let cannot = |error: std::io::Error| {
         Failure::usage(format!("cannot refresh {}: {error}", path.display()))
     };
-    // Root refreshes the files of workers, who may swap any name on the way for a link: all is done in one
-    // open folder, and text, owner and mode are of one open file and are given to one.
+    // Root may refresh a worker's file, and that worker could replace any path component with a
+    // link. So every step uses one directory handle, and the contents, owner and mode are read from
+    // one open file and set on one open file.
     let (name, folder) = (path.file_name().unwrap_or_default(), path.with_file_name("."));
     let folder = std::fs::File::open(folder).map_err(cannot)?;
     let open = |name: &std::ffi::OsStr, how: OFlags| -> std::io::Result<std::fs::File> {
@@ -192,7 +189,8 @@ async fn refresh(path: &Path, client: &Client) -> Result<(), Failure> {
     let file = open(name, OFlags::RDONLY | OFlags::NONBLOCK)
         .map_err(|error| cannot(error).hint("pass an existing access file, not a symbolic link"))?;
     let about = file.metadata().map_err(cannot)?;
-    // Where a list names who may read, the group's bits are its mask, and would let all of the group in.
+    // Copy the ACL too. With an ACL, the group bits are its mask, and would alone give access to
+    // the whole group.
     let mut list = [0; 4_096];
     let listed = fgetxattr(&file, ACL, &mut list[..]).ok();
     let old = Access::of(path, &std::io::read_to_string(file).map_err(cannot)?)
@@ -210,10 +208,10 @@ async fn refresh(path: &Path, client: &Client) -> Result<(), Failure> {
     let new = Path::new(name).with_extension(format!("{}.new", std::process::id()));
     let mut file =
         open(new.as_os_str(), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL).map_err(cannot)?;
-    // Others than root cannot give a file away: it stays theirs, and theirs alone.
+    // Only root can change the owner. For other users the new file stays private to them.
     if std::os::unix::fs::fchown(&file, Some(about.uid()), Some(about.gid())).is_ok() {
         file.set_permissions(Permissions::from_mode(about.mode() & 0o666)).map_err(cannot)?;
-        // Its folder may have given it one.
+        // The file may have inherited an ACL from its directory.
         let _or_has_none = fremovexattr(&file, ACL);
         if let Some(len) = listed {
             fsetxattr(&file, ACL, &list[..len], XattrFlags::empty())

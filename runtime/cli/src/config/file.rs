@@ -1,4 +1,4 @@
-//! `dtask.toml`: which keys there are, where they stand, what they say.
+//! Parses `dtask.toml`, checks its keys and records the line of each value.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,34 +17,34 @@ pub(super) fn text_of(file: std::fs::File) -> std::io::Result<String> {
     input::decode(input::read_file(file, MAX_BYTES)?).map_err(std::io::Error::other)
 }
 
-/// A file that was read.
+/// A parsed configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct File {
-    /// Where it is; `None` when there is none.
+    /// The file's path, or `None` if there is no file.
     pub path: Option<PathBuf>,
-    /// Values by section ("" is the top) and key.
+    /// Values by section and key. The top-level section is the empty string.
     pub values: BTreeMap<(String, String), Value>,
 }
 
-/// What a key says.
+/// The value of one configuration key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
-    /// Its line, from 1.
+    /// The line of the key, counted from 1.
     pub line: usize,
-    /// One text, or the texts of a list.
+    /// The value as a string, or the items of a list.
     pub texts: Vec<String>,
 }
 
-/// What is wrong with a file, and where.
+/// An error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileError {
-    /// The file.
+    /// The path of the file.
     pub path: PathBuf,
-    /// The line, from 1; 0 when the file could not be read at all.
+    /// The line, counted from 1, or 0 if the file could not be read.
     pub line: usize,
-    /// What is wrong.
+    /// A description of the problem.
     pub detail: String,
-    /// What to do about it.
+    /// How to fix the problem. May be empty.
     pub hint: String,
 }
 
@@ -60,11 +60,12 @@ impl fmt::Display for FileError {
 impl std::error::Error for FileError {}
 
 impl File {
-    /// Reads a file; `known` lists every section and key that means something.
+    /// Reads a configuration file. `known` lists every valid section and key.
     ///
     /// # Errors
-    /// The file cannot be read, is not TOML, or has a key that means nothing, with the nearest
-    /// known one.
+    ///
+    /// The file is unreadable, is not TOML, or has an unknown key. The hint names the nearest valid
+    /// key.
     pub fn read(path: &Path, known: &[(String, String)]) -> Result<Self, FileError> {
         let text = std::fs::File::open(path).and_then(text_of).map_err(|error| FileError {
             path: path.to_owned(),
@@ -75,10 +76,11 @@ impl File {
         Self::parse(path, &text, known)
     }
 
-    /// Reads the text of a file.
+    /// Parses the text of a configuration file.
     ///
     /// # Errors
-    /// As [`File::read`].
+    ///
+    /// As for [`File::read`].
     pub fn parse(path: &Path, text: &str, known: &[(String, String)]) -> Result<Self, FileError> {
         let reader = Reader { path, text, known };
         let table = DeTable::parse(text).map_err(|error| {

@@ -1,8 +1,7 @@
-//! Options from three places: a flag beats an environment variable, which beats `dtask.toml`,
-//! which beats the default.
+//! Layered configuration. The precedence is flag, environment variable, `dtask.toml`, default.
 //!
-//! The file is laid under the command line: its values become the defaults of the options that
-//! they name, so that each option is parsed and checked in one place, whatever it came from.
+//! The file's values become the defaults of the clap options, so each option is parsed and
+//! validated in one place, whatever its source.
 
 mod file;
 mod sources;
@@ -15,16 +14,16 @@ use std::path::{Path, PathBuf};
 pub use file::{File, FileError, Value};
 pub use sources::{Setting, Source, known, settings, under};
 
-/// The file that is read when none is named.
+/// The default configuration file, in the working directory.
 const FILE: &str = "dtask.toml";
-/// The environment variable that names another.
+/// The environment variable that overrides [`DEFAULT_FILE`].
 const FILE_VARIABLE: &str = "DTASK_CONFIG";
 
-/// Reads the file that the command line, then the environment, names; else `dtask.toml` in the
-/// working directory, if there is one.
+/// Reads the file named by `--config` or `DTASK_CONFIG`, or else `./dtask.toml` if it exists.
 ///
 /// # Errors
-/// A named file that cannot be read; a file with mistakes.
+///
+/// The file is unreadable or invalid.
 pub fn read(words: &[OsString], root: &clap::Command) -> Result<File, FileError> {
     let named = flag(words).or_else(|| std::env::var_os(FILE_VARIABLE).map(PathBuf::from));
     let known = known(root);
@@ -34,8 +33,9 @@ pub fn read(words: &[OsString], root: &clap::Command) -> Result<File, FileError>
     }
 }
 
-/// In a folder that others write to, theirs would have a worker run their commands. What is read is the very
-/// file that was judged: they may swap it at any time.
+/// Reads the default file, if the user or root owns it. Otherwise another user with write access to
+/// the directory could make a worker run their commands. The owner is checked again on the open
+/// file, because the file could be replaced at any time.
 fn unnamed(path: &Path, known: &[(String, String)]) -> Result<File, FileError> {
     let is_trusted =
         |about: Metadata| [0, rustix::process::geteuid().as_raw()].contains(&about.uid());
@@ -60,7 +60,7 @@ fn unnamed(path: &Path, known: &[(String, String)]) -> Result<File, FileError> {
     File::parse(path, &file::text_of(file).map_err(unreadable)?, known)
 }
 
-/// `--config FILE` has to be known before the command line can be parsed on top of it.
+/// Finds `--config FILE` by hand, because clap needs the file's values before it can parse.
 fn flag(words: &[OsString]) -> Option<PathBuf> {
     let ours: Vec<_> = words.iter().take_while(|word| *word != "--").collect();
     let joined = ours.iter().find_map(|word| word.to_str()?.strip_prefix("--config="));

@@ -1,4 +1,4 @@
-//! Where an option's value came from, and the file's values laid under the command line.
+//! Applies a configuration file to the clap command, and reports the source of each option's value.
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
@@ -7,39 +7,38 @@ use serde::Serialize;
 
 use super::File;
 
-/// The commands whose options can be configured; each is a section of the file. The options that
-/// every command shares stand at its top.
+/// The commands that have a section in the file. Global options are at the top level.
 const SECTIONS: [&str; 2] = ["serve", "work"];
 
-/// An option that can be configured.
+/// A configurable option with its current value, as `dtask config print` shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Setting {
-    /// The command; empty for options that every command takes.
+    /// The command, or empty for a global option.
     pub section: String,
-    /// The key in the file; the flag is the same with `--` and dashes.
+    /// The key in the file: the flag's name with underscores for dashes.
     pub key: String,
-    /// Its environment variable.
+    /// The option's environment variable.
     pub env: String,
-    /// Its value; several when it is a list; none when it is not set.
+    /// The values: one, several for a list, or none if the option is not set.
     pub values: Vec<String>,
     /// Where the value came from.
     pub source: String,
 }
 
-/// Where a value came from.
+/// The source of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// A flag.
+    /// A flag on the command line.
     Flag,
-    /// An environment variable.
+    /// A `DTASK_` environment variable.
     Environment,
-    /// The file.
+    /// The configuration file in use.
     File,
-    /// Nobody said anything.
+    /// The option's built-in default.
     Default,
 }
 
-/// Every section and key that the file may have.
+/// Lists every valid section and key of the configuration file.
 pub fn known(root: &Command) -> Vec<(String, String)> {
     let mut known: Vec<_> = configurable(root).map(|arg| (String::new(), key(arg))).collect();
     for section in SECTIONS {
@@ -51,7 +50,7 @@ pub fn known(root: &Command) -> Vec<(String, String)> {
     known
 }
 
-/// Lays the file under the command line: its values become defaults.
+/// Makes the file's values the defaults of the command's options.
 pub fn under(root: Command, file: &File) -> Command {
     let mut root = lay(root, "", file);
     for section in SECTIONS {
@@ -71,7 +70,7 @@ fn lay(mut command: Command, section: &str, file: &File) -> Command {
     command
 }
 
-/// The options that can be configured: those with an environment variable, but for the file's own.
+/// An option is configurable if it has an environment variable. `--config` itself is not.
 fn configurable(command: &Command) -> impl Iterator<Item = &Arg> {
     command.get_arguments().filter(|arg| arg.get_env().is_some() && arg.get_id() != "config")
 }
@@ -80,14 +79,14 @@ fn key(arg: &Arg) -> String {
     arg.get_long().unwrap_or_default().replace('-', "_")
 }
 
-/// Each option that can be configured, with its value and source. `root` has the file under it;
-/// `matches` are those of the command line that asks.
+/// Lists every configurable option with its value and source. `root` must already have the file's
+/// defaults, and `matches` is the current command line.
 pub fn settings(root: &Command, file: &File, matches: &ArgMatches) -> Vec<Setting> {
     let shared = configurable(root).map(|arg| setting("", arg, matches, file));
     let mut settings: Vec<_> = shared.collect();
     for section in SECTIONS {
         let Some(command) = root.find_subcommand(section) else { continue };
-        // What is not set is shown as such, so nothing is required here.
+        // Missing required options are listed as not set.
         let lenient = command.clone().mut_args(|arg| arg.required(false));
         let Ok(matches) = lenient.try_get_matches_from([section]) else { continue };
         let own = configurable(command).filter(|arg| !arg.is_global_set());

@@ -1,5 +1,5 @@
-//! What a file wants otherwise than the cluster has it: both with every default filled in, so that a
-//! default that is written out is no difference.
+//! Compares a task in a file with the task in the cluster. Defaults are filled in on both sides, so
+//! an explicit default is not a difference.
 
 use dtask_client::api::Fault;
 use dtask_proto::v1;
@@ -12,27 +12,25 @@ use super::FIELDS;
 use super::plain::take_odd;
 use crate::show::out::tame;
 
-/// The longest value that people are shown whole.
+/// The most characters of a value that are shown.
 const SHOWN: usize = 72;
 
-/// One value that differs.
+/// A field whose value differs between the cluster and the file.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Difference {
-    /// The field, or a part of the payload: `payload.argv`.
+    /// The field name, or a path into the payload such as `payload.argv`.
     pub field: String,
-    /// As the cluster has it.
+    /// The value in the cluster.
     pub from: Value,
-    /// As the file wants it.
+    /// The value in the file.
     pub to: Value,
 }
 
-/// What differs, in the order of [`FIELDS`]; payloads by what they say, not by their bytes.
-///
-/// # Errors
-/// Every wrong field of `wanted`.
+/// Lists the differences in the order of [`FIELDS`]. Payloads are compared as JSON values, not as
+/// bytes. Fails if `wanted` is invalid.
 pub(crate) fn changes(held: &v1::Task, wanted: v1::TaskSpec) -> Result<Vec<Difference>, Fault> {
     let mut wanted = views::defined(new_task(wanted, String::new)?);
-    // Inside a namespace a file may say whole names, and hears short ones.
+    // Within a namespace, a file may use qualified names, but the cluster returns local ones.
     let home = wanted.id.strip_suffix(&held.id).unwrap_or_default().to_owned();
     let steps = wanted.steps.iter_mut().map(|step| &mut step.queue);
     let name = (wanted.name == wanted.id).then_some(&mut wanted.name);
@@ -50,7 +48,7 @@ pub(crate) fn changes(held: &v1::Task, wanted: v1::TaskSpec) -> Result<Vec<Diffe
     Ok(changes)
 }
 
-/// A task as JSON; its steps without what they leave out.
+/// Converts a task to JSON, omitting the unset fields of its steps.
 pub(super) fn values(task: &v1::Task) -> Result<Value, Fault> {
     let odd = |error| Fault::internal(format!("cannot encode the task as JSON: {error}"));
     // The trace context is not part of the definition, so it is neither compared nor exported.
@@ -75,7 +73,7 @@ fn compare(field: String, from: &Value, to: &Value, changes: &mut Vec<Difference
     if from == to {
         return;
     }
-    // That a key has the value `null` and that it is not there shows in the whole alone.
+    // A key set to `null` and a missing key look the same, so such objects are compared whole.
     let has_more_null = |one: &Map<String, Value>, other: &Map<String, Value>| {
         field.contains("payload")
             && one.iter().any(|(key, it)| it.is_null() && !other.contains_key(key))
@@ -104,7 +102,7 @@ fn compare(field: String, from: &Value, to: &Value, changes: &mut Vec<Difference
 }
 
 impl Difference {
-    /// `cron_expr "0 2 * * *" -> "0 3 * * *"`; of long values the part that differs.
+    /// Formats the difference as `cron_expr "0 2 * * *" -> "0 3 * * *"`, shortening long values.
     pub(crate) fn line(&self) -> String {
         let text = |value: &Value| match value {
             Value::Null => "(unset)".to_owned(),
@@ -117,7 +115,7 @@ impl Difference {
     }
 }
 
-/// A text, or a piece of it that begins shortly before the character `at`.
+/// Shortens a long text to a window that starts shortly before character `at`.
 fn part(text: &str, at: usize) -> String {
     let length = text.chars().count();
     if length <= SHOWN {
@@ -151,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_that_is_written_out_is_no_difference() {
+    fn explicit_default_is_not_a_difference() {
         let told = v1::TaskSpec {
             name: "nightly".into(),
             timezone: "utc".into(),
@@ -166,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn no_payload_passes_for_another_one() {
+    fn distinct_payloads_never_compare_equal() {
         let with = |payload: &'static str| v1::TaskSpec {
             r#type: "mail".into(),
             payload: payload.into(),
@@ -204,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_long_value_the_part_that_differs_is_shown() {
+    fn long_value_is_shortened_around_the_difference() {
         let script = |end: &str| v1::TaskSpec {
             payload: format!(r#"{{"argv":["sh","-c","{} {end}"]}}"#, "x".repeat(500)).into(),
             ..nightly()

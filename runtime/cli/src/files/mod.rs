@@ -1,5 +1,5 @@
-//! Tasks in files, as teams keep them in git: how they are read, written, and compared with those of
-//! the cluster. Only this file and [`input`] touch a disk.
+//! Task files: reading them, writing them and comparing them with the cluster's tasks. Only this
+//! module and [`input`] access the file system.
 
 pub(super) mod declared;
 pub(super) mod differ;
@@ -21,11 +21,10 @@ use crate::fail::Failure;
 /// The size limit of a task file. It leaves room for an export of about 300,000 typical schedules.
 pub(super) const MAX_BYTES: usize = 64 << 20;
 
-/// What is read of a folder.
+/// The extensions of the files that are read from a directory.
 const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// What a task may say, in the order in which files and differences have it: whose it is, when, what, and
-/// what if that goes wrong.
+/// The fields of a task, in the order used in files and diffs: identity, schedule, then the rest.
 static FIELDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let first = ["id", "name", "owner", "tags"];
     let rule = ["cron_expr", "timezone", "dst_gap", "dst_fold", "every", "every_from"];
@@ -37,19 +36,15 @@ static FIELDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     first.iter().copied().chain(rest).collect()
 });
 
-/// A text with tasks, under the name that messages give it.
+/// The text of a task file, with its name for error messages.
 #[derive(Debug)]
 pub(super) struct Source {
-    /// The file's path.
     pub name: String,
-    /// All of it.
     pub text: String,
 }
 
-/// Reads files, all of a folder and those below it, and standard input for `-`.
-///
-/// # Errors
-/// One that cannot be read, or a folder without any where that is not what `is_meant`.
+/// Reads files, directories (recursively) and standard input for `-`. A directory without task
+/// files is an error unless `allow_empty` is set.
 pub(super) fn sources(paths: &[impl AsRef<Path>], is_meant: bool) -> Result<Vec<Source>, Failure> {
     let mut found = Vec::new();
     for path in paths.iter().map(AsRef::as_ref) {
@@ -69,17 +64,15 @@ pub(super) fn sources(paths: &[impl AsRef<Path>], is_meant: bool) -> Result<Vec<
     Ok(found)
 }
 
-/// Reads a file, or standard input for `-`.
-///
-/// # Errors
-/// It cannot be read, or is no text.
+/// Reads a text file, or standard input for `-`.
 pub(super) fn source(path: &Path) -> Result<Source, Failure> {
     let text = input::read_text_up_to(path, MAX_BYTES).map_err(Failure::usage)?;
     Ok(Source { name: input::name_of(path), text })
 }
 
-/// The files of a folder by name, those of its folders in their place. What begins with a dot is
-/// somebody else's. A link to a folder may lead back; to pass over it would make its tasks look removed.
+/// Reads the task files under a directory in name order, skipping hidden entries. A symbolic link
+/// to a directory is an error: following it could loop, and skipping it would make its tasks look
+/// deleted.
 fn folder(path: &Path, named: &Path, found: &mut Vec<Source>) -> Result<(), Failure> {
     let unreadable = |error| Failure::usage(format!("cannot read {}: {error}", path.display()));
     let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
@@ -100,7 +93,7 @@ fn folder(path: &Path, named: &Path, found: &mut Vec<Source>) -> Result<(), Fail
         if kind.is_dir() {
             folder(&path, named, found)?;
         } else if path.extension().is_some_and(|end| ENDINGS.iter().any(|one| end == *one)) {
-            // Whoever may push a branch must not have a pipeline read its own secrets.
+            // Someone who can push a branch must not be able to make a CI job read its own secrets.
             if kind.is_symlink() && path.canonicalize().is_ok_and(|to| !is_within(&to, named)) {
                 let wrong = format!(
                     "{}: symbolic links to hidden files or files outside the directory are not \
@@ -117,7 +110,8 @@ fn folder(path: &Path, named: &Path, found: &mut Vec<Source>) -> Result<(), Fail
     Ok(())
 }
 
-/// Whether a file is in a folder, and not somebody else's. Kubernetes mounts files by way of `..data`.
+/// Whether `file` is inside `folder` and not hidden. Names that start with `..` are allowed,
+/// because Kubernetes mounts files through `..data`.
 fn is_within(file: &Path, folder: &Path) -> bool {
     let is_hidden = |name: &[u8]| name.starts_with(b".") && !name.starts_with(b"..");
     file.strip_prefix(folder)
@@ -129,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_field_of_a_task_has_its_place() {
+    fn field_order_covers_every_task_field() {
         let mut known = FIELDS.clone();
         known.sort_unstable();
         let mut declared: Vec<_> = fields::NAMES.iter().collect();
@@ -138,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_read_in_the_order_of_its_names() {
+    fn directory_is_read_in_name_order() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let within = |name: &str| folder.path().join(name);
         std::fs::create_dir_all(within("mail/.git")).expect("it is made");

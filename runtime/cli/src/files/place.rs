@@ -1,5 +1,5 @@
-//! On which line of a text something stands. A YAML reader tells that of errors alone, so the text is
-//! read once more, by a reader that fails at what it looks for.
+//! Finds the line of a task or field in a YAML text. The parser reports locations only for errors,
+//! so the text is parsed again with a visitor that fails when it reaches the target.
 
 use std::fmt;
 
@@ -10,19 +10,19 @@ use super::Source;
 /// A larger text is not parsed again for each mistake; its tasks are identified by number.
 const MAX_SEARCHED_BYTES: usize = 2 << 20;
 
-/// Where a task stands.
+/// The position of a task in a file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place<'a> {
     pub source: &'a Source,
-    /// Which of its documents, from 0.
+    /// The index of the YAML document.
     pub document: usize,
-    /// Which task of the document's list, from 0.
+    /// The task's index, if the document is a list.
     pub item: Option<usize>,
 }
 
 impl Place<'_> {
-    /// `tasks.yaml:7`: the line of one of its fields, or of the task where it does not have that. What is
-    /// no YAML is told by its place in the order.
+    /// Formats the location of `field`, or of the task if it lacks that field, as `tasks.yaml:7`.
+    /// Falls back to the task's number if the line cannot be found.
     pub(super) fn of(&self, field: Option<&str>) -> String {
         let name = &self.source.name;
         let text = Some(&*self.source.text).filter(|text| text.len() <= MAX_SEARCHED_BYTES);
@@ -36,7 +36,7 @@ impl Place<'_> {
     }
 }
 
-/// Fails at a field of a task of a list.
+/// A visitor that fails at the given field of the given task.
 #[derive(Clone, Copy)]
 struct Seek<'a> {
     item: Option<usize>,
@@ -76,7 +76,7 @@ impl<'de> Visitor<'de> for Seek<'_> {
     }
 }
 
-/// Fails at this key, while it is read: then the error has its place.
+/// A visitor that fails while it reads the given key, so that the error has the key's location.
 struct Member<'a>(&'a str);
 
 impl<'de> DeserializeSeed<'de> for Member<'_> {

@@ -1,4 +1,4 @@
-//! Payloads that are JSON, and yet would be other ones once they were read as values and written again.
+//! Detects JSON payloads that would change if they were parsed and written again as JSON or YAML.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,14 +9,14 @@ use bytes::Bytes;
 use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Value, json};
 
-/// Takes such a payload out, and tells how it is shown instead: by its bytes.
+/// If the payload would not survive a round trip, empties it and returns its base64 form.
 pub(super) fn take_odd(payload: &mut Bytes) -> Option<Value> {
     let is_odd = serde_json::from_slice::<IgnoredAny>(payload).is_ok()
         && (serde_json::from_slice::<Plain>(payload).is_err() || !is_exact(payload));
     is_odd.then(|| json!({ "base64": STANDARD.encode(std::mem::take(payload)) }))
 }
 
-/// Whether a reader of YAML gives a payload back as it is: numbers have 64 bits there.
+/// Whether every number in the payload survives the 64-bit numbers of the YAML parser.
 pub(super) fn is_exact(payload: &[u8]) -> bool {
     let digits = |number: &str| -> String {
         let digits = number.split(['e', 'E']).next().unwrap_or_default();
@@ -24,7 +24,7 @@ pub(super) fn is_exact(payload: &[u8]) -> bool {
         digits.trim_matches('0').to_owned()
     };
     let text = String::from_utf8_lossy(payload);
-    // Every second piece is a string, once no quote within one is left.
+    // With escaped quotes removed, every second piece between quotes is a string.
     let bare = text.replace(r"\\", "").replace(r#"\""#, "");
     let numbers = bare.split('"').step_by(2).flat_map(|piece| {
         piece.split(|c: char| !c.is_ascii_digit() && !matches!(c, '.' | '-' | '+' | 'e' | 'E'))
@@ -35,8 +35,8 @@ pub(super) fn is_exact(payload: &[u8]) -> bool {
     })
 }
 
-/// JSON whose numbers and characters exist, in which no key comes twice, and none means something to a
-/// reader of JSON or YAML.
+/// Deserializes only from JSON with valid numbers and characters, no duplicate keys, and no key
+/// that is special to the JSON or YAML parser.
 struct Plain;
 
 impl<'de> Deserialize<'de> for Plain {

@@ -1,5 +1,5 @@
-//! Texts become checked tasks. YAML goes by way of JSON, so that a file has the words of HTTP's bodies
-//! and is refused in the same sentences; a payload of a JSON text stays as it is, byte for byte.
+//! Parses and validates task files. YAML is converted to JSON first, so files have the same fields
+//! and error messages as the HTTP API. Payloads in JSON files are kept byte for byte.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,17 +18,15 @@ use crate::fail::Failure;
 /// Reading stops after this many mistakes, because finding the line of each parses its file again.
 const MAX_MISTAKES: usize = 50;
 
-/// Something wrong in a file.
+/// An error in a task file, with its location.
 struct Wrong {
     place: String,
     detail: String,
     hint: String,
 }
 
-/// Every task of these texts, in their order; each has an id of its own.
-///
-/// # Errors
-/// All that is wrong, each with its file, its line and a remedy.
+/// Reads the tasks of all files in order, and checks that their ids are unique. The failure lists
+/// every error with its file, line and hint.
 pub(crate) fn declared(sources: &[Source]) -> Result<Vec<Declared>, Failure> {
     let mut wrong = Vec::new();
     let mut tasks = Vec::new();
@@ -70,10 +68,7 @@ pub(crate) fn tasks(sources: &[Source]) -> Result<Vec<v1::TaskSpec>, Failure> {
     Ok(declared(sources)?.into_iter().map(|task| task.spec).collect())
 }
 
-/// The one task of a text, which need have no id.
-///
-/// # Errors
-/// As [`declared()`]; or the text has another number of them.
+/// Reads a file that must contain exactly one task. The task does not need an id.
 pub(crate) fn one(source: &Source) -> Result<Declared, Failure> {
     let (mut first, mut count) = (None, 0);
     for_each_task(source, |place, json| {
@@ -102,7 +97,7 @@ fn for_each_task<'a>(
         let place = |item| Place { source, document, item };
         match serde_json::from_str::<Vec<&RawValue>>(json.get()) {
             Ok(list) => list.iter().enumerate().all(|(item, json)| visit(place(Some(item)), json)),
-            // Of a file of comments nothing is left.
+            // A document with only comments is `null`.
             Err(_) => json.get() == "null" || visit(place(None), json),
         }
     };
@@ -139,7 +134,7 @@ fn is_json(source: &Source) -> Result<bool, Wrong> {
     outline::scan(&source.text).map_err(|error| malformed(source, error))?;
     let mut values = serde_json::Deserializer::from_str(&source.text).into_iter::<IgnoredAny>();
     match values.find_map(Result::err) {
-        // Braces also begin YAML.
+        // Other files may be YAML in flow style, which also starts with a brace.
         Some(error) if source.name.ends_with(".json") => Err(Wrong {
             place: format!("{}:{}", source.name, error.line()),
             detail: format!("invalid JSON: {error}"),
@@ -149,7 +144,7 @@ fn is_json(source: &Source) -> Result<bool, Wrong> {
     }
 }
 
-/// The same value in JSON, unless JSON has none.
+/// Converts a YAML value to JSON. Fails for values that JSON cannot represent.
 fn json_of(yaml: Yaml) -> Result<serde_json::Value, String> {
     Ok(match yaml {
         Yaml::Null => serde_json::Value::Null,
@@ -179,7 +174,8 @@ fn json_of(yaml: Yaml) -> Result<serde_json::Value, String> {
     })
 }
 
-/// What is no YAML. Most of it are cron expressions: `*` and `@` begin something else there.
+/// Describes a YAML error. The usual cause is an unquoted cron expression that starts with `*` or
+/// `@`.
 fn malformed(source: &Source, error: outline::Error) -> Wrong {
     let outline::Error { line, detail, is_syntax } = error;
     Wrong {
@@ -218,7 +214,7 @@ fn task(json: &RawValue, blank: &BTreeSet<&str>) -> Result<Declared, Fault> {
     Ok(task)
 }
 
-/// Each wrong field with its line.
+/// Splits an API error into one error for each invalid field, with its line.
 fn blamed(place: Place<'_>, fault: Fault) -> Vec<Wrong> {
     if fault.0.errors.is_empty() {
         return vec![Wrong { place: place.of(None), detail: fault.0.detail, hint: String::new() }];
@@ -281,21 +277,21 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_of_json_stays_as_it_is() {
+    fn json_payload_is_kept_verbatim() {
         let text = r#"{"id":"a","type":"x","payload":{"n": 18446744073709551616, "f":1.50}}"#;
         let tasks = tasks(&[source("a.json", text)]).expect("it is a task");
         assert_eq!(&tasks[0].payload[..], br#"{"n": 18446744073709551616, "f":1.50}"#);
     }
 
     #[test]
-    fn what_tasks_share_is_written_once() {
+    fn tasks_share_fields_through_merge_keys() {
         let text = "- &mail\n  id: a\n  type: x\n  queue: mail\n- <<: *mail\n  id: b\n";
         let tasks = tasks(&[source("a.yaml", text)]).expect("both are tasks");
         assert_eq!((&*tasks[1].id, &*tasks[1].queue), ("b", "mail"));
     }
 
     #[test]
-    fn a_mistake_is_told_with_its_line_and_remedy() {
+    fn error_has_a_line_and_a_hint() {
         refused(
             "id: a\ntype: x\nprioritty: 3\n",
             "a.yaml:3: prioritty: unknown field",
@@ -322,14 +318,14 @@ mod tests {
     }
 
     #[test]
-    fn an_expression_that_yaml_takes_for_something_else_is_shown_in_quotes() {
+    fn unquoted_cron_expression_gets_a_quoting_hint() {
         let text = |expr: &str| format!("id: a\ntype: x\ncron_expr: {expr}\n");
         refused(&text("*/5 * * * *"), "a.yaml:3: invalid YAML", "in quotes: \"*/5 * * * *\"");
         refused(&text("@daily"), "a.yaml:3: invalid YAML", "in quotes: \"@daily\"");
     }
 
     #[test]
-    fn all_mistakes_of_all_files_are_told_at_once() {
+    fn errors_of_all_files_are_reported_together() {
         let good = source("b.yaml", "id: b\ntype: x\n");
         let texts = [source("a.yaml", "id: b\ntype: x\n"), good, source("c.json", "{\"id\": }")];
         let failure = tasks(&texts).expect_err("an id stands twice");

@@ -1,5 +1,5 @@
-//! A task becomes a YAML document: what is not the default, always in the same order, so that a file
-//! changes only where its task has.
+//! Writes a task as a YAML document. Defaults are omitted and the field order is fixed, so a file
+//! changes only where its task changed.
 
 use dtask_client::api::Fault;
 use dtask_core::spec::task::defaults;
@@ -12,24 +12,21 @@ use serde_json::{Map, Value, json};
 use super::{FIELDS, differ};
 use crate::show::yaml;
 
-/// The fields of a task as a file has them.
-///
-/// # Errors
-/// Every wrong field.
+/// Returns the fields that a file needs for this task. Fails if the task is invalid.
 pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, Fault> {
     let values = |task| differ::values(&views::defined(new_task(task, String::new)?));
-    // What the same task has that says only when and what.
+    // The defaults are the values of a minimal task with the same schedule and payload.
     let mut usual = values(v1::TaskSpec {
         id: task.id.clone(),
         r#type: task.r#type.clone(),
         payload: task.payload.clone(),
         steps: task.steps.clone(),
-        // The retries follow it.
+        // The default `max_retries` depends on this field.
         delivery: task.delivery,
         cron_expr: task.cron_expr.clone(),
         every: task.every,
         at: task.at,
-        // The longest wait follows it.
+        // The default `backoff_max` depends on this field.
         backoff_base: task.backoff_base,
         ..v1::TaskSpec::default()
     })?;
@@ -43,10 +40,7 @@ pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, Fault> {
     Ok(told.filter(|(field, value)| *value != usual[field]).collect())
 }
 
-/// The same as a YAML document, without the line that separates it from others.
-///
-/// # Errors
-/// Every wrong field.
+/// Formats a task as a YAML document, without a `---` separator.
 #[cfg(test)]
 pub(crate) fn document(task: &v1::TaskSpec) -> Result<String, Fault> {
     document_of(fields(task)?)
@@ -85,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_says_when_and_what_and_no_default() {
+    fn document_omits_defaults() {
         let spelled_out = v1::TaskSpec {
             name: "report".into(),
             priority: Some(5),
@@ -101,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_written_is_read_back_as_the_same_task() {
+    fn written_task_round_trips() {
         let full = v1::TaskSpec {
             name: "every weekday".into(),
             queue: "night".into(),
@@ -150,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_survives_whatever_it_holds() {
+    fn any_payload_round_trips() {
         let nasty = [
             "",
             " a ",

@@ -1,5 +1,5 @@
-//! `dtask apply`: makes the cluster's tasks what files say. All files are read and checked before anything
-//! is asked; then each task is looked at, and made, changed or left alone.
+//! `dtask apply`: makes the cluster's tasks match a set of files. All files are validated before
+//! the first request. Each task is then fetched, and created, updated or left unchanged.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ use crate::show::{pitfalls, tables};
 use crate::task::delivery::Delivery;
 use crate::task::submit;
 
-/// How many tasks are on their way at a time: what arrives together shares a sync of the log.
+/// The number of tasks applied concurrently. Requests that arrive together share a log sync.
 const AT_ONCE: usize = 16;
 
 /// The name of the difference between the pause of a task and `paused` in its file.
@@ -70,7 +70,7 @@ pub(crate) struct ApplyArgs {
     exit_code: bool,
 }
 
-/// What becomes of a task.
+/// The result of applying one task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Act {
@@ -78,18 +78,18 @@ pub(crate) enum Act {
     Removed,
     Updated,
     Unchanged,
-    /// It runs once and has begun: another spec comes too late.
+    /// A one-off task that has already started, and so cannot be updated.
     Left,
     Failed,
 }
 
-/// One task of the files, and what becomes of it.
+/// The report for one task.
 #[derive(Debug, Serialize)]
 pub(super) struct Row {
     id: String,
     result: Act,
     changes: Vec<Difference>,
-    /// Why it was left or failed.
+    /// The reason for a `Left` or `Failed` result.
     note: String,
     /// Lines for standard error: a new schedule in words, and warnings.
     #[serde(skip)]
@@ -103,11 +103,8 @@ struct Applied {
 }
 
 impl ApplyArgs {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// What is wrong in the files; exit code 1 when some of the tasks could not be applied, or when
-    /// there are changes and that was asked.
+    /// Runs the command. Exits with status 1 if a task could not be applied, or if `--exit-code` is
+    /// set and there are changes.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let none_is_meant = self.yes || self.prune && self.dry_run;
         let mut wanted = files::read::declared(&files::sources(&self.file, none_is_meant)?)?;
@@ -130,18 +127,18 @@ impl ApplyArgs {
             let id = task.spec.id.clone();
             (id, self.apply(client, task).await)
         };
-        // The first one goes alone, and finds a node that answers.
+        // The first task is applied alone, to find a reachable node.
         let first = stream::iter(wanted.next()).then(apply);
         let others = stream::iter(wanted).map(apply).buffered(AT_ONCE);
         let mut rows = pin!(first.chain(others));
         let mut tasks: Vec<Row> = Vec::new();
         let mut away = None;
-        // A reader that has left (`dtask apply … | head`) keeps no task from being applied.
+        // A closed pipe (`dtask apply … | head`) must not stop the remaining tasks.
         let mut said = Ok(());
         while let Some((id, row)) = rows.next().await {
             let row = match row {
                 Ok(row) => row,
-                // Whom nobody answers once, nobody answers the next time.
+                // The remaining requests would fail in the same way.
                 Err(failure) if failure.code == code::UNREACHABLE => {
                     away = Some(failure);
                     break;
@@ -170,11 +167,11 @@ impl ApplyArgs {
         said
     }
 
-    /// Looks at a task and does what is to be done.
+    /// Fetches one task, and creates or updates it as needed.
     async fn apply(&self, client: &Client, task: Declared) -> Result<Row, Failure> {
         let Declared { spec: wanted, paused, notes } = task;
         let held = look(client, &wanted.id).await?;
-        // Files that name no owner take nobody's tasks away.
+        // A file without an owner must not take over a task that has one.
         let owner = self.owner.as_ref().or(Some(&wanted.owner).filter(|owner| owner.is_empty()));
         if let (Some(held), Some(owner)) = (&held, owner)
             && let Some(note) = prune::conflict(held, owner)
@@ -231,7 +228,7 @@ impl ApplyArgs {
         }
         let failed: Vec<_> = of(Act::Failed).map(|row| &*row.id).collect();
         if !failed.is_empty() {
-            // Those that the files no longer name count too.
+            // The total includes pruned tasks.
             let all = all.max(tasks.len());
             let wrong = format!("{} of {all} tasks failed: {}", failed.len(), failed.join(", "));
             return Err(Failure::new(code::TASK_FAILED, wrong));
@@ -243,7 +240,7 @@ impl ApplyArgs {
     }
 }
 
-/// What is to be done so that a task is what its file says.
+/// Decides what to do to make the current task match its file.
 fn plan(
     held: Option<v1::Task>,
     wanted: &v1::TaskSpec,
@@ -254,7 +251,7 @@ fn plan(
     let Some(held) = held else { return row(Act::Created, Vec::new(), String::new()) };
     let mut changes = files::differ::changes(&held, wanted.clone())?;
     let same_spec = changes.is_empty();
-    // A task that has ended has no pause to compare.
+    // A finished task has no pause state to compare.
     if let Some(to) = paused.filter(|to| held.finished_at.is_none() && *to != held.paused.is_some())
     {
         changes.push(Difference { field: PAUSED.to_owned(), from: (!to).into(), to: to.into() });
@@ -298,7 +295,7 @@ fn plan(
     }
 }
 
-/// A task as the cluster has it.
+/// Fetches a task, or returns `None` if it does not exist.
 pub(crate) async fn look(client: &Client, id: &str) -> Result<Option<v1::Task>, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
     let task =
@@ -354,7 +351,7 @@ async fn change(
     Ok(timing)
 }
 
-/// Gives a task a new spec, if it is still the one that was looked at. Sent again it finds its own work.
+/// Replaces a task's spec if its incarnation and revision still equal `seen`. Safe to resend.
 async fn update(
     client: &Client,
     task: v1::TaskSpec,
@@ -372,7 +369,7 @@ async fn update(
     client.call(Repeat::SameId, ask).await
 }
 
-/// What is not known can be asked: by another apply.
+/// Hints that another apply resolves an unknown outcome.
 fn again(failure: Failure) -> Failure {
     if failure.code == code::UNKNOWN { failure.hint("run `dtask apply` again") } else { failure }
 }
@@ -391,7 +388,7 @@ impl Row {
         Self { note, ..Self::new(id, Act::Failed) }
     }
 
-    /// For people: `+` is new, `-` is removed, `~` changes, one line for each value, and `!` needs a look.
+    /// Formats the row as text: `+` created, `-` deleted, `~` one line per change, `!` not applied.
     fn lines(&self) -> String {
         let Self { id, result, changes, note, messages: _ } = self;
         let changes = changes.iter().map(Difference::line);

@@ -37,10 +37,6 @@ pub(crate) struct ExportArgs {
 }
 
 impl ExportArgs {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// An unknown id, a folder that cannot be written, or what the cluster refused.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let tasks = self.tasks(client).await?;
         let exported = tasks.values().map(fields).collect::<Result<Vec<_>, _>>()?;
@@ -69,7 +65,7 @@ impl ExportArgs {
         out::raw(text.as_bytes())
     }
 
-    /// By id, so that two exports of the same tasks are the same text.
+    /// Fetches the tasks to export, sorted by id so that the output is stable.
     async fn tasks(&self, client: &Client) -> Result<BTreeMap<String, v1::Task>, Failure> {
         let mut tasks = BTreeMap::new();
         for id in &self.ids {
@@ -85,11 +81,11 @@ impl ExportArgs {
         if self.all {
             let status = vec![v1::TaskStatus::Pending.into()];
             list(client, v1::ListTasksRequest { status, ..full() }, &mut tasks).await?;
-            // One that waits for a retry is no plan any more.
+            // A pending task that waits for a retry has already started.
             let begun =
                 |task: &v1::Task| task.last_run.as_ref().is_some_and(|run| run.attempts > 0);
             let recurring = |task: &v1::Task| task.every.is_some() || task.cron_expr.is_some();
-            // Nor are steps and notifications anybody's.
+            // Steps and notifications, whose ids contain `~`, are created by the cluster.
             tasks.retain(|id, task| recurring(task) || !begun(task) && !id.contains('~'));
         }
         Ok(tasks)
@@ -106,7 +102,7 @@ fn fields(task: &v1::Task) -> Result<Map<String, Value>, Fault> {
     Ok(fields)
 }
 
-/// Pages that have payloads.
+/// A list request whose pages include payloads.
 fn full() -> v1::ListTasksRequest {
     v1::ListTasksRequest {
         page_size: Some(1_000),
@@ -132,10 +128,10 @@ async fn list(
     }
 }
 
-/// Writes a task's file. Not every system that git serves takes a colon in a name.
+/// Writes one task's file. Colons are escaped, because some file systems do not allow them.
 fn put(folder: &Path, id: &str, text: &str) -> Result<(), Failure> {
     let path = folder.join(format!("{}.yaml", id.replace(':', "%3A").replace('/', "%2F")));
-    // A checkout may have a link of that name, to any file.
+    // Do not follow links: a checkout could contain one that points to any file.
     let how = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW;
     let written = std::fs::create_dir_all(folder).and_then(|()| {
         match rustix::fs::open(&path, how, Mode::from_raw_mode(0o666)) {

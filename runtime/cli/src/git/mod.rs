@@ -1,4 +1,4 @@
-//! Schedules in git: files become tasks, and tasks files (docs/guides/config-as-code.md).
+//! Configuration as code: `dtask apply` and `dtask export` (docs/guides/config-as-code.md).
 
 pub(super) mod apply;
 pub(super) mod export;

@@ -1,5 +1,5 @@
-//! `dtask apply --owner NAME --prune`: whose the tasks of the files are, and what becomes of schedules that
-//! the files no longer name. Nothing of another owner is ever touched.
+//! Task ownership for `dtask apply --owner NAME`, and `--prune`, which deletes the owner's
+//! schedules that are not in the files. Tasks of other owners are never changed.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,7 @@ use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::task::delete;
 
-/// Makes a task of the files the owner's.
-///
-/// # Errors
-/// The file says that it is another one's.
+/// Sets a task's owner. Fails if its file names a different owner.
 pub(super) fn claim(task: &mut v1::TaskSpec, owner: &str) -> Result<(), Failure> {
     if task.owner.is_empty() || task.owner == owner {
         owner.clone_into(&mut task.owner);
@@ -25,7 +22,7 @@ pub(super) fn claim(task: &mut v1::TaskSpec, owner: &str) -> Result<(), Failure>
     Err(Failure::usage(why).hint("apply each owner's files separately"))
 }
 
-/// Why a task that the cluster has is not the owner's to change; one that is nobody's is taken over.
+/// Returns the reason why `owner` may not update a task. Anyone may take over an unowned task.
 pub(super) fn conflict(held: &v1::Task, owner: &str) -> Option<String> {
     let free = held.owner.is_empty() || held.owner == owner;
     (!free).then(|| match owner {
@@ -37,7 +34,8 @@ pub(super) fn conflict(held: &v1::Task, owner: &str) -> Option<String> {
     })
 }
 
-/// Inside a namespace a file may name a task by its whole id; outside, that is another task.
+/// Whether the files contain this task. Within a namespace they may use its qualified id, which
+/// outside the namespace would be a different task.
 async fn is_named(
     client: &Client,
     named: &BTreeSet<String>,
@@ -54,11 +52,8 @@ async fn is_named(
     Ok(false)
 }
 
-/// Removes the owner's schedules that the files do not name, and adds what became of each to `rows`. What
-/// runs once no file has to name: somebody has submitted it.
-///
-/// # Errors
-/// Nobody answers; the others are as they were.
+/// Deletes the owner's schedules that are not in the files, and adds a row for each. One-off tasks
+/// are never pruned. Stops with an error if the cluster is unreachable.
 pub(crate) async fn prune(
     client: &Client,
     owner: &str,
@@ -67,7 +62,7 @@ pub(crate) async fn prune(
     rows: &mut Vec<Row>,
 ) -> Result<(), Failure> {
     for task in schedules_of(client, owner).await? {
-        // In another namespace an owner of the same name is somebody else.
+        // An owner of the same name in another namespace is a different owner.
         if !namespace::of(&task.id).is_empty() || is_named(client, named, &task).await? {
             continue;
         }
@@ -76,7 +71,7 @@ pub(crate) async fn prune(
             rows.push(removed);
             continue;
         }
-        // It may have come to another owner since it was listed, or its id to another task.
+        // Since it was listed, the task may have changed owner or been replaced.
         let still = look(client, &task.id).await?.is_some_and(|it| {
             it.owner == owner && it.incarnation == task.incarnation && it.finished_at.is_none()
         });

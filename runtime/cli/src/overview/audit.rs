@@ -1,4 +1,4 @@
-//! `dtask audit`: who did what.
+//! `dtask audit`, which lists the entries of the audit log.
 
 use clap::Args;
 use dtask_core::client::Repeat;
@@ -51,10 +51,6 @@ pub(crate) struct AuditArgs {
 }
 
 impl AuditArgs {
-    /// Lists it.
-    ///
-    /// # Errors
-    /// Invalid options, or what the cluster refused.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = v1::ListAuditRequest {
             from: runs::moment("from", self.from.as_ref())?,

@@ -1,4 +1,4 @@
-//! `dtask errors`: what fails, error by error.
+//! `dtask errors`, which lists failed attempts grouped by error message.
 
 use clap::Args;
 use dtask_client::api::when;
@@ -40,10 +40,6 @@ pub(crate) struct ErrorsArgs {
 }
 
 impl ErrorsArgs {
-    /// Lists them.
-    ///
-    /// # Errors
-    /// Invalid options, or what the cluster refused.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = v1::ListErrorsRequest {
             from: runs::moment("from", Some(&self.from))?,

@@ -1,4 +1,4 @@
-//! `dtask fires`: what runs next, on the clocks of each schedule.
+//! `dtask fires`, which lists upcoming fire times in each schedule's time zone.
 
 use clap::Args;
 use dtask_client::api::when;
@@ -52,10 +52,6 @@ pub(crate) struct FiresArgs {
 }
 
 impl FiresArgs {
-    /// Lists them.
-    ///
-    /// # Errors
-    /// Invalid options, or what the cluster refused.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let (from, to) =
             (runs::moment("from", self.from.as_ref())?, runs::moment("to", self.to.as_ref())?);
@@ -88,7 +84,7 @@ impl FiresArgs {
     }
 }
 
-/// Shows the stretches in which something fires.
+/// Prints the number of fire times in each interval that has any.
 async fn count(client: &Client, out: &Out, request: v1::CountFiresRequest) -> Result<(), Failure> {
     let counted =
         client.call(Repeat::Read, async |mut to| to.overview.count_fires(request).await).await?;
@@ -114,7 +110,7 @@ fn fires(fires: &[v1::Fire], now: Timestamp) -> String {
     table(["DUE", "LOCAL TIME", "TASK", "DST"], rows)
 }
 
-/// What a change of the clocks makes of a fire time.
+/// Describes how a daylight saving change affects a fire time.
 fn clocks(fire: &v1::Fire) -> String {
     let minute = |local: &str| local.get(11..16).unwrap_or(local).to_owned();
     let (shown, named) = (minute(&fire.local), fire.named.as_deref().map(minute));
@@ -135,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nights_on_which_clocks_change_are_told_in_words() {
+    fn dst_changes_are_described() {
         let fire = |mark: FireMark, local: &str| v1::Fire {
             local: local.to_owned(),
             abbreviation: "CEST".to_owned(),

@@ -1,4 +1,5 @@
-//! `dtask runs`: what ended badly lately, over all schedules; with ids, how their latest runs went.
+//! `dtask runs`, which lists the recent unsuccessful runs of all schedules, or the latest runs of
+//! the given tasks.
 
 use clap::Args;
 use dtask_core::client::Repeat;
@@ -50,10 +51,6 @@ pub(crate) struct RunsArgs {
 }
 
 impl RunsArgs {
-    /// Lists them.
-    ///
-    /// # Errors
-    /// Invalid options, or what the cluster refused.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         if !self.tasks.is_empty() {
             return self.latest(client, out).await;
@@ -98,7 +95,7 @@ fn shown<'a>(runs: impl IntoIterator<Item = &'a v1::Run>) -> String {
     table(HEADER, runs.into_iter().map(row))
 }
 
-/// The same table, with the name, type and queue of each task.
+/// Like [`run_table`], with the name, type and queue of each task.
 fn labelled(runs: &[v1::Run]) -> String {
     let rows = runs.iter().map(|run| {
         let name = attempts::own_name(&run.task_id, run.task_name());

@@ -1,4 +1,4 @@
-//! Questions over all tasks.
+//! The commands that report on all tasks of a cluster.
 
 pub(super) mod audit;
 pub(super) mod errors;

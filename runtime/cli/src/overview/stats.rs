@@ -1,4 +1,4 @@
-//! `dtask stats`: counts, waits and durations over time.
+//! `dtask stats`, which shows attempt counts, wait times and durations for each time interval.
 
 use clap::Args;
 use dtask_core::client::Repeat;
@@ -44,10 +44,6 @@ pub(crate) struct StatsArgs {
 }
 
 impl StatsArgs {
-    /// Shows them.
-    ///
-    /// # Errors
-    /// Invalid options, or what the cluster refused.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let by = self.by.iter().map(|word| options::word::<v1::StatsBy>("by", Some(word)));
         let step = i64::try_from(parse_duration_ms("step", &self.step)?).unwrap_or(i64::MAX);

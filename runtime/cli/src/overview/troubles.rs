@@ -1,4 +1,4 @@
-//! `dtask troubles`: what a person should look at.
+//! `dtask troubles`, which lists the problems that need an operator's attention.
 
 use clap::Args;
 use dtask_core::client::Repeat;
@@ -19,10 +19,7 @@ use crate::show::{attempts, tables, times};
 pub(crate) struct TroublesArgs {}
 
 impl TroublesArgs {
-    /// Lists them.
-    ///
-    /// # Errors
-    /// There are some, which the table has told; or nobody answers.
+    /// Prints the problems. Exits with status 4 if there are any.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let request = v1::ListTroublesRequest {};
         let told = client

@@ -1,4 +1,4 @@
-//! `dtask bench`: its options; the load generator is `dtask_server::bench`.
+//! The options of `dtask bench`. The load generator is in `dtask_server::bench`.
 
 use std::path::PathBuf;
 
@@ -114,15 +114,11 @@ pub(crate) struct BenchArgs {
 }
 
 impl BenchArgs {
-    /// Whether it starts a cluster of its own.
     pub(crate) const fn is_local(&self) -> bool {
         self.local.is_some()
     }
 
-    /// Runs the load and prints its figures.
-    ///
-    /// # Errors
-    /// The cluster could not be reached or did not keep up.
+    /// Runs the benchmark and prints the results.
     pub(crate) async fn run(
         &self,
         servers: &[String],

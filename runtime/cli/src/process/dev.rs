@@ -1,4 +1,4 @@
-//! `dtask dev`: its options, and the life of its process.
+//! `dtask dev`, which runs a local development cluster in one process.
 
 use std::path::PathBuf;
 
@@ -86,10 +86,8 @@ pub(crate) struct DevArgs {
 }
 
 impl DevArgs {
-    /// Runs until a signal asks it to stop. `matches` tells whether an address was asked for.
-    ///
-    /// # Errors
-    /// Why it did not start, or why a node ended by itself.
+    /// Runs the cluster until a signal stops it. `matches` tells default addresses, which may move
+    /// to a free port, from explicit ones.
     pub(crate) fn run(self, matches: Option<&ArgMatches>) -> Result<(), Failure> {
         check_listen("--grpc", &self.grpc, self.insecure)?;
         check_listen("--http", &self.http, self.insecure)?;

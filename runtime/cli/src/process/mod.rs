@@ -1,4 +1,4 @@
-//! The verbs, each of which starts a process that stays.
+//! The commands that start long-running processes.
 
 pub(super) mod bench;
 pub(super) mod dev;

@@ -1,4 +1,4 @@
-//! `dtask serve`: its options, and a node's life as a process.
+//! `dtask serve`, which runs a scheduler node, and helpers for the other long-running commands.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -193,10 +193,7 @@ pub(crate) struct ServeArgs {
 }
 
 impl ServeArgs {
-    /// Runs until a signal asks it to stop.
-    ///
-    /// # Errors
-    /// Why it did not start, or ended by itself.
+    /// Runs the node until a signal stops it.
     pub(crate) fn run(self, proof: Option<Proof>) -> Result<(), Failure> {
         log::start(&self.log)?;
         write_privately();
@@ -216,7 +213,7 @@ impl ServeArgs {
 
     fn config(self, proof: Option<Proof>) -> Result<ServeConfig, Failure> {
         let id = self.id.or(self.id_from_pod);
-        // A directory that was used says who the node is.
+        // An existing data directory already records the node's id and peers.
         let is_known = !self.join.is_empty() || serve::is_known(&self.data);
         if !is_known && (id.is_none() || self.peer.is_empty()) {
             let lacks = if id.is_none() { "--id N" } else { "--peer ID=HOST:PORT" };
@@ -251,18 +248,16 @@ impl ServeArgs {
     }
 }
 
-/// Payloads are in whatever a data directory holds.
+/// Makes new files private to the user, because a data directory contains task payloads.
 pub(crate) fn write_privately() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
-/// What resolves when the process is asked to stop.
+/// A future that resolves when the process is asked to stop.
 pub(crate) type Shutdown = Pin<Box<dyn Future<Output = ()>>>;
 
-/// Runs a process's life: the first signal asks it to stop, a second one does not wait.
-///
-/// # Errors
-/// Why it did not start, or ended by itself.
+/// Runs a server to completion. The first signal starts a graceful shutdown, and a second one exits
+/// immediately.
 pub(crate) fn until_signalled<F: Future<Output = Result<(), ServeError>>>(
     life: impl FnOnce(Shutdown) -> F,
 ) -> Result<(), Failure> {
@@ -288,7 +283,8 @@ pub(crate) fn until_signalled<F: Future<Output = Result<(), ServeError>>>(
     .map_err(not_started)?
 }
 
-/// The system refuses what any process needs: a thread, a pipe, a signal. A restart may help.
+/// The failure for an OS error at startup, such as no thread, pipe or signal handler. A restart may
+/// help.
 pub(crate) fn not_started(error: std::io::Error) -> Failure {
     failure(ServeError::Start(error))
 }
@@ -304,7 +300,7 @@ fn id_of_pod(name: &str) -> Result<u64, &'static str> {
     id.ok_or("expected the name of a StatefulSet pod, which ends with its ordinal, such as dtask-0")
 }
 
-/// `ID=HOST:PORT`.
+/// Parses a `--peer` value of the form `ID=HOST:PORT`.
 fn peer(text: &str) -> Result<(NodeId, String), Failure> {
     let parts = text.split_once('=').and_then(|(id, address)| Some((id.parse().ok()?, address)));
     match parts {
@@ -314,7 +310,7 @@ fn peer(text: &str) -> Result<(NodeId, String), Failure> {
     }
 }
 
-/// What `--history-file` or `--history` says.
+/// Reads the history database setting from `--history-file` or `--history`.
 pub(crate) fn history_of(file: Option<&Path>, url: Option<&str>) -> Result<HistoryChoice, Failure> {
     match (file, url) {
         (Some(path), _) => history("--history-file", &read_url(path)?),
@@ -335,7 +331,7 @@ fn history(option: &str, url: &str) -> Result<HistoryChoice, Failure> {
     match url.split_once(':') {
         Some(("sqlite", path)) if !path.is_empty() => Ok(HistoryChoice::Sqlite(path.into())),
         None if url == "none" => Ok(HistoryChoice::None),
-        // A URL of another kind may hold a password: it is not repeated.
+        // The error does not repeat the URL, which may hold a password.
         Some((scheme, _)) if !scheme.contains('=') => {
             Err(Failure::usage(format!("{option}: unsupported database scheme `{scheme}:`"))
                 .hint(hint))
@@ -347,20 +343,14 @@ fn history(option: &str, url: &str) -> Result<HistoryChoice, Failure> {
 /// The size limit of a file that holds one URL or secret.
 pub(super) const SECRET_FILE_BYTES_MAX: usize = 1 << 20;
 
-/// The URL of a history database in a file.
-///
-/// # Errors
-/// The file cannot be read.
+/// Reads the URL of a history database from a file.
 pub(crate) fn read_url(path: &Path) -> Result<String, Failure> {
     let text = crate::files::input::read_text_up_to(path, SECRET_FILE_BYTES_MAX)
         .map_err(|why| Failure::usage(format!("--history-file: {why}")))?;
     Ok(text.trim().to_owned())
 }
 
-/// Refuses an address that is none, and shows how it is written; `port` is the usual one there.
-///
-/// # Errors
-/// Names the option.
+/// Checks that an address has the form `HOST:PORT`. The hint suggests `port` as the port.
 pub(crate) fn check_address(option: &str, given: &str, port: u16) -> Result<(), Failure> {
     if address::is_one(given) {
         return Ok(());
@@ -370,10 +360,7 @@ pub(crate) fn check_address(option: &str, given: &str, port: u16) -> Result<(), 
         .hint(format!("use HOST:PORT, such as {meant}")))
 }
 
-/// Refuses an address that is none, or that others reach unless they may (`far`).
-///
-/// # Errors
-/// Names the option.
+/// Checks a listen address. It must be a loopback address unless `allow_remote` is set.
 pub(crate) fn check_listen(option: &str, address: &str, far: bool) -> Result<(), Failure> {
     check_address(option, address, if option == "--http" { HTTP } else { GRPC })?;
     let host = address.rsplit_once(':').map_or("", |(host, _)| host);

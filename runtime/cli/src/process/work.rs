@@ -1,4 +1,4 @@
-//! `dtask work`: its options, and a worker's life as a process.
+//! `dtask work`, which runs a worker.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -157,10 +157,7 @@ impl GraceOptions {
 }
 
 impl WorkArgs {
-    /// Works until a signal asks it to stop, then drains; a second signal does not wait.
-    ///
-    /// # Errors
-    /// Options that make no sense; a cluster that refuses this worker.
+    /// Runs the worker until a signal starts a drain. A second signal exits immediately.
     pub(crate) fn run(
         &self,
         servers: &[String],
@@ -168,7 +165,7 @@ impl WorkArgs {
         access: Option<PathBuf>,
     ) -> Result<(), Failure> {
         let config = self.config(servers, client, access)?;
-        // What ends in this process takes no file.
+        // Only handlers that start a process need file descriptors.
         let commands = if self.starts_commands() { self.slots } else { 0 };
         check_files(commands, dtask_client::files::raise())?;
         log::start(&self.log)?;
@@ -198,10 +195,8 @@ impl WorkArgs {
         .map_err(not_started)?
     }
 
-    /// Upholds P11.7: else whoever may submit a command would be an administrator.
-    ///
-    /// # Errors
-    /// It starts commands, and its user has a key or an admin socket within reach.
+    /// Refuses to run commands if this user can open a cluster key or an admin socket. Otherwise
+    /// anyone who can submit a command would be an administrator (P11.7).
     pub(crate) fn check_user(&self, within_reach: Option<PathBuf>) -> Result<(), Failure> {
         let Some(path) = within_reach.filter(|_| self.starts_commands()) else { return Ok(()) };
         let why = "this worker's user can open this key or admin socket, so any task's command \
@@ -251,7 +246,7 @@ impl WorkArgs {
             instance: dtask_worker::random_instance(),
             lease,
             servers: servers.to_vec(),
-            // Its watchdog may stand in another folder.
+            // The watchdog may have a different working directory.
             access: access.map(|path| std::path::absolute(&path).unwrap_or(path)),
         };
         let mut handlers = Handlers::new()
@@ -312,17 +307,18 @@ fn ended_of(ended: Result<dtask_worker::Drained, WorkError>) -> Result<(), Failu
     }
 }
 
-/// The machine's name.
 fn host_name() -> String {
     dtask_client::platform::host_name().unwrap_or_else(|| "worker".to_owned())
 }
 
-/// What a worker's own connections and logs take.
+/// The file descriptors reserved for the worker's own connections and logs.
 const FILES_OWN: usize = 32;
-/// What an attempt may take while its command starts: pipes on both sides, and the null device.
+/// The file descriptors that an attempt needs while its command starts: both ends of its pipes, and
+/// `/dev/null`.
 const FILES_OF_A_SLOT: usize = 8;
 
-/// A worker that cannot start what it takes would fail one task after the other.
+/// Checks the open file limit up front, or the worker would fail every task that it could not
+/// start.
 fn check_files(slots: u32, files: usize) -> Result<(), Failure> {
     let fit = files.saturating_sub(FILES_OWN) / FILES_OF_A_SLOT;
     if slots as usize <= fit {

@@ -6,10 +6,9 @@ use dtask_server::convert::why;
 use super::out::table;
 use super::tables::{name, took, when};
 
-/// Items that one cell lists.
+/// The most items that one table cell lists.
 const LISTED_MAX: usize = 3;
 
-/// Attempts.
 pub(crate) fn executions(executions: &[v1::Execution]) -> String {
     let rows = executions.iter().map(|execution| {
         [

@@ -1,4 +1,4 @@
-//! What commands print.
+//! Formats and prints the output of commands.
 
 pub(super) mod attempts;
 mod others;

@@ -1,5 +1,5 @@
-//! What a task says that `task get` has no line of its own for: taken from the schema, so that a new
-//! field is shown before anybody thinks of it.
+//! Formats the task fields for which `dtask task get` has no dedicated line. The list comes from
+//! the schema, so new fields appear automatically.
 
 use dtask_client::api::fields;
 use dtask_proto::v1;
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::tables::Named;
 
-/// The fields that `task get` gives a line of its own, or a part of one.
+/// The fields that have dedicated formatting.
 const DEFINED: [&str; 22] = [
     "id",
     "name",
@@ -33,7 +33,7 @@ const DEFINED: [&str; 22] = [
     "payload",
 ];
 
-/// All others, as the API has them.
+/// The remaining fields, with their values as the API returns them.
 pub(crate) fn others(task: &v1::Task) -> impl Iterator<Item = Named> {
     let mut told = serde_json::to_value(task).unwrap_or_default();
     told["steps"] = match task.steps.len() {
@@ -44,7 +44,8 @@ pub(crate) fn others(task: &v1::Task) -> impl Iterator<Item = Named> {
     others.map(move |name| (name.replace('_', " ").into(), plainly(&told[name])))
 }
 
-/// A value of JSON without its signs: `a=1,b=2`. `None` when it says nothing.
+/// Formats a JSON value without quotes or brackets, as in `a=1,b=2`. Returns `None` for an empty
+/// value.
 fn plainly(value: &Value) -> Option<String> {
     let text = match value {
         Value::Null | Value::Bool(false) => return None,

@@ -1,4 +1,4 @@
-//! What a command prints: a table for people, JSON or YAML for scripts.
+//! Writes command output as a table, JSON or YAML, and notes to standard error.
 
 use std::io::{self, Write as _};
 
@@ -21,22 +21,18 @@ pub(crate) enum Format {
     Yaml,
 }
 
-/// Where and how a command prints.
+/// Prints results to standard output in the selected format.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Out {
     format: Format,
 }
 
 impl Out {
-    /// Prints to standard output.
     pub(crate) const fn new(format: Format) -> Self {
         Self { format }
     }
 
-    /// Prints a value: as `table` shows it, or as it is.
-    ///
-    /// # Errors
-    /// Standard output is closed or full.
+    /// Prints a value, using `table` for the table format and serde for the others.
     pub(crate) fn show<T: Serialize>(
         &self,
         value: &T,
@@ -50,16 +46,12 @@ impl Out {
         }
     }
 
-    /// Whether people read it.
     pub(crate) fn is_table(&self) -> bool {
         self.format == Format::Table
     }
 }
 
-/// Writes a line; nothing when it is empty.
-///
-/// # Errors
-/// Standard output is closed or full.
+/// Writes a line to standard output, unless it is empty.
 pub(crate) fn text(line: &str) -> Result<(), Failure> {
     if line.is_empty() {
         return Ok(());
@@ -67,18 +59,16 @@ pub(crate) fn text(line: &str) -> Result<(), Failure> {
     raw(format!("{line}\n").as_bytes())
 }
 
-/// Writes bytes as they are.
-///
-/// # Errors
-/// Standard output is closed or full.
+/// Writes bytes to standard output unchanged.
 pub(crate) fn raw(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(Failure::output)
 }
 
-/// By way of JSON: a payload's raw text is a notion of serde_json alone.
+/// Converts through JSON, because only serde_json can serialize a payload's raw text.
 fn yaml(json: &str) -> Result<String, Failure> {
-    // A payload may hold a number or a character that nothing here has room for; JSON is YAML too.
+    // A payload may hold a number or character that `Value` cannot represent. JSON is valid YAML
+    // too.
     let Ok(value) = serde_json::from_str::<serde_json::Value>(json) else { return Ok(json.into()) };
     super::yaml::to_string(value).map_err(unwritable)
 }
@@ -87,11 +77,8 @@ fn unwritable(error: impl std::error::Error + Send + Sync + 'static) -> Failure 
     Failure::output(io::Error::other(error))
 }
 
-/// Writes bytes as they are, to standard error or output, on a thread of their own: a terminal or a
-/// pipe may take nothing for hours, and meanwhile signals and nodes are to be answered.
-///
-/// # Errors
-/// It is closed or full.
+/// Writes bytes to standard error or output on a blocking thread. A terminal or pipe may block for
+/// hours, and signals and connections must be served meanwhile.
 pub(crate) async fn raw_apart(stderr: bool, bytes: Bytes) -> Result<(), Failure> {
     let written = tokio::task::spawn_blocking(move || {
         if stderr {
@@ -104,8 +91,7 @@ pub(crate) async fn raw_apart(stderr: bool, bytes: Bytes) -> Result<(), Failure>
     written.await.map_err(io::Error::other).flatten().map_err(Failure::output)
 }
 
-/// Says something about the command's progress, to standard error. It is for people: when it
-/// cannot be written, the command goes on.
+/// Writes a line to standard error, ignoring write errors.
 pub(crate) fn note(line: &str) {
     let _ = writeln!(io::stderr().lock(), "{}", tame(line));
 }
@@ -116,7 +102,7 @@ pub(crate) fn counted(count: impl ToString, noun: &str) -> String {
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
-/// Rows under a header, without lines, as scripts and eyes like them.
+/// Formats a table without borders.
 pub(crate) fn table<const N: usize>(
     header: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
@@ -129,7 +115,7 @@ pub(crate) fn table<const N: usize>(
     lines(&table)
 }
 
-/// Names and values, one a line; values that are absent are left out.
+/// Formats one name and value per line, omitting absent values.
 pub(crate) fn facts<N: ToString>(facts: impl IntoIterator<Item = (N, Option<String>)>) -> String {
     let mut table = plain();
     for (name, value) in facts {
@@ -140,7 +126,7 @@ pub(crate) fn facts<N: ToString>(facts: impl IntoIterator<Item = (N, Option<Stri
     lines(&table)
 }
 
-/// Workers and callers choose texts: none of them steers the terminal.
+/// Replaces control characters, so that text from workers and clients cannot control the terminal.
 pub(crate) fn tame(text: &str) -> String {
     text.replace(|c: char| c.is_control() && !matches!(c, '\n' | '\t'), "\u{fffd}")
 }
@@ -156,7 +142,7 @@ fn plain() -> Table {
 }
 
 fn lines(table: &Table) -> String {
-    // Cells are padded on both sides; people copy lines from the left.
+    // Remove the padding at both ends of each line, so that lines can be copied cleanly.
     let lines: Vec<_> = table.lines().map(|line| line.trim_end().to_owned()).collect();
     let indent = lines.iter().all(|line| line.is_empty() || line.starts_with(' '));
     lines
@@ -171,14 +157,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_columns_without_lines() {
+    fn table_has_no_borders() {
         let rows = [["a".to_owned(), "running".to_owned()], ["long-id".into(), "ready".into()]];
         let expected = "ID       STATUS\na        running\nlong-id  ready";
         assert_eq!(table(["ID", "STATUS"], rows), expected);
     }
 
     #[test]
-    fn absent_facts_are_left_out() {
+    fn absent_values_are_omitted() {
         let shown =
             facts([("id", Some("a".to_owned())), ("at", None), ("queue", Some("q".into()))]);
         assert_eq!(shown, "id     a\nqueue  q");

@@ -1,4 +1,4 @@
-//! What people see of tasks, runs, executions, workers and the cluster.
+//! The human-readable views of tasks, runs, attempts and the cluster.
 
 use std::borrow::Cow;
 
@@ -12,7 +12,6 @@ use super::out::{counted, facts, table};
 use super::{others, times};
 use crate::task::update::Edited;
 
-/// Many tasks, as they stand at `now`.
 pub(crate) fn tasks(tasks: &[v1::Task], now: Timestamp) -> String {
     let rows = tasks.iter().map(|task| {
         [
@@ -28,14 +27,14 @@ pub(crate) fn tasks(tasks: &[v1::Task], now: Timestamp) -> String {
     table(["ID", "NAME", "TYPE", "STATUS", "SCHEDULE", "LAST RUN", "NEXT RUN"], rows)
 }
 
-/// What keeps a run from starting whose moment has come.
+/// The wait reason of a run that is due but has not started.
 fn kept(task: &v1::Task) -> Option<String> {
     let by_time = [v1::WaitCode::NotDue, v1::WaitCode::PausedTask];
     let wait = task.wait.as_ref().filter(|wait| !by_time.contains(&wait.code()))?;
     Some(format!("waiting: {}", wait.message))
 }
 
-/// Why a task waits, and its place in line if others are before it.
+/// A task's wait reason, with its queue position if it is not first.
 pub(crate) fn waits(wait: &v1::Wait) -> String {
     match wait.position {
         Some(place) if place > 1 => format!("{}; queue position {place}", wait.message),
@@ -43,7 +42,7 @@ pub(crate) fn waits(wait: &v1::Wait) -> String {
     }
 }
 
-/// How the latest run that has begun went: `failed 6h ago, 3 in a row`.
+/// Summarizes the latest run, as in `failed 6h ago, 3 failed in a row`.
 fn lately(task: &v1::Task, now: Timestamp) -> String {
     let Some(run) = task.last_run.as_ref().filter(|run| run.attempts > 0 || ended(run)) else {
         return String::new();
@@ -77,7 +76,7 @@ fn ended(run: &v1::Run) -> bool {
     }
 }
 
-/// `in 17h, 2026-03-17 02:30:00 CET`, or since when there is none.
+/// The next run, as in `in 17h, 2026-03-17 02:30:00 CET`, or the pause that prevents it.
 fn next(task: &v1::Task, now: Timestamp) -> String {
     if let Some(pause) = &task.paused {
         let since = times::distance(now, pause.since);
@@ -90,7 +89,6 @@ fn next(task: &v1::Task, now: Timestamp) -> String {
     task.next_run_at.map(at).unwrap_or_default()
 }
 
-/// One task, with every effective value.
 pub(crate) fn task(task: &v1::Task) -> String {
     let waits = task.wait.as_ref().map(|wait| {
         let until = wait.until.map(|at| format!(", until {}", when(Some(at)))).unwrap_or_default();
@@ -123,7 +121,7 @@ pub(crate) fn task(task: &v1::Task) -> String {
     facts(stands.map(named).into_iter().chain(defined(task)).chain(went.map(named)))
 }
 
-/// What differs between a task and its edited self.
+/// Lists the settings that differ between two versions of a task.
 pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<Edited> {
     let told = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
     let both = defined(before).into_iter().zip(defined(after));
@@ -138,7 +136,7 @@ pub(crate) fn changes(before: &v1::Task, after: &v1::Task) -> Vec<Edited> {
         .collect()
 }
 
-/// `schedule  at 02:30 (Europe/Paris) → at 04:00 (Europe/Paris)`.
+/// Formats changes, as in `schedule  at 02:30 (Europe/Paris) → at 04:00 (Europe/Paris)`.
 pub(crate) fn changed(changes: &[Edited]) -> String {
     if changes.is_empty() {
         return "no changes: the task already has these values".to_owned();
@@ -152,7 +150,7 @@ pub(crate) fn changed(changes: &[Edited]) -> String {
     facts(changes.iter().map(|change| (&change.what, Some(told(change)))))
 }
 
-/// Whether something stands still, and why.
+/// Says whether `what` is paused, and why.
 pub(crate) fn held(what: &str, paused: Option<&v1::Pause>) -> String {
     match paused {
         Some(pause) => format!("{what} is paused{}", noted(pause)),
@@ -160,7 +158,6 @@ pub(crate) fn held(what: &str, paused: Option<&v1::Pause>) -> String {
     }
 }
 
-/// What a schedule makes up for.
 pub(crate) fn backfilled(task: &v1::Task) -> String {
     match &task.backfill {
         Some(backfill) => {
@@ -171,13 +168,12 @@ pub(crate) fn backfilled(task: &v1::Task) -> String {
     }
 }
 
-/// `12 fire times, from 2026-03-01T02:30:00Z to 2026-03-12T02:30:00Z`.
 pub(crate) fn past_fires(backfill: &v1::Backfill) -> String {
     let (first, last) = (when(Some(backfill.next_run_at)), when(backfill.last_run_at));
     match backfill.fires {
         Some(1) => format!("1 fire time, at {first}"),
         Some(count) => format!("{count} fire times, from {first} to {last}"),
-        // A repeat is answered by how far the first has come.
+        // The reply to a repeated request has the backfill's progress but no count.
         None => format!("fire times from {first} to {}", when(Some(backfill.to))),
     }
 }
@@ -187,14 +183,13 @@ fn stretch(backfill: &v1::Backfill) -> String {
     format!("from {next} to {to}, {} at a time", backfill.parallel)
 }
 
-/// Whether a task stands still, or its next run.
+/// Says whether a task is paused, and its next run if it is not.
 pub(crate) fn goes_on(task: &v1::Task, now: Timestamp) -> String {
     let next = Some(next(task, now)).filter(|next| !next.is_empty() && task.paused.is_none());
     let next = next.map(|next| format!("; next run {next}")).unwrap_or_default();
     format!("{}{next}", held(&task.id, task.paused.as_ref()))
 }
 
-/// `since 2026-12-22T17:00:00Z: holidays`.
 pub(crate) fn pause(pause: &v1::Pause) -> String {
     format!("since {}{}", when(Some(pause.since)), noted(pause))
 }
@@ -203,7 +198,7 @@ fn noted(pause: &v1::Pause) -> String {
     if pause.note.is_empty() { String::new() } else { format!(": {}", pause.note) }
 }
 
-/// What a task's spec says, with every default.
+/// The settings of a task, including defaults.
 fn defined(task: &v1::Task) -> Vec<Named> {
     let recurring = task.every.is_some() || task.cron_expr.is_some();
     let only = |text: String| Some(text).filter(|text| recurring && !text.is_empty());
@@ -234,14 +229,14 @@ fn defined(task: &v1::Task) -> Vec<Named> {
     lines.map(named).into_iter().chain(others::others(task)).collect()
 }
 
-/// A value under the name that people see.
+/// A label and its value, if it has one.
 pub(crate) type Named = (Cow<'static, str>, Option<String>);
 
 fn named((name, value): (&'static str, Option<String>)) -> Named {
     (Cow::Borrowed(name), value)
 }
 
-/// The runs of a task, with their fire times on the clocks of `zone` too.
+/// A table of runs, with fire times also shown in `zone`.
 pub(crate) fn runs(runs: &[v1::Run], zone: &str) -> String {
     let rows = runs.iter().map(|run| {
         [
@@ -274,7 +269,6 @@ pub(crate) fn runs(runs: &[v1::Run], zone: &str) -> String {
     )
 }
 
-/// One attempt.
 pub(crate) fn execution(execution: &v1::Execution) -> String {
     facts([
         ("id", Some(execution.id.to_string())),
@@ -301,7 +295,6 @@ pub(crate) fn execution(execution: &v1::Execution) -> String {
     ])
 }
 
-/// The cluster.
 pub(crate) fn cluster(cluster: &v1::Cluster) -> String {
     let leader = cluster.leader.map_or_else(|| "none".to_owned(), |id| format!("node {id}"));
     let summary = facts([
@@ -342,7 +335,7 @@ pub(crate) fn cluster(cluster: &v1::Cluster) -> String {
     format!("{summary}\n\n{nodes}{}", troubles.collect::<String>())
 }
 
-/// How many changes wait, and for how long if that is worth a word.
+/// The size of the history backlog, and its age if that is at least a second.
 fn history_lag(cluster: &v1::Cluster) -> String {
     let changes = counted(cluster.history_lag, "change");
     match cluster.history_age / 1_000 {
@@ -368,7 +361,6 @@ fn level(cluster: &v1::Cluster) -> String {
     format!("{} ({cause} node {})", cluster.level, older.join(", "))
 }
 
-/// A status in the word of docs/reference/task.md.
 pub(crate) fn status(status: TaskStatus) -> String {
     name::<TaskStatus>(status.into())
 }
@@ -392,7 +384,7 @@ fn schedule(task: &v1::Task) -> String {
     }
 }
 
-/// `at 02:30, on Monday through Friday`. An expression that only a newer node knows stays as it is.
+/// Describes a cron expression in English. One that only a newer node understands is left as it is.
 pub(super) fn in_words(expr: &str) -> String {
     let Ok(sentence) = explain(expr) else { return expr.to_owned() };
     let sentence = sentence.trim_end_matches('.');
@@ -405,7 +397,7 @@ fn last_run(run: &v1::Run) -> String {
     format!("{} {}{reason}", run.run, name::<TaskStatus>(run.status))
 }
 
-/// A moment to the second; nothing when there is none.
+/// Formats a time to the second, or `None` as an empty string.
 pub(crate) fn when(micros: Option<i64>) -> String {
     let to_the_second = |micros: i64| micros.saturating_sub(micros.rem_euclid(1_000_000));
     micros.map(|micros| moment::format(to_the_second(micros))).unwrap_or_default()
@@ -439,7 +431,7 @@ mod tests {
     const HOUR: i64 = 3_600_000_000;
 
     #[test]
-    fn a_list_tells_the_schedule_the_last_run_and_the_next() {
+    fn list_shows_schedule_last_run_and_next_run() {
         let run = v1::Run {
             status: TaskStatus::Failed.into(),
             attempts: 4,
@@ -462,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_says_why_it_waits_and_behind_how_many() {
+    fn wait_reason_includes_queue_position() {
         let wait = v1::Wait {
             code: v1::WaitCode::NoFreeSlot.into(),
             message: "all are busy".into(),

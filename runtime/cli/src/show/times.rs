@@ -1,19 +1,19 @@
-//! Moments as people read them: how long ago or in how long, and on the clocks of a schedule's zone.
+//! Formats times relative to now, or in a schedule's time zone.
 
 use dtask_core::time::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-/// Spans up to twice a unit are told in the smaller one: 90s, 47h.
+/// A duration below twice a unit uses the next smaller unit: 90s, 47h.
 const UNITS: [(&str, i64); 4] = [("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)];
 
-/// A span to one unit: `90s`, `17h`, `3d`.
+/// Formats a duration with one unit: `90s`, `17h`, `3d`.
 pub(crate) fn span(micros: i64) -> String {
     let seconds = micros.max(0) / 1_000_000;
     let unit = UNITS.iter().find(|(_, size)| seconds >= 2 * size).unwrap_or(&("s", 1));
     format!("{}{}", seconds / unit.1, unit.0)
 }
 
-/// `6h ago`, or `in 17h`.
+/// Formats a time relative to `now`: `6h ago` or `in 17h`.
 pub(crate) fn distance(now: Timestamp, micros: i64) -> String {
     let ahead = micros.saturating_sub(now.as_micros());
     if ahead > 0 {
@@ -23,8 +23,7 @@ pub(crate) fn distance(now: Timestamp, micros: i64) -> String {
     }
 }
 
-/// `2026-03-17 02:30:00 CET`, on the clocks of a zone. Empty when the tables of this program do not
-/// have it.
+/// Formats a time in a zone, as in `2026-03-17 02:30:00 CET`. Empty if this build lacks the zone.
 pub(crate) fn local(micros: i64, zone: &str) -> String {
     let stamp = jiff::Timestamp::from_microsecond(micros).ok();
     let shown = stamp.zip(find(zone)).map(|(stamp, zone)| {
@@ -42,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_distance_is_told_in_one_unit() {
+    fn relative_time_uses_one_unit() {
         let now = Timestamp::from_seconds(1_000_000);
         let at = |seconds: i64| (1_000_000 + seconds) * 1_000_000;
         for (seconds, told) in [
@@ -58,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_shown_on_the_clocks_of_its_zone() {
+    fn time_is_shown_in_its_zone() {
         let nine = 1_767_603_600_000_000;
         assert_eq!(local(nine, "Europe/Paris"), "2026-01-05 10:00:00 CET");
         assert_eq!(local(nine, "Nowhere/Land"), "");

@@ -1,5 +1,5 @@
-//! The reader that a command's output waits for: every byte once and in order, stdout to stdout and
-//! stderr to stderr, whatever node it has to turn to (P7.9).
+//! Reads an attached command's output with flow control: every byte once and in order, keeping
+//! stdout and stderr apart, even across a change of node (P7.9).
 
 use std::sync::{Mutex, PoisonError};
 
@@ -13,10 +13,7 @@ use crate::client::Client;
 use crate::fail::Failure;
 use crate::show::out;
 
-/// Prints one stream from `place` on; `missing` grows by what is lost.
-///
-/// # Errors
-/// What the cluster refused; standard output is closed.
+/// Prints one stream from `cursor` on, and adds the number of lost bytes to `missing`.
 pub(crate) async fn read(
     client: &Client,
     id: &str,
@@ -28,7 +25,7 @@ pub(crate) async fn read(
         execution_id: place.execution,
         offset: place.offset,
     };
-    // How far everything is printed; of each sending of the call its own.
+    // The offset printed so far. Each retry of the call gets a new channel.
     let printed = Mutex::new(watch::Sender::new(place.offset));
     let mut pieces = client
         .call_with_wait(FOLLOW_MAX, Repeat::Read, async |mut to| {
@@ -51,7 +48,7 @@ pub(crate) async fn read(
             *place = Place { execution: Some(piece.execution_id), offset: 0 };
         }
         *missing += piece.offset.saturating_sub(place.offset);
-        // What an earlier stream has brought is not printed again.
+        // Skip the bytes that an earlier stream delivered.
         let known = place.offset.saturating_sub(piece.offset);
         let known = usize::try_from(known).unwrap_or(usize::MAX).min(piece.data.len());
         place.offset = place.offset.max(piece.offset + piece.data.len() as u64);
@@ -65,8 +62,8 @@ pub(crate) async fn read(
     }
 }
 
-/// What the reader says: what it wants, then each time how far it has come. Of several words that were
-/// not sent yet only the last counts.
+/// The request stream: `first`, then an acknowledgement of each printed offset. Unsent
+/// acknowledgements are coalesced.
 fn says(
     first: v1::AttachLogsRequest,
     progress: watch::Receiver<u64>,

@@ -1,4 +1,4 @@
-//! The options that say by when a task runs, on which workers, after what, and who is told.
+//! The task options for deadlines, placement, dependencies, notifications and retention.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ pub(crate) struct ConditionOptions {
 }
 
 impl ConditionOptions {
-    /// A spec that says these and nothing else.
+    /// A spec with only these options set.
     pub(crate) fn spec(&self) -> Result<v1::TaskSpec, Failure> {
         let rule = self.on_upstream_failure.as_ref();
         Ok(v1::TaskSpec {

@@ -1,4 +1,4 @@
-//! Which tasks are meant, by what they have in common: `dtask task list`, and what acts on many.
+//! The task filters of `dtask task list` and the bulk operations.
 
 use clap::Args;
 use dtask_proto::v1::{self, TaskStatus};
@@ -44,10 +44,7 @@ pub(crate) struct FilterArgs {
 }
 
 impl FilterArgs {
-    /// The list of these tasks.
-    ///
-    /// # Errors
-    /// A status that there is not; a moment that is none.
+    /// Builds the list request. Fails for an unknown status or an invalid time.
     pub(crate) fn request(&self) -> Result<v1::ListTasksRequest, Failure> {
         let statuses = self.status.iter();
         Ok(v1::ListTasksRequest {
@@ -68,7 +65,7 @@ impl FilterArgs {
     }
 }
 
-/// An empty word is most likely a variable that was not set, and would mean all tasks.
+/// Rejects an empty value: it is probably an unset shell variable, and would match every task.
 pub(crate) fn not_empty(word: &str) -> Result<String, &'static str> {
     if word.is_empty() {
         Err("the value is empty; pass a value or omit the option")

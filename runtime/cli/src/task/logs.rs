@@ -1,5 +1,5 @@
-//! Output of an attempt, live and resumed: what was printed is printed once, whatever node the
-//! reader has to turn to (P7.9).
+//! Prints an attempt's log. A broken stream resumes at its offset, so nothing is printed twice
+//! (P7.9).
 
 use std::time::Duration;
 
@@ -10,46 +10,43 @@ use crate::client::Client;
 use crate::fail::Failure;
 use crate::show::out::{self, Out};
 
-/// Whose output.
+/// Selects the attempt whose log is read.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Which {
-    /// Of this run; the latest when absent.
+    /// The run number, or `None` for the latest run.
     pub run: Option<u32>,
-    /// This attempt; the latest of the run when absent.
+    /// The execution id, or `None` for the run's latest attempt.
     pub execution: Option<u64>,
 }
 
-/// How far a reader has come.
+/// A reader's position in a task's log output.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Place {
-    /// The attempt that is being read; `None` before its first piece.
+    /// The attempt being read, or `None` before the first chunk.
     pub execution: Option<u64>,
-    /// The next byte of its output.
+    /// The offset of the next byte.
     pub offset: u64,
 }
 
-/// How one stream of output ended.
+/// The reason why a log stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// The attempt has ended, and everything was read.
+    /// The attempt has finished, and all its output was read.
     End,
-    /// There is nothing more now: no attempt, or the reader did not want to follow.
+    /// There is no more output for now: no attempt exists, or the reader is not following.
     Nothing,
-    /// The stream broke; another one goes on from the place.
+    /// The stream broke, and should be reopened at the cursor.
     Broken,
 }
 
-/// How long the first piece may take: a task may wait for its worker for days.
+/// The time limit for the first chunk. A task may wait days for a worker.
 pub(super) const FOLLOW_MAX: Duration = Duration::from_secs(365 * 86_400);
-/// How long the end of a log may take that explains a failure.
+/// The time limit for fetching the log of a failed attempt.
 const KEPT_MAX: Duration = Duration::from_secs(2);
-/// Between two looks at a task that prints nothing.
+/// The interval between checks of a task that has no output yet.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Prints an attempt's output to its end: as it is, or as the pieces that it comes in.
-///
-/// # Errors
-/// What the cluster refused.
+/// Prints an attempt's log, as raw bytes or, for JSON and YAML, as chunks.
 pub(crate) async fn print(
     client: &Client,
     out: &Out,
@@ -68,7 +65,7 @@ pub(crate) async fn print(
     }
 }
 
-/// What was kept of the output of an attempt that has ended; what cannot be had is not missed.
+/// Fetches the retained log of a finished attempt. Errors are ignored.
 pub(crate) async fn kept(client: &Client, execution: &v1::Execution) -> Vec<u8> {
     let request = v1::StreamLogsRequest {
         task_id: execution.task_id.clone(),
@@ -89,10 +86,7 @@ pub(crate) async fn kept(client: &Client, execution: &v1::Execution) -> Vec<u8> 
     tokio::time::timeout(KEPT_MAX, read).await.ok().flatten().unwrap_or_default()
 }
 
-/// Whether a task will not run again.
-///
-/// # Errors
-/// What the cluster refused.
+/// Whether a task has finished.
 pub(crate) async fn has_ended(client: &Client, id: &str) -> Result<bool, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
     let status = client
@@ -110,10 +104,7 @@ pub(crate) async fn has_ended(client: &Client, id: &str) -> Result<bool, Failure
     })
 }
 
-/// Reads one stream from `place` on.
-///
-/// # Errors
-/// What the cluster refused; standard output is closed.
+/// Prints one stream from `cursor` on.
 async fn read(
     (client, out): (&Client, &Out),
     id: &str,
@@ -128,7 +119,8 @@ async fn read(
         offset: place.offset,
         follow,
     };
-    // Its headers come with its first piece, and a task that waits prints nothing for long.
+    // The response headers arrive with the first chunk, which a waiting task may not produce for
+    // long.
     let wait = if follow { FOLLOW_MAX } else { Duration::ZERO };
     let mut pieces = client
         .call_with_wait(wait, Repeat::Read, async |mut to| {
@@ -162,7 +154,7 @@ fn print_piece(out: &Out, piece: &v1::LogChunk, place: &mut Place) -> Result<(),
             piece.offset - place.offset
         ));
     }
-    // What an earlier stream has brought is not printed again.
+    // Skip the bytes that an earlier stream delivered.
     let known = usize::try_from(place.offset.saturating_sub(piece.offset)).unwrap_or(usize::MAX);
     let fresh = piece.data.get(known..).unwrap_or_default();
     place.offset = place.offset.max(piece.offset + piece.data.len() as u64);
@@ -181,16 +173,16 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_goes_on_where_it_was() {
+    fn cursor_resumes_at_its_offset() {
         let out = Out::new(out::Format::Table);
         let mut place = Place::default();
         print_piece(&out, &piece(7, 0, ""), &mut place).expect("nothing is printed");
         assert_eq!((place.execution, place.offset), (Some(7), 0));
         place.offset = 10;
-        // The new node sends an overlap: nothing of it is fresh, the place stays.
+        // After a reconnect, a chunk with only known bytes does not move the cursor.
         print_piece(&out, &piece(7, 4, "abcdef"), &mut place).expect("nothing is printed");
         assert_eq!(place.offset, 10);
-        // A retry is another attempt: its output begins anew.
+        // A retry is a new attempt, whose output starts at offset 0.
         print_piece(&out, &piece(8, 0, ""), &mut place).expect("nothing is printed");
         assert_eq!((place.execution, place.offset), (Some(8), 0));
     }

@@ -1,5 +1,5 @@
-//! `dtask task cancel`, `retry`, `delete`, `pause` and `resume` of many tasks. The node finds them and
-//! acts; here they are shown first, the caller is asked, and told how far it has come.
+//! Bulk cancel, retry, delete, pause and resume. The node selects and changes the tasks. This
+//! module previews the selection, asks for confirmation and reports progress.
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
@@ -14,13 +14,13 @@ use crate::client::Client;
 use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
 
-/// Tasks of one call: after each the caller hears how far it has come.
+/// The number of tasks per request. Progress is reported after each request.
 const PAGE: u32 = 1_000;
-/// How long a call may take: twenty seconds, and the page that it is at.
+/// The time limit for a request: the node works for 20 seconds, then finishes its current page.
 const WORK: Duration = Duration::from_secs(40);
-/// Ids, and refusals, that are kept for who wants them as JSON: as many as one answer has.
+/// The most ids and errors kept for JSON output, the same as in one reply.
 const NAMED_MAX: usize = 20;
-/// Those that people see.
+/// The most ids and errors shown as text.
 const SHOWN: usize = 5;
 
 /// The tasks that a command acts on: one by its id, or many.
@@ -45,10 +45,8 @@ pub(crate) struct ManyArgs {
 }
 
 impl ManyArgs {
-    /// The one task that is named, if nothing says that there may be more.
-    ///
-    /// # Errors
-    /// Nothing is named; an option that is not for many tasks stands beside them.
+    /// Returns the task id if the command is for exactly one task, or `None` for a bulk operation.
+    /// `single_only` names a given option that a bulk operation does not accept.
     pub(crate) fn one(&self, alone: Option<&str>) -> Result<Option<&str>, Failure> {
         let chosen = self.filter.request()? != v1::ListTasksRequest::default() || self.all;
         match (&self.ids[..], alone) {
@@ -68,10 +66,7 @@ impl ManyArgs {
         if self.yes || self.dry_run { &[] } else { &self.ids }
     }
 
-    /// Acts on all of them.
-    ///
-    /// # Errors
-    /// The caller does not want it after all; some tasks refused it.
+    /// Runs the bulk operation. Fails if the user does not confirm it or a task refuses it.
     pub(crate) async fn act(
         &self,
         client: &Client,
@@ -112,7 +107,7 @@ impl ManyArgs {
     }
 }
 
-/// Acts page by page, and says how far it has come.
+/// Sends the operation page by page, and reports progress.
 async fn work(
     client: &Client,
     mut request: v1::ActOnTasksRequest,
@@ -131,7 +126,7 @@ async fn work(
     }
 }
 
-/// Why the work ends before its time, once a part is done.
+/// Adds the number of tasks already changed to a failure that interrupts the operation.
 fn cut_short(done: u32, failure: Failure) -> Failure {
     if done == 0 {
         return failure;
@@ -165,7 +160,7 @@ fn add(sum: &mut v1::ActOnTasksResponse, some: v1::ActOnTasksResponse) {
     sum.faults.truncate(NAMED_MAX);
 }
 
-/// Asks a person. A script says beforehand that it means it.
+/// Asks for confirmation on the terminal. Scripts must pass `--yes` instead.
 pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     let nothing = || Failure::usage("not confirmed; nothing was done");
     if !io::stdin().is_terminal() {
@@ -180,7 +175,7 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     }
 }
 
-/// The verb, and what a task is afterwards.
+/// The verb for an action, and its past participle.
 const fn words(act: Act) -> (&'static str, &'static str) {
     match act {
         Act::Unspecified => ("touch", "touched"),
@@ -196,7 +191,7 @@ fn amount(seen: &v1::ActOnTasksResponse) -> String {
     format!("{}{}", if seen.capped { "more than " } else { "" }, seen.count)
 }
 
-/// `1204 tasks (a, b, c, d, e, …)`.
+/// Describes a selection, as in `1204 tasks (a, b, c, d, e, …)`.
 fn told(seen: &v1::ActOnTasksResponse) -> String {
     let mut first: Vec<_> = seen.first.iter().take(SHOWN).map(String::as_str).collect();
     if seen.capped || seen.count as usize > SHOWN {
@@ -249,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_ids_stand_for_the_others() {
+    fn selection_lists_its_first_ids() {
         let ids = |count: u32| (0..count.min(20)).map(|n| n.to_string()).collect();
         let seen =
             |count| v1::ActOnTasksResponse { count, first: ids(count), ..Default::default() };
@@ -264,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_was_cut_short_is_not_told_that_nothing_was_done() {
+    fn interrupted_operation_does_not_claim_no_effect() {
         let away =
             || Failure { no_effect: true, ..Failure::new(code::UNREACHABLE, "no leader is known") };
         assert_eq!(cut_short(0, away()), away());

@@ -1,4 +1,4 @@
-//! `dtask task …`
+//! The `dtask task` commands, and the other commands that submit or follow one task.
 
 mod attach;
 mod cancelling;
@@ -60,10 +60,6 @@ pub(crate) struct ListArgs {
 }
 
 impl TaskCommand {
-    /// Runs it.
-    ///
-    /// # Errors
-    /// Invalid options, what the cluster refused, or what `wait` waited for.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         match self {
             Self::List(args) => args.run(client, out).await,
@@ -116,7 +112,7 @@ impl TaskCommand {
             Self::Trigger { id, payload, overlap } => {
                 let payload = own_payload(payload.as_ref())?;
                 let overlap = options::word::<v1::Overlap>("overlap", overlap.as_ref())?;
-                // Sent again after a lost answer, it adds no second run (P8.3).
+                // The request id keeps a resend after a lost reply from adding a second run (P8.3).
                 let request_id = fresh_id();
                 let request = |retry| v1::TriggerTaskRequest {
                     id: id.clone(),
@@ -217,7 +213,7 @@ impl ListArgs {
     }
 }
 
-/// What is done to many tasks.
+/// An empty bulk request for an action.
 fn deed(act: Act) -> v1::ActOnTasksRequest {
     v1::ActOnTasksRequest { act: act.into(), ..v1::ActOnTasksRequest::default() }
 }
@@ -233,7 +229,8 @@ async fn resume(client: &Client, id: &str, missed: &String) -> Result<v1::Task, 
     client.call(Repeat::SameId, async |mut to| to.tasks.resume_task(request.clone()).await).await
 }
 
-/// Ends a task or a run. Sent again after a lost answer it stops nothing that runs since (P8.3).
+/// Cancels a task or a run. A resend after a lost reply does not stop a run that started since
+/// (P8.3).
 pub(super) async fn cancel(
     client: &Client,
     id: &str,
@@ -249,8 +246,8 @@ pub(super) async fn cancel(
     client.call(Repeat::SameId, async |mut to| to.tasks.cancel_task(request(to.again)).await).await
 }
 
-/// Deletes a task. A task is deleted once; that it is gone after a sending whose answer was lost is
-/// what the caller asked for, and not "not found" (P8.3).
+/// Deletes a task. "Not found" on a resend counts as success, because the request whose reply was
+/// lost may have deleted it (P8.3).
 pub(super) async fn delete(client: &Client, id: &str, cancel: bool) -> Result<v1::Task, Failure> {
     let request = v1::DeleteTaskRequest { id: id.to_owned(), cancel };
     let again = AtomicBool::new(false);
@@ -272,7 +269,7 @@ fn own_payload(text: Option<&String>) -> Result<Bytes, Failure> {
     text.map(|text| options::payload(text)).transpose().map(Option::unwrap_or_default)
 }
 
-/// One line about a task.
+/// Formats a task's id, status and latest run number on one line.
 fn brief(task: &v1::Task) -> String {
     match &task.last_run {
         Some(run) => format!("{} {} (run {})", task.id, tables::status(task.status()), run.run),

@@ -1,4 +1,4 @@
-//! The options that define a task, of `submit`, `run` and `task update`.
+//! The options that define a task, shared by `dtask submit`, `dtask run` and `dtask task update`.
 
 use std::path::Path;
 
@@ -166,7 +166,7 @@ pub(crate) struct ScheduleOptions {
 }
 
 impl ScheduleOptions {
-    /// The first option that was given, as it is written.
+    /// The flag of the first schedule option that is set.
     pub(crate) fn first_given(&self) -> Option<&'static str> {
         [
             ("--at", &self.at),
@@ -230,10 +230,7 @@ pub(crate) struct RetryOptions {
 }
 
 impl TaskOptions {
-    /// The spec, checked, with an id; `now` is the moment that `--in` counts from.
-    ///
-    /// # Errors
-    /// Every wrong option.
+    /// Builds and validates the spec, generating an id if none is given. `--in` counts from `now`.
     pub(crate) fn spec(
         &self,
         kind: &str,
@@ -242,7 +239,7 @@ impl TaskOptions {
     ) -> Result<v1::TaskSpec, Failure> {
         let id = self.id.clone().unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
         let spec = v1::TaskSpec { id, r#type: kind.to_owned(), payload, ..self.what.spec(now)? };
-        // The node checks again; here a mistake is told without one.
+        // The node validates again. Checking here reports mistakes without a cluster.
         convert::spec::new_task(spec.clone(), String::new)?;
         pitfalls::warn_of_literal_secrets(&spec);
         self.what.warn_of_empty_values(false);
@@ -251,10 +248,7 @@ impl TaskOptions {
 }
 
 impl SpecOptions {
-    /// What was given, without an id, a type and a payload; `now` is the moment that `--in` counts from.
-    ///
-    /// # Errors
-    /// An option that cannot be read.
+    /// Parses the options into a spec without an id, type or payload. `--in` counts from `now`.
     pub(crate) fn spec(&self, now: Timestamp) -> Result<v1::TaskSpec, Failure> {
         let when = &self.schedule;
         let retry = &self.retry;
@@ -316,7 +310,7 @@ impl SpecOptions {
         })
     }
 
-    /// What was given as nothing, as in `--owner ''`: a field that is not there any more.
+    /// The fields given as an empty string, as in `--owner ''`, which an update resets.
     pub(super) fn emptied(&self) -> impl Iterator<Item = &'static str> {
         let given = [("name", &self.name), ("owner", &self.owner), ("key", &self.key)];
         given.into_iter().filter(|(_, text)| text.as_deref() == Some("")).map(|(name, _)| name)
@@ -334,7 +328,7 @@ impl SpecOptions {
         }
     }
 
-    /// The first option that only a command gives a meaning, as it is written.
+    /// The flag of the first option that is set and applies only to a command.
     pub(crate) fn of_command(&self) -> Option<&'static str> {
         let given = [
             ("--env", !self.env.is_empty()),
@@ -344,10 +338,7 @@ impl SpecOptions {
         given.into_iter().find(|(_, given)| *given).map(|(name, _)| name)
     }
 
-    /// The payload of an exec task.
-    ///
-    /// # Errors
-    /// A variable without a value.
+    /// Builds the payload of an `exec` task.
     pub(crate) fn exec_payload(&self, argv: &[String]) -> Result<Map<String, Value>, Failure> {
         let mut payload = Map::new();
         payload.insert("argv".to_owned(), argv.into());
@@ -384,10 +375,7 @@ impl SpecOptions {
     }
 }
 
-/// A payload as it is given: text, the name of a file, or `-`.
-///
-/// # Errors
-/// What cannot be read.
+/// Reads a payload argument: literal text, `@FILE`, or `-` for standard input.
 pub(crate) fn payload(text: &str) -> Result<Bytes, Failure> {
     let path = match (text, text.strip_prefix('@')) {
         ("-", _) => text,
@@ -413,7 +401,7 @@ pub(crate) fn read(option: &str, path: &str) -> Result<Vec<u8>, Failure> {
         .map_err(|error| Failure::usage(format!("{option}: {error}")))
 }
 
-/// An optional duration in milliseconds.
+/// Parses an optional duration into milliseconds.
 pub(crate) fn span(field: &str, text: Option<&String>) -> Result<Option<i64>, FieldError> {
     text.map(|text| span_ms(field, text)).transpose()
 }
@@ -422,7 +410,7 @@ fn span_ms(field: &str, text: &str) -> Result<i64, FieldError> {
     parse_duration_ms(field, text).map(|ms| i64::try_from(ms).unwrap_or(i64::MAX))
 }
 
-/// A choice by its word; 0 when it was not given.
+/// Parses the name of an enum value into its protobuf number, or 0 if it is absent.
 pub(crate) fn word<E: Named>(field: &str, word: Option<&String>) -> Result<i32, FieldError> {
     let Some(word) = word else { return Ok(0) };
     names::number::<E>(word).map_err(|detail| FieldError::invalid(field, detail, ""))

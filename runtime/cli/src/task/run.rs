@@ -1,4 +1,4 @@
-//! `dtask run`: a command line on a worker as if it ran here.
+//! `dtask run`, which runs a command on a worker and relays its output and exit code.
 
 use clap::Args;
 use dtask_client::api::exec::EXEC;
@@ -40,11 +40,9 @@ pub(crate) struct RunArgs {
 }
 
 impl RunArgs {
-    /// Runs the command; fails with its exit code.
-    ///
-    /// # Errors
-    /// The command's own exit code, 124 when it ran too long, 128 + n when signal n killed it,
-    /// 125 when it could not be run, 123 when it succeeded and part of its output is lost.
+    /// Runs the command. The exit code is the command's own, or 124 for a timeout, 128 + n for
+    /// signal n, 125 if it could not be run, and 123 if it succeeded but output was lost or
+    /// repeated.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         if let Some(option) = self.options.what.schedule.first_given() {
             let command: Vec<_> = self.command.iter().map(|word| quoted(word)).collect();
@@ -66,7 +64,7 @@ impl RunArgs {
         }
         let mut payload = self.options.what.exec_payload(&self.command)?;
         if !self.detach {
-            // The worker drops nothing of the output, and lets the command wait for us.
+            // The worker blocks the command rather than drop output that we have not read.
             payload.insert("attached".to_owned(), true.into());
         }
         if self.stdin {
@@ -83,7 +81,7 @@ impl RunArgs {
         let accepted = tokio::select! {
             biased;
             stopped = signals::asked() => {
-                // It may have been accepted already, or be on its way.
+                // The submit may already be accepted or in flight.
                 return cancel(client, &id, stopped.map_err(deaf)?).await;
             }
             accepted = submit(client, spec, None) => accepted.map_err(own)?,
@@ -95,21 +93,20 @@ impl RunArgs {
     }
 }
 
-/// Streams the task's output to its end; whoever stops this command stops the task.
+/// Streams the task's output until it finishes. A signal cancels the task.
 async fn attend(client: &Client, id: &str, once: bool) -> Result<(), Failure> {
     tokio::select! {
         biased;
         stopped = signals::asked() => cancel(client, id, stopped.map_err(deaf)?).await,
         ended = to_the_end(client, id) => {
             if ended.as_ref().is_err_and(|failure| *failure == Failure::quiet(code::DONE)) {
-                // Whoever read our output has left (`dtask run … | head`): a command whose pipe
-                // closes ends, and so does this one.
-                // It may have ended meanwhile.
+                // Our output pipe has closed (`dtask run … | head`), so stop the command as a local
+                // one would stop. It may have finished already.
                 let _ = task::cancel(client, id, None).await;
             }
             let (ended, last, Flaws { missing, twice, printed }) = ended.map_err(|it| own(wait::left_alone(id, it)))?;
             let mut outcome = outcome(&ended, last.as_ref(), printed);
-            // Whoever asks for retries knows that output begins anew.
+            // Repeated output is expected if the user asked for retries.
             if twice && once {
                 outcome = outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)));
             }
@@ -136,24 +133,24 @@ async fn to_the_end(
     Ok((ended, last, flaws))
 }
 
-/// What DTask fails at has an exit code of its own, since the others are the command's.
+/// Gives DTask's own failures exit code 125, because the other codes belong to the command.
 fn own(failure: Failure) -> Failure {
     if failure.message.is_empty() { failure } else { Failure { code: code::RUN_FAILED, ..failure } }
 }
 
-/// The system does not tell of Ctrl-C.
+/// The failure for a signal handler that cannot be installed.
 fn deaf(error: std::io::Error) -> Failure {
     Failure::new(code::RUN_FAILED, format!("cannot wait for signals: {error}"))
 }
 
-/// What is wrong with the output that was printed.
+/// What happened to the output while it was streamed.
 #[derive(Default)]
 struct Flaws {
-    /// Bytes that came while nobody read, and are lost.
+    /// The number of bytes lost while this client was disconnected.
     missing: u64,
-    /// It has begun more than once.
+    /// Whether the output restarted with another attempt.
     twice: bool,
-    /// The last attempt printed something.
+    /// Whether the last attempt printed anything.
     printed: bool,
 }
 
@@ -177,7 +174,7 @@ async fn stream(client: &Client, id: &str) -> Result<Flaws, Failure> {
     }
 }
 
-/// The attempt after `past`, once there is one; `None` when the task ends without another.
+/// Waits for the attempt after `past`. Returns `None` if the task finishes without one.
 async fn next_attempt(
     client: &Client,
     id: &str,
@@ -189,7 +186,7 @@ async fn next_attempt(
         let answer = client
             .call(Repeat::Read, async |mut to| to.tasks.wait_task(request.clone()).await)
             .await?;
-        // Listed after the wait: an attempt that ended with the task is not left out.
+        // List after the wait, so that an attempt that finished the task is not missed.
         let all = wait::executions(client, id, None).await?;
         let later = all.iter().map(|execution| execution.id).filter(|id| Some(*id) > past).min();
         if later.is_some() || answer.done {
@@ -198,7 +195,7 @@ async fn next_attempt(
     }
 }
 
-/// The command was stopped, and so is the task; a second signal does not wait for its end.
+/// Cancels the task after a signal and waits for it to finish. A second signal exits immediately.
 async fn cancel(client: &Client, id: &str, signal: u8) -> Result<(), Failure> {
     let interrupted = code::SIGNAL + signal;
     out::note(&format!("cancelling {id}; press Ctrl-C again to exit without waiting"));
@@ -216,7 +213,7 @@ async fn cancel(client: &Client, id: &str, signal: u8) -> Result<(), Failure> {
     }
 }
 
-/// The exit codes of `dtask run` (docs/reference/errors.md).
+/// Maps the task's outcome to the exit code of `dtask run` (docs/reference/errors.md).
 fn outcome(
     ended: &wait::Ended,
     last: Option<&v1::Execution>,
@@ -296,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn the_exit_code_is_the_command_s_own_or_says_what_dtask_did() {
+    fn exit_code_reflects_the_outcome() {
         assert_eq!(exit(attempt(ExecutionStatus::Succeeded)), 0);
         let failed = |exit_code| v1::Execution { exit_code, ..attempt(ExecutionStatus::Failed) };
         assert_eq!(exit(failed(Some(3))), 3);

@@ -1,5 +1,5 @@
-//! What tasks have done: `dtask task runs`, `dtask task executions`, and `dtask executions` over all
-//! tasks. Newest first, a page at a time.
+//! `dtask task runs`, `dtask task executions` and `dtask executions`, with the pagination helpers
+//! that other list commands share.
 
 use clap::Args;
 use dtask_client::api::when;
@@ -85,18 +85,18 @@ pub(crate) struct DueArgs {
 }
 
 impl PageArgs {
-    /// How the API names the order by `column`.
+    /// The API's `order_by` value for `column`.
     pub(crate) fn order(&self, column: &str) -> String {
         if self.oldest_first { column.to_owned() } else { format!("{column} desc") }
     }
 
-    /// Whether a page has the oldest row of all.
+    /// Whether this page includes the oldest row.
     fn reaches_back(&self, next_page_token: &str) -> bool {
         if self.oldest_first { self.page_token.is_empty() } else { next_page_token.is_empty() }
     }
 }
 
-/// Says what a table leaves out: what a database that is away would add, and further pages.
+/// Prints notes on what a table omits: rows of an unavailable history database, and further pages.
 pub(crate) fn rest(out: &Out, partial: bool, next_page_token: &str) {
     if !out.is_table() {
         return;
@@ -116,17 +116,13 @@ pub(crate) fn view(out: &Out) -> v1::View {
     if out.is_table() { v1::View::Brief } else { v1::View::Full }
 }
 
-/// A moment in an option.
+/// Parses an optional absolute or relative time into microseconds.
 pub(crate) fn moment(field: &str, text: Option<&String>) -> Result<Option<i64>, Failure> {
     let read = |text: &String| when::moment(field, text, when::now()).map(Timestamp::as_micros);
     Ok(text.map(read).transpose()?)
 }
 
 impl ExecutionsArgs {
-    /// Lists them.
-    ///
-    /// # Errors
-    /// Invalid options, or what the cluster refused.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let status = self
             .status
@@ -146,10 +142,7 @@ impl ExecutionsArgs {
     }
 }
 
-/// `dtask task executions`
-///
-/// # Errors
-/// What the cluster refused.
+/// Runs `dtask task executions`.
 pub(crate) async fn executions(
     client: &Client,
     out: &Out,
@@ -189,14 +182,14 @@ async fn list(
             ..v1::ListRunsRequest::default()
         };
         let ask = client.call(Repeat::Read, async |mut to| to.tasks.list_runs(first.clone()).await);
-        // The list is there already: nothing fails for want of a note.
+        // This request only serves a note, so its failure is ignored.
         ask.await.iter().for_each(say_what_is_gone);
     }
     Ok(())
 }
 
-/// Says which runs history does not have: they are counted from 1 without a gap, and `list` begins with
-/// the first that is known. An earlier database was lost, say, or somebody has cleared away.
+/// Prints a note if the earliest runs are missing from the history database. Runs are numbered from
+/// 1 without gaps, and `list` must include the oldest known run.
 fn say_what_is_gone(list: &v1::ListRunsResponse) {
     let first = list.runs.iter().map(|run| run.run).min();
     if let Some(first) = first.filter(|first| *first > 1 && !list.partial) {
@@ -204,10 +197,7 @@ fn say_what_is_gone(list: &v1::ListRunsResponse) {
     }
 }
 
-/// `dtask task runs`
-///
-/// # Errors
-/// What the cluster refused.
+/// Runs `dtask task runs`.
 pub(crate) async fn runs(
     client: &Client,
     out: &Out,
@@ -236,7 +226,7 @@ pub(crate) async fn runs(
     Ok(())
 }
 
-/// The zone of a task's schedule; none when the task is gone and only its runs are left.
+/// The time zone of a task's schedule, or an empty string if the task is gone.
 async fn zone(client: &Client, id: &str) -> Result<String, Failure> {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: true };
     match client.call(Repeat::Read, async |mut to| to.tasks.get_task(request.clone()).await).await {
@@ -246,8 +236,7 @@ async fn zone(client: &Client, id: &str) -> Result<String, Failure> {
     }
 }
 
-/// A line for each running attempt of a task that has said how far it is. Without an answer the
-/// task is shown without them.
+/// Formats a line for each running attempt that has reported progress. Errors are ignored.
 pub(crate) async fn progress(client: &Client, task: &v1::Task, stale: bool) -> String {
     if task.status() != v1::TaskStatus::Running {
         return String::new();
@@ -268,7 +257,7 @@ pub(crate) async fn progress(client: &Client, task: &v1::Task, stale: bool) -> S
     lines.collect()
 }
 
-/// `40% rows (2026-01-05T09:00:00Z)`.
+/// Formats progress, as in `40% rows (2026-01-05T09:00:00Z)`.
 pub(crate) fn how_far(progress: &v1::Progress) -> String {
     let said = format!("{}% {}", progress.percent, progress.note.replace(char::is_control, " "));
     format!("{} ({})", said.trim_end(), tables::when(Some(progress.at)))

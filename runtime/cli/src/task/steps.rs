@@ -12,9 +12,9 @@ use crate::fail::{Failure, code};
 use crate::show::out::{self, Out, table};
 use crate::show::tables::name;
 
-/// Steps before it that a row names.
+/// The most predecessors that a row lists by name.
 const AFTER_MAX: usize = 4;
-/// Steps whose output `dtask task logs` prints.
+/// The most steps whose output `dtask task logs` prints.
 const LOGS_MAX: usize = 20;
 /// How long `dtask task logs` waits to learn whether a task is a workflow.
 const GRAPH_MAX: Duration = Duration::from_secs(5);

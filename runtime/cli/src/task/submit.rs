@@ -1,5 +1,5 @@
-//! `dtask submit`: options become a checked spec; the id is chosen here, so that a submit whose
-//! answer is lost can be repeated and is accepted once (P8.3).
+//! `dtask submit`. The client chooses the task id, so a submit whose reply is lost can be repeated
+//! without creating a duplicate (P8.3).
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::show::out::{self, Out};
 use crate::show::schedule::{self, Timing};
 use crate::show::tables;
 
-/// How long an answer may take that only a note depends on.
+/// The time limit for a request that only serves a note.
 const NOTE_MAX: Duration = Duration::from_secs(1);
 
 /// `dtask submit`
@@ -64,10 +64,7 @@ pub(crate) struct SubmitArgs {
 }
 
 impl SubmitArgs {
-    /// Submits, and waits if asked to.
-    ///
-    /// # Errors
-    /// Invalid options; what the cluster refused; with `--wait`, a task that failed.
+    /// Submits the task. With `--wait`, also fails if the task does.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         if let (Some(kind), Some(option)) = (&self.kind, self.options.what.of_command()) {
             let wrong = format!("{option}: applies only to a command, but `{kind}` is a task type");
@@ -124,7 +121,8 @@ impl SubmitArgs {
                 out::note(&format!("note: task {id} was skipped: {why_skipped}"));
             }
             if let Some(how) = ended_before(&accepted) {
-                // Whoever submits it again wants it to fire; one that came to its end has.
+                // Resubmitting a cancelled schedule is an error, because the user expects it to
+                // fire. One that ran to its end has fired.
                 if recurring && accepted.status() == TaskStatus::Cancelled {
                     let why =
                         format!("schedule {} has ended ({how}) and will not fire", accepted.id);
@@ -156,7 +154,7 @@ impl SubmitArgs {
         ended.show(client, out).await.map_err(|it| wait::left_alone(id, it))
     }
 
-    /// The task of a file, with the options laid over it.
+    /// Reads the task from a file, and applies the other options on top.
     fn of_file(&self, file: &Path) -> Result<v1::TaskSpec, Failure> {
         if let Some(option) = self.options.what.of_command() {
             let hint = "set it in the payload in the file";
@@ -183,9 +181,8 @@ impl SubmitArgs {
         Ok(spec)
     }
 
-    /// Says so when the task cannot start until somebody acts: nobody runs such a task (it may be a
-    /// command whose `--` was forgotten), or there is a pause. Where the answer takes long, nothing is
-    /// said. Returns what was.
+    /// Prints a note if the task cannot start until someone acts, because no worker handles it or
+    /// its queue or cluster is paused. Returns the wait reason that it printed.
     async fn note_wait(&self, client: &Client, id: &str) -> Option<String> {
         let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
         let ask =
@@ -247,13 +244,13 @@ pub(crate) async fn submit(
         })
         .await;
     answer.map_err(|failure| match failure.code {
-        // Nobody else knows an id that was made here.
+        // The user does not know a generated id, so the hint includes it.
         code::UNKNOWN => failure.hint(format!("repeat the command with --id {}", spec.id)),
         _ => failure,
     })
 }
 
-/// Whether a task that has ended is still in history, as far as anybody can tell.
+/// Whether a finished task is still in the history database. True if that cannot be determined.
 async fn is_known(client: &Client, id: &str) -> bool {
     let request = v1::GetTaskRequest { id: id.to_owned(), stale: false };
     let asked =
@@ -261,7 +258,7 @@ async fn is_known(client: &Client, id: &str) -> bool {
     !asked.is_err_and(|failure| failure.code == code::NOT_FOUND)
 }
 
-/// What is to be said then: the task was accepted before, and will not run by this.
+/// The note for a submit whose id belongs to a finished task.
 fn ended_note(id: &str, how: &str, known: bool) -> String {
     let remedy = if known {
         format!(
@@ -279,7 +276,7 @@ fn ended_note(id: &str, how: &str, known: bool) -> String {
     )
 }
 
-/// How the task had ended that a submit met.
+/// The status of the existing task, if the submit matched one that has finished.
 fn ended_before(accepted: &v1::SubmitTaskResponse) -> Option<String> {
     let ended = match accepted.status() {
         TaskStatus::Succeeded
@@ -295,7 +292,7 @@ fn ended_before(accepted: &v1::SubmitTaskResponse) -> Option<String> {
     ended.then(|| tables::status(accepted.status()))
 }
 
-/// Prints a result as a handler gave it, with a line end.
+/// Prints a handler's result, followed by a newline.
 pub(super) fn show_output(output: &Bytes) -> Result<(), Failure> {
     let bytes = given(output);
     if bytes.is_empty() {
@@ -305,7 +302,7 @@ pub(super) fn show_output(output: &Bytes) -> Result<(), Failure> {
     if bytes.ends_with(b"\n") { Ok(()) } else { out::raw(b"\n") }
 }
 
-/// A result as a handler gave it: text without JSON's quotes.
+/// Returns a handler's result, unquoted if it is a JSON string.
 pub(crate) fn given(output: &Bytes) -> Bytes {
     serde_json::from_slice::<String>(output).map_or_else(|_| output.clone(), Bytes::from)
 }

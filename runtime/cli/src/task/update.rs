@@ -1,4 +1,4 @@
-//! `dtask task update`: what is given changes, and is shown before and after.
+//! `dtask task update`, which changes the given settings and prints their old and new values.
 
 use std::borrow::Cow;
 
@@ -52,28 +52,22 @@ pub(crate) struct UpdateArgs {
     command: Vec<String>,
 }
 
-/// One value of a task, before and after.
+/// A setting that an update changes.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Edited {
-    /// What people call it.
+    /// The setting's label, as `dtask task get` shows it.
     pub what: Cow<'static, str>,
-    /// As it was.
     pub before: String,
-    /// As it will be.
     pub after: String,
 }
 
 impl UpdateArgs {
-    /// Changes the task.
-    ///
-    /// # Errors
-    /// Invalid options; what the cluster refused.
     pub(crate) async fn run(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let look = v1::GetTaskRequest { id: self.id.clone(), stale: false };
         let held =
             client.call(Repeat::Read, async |mut to| to.tasks.get_task(look.clone()).await).await?;
         let edit = self.edit(&held)?;
-        // The node checks again; here a mistake is told without one.
+        // The node validates again. Checking here also covers a dry run.
         let wanted = edited(held.clone(), &edit)?;
         let after = spec::new_task(wanted.clone(), String::new)?;
         let keeps_clock = keeps_clock(&held, &after)?;
@@ -117,7 +111,7 @@ impl UpdateArgs {
         reset.extend(self.options.emptied().map(str::to_owned));
         task.r#type = self.r#type.clone().unwrap_or_default();
         if !self.command.is_empty() {
-            // What is not given stays: the variables, the directory.
+            // Keep the variables and working directory unless they are given.
             let old: Option<Map<String, Value>> = Some(held)
                 .filter(|held| held.r#type == EXEC)
                 .and_then(|held| serde_json::from_slice(&held.payload).ok());
@@ -132,7 +126,8 @@ impl UpdateArgs {
                 }
             }
             command.extend(given);
-            // It was written on what was seen.
+            // The new payload is based on this revision, so a concurrent change must fail the
+            // update.
             revision.get_or_insert(held.revision);
             task.r#type = EXEC.to_owned();
             task.payload = Value::from(command).to_string().into();
@@ -159,10 +154,8 @@ impl UpdateArgs {
     }
 }
 
-/// Whether its fire times stay as they are.
-///
-/// # Errors
-/// It would become a task of the other kind.
+/// Whether the update keeps the task's fire times. Fails if it would convert between a one-off task
+/// and a schedule.
 fn keeps_clock(held: &v1::Task, after: &NewTask) -> Result<bool, Failure> {
     let before = spec::new_task(spec_of(held)?, String::new)?;
     match (&before.schedule, &after.schedule) {
@@ -178,7 +171,7 @@ fn keeps_clock(held: &v1::Task, after: &NewTask) -> Result<bool, Failure> {
     }
 }
 
-/// The old rule's fire times are made up for no more: nobody would look for that among the values.
+/// Prints a note if the update ends a backfill, which the list of changes would not show.
 fn say_what_ends(held: &v1::Task, keeps_clock: bool) {
     if let Some(backfill) = held.backfill.as_ref().filter(|_| !keeps_clock) {
         let left = tables::when(Some(backfill.next_run_at));
@@ -189,7 +182,7 @@ fn say_what_ends(held: &v1::Task, keeps_clock: bool) {
     }
 }
 
-/// Whether nothing of a task can be changed any more.
+/// Whether a task can no longer be updated.
 fn is_fixed(task: &v1::Task) -> bool {
     let once = task.every.is_none() && task.cron_expr.is_none();
     let begun = task.last_run.as_ref().is_some_and(|run| run.attempts > 0);
@@ -206,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_recurs_keeps_its_clock_or_gets_another() {
+    fn update_detects_a_schedule_change() {
         let held = views::defined(given(r#"{"id":"a","type":"x","cron_expr":"0 2 * * *"}"#));
         let kept = |after| keeps_clock(&held, &given(after)).map_err(|failure| failure.code);
         let urgent = r#"{"id":"a","type":"x","cron_expr":"0 2 * * *","priority":9}"#;

@@ -1,4 +1,4 @@
-//! Waiting for a task's end, and saying how it ended.
+//! Waits for a task to finish, and reports its outcome.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -15,23 +15,19 @@ use crate::fail::{Failure, code};
 use crate::show::out::{self, Out};
 use crate::show::tables;
 
-/// One call waits this long; a longer wait is several calls, so that a lost node is noticed.
+/// The longest single wait request. A longer wait takes several, so that a lost node is noticed.
 const CALL: Duration = Duration::from_secs(20);
-/// How long a task may be silent before the caller is told why.
+/// The interval between checks of a task's wait reason.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// A task whose run has ended.
+/// A task whose awaited run has finished.
 #[derive(Debug)]
 pub(crate) struct Ended {
-    /// As it was then.
     pub task: v1::Task,
     run: Option<u32>,
 }
 
-/// Waits until the latest run, or run `run`, has ended.
-///
-/// # Errors
-/// Exit code 7 when `timeout_ms` passes first; what the cluster refused.
+/// Waits until run `run`, or the latest run, has finished. Exits with status 7 after `timeout_ms`.
 pub(crate) async fn until_done(
     client: &Client,
     id: &str,
@@ -66,8 +62,8 @@ pub(crate) async fn until_done(
     }
 }
 
-/// Says why the task is not running, each time that it is not what was `said`. Never returns: trouble
-/// with the cluster is the stream's to tell.
+/// Prints the task's wait reason whenever it changes. Never returns, and leaves it to the caller's
+/// own request to report cluster errors.
 pub(crate) async fn say_why(client: &Client, id: &str, mut said: String) -> Infallible {
     loop {
         sleep(PATIENCE).await;
@@ -97,7 +93,8 @@ fn timed_out(id: &str, timeout_ms: Option<i64>, task: Option<&v1::Task>) -> Fail
     }
 }
 
-/// Nobody answers any more, once a task is accepted: "nothing was done" would have it submitted again.
+/// Rewrites an "unreachable" failure that occurs after the task was accepted. "Nothing was changed"
+/// would make the user submit it again.
 pub(crate) fn left_alone(id: &str, failure: Failure) -> Failure {
     if failure.code != code::UNREACHABLE {
         return failure;
@@ -107,23 +104,19 @@ pub(crate) fn left_alone(id: &str, failure: Failure) -> Failure {
 }
 
 impl Ended {
-    /// The task itself, or its latest run.
     #[cfg(test)]
     pub(crate) const fn of(task: v1::Task) -> Self {
         Self { task, run: None }
     }
 
-    /// How the run ended.
+    /// The final status of the run.
     pub(crate) fn status(&self) -> TaskStatus {
         let latest = self.task.last_run.as_ref();
         let of_run = latest.filter(|last| self.run.is_none_or(|run| last.run == run));
         of_run.map_or(self.task.status(), v1::Run::status)
     }
 
-    /// Prints the result; fails with exit code 1 when the task did.
-    ///
-    /// # Errors
-    /// The task did not succeed.
+    /// Prints the result. Exits with status 1 if the task did not succeed.
     pub(crate) async fn show(&self, client: &Client, out: &Out) -> Result<(), Failure> {
         let execution = last_execution(client, &self.task.id, self.run).await?;
         match (&execution, out.is_table()) {
@@ -143,10 +136,7 @@ impl Ended {
         outcome
     }
 
-    /// Success, or exit code 1 with the reason.
-    ///
-    /// # Errors
-    /// The task did not succeed.
+    /// Fails with exit code 1 and the reason, unless the task succeeded.
     pub(crate) fn outcome(&self, execution: Option<&v1::Execution>) -> Result<(), Failure> {
         let status = self.status();
         if status == TaskStatus::Succeeded {
@@ -173,8 +163,8 @@ impl Ended {
     }
 }
 
-/// What of an attempt's log is not its output: a command's log has both, and the output was printed.
-/// They are compared from their ends, since of each the last is kept.
+/// Removes the already printed output from a command's log, which contains it too. Lines are
+/// matched from the end, because truncation keeps the end of both.
 fn beside(log: &str, output: &[u8]) -> String {
     let output = String::from_utf8_lossy(output);
     let mut printed = output.lines().rev().peekable();
@@ -184,10 +174,7 @@ fn beside(log: &str, output: &[u8]) -> String {
     rest.join("\n")
 }
 
-/// The newest attempt of a task, or of one of its runs.
-///
-/// # Errors
-/// What the cluster refused.
+/// The latest attempt of a task, or of one of its runs.
 pub(crate) async fn last_execution(
     client: &Client,
     id: &str,
@@ -207,10 +194,7 @@ pub(crate) async fn last_execution(
     Ok(page.executions.into_iter().next())
 }
 
-/// The attempts of a task, or of one of its runs, oldest first.
-///
-/// # Errors
-/// What the cluster refused.
+/// All attempts of a task, or of one of its runs, oldest first.
 pub(crate) async fn executions(
     client: &Client,
     id: &str,
@@ -241,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_printed_is_left_out_of_the_log() {
+    fn printed_output_is_removed_from_the_log() {
         assert_eq!(beside("one\nwarning\ntwo\n", b"one\ntwo"), "warning");
         assert_eq!(beside("warning\nlost\n", b"one\ntwo"), "warning\nlost");
         assert_eq!(beside("two\n", b"one\ntwo\n"), "", "the log has less of it");

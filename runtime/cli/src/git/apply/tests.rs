@@ -25,7 +25,7 @@ fn planned(held: v1::Task, wanted: &str) -> (Act, String) {
 }
 
 #[test]
-fn a_task_is_made_changed_or_left_alone() {
+fn task_is_created_updated_or_unchanged() {
     let new = plan(None, &spec(NIGHTLY), None).expect("it is legal");
     assert_eq!((new.result, &*new.lines()), (Act::Created, "+ a"));
     assert_eq!(planned(held(NIGHTLY), NIGHTLY), (Act::Unchanged, String::new()));
@@ -35,7 +35,7 @@ fn a_task_is_made_changed_or_left_alone() {
 }
 
 #[test]
-fn what_was_removed_before_nobody_answered_is_not_called_nothing() {
+fn partial_prune_is_reported_when_cluster_becomes_unreachable() {
     let (file, owner, prune) = (Vec::new(), None, true);
     let args = ApplyArgs { file, owner, prune, yes: false, dry_run: false, exit_code: false };
     let rows = ["a", "b"].map(|id| Row::new(id.to_owned(), Act::Removed));
@@ -46,7 +46,7 @@ fn what_was_removed_before_nobody_answered_is_not_called_nothing() {
 }
 
 #[test]
-fn what_runs_once_is_left_alone_from_its_beginning() {
+fn started_one_off_task_is_not_updated() {
     let run = v1::Run { attempts: 1, ..v1::Run::default() };
     let begun = v1::Task { last_run: Some(run), ..held(ONCE) };
     assert_eq!(planned(begun.clone(), ONCE).0, Act::Unchanged);
@@ -61,7 +61,7 @@ fn what_runs_once_is_left_alone_from_its_beginning() {
 }
 
 #[test]
-fn a_schedule_that_somebody_ended_is_a_failure() {
+fn cancelled_schedule_is_a_failure() {
     let status = v1::TaskStatus::Cancelled.into();
     let ended = v1::Task { finished_at: Some(1), status, ..held(NIGHTLY) };
     for wanted in [NIGHTLY, LATER] {
