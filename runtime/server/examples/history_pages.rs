@@ -1,9 +1,9 @@
-//! How fast PostgreSQL finds the API's pages in a long history:
-//! `cargo run --release -p dtask-server --example history_pages -- URL [MILLIONS]`.
+//! Measures PostgreSQL's query time for the API's pages on a large history: `cargo run --release -p
+//! dtask-server --example history_pages -- URL [MILLIONS]`.
 //!
-//! Fills an empty database with that many million tasks (10 unless told) and as many executions and runs,
-//! all made by the server, and prints what EXPLAIN (ANALYZE, BUFFERS) says of each filter and page.
-//! A database that is filled already is asked only.
+//! Fills an empty database with that many million tasks (default 10) and as many executions and
+//! runs, then summarizes EXPLAIN (ANALYZE, BUFFERS) for each query. A database that already has
+//! tasks is only queried.
 
 use dtask_core::ask::TaskFilter;
 use dtask_core::id::{ClusterId, Token};
@@ -15,7 +15,7 @@ use dtask_server::history::{PostgresReader, PostgresUrl, PostgresWriter, Writer 
 use dtask_server::ports::{BadRunQuery, ExecutionQuery, HourQuery, RunQuery, TaskQuery};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
-/// The first task's creation: 2026-01-01. One more each 10 ms.
+/// The first task's creation time, 2026-01-01. Tasks are 10 ms apart.
 const START: i64 = 1_767_225_600;
 
 #[tokio::main]
@@ -54,9 +54,9 @@ async fn main() {
     }
 }
 
-/// Statuses as a year of tasks leaves them: 1 % failed, 0.1 % cancelled, a handful waiting. A
-/// thousand queues of which one takes half, one in a thousand tasks has a name of its own. Queue
-/// `rare` has only the last thousand tasks.
+/// Returns SQL that generates a realistic history: 1% of tasks failed, 0.1% cancelled and 100
+/// waiting. Half are in one queue and the rest in 500 others, and 0.1% have an explicit name. Queue
+/// `rare` has only the last 1,000 tasks.
 fn fill(rows: i64) -> Vec<String> {
     let queue = format!(
         "CASE WHEN i > {rows} - 1000 THEN 'rare' WHEN i % 2 = 0 THEN 'default' \
@@ -219,7 +219,7 @@ fn pages(rows: i64) -> Vec<(&'static str, Page)> {
     ]
 }
 
-/// `Execution Time: 0.123 ms`, with planning.
+/// The plan's planning time plus execution time.
 fn time(plan: &[String]) -> String {
     let millis = plan.iter().filter_map(|line| {
         let line = line.trim();
@@ -229,7 +229,7 @@ fn time(plan: &[String]) -> String {
     format!("{:.2} ms", millis.sum::<f64>())
 }
 
-/// Blocks that execution touched, in memory or not.
+/// The number of blocks that the query touched, cached or not.
 fn blocks(plan: &[String]) -> u64 {
     let line = plan.iter().find(|line| line.trim().starts_with("Buffers: "));
     let words = line.into_iter().flat_map(|line| line.split([' ', '=']));

@@ -1,7 +1,8 @@
-//! How fast history stores task lives (a row of `tasks` and one of `execution_logs` each):
-//! `cargo run --release -p dtask-server --example history_speed -- [LIVES] [BATCH]`.
+//! Measures SQLite history write throughput: `cargo run --release -p dtask-server --example
+//! history_speed -- [TASKS] [BATCH]`.
 //!
-//! Once with time-ordered ids, as our clients make them, and once with random ones.
+//! Each task is one row of `tasks` and one of `execution_logs`. It runs once with time-ordered ids,
+//! as DTask's clients generate them, and once with random ids.
 
 use std::time::{Duration, Instant};
 
@@ -56,7 +57,7 @@ async fn main() {
     }
 }
 
-/// Of all threads of this process.
+/// The CPU time of all threads of this process.
 fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)

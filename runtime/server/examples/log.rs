@@ -1,7 +1,7 @@
 //! Measures the log store: `cargo run --release -p dtask-server --example log -- [DIRECTORY]`.
 //!
-//! For each size, records one at a time (each waits for its fsync), then with 64 under way, as a
-//! busy leader has them. The last column is the mean time of a write.
+//! For each entry size it writes one entry at a time, waiting for each fsync, and then with 64 in
+//! flight, like a busy leader. The last column is the mean time per write.
 
 #[cfg(madsim)]
 fn main() {}

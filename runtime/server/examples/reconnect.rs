@@ -1,12 +1,12 @@
-//! What ten thousand workers do to the leader of a closed cluster when they reconnect at once. Fails unless
-//! all are welcomed and the leader stays leader.
+//! Load test: 10,000 workers reconnect at once to the leader of a cluster with TLS. It fails unless
+//! every worker gets a session and the leader keeps its leadership.
 //!
 //! `cargo build --release && cargo run --release --example reconnect -- [WORKERS]`
 //!
-//! One process cannot shake hands as fast as ten thousand machines, and would spare the node. So first
-//! all say the same first words of TLS in one instant; then all connect in full, as fast as the node lets
-//! them; then all connections end at once. The few frames of HTTP/2 are written by hand: heartbeats, and no
-//! pings.
+//! One process cannot complete handshakes as fast as 10,000 machines, so the load comes in three
+//! phases: all workers send the same ClientHello at once, all connect fully as fast as the node
+//! accepts them, and all disconnect at once. The HTTP/2 frames are handwritten; workers send
+//! heartbeats but no pings.
 
 #[cfg(not(madsim))]
 fn main() -> anyhow::Result<()> {
@@ -41,9 +41,9 @@ mod crowd {
     use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
     use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
 
-    /// For one part.
+    /// The time limit for one phase.
     const PATIENCE: Duration = Duration::from_secs(90);
-    /// After each part: longer than an election takes.
+    /// How long the leader is observed after each phase. It is longer than an election.
     const AFTERMATH: Duration = Duration::from_secs(2);
     const NODE: &str = "node.dtask.internal";
 
@@ -52,9 +52,9 @@ mod crowd {
         leader: String,
         token: String,
         tls: Arc<ClientConfig>,
-        /// Connections that are made side by side.
+        /// Limits the number of concurrent connection attempts.
         dials: Semaphore,
-        /// A permit for each.
+        /// Gains one permit for each worker that gets a session.
         welcomed: Semaphore,
     }
 
@@ -121,12 +121,13 @@ mod crowd {
         Ok(ClusterServiceClient::new(admin.connect(address).await?))
     }
 
-    /// Goes the way of a heartbeat: a connection, the inbox, a turn.
+    /// Queries the cluster status, which takes the same path as a heartbeat: a connection, the
+    /// inbox and an event-loop iteration.
     async fn look(node: &mut Node) -> Result<v1::Cluster> {
         Ok(node.get_cluster(v1::GetClusterRequest {}).await?.into_inner())
     }
 
-    /// Connections; they end when this is dropped.
+    /// The workers' connections. Dropping the set closes them.
     type Lines = JoinSet<Result<()>>;
 
     async fn watch(leader: &mut Node, term: u64, part: JoinHandle<Result<Lines>>) -> Result<Lines> {
@@ -150,7 +151,8 @@ mod crowd {
     }
 
     impl Crowd {
-        /// The first words of TLS, which cost a node nearly all of a handshake, and its answer.
+        /// Sends a ClientHello for each worker and waits for the first reply byte. This costs the
+        /// node almost as much as a full handshake.
         async fn knock(self: Arc<Self>) -> Result<Lines> {
             let mut words = Vec::new();
             ClientConnection::new(self.tls.clone(), NODE.try_into()?)?.write_tls(&mut words)?;
@@ -177,7 +179,7 @@ mod crowd {
             }
         }
 
-        /// One connection, until it breaks.
+        /// Runs one worker's connection until it fails.
         async fn work(self: Arc<Self>, instance: u64) -> Result<()> {
             let dials = self.dials.acquire().await?;
             let line = TcpStream::connect(&self.leader).await?;
@@ -239,7 +241,7 @@ mod crowd {
     const SETTINGS: u8 = 4;
     const PING: u8 = 6;
 
-    /// Of the first stream, or of the connection.
+    /// An HTTP/2 frame: DATA and HEADERS on stream 1, and others on stream 0.
     fn frame(kind: u8, flags: u8, body: &[u8]) -> Vec<u8> {
         let head = [kind, flags, 0, 0, 0, u8::from(kind <= HEADERS)];
         [&(body.len() as u32).to_be_bytes()[1..], &head, body].concat()

@@ -1,5 +1,5 @@
-//! What a transaction changes, in one row of `dtask_changes` for whoever follows events: change numbers are
-//! the same on all nodes, so any of them can go on where another one ended.
+//! Builds the `dtask_changes` row that lists a transaction's events for event streams. Change
+//! numbers are the same on all nodes, so a stream can resume on any of them.
 
 use dtask_core::state::outbox::{HistoryBatch, RunRow, TaskRow};
 use dtask_proto::v1;
@@ -8,11 +8,10 @@ use prost::Message as _;
 use crate::convert::views;
 use crate::ports::Changes;
 
-/// Changes whose events are kept: minutes of a busy cluster, days of a quiet one, some megabytes.
+/// The number of changes whose events are kept: minutes on a busy cluster, or a few megabytes.
 pub(super) const KEPT: u64 = 100_000;
 
-/// The events of a batch. `None` when it leaves the cursor where it is: rows that are written again are no
-/// news.
+/// The events of a batch, or `None` if it only rewrites rows and does not move the cursor.
 pub(super) fn of(batch: &HistoryBatch) -> Option<Changes> {
     if batch.after >= batch.through {
         return None;
@@ -24,13 +23,13 @@ pub(super) fn of(batch: &HistoryBatch) -> Option<Changes> {
     Some(Changes { first: batch.after + 1, last: batch.through, events: events.into() })
 }
 
-/// Those of its rows, by their numbers. Messages that follow each other are read as one, so a single event
-/// is filled again and again.
+/// Encodes a batch's rows as events, ordered by change number. Concatenated protobuf messages
+/// decode as one, so a single event buffer is reused.
 fn events(batch: &HistoryBatch) -> Vec<u8> {
     let tasks = batch.tasks.iter().map(|row| row.number);
     let mut order: Vec<_> =
         tasks.chain(batch.runs.iter().map(|row| row.number)).zip(0_usize..).collect();
-    // A row may be newer than its batch, and comes again later.
+    // A row can be newer than its batch. It is then sent again with a later batch.
     order.retain(|(number, _)| (batch.after + 1..=batch.through).contains(number));
     order.sort_unstable();
     let mut one = v1::WatchEventsResponse { events: vec![v1::Event::default()] };
@@ -47,7 +46,7 @@ fn events(batch: &HistoryBatch) -> Vec<u8> {
     all
 }
 
-/// Whatever happened up to this change is not told.
+/// An event that says that the changes up to `cursor` were lost.
 fn missed(cursor: u64) -> v1::Event {
     v1::Event { cursor, missed: true, ..v1::Event::default() }
 }

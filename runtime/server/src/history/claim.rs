@@ -1,20 +1,20 @@
-//! The cursor row in words: whose database this is (P9.2).
+//! Helpers for the cursor row, which records the cluster that owns a history database (P9.2).
 
 use dtask_core::id::ClusterId;
 
 use super::writer::WriteError;
 
-/// As `/v1/cluster` shows it.
+/// Formats a cluster id as `/v1/cluster` does.
 pub(super) fn cluster_text(cluster: ClusterId) -> String {
     format!("{:016x}", cluster.0)
 }
 
-/// The cluster that [`cluster_text`] wrote down.
+/// Parses the output of [`cluster_text`].
 pub(super) fn read_cluster(text: &str) -> Option<ClusterId> {
     u64::from_str_radix(text, 16).ok().map(ClusterId)
 }
 
-/// Refuses a database of another cluster.
+/// Refuses a database that belongs to another cluster.
 pub(super) fn check_cluster(found: &str, epoch: u64, ours: ClusterId) -> Result<(), WriteError> {
     if found == cluster_text(ours) {
         return Ok(());
@@ -23,7 +23,7 @@ pub(super) fn check_cluster(found: &str, epoch: u64, ours: ClusterId) -> Result<
     Err(WriteError::ForeignCluster { found, ours: ours.0, epoch })
 }
 
-/// Of a database that is claimed: above zero and below 2^53, as every number that users see.
+/// A random epoch for a newly claimed database. It is positive and below 2^53, so it fits JSON.
 pub(super) fn fresh_epoch() -> u64 {
     (uuid::Uuid::new_v4().as_u128() as u64 >> 11).max(1)
 }

@@ -1,14 +1,14 @@
-//! A task's conditions within the column `more`. Spans are milliseconds.
+//! The JSON form of a task's conditions in the column `more`. Durations are in milliseconds.
 
 use std::collections::BTreeMap;
 
 use dtask_core::spec::{Conditions, Event, Needs, OnFailure};
 use serde::{Deserialize, Serialize};
 
-/// By the numbers of [`OnFailure`]; the default is not written.
+/// The stored names of [`OnFailure`], by discriminant. The default is omitted.
 const RULES: [&str; 4] = ["", "run", "fail", "only"];
 
-/// What is not the default.
+/// [`Conditions`] as stored. Fields with default values are omitted.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub(super) struct Stored {
@@ -46,7 +46,7 @@ impl From<&Conditions> for Stored {
             queue_timeout: it.queue_timeout_ms,
             deadline: it.deadline_ms,
             at_most_once: it.at_most_once,
-            // PostgreSQL's JSON has no such character, and a worker's name once could.
+            // PostgreSQL's JSON cannot hold NUL, which older worker names could contain.
             require: it
                 .needs
                 .require

@@ -16,7 +16,7 @@ pub(super) trait Paged: Swept {
     /// `text` as an SQL literal.
     fn literal(text: &str) -> String;
 
-    /// The one text that a query returns.
+    /// Runs a query that returns a single text value.
     async fn text(&mut self, sql: String) -> Result<Option<String>, String>;
 }
 

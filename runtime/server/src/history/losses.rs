@@ -1,13 +1,11 @@
 //! Queries for rejected rows that no later row has replaced, as SQL that both databases understand.
 
-use super::queries::signed;
-use super::sql::{Sql, Value};
+use super::sql::{Sql, Value, signed};
 use crate::ports::LossQuery;
 
 /// Rows returned by one query, newest first. Equal to the largest page of a list.
 const LOSSES_MAX: usize = 1_000;
 
-/// The rows that `query` asks for.
 pub(super) fn losses(query: &LossQuery) -> Sql {
     let mut sql = Sql::new(
         "SELECT task_id, incarnation, run, execution_id, deleted FROM dtask_rejected r WHERE ",

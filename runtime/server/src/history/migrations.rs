@@ -1,7 +1,7 @@
-//! The files of `migrations/`, as sqlx applies them.
+//! Embeds the files of `migrations/` for sqlx.
 //!
-//! They are listed here by name: sqlx's macro, which reads the folder, builds sqlx and SQLite a
-//! second time for the compiler, a minute of each first build.
+//! They are listed by name because sqlx's `migrate!` macro builds sqlx and SQLite a second time for
+//! the compiler, which adds a minute to a clean build.
 
 use std::sync::LazyLock;
 
@@ -55,9 +55,7 @@ const SQLITE_FILES: &[File] = files!("sqlite":
     "0018_minutes"
 );
 
-/// PostgreSQL's tables.
 pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));
-/// SQLite's tables.
 pub static SQLITE: LazyLock<Migrator> = LazyLock::new(|| migrator(SQLITE_FILES));
 
 fn migrator(files: &'static [File]) -> Migrator {

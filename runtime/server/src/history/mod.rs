@@ -1,11 +1,10 @@
-//! The history database: the projection of what the cluster has agreed on, for people to query
-//! (P9.1). A cluster that runs decides nothing by it.
+//! The history database: a queryable projection of the replicated state (P9.1). Accepted tasks keep
+//! running without it.
 //!
-//! [`writer`] is the trait that each kind of database implements; [`thread`] performs a node's
-//! effects on one, with retries, away from the node's loop. [`sqlite`] is the embedded database,
-//! [`postgres`] the one that several machines share. Reads are the host's
-//! [`HistoryRead`](crate::ports::HistoryRead): `tables`, `queries` and `rows` say once for both
-//! what is written, what is asked and what a row means.
+//! [`writer`] is the trait that each backend implements, and [`thread`] drives it with retries, off
+//! the node's event loop. The backends are [`sqlite`] (embedded) and [`postgres`] (shared). Both
+//! use the columns in `tables`, the SQL in `queries` and the decoding in `rows`, and serve reads
+//! through [`HistoryRead`](crate::ports::HistoryRead).
 
 #[cfg(not(madsim))]
 mod changes;

@@ -1,8 +1,8 @@
-//! The column `more` of `tasks`: what few tasks say, as JSON, under the names of the API. It holds what
-//! is not the default, and is NULL in a plain task.
+//! The JSON column `more` of `tasks`, which holds rarely used fields under their API names. It
+//! omits defaults, and is NULL for most tasks.
 //!
-//! A new field of a task goes here, unless lists have to be ordered or found by it: no migration, and
-//! not a byte for those that do not use it.
+//! Put a new task field here unless lists must be sorted or filtered by it. That needs no
+//! migration, and costs nothing for tasks that do not use it.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::conditions::Stored;
 use super::spans::Words;
 use super::sql::Sql;
 
-/// All of it. A name that is not known is a newer program's, whose task this one may still show.
+/// The content of the column. Unknown fields from a newer release are ignored.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub(super) struct More {
@@ -49,7 +49,7 @@ struct Paused {
     note: String,
 }
 
-/// What a task that runs once wants when another one of its key waits.
+/// The debounce policy of a one-off task.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 struct Meeting {
@@ -58,7 +58,7 @@ struct Meeting {
     postpone_max: Option<u64>,
 }
 
-/// What few schedules say. Moments are microseconds, spans milliseconds.
+/// A schedule's optional settings. Times are in microseconds and durations in milliseconds.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 struct OfSchedule {
@@ -105,7 +105,7 @@ impl More {
             conditions: task.profile.conditions.as_deref().map(Stored::from),
             paused: task.paused.as_ref().map(|pause| Paused {
                 since: pause.since.as_micros(),
-                // PostgreSQL's JSON has no such character.
+                // PostgreSQL's JSON cannot hold NUL.
                 note: pause.note.replace('\0', "\u{fffd}"),
             }),
             failing_since: task.streak_start.map(Timestamp::as_micros),
@@ -115,7 +115,6 @@ impl More {
         }
     }
 
-    /// Reads the column.
     pub(super) fn read(column: Option<&str>) -> Result<Self> {
         column.map_or_else(
             || Ok(Self::default()),
@@ -128,7 +127,6 @@ impl More {
         )
     }
 
-    /// What its schedule says beside its rule and its policies.
     pub(super) fn details(self) -> Result<Details> {
         let Some(told) = self.schedule else { return Ok(Details::default()) };
         let day = |date: &String| {
@@ -145,7 +143,6 @@ impl More {
         })
     }
 
-    /// What others of its key mean to the task.
     pub(super) fn debounce(&self) -> Option<Debounce> {
         self.debounce.as_ref().map(|told| match told.replaces {
             true => Debounce::BufferLatest { postpone_max_ms: told.postpone_max },
@@ -153,7 +150,6 @@ impl More {
         })
     }
 
-    /// What few tasks ask.
     pub(super) fn conditions(&self) -> Option<Box<Conditions>> {
         Conditions::from(self.conditions.as_ref()?).boxed()
     }
@@ -163,19 +159,18 @@ impl More {
         Trace::parse(&self.traceparent, &self.tracestate).unwrap_or_default()
     }
 
-    /// The task's pause.
     pub(super) fn paused(self) -> Option<PauseView> {
         let Paused { since, note } = self.paused?;
         Some(PauseView { since: Timestamp::from_micros(since), note: note.into() })
     }
 
-    /// Whose the task is.
+    /// Combines the tags with the `owner` column.
     pub(super) fn about(self, owner: Option<&str>) -> About {
         About { owner: owner.unwrap_or_default().into(), tags: self.tags.into_iter().collect() }
     }
 }
 
-/// Whether there is nothing to write: [`write()`] would give `None`.
+/// Whether the column is NULL for this task.
 pub(super) fn is_plain(task: &TaskView) -> bool {
     if task.paused.is_some()
         || !task.trace.is_empty()
@@ -195,16 +190,16 @@ fn details(task: &TaskView) -> Option<&Details> {
     (*details != Details::default()).then_some(details)
 }
 
-/// The column of a task.
+/// The column's value for a task.
 pub(super) fn write(task: &TaskView) -> Option<String> {
     if is_plain(task) {
         return None;
     }
-    // Maps of texts are JSON.
+    // Serialization cannot fail, because all map keys are strings.
     serde_json::to_string(&More::of(task)).ok()
 }
 
-/// The condition that a task has this tag; PostgreSQL's index holds it in these words.
+/// Appends the condition that a task has a tag. PostgreSQL's index needs exactly this expression.
 pub(super) fn with_tag(sql: &mut Sql, words: Words, (name, value): &(Box<str>, Box<str>)) {
     match words {
         Words::InIndexes => {

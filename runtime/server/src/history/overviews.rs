@@ -1,21 +1,21 @@
-//! Questions over all tasks, as SQL that both databases understand.
+//! The SQL of queries across all tasks, shared by both databases.
 
 use super::hours::{HOURS, MINUTES};
-use super::queries::{of_queue, signed, union};
-use super::sql::{Sql, Value};
+use super::queries::{of_queue, union};
+use super::sql::{Sql, Value, signed};
 use super::tables::RUNS;
 use super::words::{STATUSES, word};
 use crate::ports::{ActQuery, BadRunQuery, HourQuery, Occasion};
 
-/// What the index of runs holds: neither the many that went well nor what goes on. SQLite uses it
-/// only when a question says so in these words.
+/// The predicate of the partial index on unsuccessful runs. SQLite uses that index only if a query
+/// repeats this exact text.
 const BADLY: &str = "status IN ('failed', 'cancelled', 'skipped')";
 
 const LATEST: &str = "scheduled_for DESC, task_id DESC, incarnation DESC, run DESC";
 
-/// The latest runs of some tasks: for each the end of its stretch of the key. Runs of an earlier task
-/// with its id are left out behind the limit: before it, PostgreSQL would expect so few rows that it
-/// read them all.
+/// The latest runs of each task, read from the end of its primary key range. Runs of an earlier
+/// incarnation are filtered after the limit. Before it, PostgreSQL would expect so few rows that it
+/// would read them all.
 pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32) -> Sql {
     let mut sql = Sql::new(String::new());
     for (number, task_id) in task_ids.iter().enumerate() {
@@ -32,7 +32,7 @@ pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32) -> Sql {
     sql
 }
 
-/// A page of runs that ended badly, the latest first.
+/// A page of failed, cancelled or skipped runs, newest first.
 pub(super) fn bad_runs(query: &BadRunQuery) -> Sql {
     union(LATEST, query.limit, &query.statuses, |sql, status| {
         sql.push(format_args!("SELECT {} FROM runs WHERE {BADLY} AND status = ", RUNS.common()));
@@ -44,7 +44,7 @@ pub(super) fn bad_runs(query: &BadRunQuery) -> Sql {
             sql.push(" AND scheduled_for < ").bind(Value::Time(to));
         }
         if let Some(Occasion { scheduled_for, task_id, incarnation, run }) = &query.after {
-            // The first comparison is implied by the second, and lets SQLite start there.
+            // The second comparison implies the first, which lets SQLite seek in the index.
             sql.push(" AND scheduled_for <= ").bind(Value::Time(*scheduled_for));
             sql.push(" AND (scheduled_for, task_id, incarnation, run) < (");
             sql.bind(Value::Time(*scheduled_for)).push(", ").text(task_id.clone());
@@ -55,7 +55,7 @@ pub(super) fn bad_runs(query: &BadRunQuery) -> Sql {
     })
 }
 
-/// A page of what callers did, the latest first.
+/// A page of the audit log, newest first.
 pub(super) fn acts(query: &ActQuery) -> Sql {
     let mut sql = Sql::new("SELECT at, change, actor, act, target, detail FROM dtask_audit");
     sql.push(" WHERE at >= ").bind(Value::Time(query.from.unwrap_or_default()));
@@ -76,7 +76,7 @@ pub(super) fn acts(query: &ActQuery) -> Sql {
     sql
 }
 
-/// The labels of at least one task.
+/// The labels of the given tasks. The list must not be empty.
 pub(super) fn labels(task_ids: &[Box<str>]) -> Sql {
     let mut sql = Sql::new("SELECT id, incarnation, name, type, queue FROM tasks WHERE id IN (");
     for (number, task_id) in task_ids.iter().enumerate() {

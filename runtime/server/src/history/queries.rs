@@ -1,8 +1,8 @@
-//! The questions that the API asks of history, as SQL that both databases understand.
+//! The SQL of the API's history queries, shared by both databases.
 //!
-//! Pages are keyset pages: each begins behind the last row of the one before, at a place in an
-//! index. A filter that accepts several words becomes one arm a word: each arm reads its own index
-//! in the page's order and stops at the page's length, which no index does for `IN` or `OR`.
+//! Pagination uses keysets: a page starts in an index just after the previous page's last row. A
+//! filter with several values becomes a UNION with one arm per value. Each arm reads its index in
+//! page order and stops at the limit, which neither `IN` nor `OR` would do.
 
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::limits::TAGS_MAX;
@@ -15,13 +15,13 @@ use super::spans::{List, Spans, Words};
 use super::tables::{ATTEMPTS, RUNS, TASKS, Table};
 use super::words::{OUTCOMES, STATUSES, word};
 use super::{more, spans};
-use crate::history::sql::{Sql, Value};
+use crate::history::sql::{Sql, Value, signed};
 use crate::ports::{ExecutionQuery, Found, RunQuery, TaskQuery};
 
-/// Where the writer stands.
+/// Reads the number of the last stored change.
 pub(super) const THROUGH: &str = "SELECT through FROM dtask_cursor WHERE one = 1";
 
-/// Whose database it is, and which of theirs.
+/// Reads the owning cluster and the database's epoch.
 pub(super) fn claim() -> Sql {
     Sql::new("SELECT cluster_id, epoch FROM dtask_cursor WHERE one = 1")
 }
@@ -41,8 +41,8 @@ pub(super) fn task(id: &str) -> Sql {
     sql
 }
 
-/// A gap behind the row of [`task`]. Gaps for rejected rows do not count, because `dtask_rejected`
-/// says which task each of them affects.
+/// Finds a gap after the row of [`task`]. Gaps for rejected rows do not count, because
+/// `dtask_rejected` says which task each of them affects.
 pub(super) fn gap_behind(id: &str, has_rejected: bool) -> Sql {
     let mut sql = Sql::new(
         "SELECT gaps.first FROM tasks JOIN dtask_gaps gaps ON gaps.last > tasks.change \
@@ -56,22 +56,21 @@ pub(super) fn gap_behind(id: &str, has_rejected: bool) -> Sql {
     sql
 }
 
-/// One execution.
 pub(super) fn execution(token: Token) -> Sql {
     let mut sql = Sql::new(format!("SELECT {ATTEMPTS} FROM execution_logs WHERE id = "));
     sql.bind(Value::Number(signed(token.0)));
     sql
 }
 
-/// The oldest transaction with changes behind `after`.
+/// The oldest transaction that has changes later than `after`.
 pub(super) fn changes(after: u64) -> Sql {
     let mut sql = Sql::new("SELECT first, last, events FROM dtask_changes WHERE last > ");
     sql.bind(Value::Number(signed(after))).push(" ORDER BY last LIMIT 1");
     sql
 }
 
-/// Rows of the newest task with this id: a deleted one's are not the next one's. All of them while
-/// `tasks` has no row of it.
+/// Selects the rows of the newest incarnation of task `id`, or of all incarnations if `tasks` has
+/// no row for it.
 fn of_task(sql: &mut Sql, id: &str) {
     sql.push("task_id = ").text(id);
     sql.push(" AND incarnation = coalesce((SELECT newest.incarnation FROM tasks newest");
@@ -96,7 +95,6 @@ pub(super) fn opened(token: Token) -> Sql {
     sql
 }
 
-/// A page of a task's runs.
 pub(super) fn runs(query: RunQuery) -> Sql {
     let mut sql = Sql::new(format!("SELECT {} FROM runs WHERE ", RUNS.common()));
     of_task(&mut sql, &query.task_id);
@@ -128,14 +126,14 @@ pub(super) fn run(task_id: &str, incarnation: u64, run: RunNumber) -> Sql {
     sql
 }
 
-/// What stands behind a row of a list, and how its order is called.
+/// The keyset comparison operator and the sort direction.
 const fn sense(newest_first: bool) -> (&'static str, &'static str) {
     if newest_first { ("<", "DESC") } else { (">", "ASC") }
 }
 
-/// A page of tasks whose id or name begins like this, by that word.
+/// A page of tasks whose id or name starts with `prefix`, sorted by the matching value.
 pub(super) fn found(prefix: &str, after: Option<&Found>, limit: u32, words: Words) -> Sql {
-    // The index of names has the second; a task without one is found by its id.
+    // The name index has this predicate. A task without a name is found by its id.
     let arms = [("id", ""), ("name", " AND name <> id")];
     union("found, created_at, id", limit, &arms, |sql, (word, named)| {
         sql.push(format_args!("SELECT {}, {word} AS found FROM tasks", TASKS.brief()));
@@ -151,27 +149,27 @@ pub(super) fn found(prefix: &str, after: Option<&Found>, limit: u32, words: Word
             }
         };
         if let Some(Found { word: last, created_at, id }) = after {
-            // The first comparison is implied by the second, and lets SQLite start there.
+            // The second comparison implies the first, which lets SQLite seek in the index.
             sql.push(format_args!(" AND {word} >= ")).text(last.clone());
             sql.push(format_args!(" AND ({word}, created_at, id) > (")).text(last.clone());
             sql.push(", ").bind(Value::Time(*created_at)).push(", ").text(id.clone()).push(")");
         }
-        // An id is one task's: nothing else decides.
+        // Ids are unique, so they need no tie-breaker.
         let rest = if *word == "id" { "" } else { ", created_at, id" };
         sql.push(format_args!(" ORDER BY {word}{rest}"));
     })
 }
 
-/// How a task is named in a question for a name.
+/// The two ways in which a task can match a name filter.
 #[derive(Clone, Copy)]
 enum Named {
-    /// By a name of its own, which the index of names holds.
+    /// The task has its own name, which is in the name index.
     ByName,
-    /// By its id, for want of a name.
+    /// The task has no name, so its id serves as one.
     ById,
 }
 
-/// A page of tasks, brief.
+/// A page of tasks, without their payloads.
 pub(super) fn task_page(query: &TaskQuery, words: Words) -> Sql {
     let filter = &query.filter;
     let statuses: Vec<_> = filter.statuses.iter().map(|s| word(&STATUSES, s)).collect();
@@ -187,7 +185,7 @@ pub(super) fn task_page(query: &TaskQuery, words: Words) -> Sql {
     })
 }
 
-/// The tasks of one arm, in the page's order.
+/// Appends one arm of a task page.
 fn tasks_of(
     sql: &mut Sql,
     query: &TaskQuery,
@@ -196,7 +194,7 @@ fn tasks_of(
     named: Option<Named>,
 ) {
     let filter = &query.filter;
-    // No task has more, and SQLite joins 64 tables at most.
+    // No task has more tags, and SQLite joins at most 64 tables.
     let tags: Vec<_> = filter.tags.iter().take(TAGS_MAX).map(spans::tag).collect();
     let lists = tags.iter().map(|tag| (spans::TASK_TAGS, Some(&**tag))).chain([
         (spans::TASK_TYPES, filter.kind.as_deref()),
@@ -244,7 +242,7 @@ fn tasks_of(
         sql.push(format_args!(" AND {created_at} < ")).bind(Value::Time(to));
     }
     if let Some((at, id)) = &query.after {
-        // The first comparison is implied by the second, and lets SQLite start there.
+        // The second comparison implies the first, which lets SQLite seek in the index.
         sql.push(format_args!(" AND {created_at} {beyond}= ")).bind(Value::Time(*at));
         sql.push(format_args!(" AND ({created_at}, id) {beyond} (")).bind(Value::Time(*at));
         sql.push(", ").text(id.clone()).push(")");
@@ -252,13 +250,13 @@ fn tasks_of(
     rows.order(sql, direction, &task_order(query));
 }
 
-/// Spans know queues, and no namespaces.
+/// Spans index single queues, but not namespace wildcards.
 fn is_one_queue(word: &&str) -> bool {
     namespace::stem(word).is_none()
 }
 
-/// Rows of a queue, or of all of a namespace. Both databases compare queues byte by byte, and `0` follows
-/// the slash.
+/// Filters by a queue or a namespace wildcard. Both databases compare queues bytewise, and `0` is
+/// the character after `/`.
 pub(super) fn of_queue(sql: &mut Sql, word: &str) {
     match namespace::stem(word) {
         Some(stem) => {
@@ -274,17 +272,15 @@ fn task_order(query: &TaskQuery) -> String {
     format!("created_at {direction}, id {direction}")
 }
 
-/// The earlier one of two bounds.
 fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
     one.into_iter().chain(other).min()
 }
 
-/// The later one of two bounds.
 fn later(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
     one.max(other)
 }
 
-/// A page of executions, brief.
+/// A page of executions, without their output.
 pub(super) fn execution_page(query: &ExecutionQuery, words: Words) -> Sql {
     let outcomes: Vec<_> = query.outcomes.iter().map(|o| word(&OUTCOMES, o)).collect();
     let arms: Vec<_> = one_or_each(&outcomes).collect();
@@ -303,7 +299,7 @@ pub(super) fn page_end(query: &ExecutionQuery, words: Words) -> Sql {
     sql
 }
 
-/// The executions of one arm, in the page's order.
+/// Appends one arm of an execution page.
 fn executions_of(sql: &mut Sql, query: &ExecutionQuery, words: Words, status: Option<&str>) {
     let (worker, queue) = (query.worker.as_deref(), query.queue.as_deref());
     let lists = [(spans::WORKERS, worker), (spans::EXECUTION_QUEUES, queue.filter(is_one_queue))];
@@ -343,12 +339,11 @@ fn executions_of(sql: &mut Sql, query: &ExecutionQuery, words: Words, status: Op
     rows.order(sql, direction, &format!("id {direction}"));
 }
 
-/// Where a page's rows are looked for. PostgreSQL has an index for every filter and chooses well
-/// among them. SQLite has none for the words that most rows share: these it finds by spans, unless
-/// an index finds fewer rows.
+/// The access path of a page. PostgreSQL has an index for every filter. SQLite has none for values
+/// that most rows share, and uses spans for those unless another index is more selective.
 struct Rows<'q> {
     table: &'static str,
-    /// It leads the page's order.
+    /// The first column of the page's sort order.
     column: &'static str,
     spans: Option<Spans<'q>>,
 }
@@ -368,8 +363,8 @@ impl<'q> Rows<'q> {
         Self { table, column, spans }
     }
 
-    /// Begins the question, up to its first condition. The bounds of the column are for the spans
-    /// alone: rows between them are still to be compared.
+    /// Appends the query up to its first condition. The bounds select only spans, so the caller
+    /// must still compare each row with them.
     fn select(&self, sql: &mut Sql, columns: &Table, from: Option<i64>, to: Option<i64>) {
         sql.push(format_args!("SELECT {} FROM ", columns.brief()));
         match &self.spans {
@@ -380,14 +375,14 @@ impl<'q> Rows<'q> {
         }
     }
 
-    /// The column in a condition. Where the spans decide, a sign hides it from SQLite, which would
-    /// start at the column's own index.
+    /// The column as written in a condition. With spans, a unary `+` keeps SQLite from using the
+    /// column's own index.
     fn column(&self) -> String {
         let sign = if self.spans.is_some() { "+" } else { "" };
         format!("{sign}{}", self.column)
     }
 
-    /// Ends the question. The spans come in order too: named first, they spare SQLite the sorting.
+    /// Appends the ORDER BY clause. Sorting by span first lets SQLite avoid a full sort.
     fn order(&self, sql: &mut Sql, direction: &str, order: &str) {
         sql.push(" ORDER BY ");
         if self.spans.is_some() {
@@ -397,8 +392,7 @@ impl<'q> Rows<'q> {
     }
 }
 
-/// SQLite's indexes of statuses leave out the one that most rows have, and it uses them only when the
-/// question says that it leaves it out too.
+/// SQLite's status indexes exclude `succeeded`, and are used only if the query excludes it too.
 fn of_status(sql: &mut Sql, status: &str) {
     sql.push(" AND status = ").text(status);
     if is_rare(Some(status)) {
@@ -406,18 +400,17 @@ fn of_status(sql: &mut Sql, status: &str) {
     }
 }
 
-/// Whether the indexes of statuses hold it.
+/// Whether the status indexes contain this status.
 fn is_rare(status: Option<&str>) -> bool {
     status.is_some_and(|status| status != word(&STATUSES, &TaskStatus::Succeeded))
 }
 
-/// `None` for a filter that accepts everything, else each word once.
+/// Yields each value, or a single `None` if the filter is empty.
 fn one_or_each<T: Copy>(words: &[T]) -> impl Iterator<Item = Option<T>> {
     words.is_empty().then_some(None).into_iter().chain(words.iter().copied().map(Some))
 }
 
-/// The first `limit` rows in an order, of those that any arm's question finds, which is in that
-/// order. The arms exclude each other.
+/// Merges sorted, disjoint arms, and selects the first `limit` rows.
 pub(super) fn union<A>(
     order: &str,
     limit: u32,
@@ -440,9 +433,4 @@ pub(super) fn union<A>(
     }
     sql.push(format_args!(" ORDER BY {order} LIMIT {limit}"));
     sql
-}
-
-/// Numbers stay below 2^63 (tokens below 2^53, P7.1); one beyond is stored as the largest.
-pub(super) fn signed(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,4 @@
-//! Reads of history by any node, on threads of their own, from either database.
+//! The history reader for both databases. Any node can use it, and it runs on its own threads.
 
 use std::fmt;
 use std::future::Future;
@@ -25,27 +25,27 @@ use crate::ports::{
     HourQuery, HourRow, Loss, LossQuery, Rows, RunQuery, StoredTask, TaskLabel, TaskQuery,
 };
 
-/// Between two looks at the cursor.
+/// The initial interval for polling the cursor.
 const COVERS_POLL: Duration = Duration::from_millis(10);
 /// The pause grows up to this, so that waiting readers do not load a database that is behind.
 const COVERS_POLL_MAX: Duration = Duration::from_millis(100);
 
-/// How long a question waits for others of its token: while the database is away each of them takes seconds.
+/// How long a query waits for its access token's quota. While the database is unavailable, each
+/// query holds it for seconds.
 const TURN_MAX: Duration = Duration::from_secs(3);
 
 /// The rows of one query.
 pub(super) type Table = Vec<Box<dyn Columns + Send>>;
-/// The rows that a question found.
+/// The result of one query.
 pub(super) type Answer = sqlx::Result<Table>;
 /// The rows of each of several queries.
 pub(super) type Tables = sqlx::Result<Vec<Table>>;
 
-/// What a database must do for a reader.
+/// The database-specific part of a [`HistoryReader`].
 pub trait Source: fmt::Debug + Clone + Send + Sync + 'static {
-    /// How it finds the rows with a word.
+    /// How the database finds the rows that match a filter.
     const WORDS: Words;
 
-    /// Answers a question.
     fn ask(&self, question: Sql) -> impl Future<Output = Answer> + Send;
 
     /// Runs queries one after the other.
@@ -59,14 +59,14 @@ pub trait Source: fmt::Debug + Clone + Send + Sync + 'static {
         }
     }
 
-    /// Where the writer stands.
+    /// The number of the last stored change.
     fn through(&self) -> impl Future<Output = sqlx::Result<i64>> + Send;
 
-    /// An error as people may see it.
+    /// Formats an error for users, without secrets.
     fn say(&self, error: &sqlx::Error) -> String;
 }
 
-/// Reads one database.
+/// Runs and decodes the API's queries on one history database.
 #[derive(Debug)]
 pub struct Reader<S> {
     source: S,
@@ -78,8 +78,8 @@ pub struct Reader<S> {
 /// The part of a reader that its copies for access tokens share.
 #[derive(Debug)]
 struct Shared {
-    /// Sleeps and connections live here, whichever runtime asks. Ended without waiting, since a
-    /// runtime may not be dropped inside another.
+    /// Owns the timers and connections, whichever runtime calls the reader. It is shut down in the
+    /// background, because a runtime cannot be dropped inside another.
     runtime: Option<Runtime>,
     /// The table `dtask_rejected` is known to exist.
     has_rejected: AtomicBool,
@@ -88,10 +88,7 @@ struct Shared {
 }
 
 impl<S: Source> Reader<S> {
-    /// A reader of what `source` opens on the reader's own runtime.
-    ///
-    /// # Errors
-    /// The operating system refuses a thread.
+    /// Creates a reader, calling `source` inside the reader's own runtime.
     pub(super) fn of(source: impl FnOnce() -> S) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -114,7 +111,7 @@ impl<S: Source> Reader<S> {
         }
     }
 
-    /// Not generic, so that the way to a database is compiled once and not for each question.
+    /// This is not generic, so that the database code is compiled once and not for each query.
     fn ask(&self, queries: Vec<Sql>, is_wanted: Weak<()>, hear: Box<dyn FnOnce(Tables) + Send>) {
         let source = self.source.clone();
         let quota = self.quota.clone();
@@ -128,7 +125,7 @@ impl<S: Source> Reader<S> {
         }));
     }
 
-    /// Asks and decodes the rows.
+    /// Runs a query and decodes all its rows.
     pub(super) fn all<T: Send + 'static>(
         &self,
         question: Sql,
@@ -209,7 +206,7 @@ impl<S: Source> HistoryRead for Reader<S> {
             let wait = tokio::time::timeout(within, async {
                 let mut pause = COVERS_POLL;
                 loop {
-                    // A database that is not there yet may come within the time.
+                    // Errors are retried, because the database may appear within the time limit.
                     let through = source.through().await;
                     if through.is_ok_and(|through| through.unsigned_abs() >= number) {
                         return;

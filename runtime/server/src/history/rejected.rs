@@ -10,8 +10,7 @@ use std::ops::Range;
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::Timestamp;
 
-use super::queries::signed;
-use super::sql::{Sql, Value};
+use super::sql::{Sql, Value, signed};
 use super::tables::{ACTS, ATTEMPTS, RUNS, TASKS};
 
 /// Rejected rows recorded by one statement. Keeps the parameters far below both databases' limits.
@@ -38,7 +37,6 @@ pub(super) trait Transaction {
     /// to the savepoint and returns the database's message.
     async fn try_rows(&mut self, part: &HistoryBatch) -> Result<Option<String>, Self::Error>;
 
-    /// Runs a statement.
     async fn run(&mut self, statement: Sql) -> Result<(), Self::Error>;
 }
 

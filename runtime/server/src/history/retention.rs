@@ -16,7 +16,7 @@ const PASS_EVERY_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// How long history writes may wait for the node to return the settings.
 const ASK_MAX: Duration = Duration::from_secs(1);
 
-/// The passes of one leadership.
+/// Schedules the default retention's passes during one leadership.
 #[derive(Debug, Default)]
 pub(super) struct Passes {
     /// The latest pass, and when it started.

@@ -1,4 +1,4 @@
-//! Rows back into views, whichever database they come from.
+//! Decodes the rows of either database into views.
 
 use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
@@ -14,22 +14,18 @@ use super::more::More;
 use super::words::{CAUSES, OUTCOMES, STATUSES, WAITS, value};
 use crate::ports::{ActedRow, Changes, HourQuery, HourRow, Loss, Lost, TaskLabel};
 
-/// A row as its columns: what differs between databases. Every column may be NULL here; a value
-/// that must be there is asked for with `there`.
+/// Typed access to a row's columns, which each database implements. Any column can be NULL here,
+/// and `required` rejects that.
 pub trait Columns {
-    /// Words and free text.
     fn text(&self, column: &str) -> Result<Option<&str>>;
-    /// Numbers of any width.
+    /// Reads an integer column of any width.
     fn number(&self, column: &str) -> Result<Option<i64>>;
-    /// Yes or no.
     fn flag(&self, column: &str) -> Result<bool>;
-    /// Payloads and outputs.
     fn bytes(&self, column: &str) -> Result<Vec<u8>>;
-    /// Moments.
     fn time(&self, column: &str) -> Result<Option<Timestamp>>;
 }
 
-/// A row of `tasks`.
+/// Decodes a row of `tasks`.
 pub(super) fn task(row: &dyn Columns) -> Result<TaskView> {
     Ok(TaskView { payload: bytes(row, "payload")?, ..task_brief(row)? })
 }
@@ -66,7 +62,7 @@ pub(super) fn task_brief(row: &dyn Columns) -> Result<TaskView> {
     })
 }
 
-/// A row of `runs`.
+/// Decodes a row of `runs`.
 pub(super) fn run(row: &dyn Columns) -> Result<RunRow> {
     Ok(RunRow {
         number: number(row, "change")?,
@@ -103,14 +99,14 @@ pub(super) fn run_with_payload(row: &dyn Columns) -> Result<RunRow> {
     Ok(RunRow { payload, ..run(row)? })
 }
 
-/// A row of `execution_logs`.
+/// Decodes a row of `execution_logs`.
 pub(super) fn attempt(row: &dyn Columns) -> Result<AttemptRow> {
     let mut whole = attempt_brief(row)?;
     (whole.view.output, whole.view.tail) = (bytes(row, "output")?, bytes(row, "log_tail")?);
     Ok(whole)
 }
 
-/// A row of `execution_logs` without what the attempt gave and printed.
+/// A row of `execution_logs` without its result and log tail.
 pub(super) fn attempt_brief(row: &dyn Columns) -> Result<AttemptRow> {
     let run = RunNumber(number(row, "run")?);
     Ok(AttemptRow {
@@ -141,7 +137,7 @@ pub(super) fn attempt_brief(row: &dyn Columns) -> Result<AttemptRow> {
     })
 }
 
-/// Which execution, and when it was opened.
+/// An execution's id and the time at which it was opened.
 pub(super) fn opened(row: &dyn Columns) -> Result<(Token, Timestamp)> {
     Ok((Token(number(row, "id")?), time(row, "opened_at")?))
 }
@@ -152,7 +148,7 @@ pub(super) fn changes(row: &dyn Columns) -> Result<Changes> {
     Ok(Changes { first, last, events: bytes(row, "events")? })
 }
 
-/// A row of `tasks` without its payload, and the word by which it was found.
+/// A row of `tasks` without its payload, and the id or name that matched a search.
 pub(super) fn found(row: &dyn Columns) -> Result<(Box<str>, TaskView)> {
     Ok((text(row, "found")?, task_brief(row)?))
 }
@@ -184,7 +180,7 @@ pub(super) fn loss(row: &dyn Columns) -> Result<Loss> {
     Ok(Loss { task_id: text(row, "task_id")?, incarnation: number(row, "incarnation")?, lost })
 }
 
-/// Sums of an hour; the columns by which they are apart are there only then.
+/// One bucket of statistics. The status and queue columns exist only if the query groups by them.
 pub(super) fn hour(row: &dyn Columns, query: &HourQuery) -> Result<HourRow> {
     Ok(HourRow {
         at: time(row, "at")?,
@@ -243,7 +239,7 @@ fn recurrence(row: &dyn Columns) -> Result<Option<Recurrence>> {
     }))
 }
 
-/// Something that a caller did.
+/// A row of the audit log.
 pub(super) fn acted(row: &dyn Columns) -> Result<ActedRow> {
     Ok(ActedRow {
         at: time(row, "at")?,
@@ -280,7 +276,7 @@ fn last_run(row: &dyn Columns) -> Result<Option<RunView>> {
         reason: text(row, "last_run_reason")?,
         attempts: number(row, "last_run_attempts")?,
         retry_of: maybe_run(row, "last_run_retry_of")?,
-        // `runs` and `execution_logs` have these; a plain task's row does not pay for them.
+        // These are in `runs` and `execution_logs`, which keeps the task's row small.
         token: None,
         started_at: None,
         finished_at: None,
@@ -298,7 +294,7 @@ fn there<T>(value: Option<T>, column: &str) -> Result<T> {
     value.ok_or_else(|| odd(column, "NULL"))
 }
 
-/// A number in its own width: this program writes no other.
+/// Reads a required number, and checks that it fits `T`.
 fn number<T: TryFrom<i64>>(row: &dyn Columns, column: &str) -> Result<T> {
     let number = there(row.number(column)?, column)?;
     T::try_from(number).map_err(|_| odd(column, &number.to_string()))
@@ -321,7 +317,7 @@ fn choice<T: Copy>(row: &dyn Columns, column: &str, words: &[(&'static str, T)])
     value(words, word).ok_or_else(|| odd(column, word))
 }
 
-/// What this program did not write: a newer one did, or a person.
+/// The error for a value that a newer release or an operator wrote.
 fn odd(column: &str, found: &str) -> Error {
     Error::Decode(
         format!(

@@ -1,33 +1,32 @@
-//! Spans: SQLite's index of words that most rows share. A list in the order of a number (`created_at`
-//! of tasks, `id` of executions) is cut into spans of equal length, and `dtask_spans` names those
-//! in which a word occurs. A page reads the word's spans in order, and of each span all rows.
+//! Spans: a block-range index for SQLite, for filter values that most rows share.
 //!
-//! An index with an entry for each row costs the writer a tree to touch for each row. Where rows
-//! come fast, a span has hundreds of them and one entry; where they come slowly, a span is one row.
-//! However rare a word, each row of a page costs at most a span.
+//! A table's sort key (`created_at` of tasks, `id` of executions) is divided into spans of equal
+//! length, and `dtask_spans` lists the spans in which each value occurs. A page visits those spans
+//! in order and scans their rows. Under load, one entry covers hundreds of rows, which is much
+//! cheaper to write than a B-tree entry per row. Each result costs at most one span to read.
 
 use super::sql::{Sql, Value};
 
-/// How a database finds the rows with a word of a filter.
+/// How a database finds the rows that match a filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Words {
-    /// Each in an index of its column.
+    /// Every filtered column has an ordinary index.
     InIndexes,
-    /// Types, queues, tags and workers in `dtask_spans`.
+    /// Types, queues, tags and workers are looked up in `dtask_spans`.
     InSpans,
 }
 
-/// A list by a word: what `dtask_spans` calls it, and how long its spans are.
+/// One span index: its name in the `list` column of `dtask_spans`, and the length of its spans.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct List {
     pub(super) name: &'static str,
-    /// The spans' length, as a power of two.
+    /// The base-2 logarithm of the span length.
     bits: u32,
 }
 
-/// A millisecond of creations, which is one entry of the log or a few.
+/// About 1 ms of creation times, which is one or a few log entries.
 const TASK_BITS: u32 = 10;
-/// 256 executions.
+/// A span has 256 executions.
 const EXECUTION_BITS: u32 = 8;
 
 pub(super) const TASK_TYPES: List = List { name: "tasks.type", bits: TASK_BITS };
@@ -38,34 +37,34 @@ pub(super) const EXECUTION_QUEUES: List =
     List { name: "execution_logs.queue", bits: EXECUTION_BITS };
 
 impl List {
-    /// The span in which a number lies.
+    /// The span that contains `number`.
     pub(super) const fn span(self, number: i64) -> i64 {
         number >> self.bits
     }
 }
 
-/// A tag as a word. No name has the sign in it.
+/// The indexed value of a tag. Tag names cannot contain `=`.
 pub(super) fn tag((name, value): &(Box<str>, Box<str>)) -> String {
     format!("{name}={value}")
 }
 
-/// The spans in which all of some words occur.
+/// Selects the spans that contain all of some values.
 pub(super) struct Spans<'q> {
-    /// At least one, all of one table.
+    /// At least one value. All belong to the same table.
     words: Vec<(List, &'q str)>,
 }
 
 impl<'q> Spans<'q> {
-    /// `None` when no filter names a word. The spans of the first one are gone through.
+    /// Returns `None` if no filter is set. The first filter drives the scan.
     pub(super) fn of(filters: impl IntoIterator<Item = (List, Option<&'q str>)>) -> Option<Self> {
         let given = filters.into_iter().filter_map(|(list, word)| Some((list, word?)));
         let words: Vec<_> = given.collect();
         (!words.is_empty()).then_some(Self { words })
     }
 
-    /// The tables and the beginning of the condition: the rows of `table` of which `column` lies in
-    /// these spans and, to the span, between two bounds. The tables are read in this order, span
-    /// after span (`CROSS JOIN` says so to SQLite), so `spans.span` may lead the rows' order.
+    /// Appends the FROM clause and the conditions that select the rows of `table` in the matching
+    /// spans between `from` and `to`. `CROSS JOIN` makes SQLite read span by span, so `spans.span`
+    /// can lead the sort order.
     pub(super) fn of_rows(
         &self,
         sql: &mut Sql,

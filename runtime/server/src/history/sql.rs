@@ -1,21 +1,19 @@
-//! A statement that is put together from parts, with its parameters.
+//! A builder for SQL statements with bound parameters.
 
 use std::fmt::Write as _;
 
 use dtask_core::time::Timestamp;
 
-/// A value in a question.
+/// A value that is bound to a statement.
 #[derive(Clone, Debug)]
 pub(super) enum Value {
-    /// Text.
     Text(Box<str>),
-    /// A number.
     Number(i64),
-    /// A moment, which each database writes in its own way.
+    /// A timestamp, which each database encodes differently.
     Time(Timestamp),
 }
 
-/// A question: its text, with `$1`, `$2`, … for its values.
+/// A statement's text, with `$1`, `$2`, … as placeholders, and its values.
 #[derive(Clone, Debug)]
 pub struct Sql {
     pub(super) text: String,
@@ -42,4 +40,9 @@ impl Sql {
     pub(super) fn text(&mut self, value: impl Into<Box<str>>) -> &mut Self {
         self.bind(Value::Text(value.into()))
     }
+}
+
+/// Converts to SQL's signed integer. Values stay below 2^63 (P7.1), and a larger one saturates.
+pub(super) fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
 }

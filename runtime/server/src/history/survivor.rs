@@ -1,5 +1,5 @@
-//! A database that has outlived its cluster: read for what the backup lacks (P14.4), then handed to the
-//! cluster that begins with both (P14.7).
+//! Uses a history database that outlived its cluster during a restore. The backup is reconciled
+//! with the database's newer rows (P14.4), and the restored cluster then takes it over (P14.7).
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,26 +12,27 @@ use dtask_core::state::{self, Recall, State, Tail, Verb};
 use dtask_core::time::Timestamp;
 
 use super::claim::cluster_text;
-use super::queries::{self, signed};
+use super::queries;
 use super::rows::{self, Columns};
-use super::sql::{Sql, Value};
+use super::sql::{Sql, Value, signed};
 use super::tables::{ATTEMPTS, RUNS, TASKS};
 use super::writer::{Cursor, Writer as _};
 use super::{PostgresReader, PostgresUrl, PostgresWriter, SqliteReader, SqliteWriter};
 use crate::ports::{ActQuery, ActedRow, HistoryRead};
 
-/// Rows of one answer: each may weigh a megabyte.
+/// Rows per query. Each can be a megabyte.
 const PAGE: usize = 256;
-/// Rows of `tasks` that one question looks at. No index has change numbers, and an answer must come in
-/// seconds however old most rows are.
+/// Rows of `tasks` that one query scans. Change numbers have no index, and a query must finish
+/// within seconds even if few rows are new.
 const WINDOW: usize = 4_096;
 
-/// How long a leader may have been frozen before it wrote its last entries, as far as tokens are concerned.
+/// How far back token revocations are reapplied. It bounds how long a deposed leader may have been
+/// frozen before it wrote its last entries.
 const TAIL_MAX: Duration = Duration::from_secs(86_400);
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// Both ends of such a database.
+/// A reader and a writer for the history database of a lost cluster.
 #[derive(Debug)]
 pub struct Survivor(Ends);
 
@@ -41,38 +42,28 @@ enum Ends {
     Postgres(PostgresReader, Box<PostgresWriter>),
 }
 
-/// The cursor row as it stood when the reading began.
+/// The cursor row as it was when the restore opened the database.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen {
-    /// Whose it is.
+    /// The cluster that owns the database.
     pub cluster: ClusterId,
     cursor: Cursor,
 }
 
 impl Survivor {
-    /// In a file.
-    ///
-    /// # Errors
-    /// The operating system refuses a thread.
     pub fn sqlite(path: &Path) -> std::io::Result<Self> {
         let writer = Box::new(SqliteWriter::new(path.to_owned()));
         Ok(Self(Ends::Sqlite(SqliteReader::new(path)?, writer)))
     }
 
-    /// On a server.
-    ///
-    /// # Errors
-    /// The operating system refuses a thread.
     pub fn postgres(url: &PostgresUrl) -> std::io::Result<Self> {
         let writer = Box::new(PostgresWriter::new(url.clone()));
         Ok(Self(Ends::Postgres(PostgresReader::new(url.clone())?, writer)))
     }
 
-    /// Opens it for a backup of `cluster` that names the database `epoch`. The epoch outlives restores,
-    /// so an older backup of the same line will do.
-    ///
-    /// # Errors
-    /// It cannot be read, is empty, or is a stranger's.
+    /// Opens the database for a backup of `cluster` that recorded the database's `epoch`. The epoch
+    /// survives restores, so a backup from before an earlier restore also matches. Fails if the
+    /// database is empty or belongs to an unrelated cluster.
     pub async fn open(&mut self, cluster: ClusterId, epoch: u64) -> Result<Seen> {
         let remedy = "pass the history database that the original cluster used, or restore with \
                       --history none";
@@ -93,10 +84,7 @@ impl Survivor {
         Ok(Seen { cluster: found, cursor })
     }
 
-    /// Tells the state of a backup all rows that are newer.
-    ///
-    /// # Errors
-    /// They cannot be read, or make no state.
+    /// Reconciles a backup's state with all newer rows in the database.
     pub async fn recall(&self, seen: Seen, state: State, now: Timestamp) -> Result<Recall> {
         let (Cursor { epoch, through }, then) = (seen.cursor, state.at());
         let token = self.highest("id", "execution_logs").await?;
@@ -133,10 +121,7 @@ impl Survivor {
         Ok(recall)
     }
 
-    /// Whether the cluster has agreed on something else than the tail of a log.
-    ///
-    /// # Errors
-    /// Rows cannot be read.
+    /// Whether the database shows that the cluster committed something other than this log tail.
     pub async fn belies(&self, tail: &Tail, state: &State) -> Result<bool> {
         let acts =
             self.last_acts(|act| tail.after().is_some_and(|after| act.change > after)).await?;
@@ -154,7 +139,7 @@ impl Survivor {
         Ok(false)
     }
 
-    /// A task with the id of its latest execution, which its row lacks.
+    /// Reads a task, and adds the id of its latest execution, which its row lacks.
     async fn task(&self, id: &str) -> Result<Option<TaskView>> {
         let mut task = self.ask(queries::task(id), rows::task).await?.pop();
         if let Some(run) = task.as_mut().and_then(|task| task.last_run.as_mut()) {
@@ -164,11 +149,9 @@ impl Survivor {
         Ok(task)
     }
 
-    /// Makes it the database of `heir`, if nothing was written since it was opened. Every batch names its
-    /// cluster in its compare-and-set (P9.2), so none of the old one is stored from here on.
-    ///
-    /// # Errors
-    /// Something was, or it cannot be written.
+    /// Transfers the database to the restored cluster. Fails if anything was written since it was
+    /// opened. Each batch's compare-and-set includes its cluster id (P9.2), so this fences the old
+    /// cluster.
     pub async fn hand_over(&mut self, seen: Seen, heir: ClusterId) -> Result<()> {
         let Cursor { epoch, through } = seen.cursor;
         let sql = format!(
@@ -188,7 +171,8 @@ impl Survivor {
         }
     }
 
-    /// Rows behind an id that are newer than the change `after`, and behind which id it goes on.
+    /// Reads a page of the tasks after `id` that changed later than `after`, and the id to continue
+    /// from.
     async fn tasks(&self, id: &str, after: u64) -> Result<(Vec<TaskRow>, Option<Box<str>>)> {
         let mut end = Sql::new("SELECT id, incarnation, name, type, queue FROM tasks WHERE id > ");
         end.text(id).push(format_args!(" ORDER BY id LIMIT 1 OFFSET {WINDOW}"));
@@ -233,7 +217,7 @@ impl Survivor {
             begun.map(|it| (it.run, it.attempts)).collect();
         let mut attempts = Vec::new();
         for (run, count) in begun {
-            // From the newest: a schedule may have years of older ones.
+            // Read the newest first, because a schedule can have years of older attempts.
             let rest = format!(" AND run = {run} ORDER BY id DESC LIMIT {count}");
             let sql = own(&ATTEMPTS.brief(), "execution_logs", rest);
             attempts.extend(self.ask(sql, rows::attempt_brief).await?);
@@ -242,15 +226,15 @@ impl Survivor {
     }
 
     async fn acts(&self, recall: &mut Recall, since: Timestamp) -> Result<()> {
-        // A deposed leader's last entries have given the same numbers to other changes, and may be the later.
+        // A deposed leader's last entries can reuse these change numbers, and can be later in time.
         let after = recall.after();
         let is_news = |act: &ActedRow| act.change > after || act.at > since;
         let acts = self.last_acts(|act| is_news(act) || act.at + TAIL_MAX > since).await?;
         let verb =
             |act: &ActedRow| Verb::ALL.into_iter().find(|it| it.0 == &*act.act).map(|it| it.1);
         let (news, old): (Vec<_>, Vec<_>) = acts.iter().partition(|act| is_news(act));
-        // Upholds S22: a file does not tell which of its entries were agreed. To take a token back once more does
-        // no harm, unless another was given its name since.
+        // Upholds S22: a log file does not show which of its entries were committed. Revoking a
+        // token again is harmless, unless its name has been reused since.
         let mut named = BTreeSet::new();
         for act in old {
             let verb = verb(act).filter(|it| matches!(it, Verb::CreateToken | Verb::RevokeToken));
@@ -266,7 +250,7 @@ impl Survivor {
         Ok(())
     }
 
-    /// The newest first, as long as they are news.
+    /// Reads audit entries, newest first, for as long as `is_new` holds.
     async fn last_acts(&self, is_news: impl Fn(&ActedRow) -> bool) -> Result<Vec<ActedRow>> {
         let mut query = ActQuery { limit: WINDOW as u32, ..ActQuery::default() };
         let mut acts = Vec::new();

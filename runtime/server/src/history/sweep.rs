@@ -1,31 +1,33 @@
-//! Forgetting what a task's `retain` has outlived, in slices between batches (P17.9). Executions go first and
-//! the task's row last, so a sweep that is cut off leaves nothing that the next one does not find.
+//! Deletes history that is older than its task's `retain`, in slices between batches (P17.9). The
+//! task's row is deleted last, so the next sweep finds whatever an interrupted one left.
 
 use dtask_core::time::Timestamp;
 
-/// Rows of one statement: as many as a batch may bring, so that sweeping keeps up.
+/// Rows deleted per statement: the size of a batch, so that sweeping keeps up with writing.
 pub(super) const SLICE: i64 = 2_000;
 
-/// What a statement counts for that finds nothing: anybody can name thousands of different `retain`s.
+/// The minimum cost of a statement, in rows. Clients can create thousands of distinct `retain`
+/// values.
 const STATEMENT: i64 = 10;
 
-/// A connection, and how its database says two things.
+/// A database connection and the SQL dialect that a sweep needs.
 pub(super) trait Swept {
-    /// A task's `retain`, in the words of the index `tasks_to_forget`.
+    /// The expression for a task's `retain`, exactly as in the index `tasks_to_forget`.
     const RETAIN: &'static str;
 
-    /// A moment, as a literal.
+    /// Formats a timestamp as an SQL literal.
     fn moment(at: Timestamp) -> String;
 
-    /// The one number that a question gives.
+    /// Runs a query that returns a single number.
     async fn number(&mut self, sql: String) -> Result<Option<i64>, String>;
 
-    /// How many rows a statement has deleted.
+    /// Runs a statement, and returns the number of deleted rows.
     async fn delete(&mut self, sql: String) -> Result<i64, String>;
 }
 
-/// Deletes a slice; tells whether more may be due. `done` is the longest `retain` that this sweep is through
-/// with; a slice that fails or is cut off leaves none, so that one `retain` stands in the way of no shorter.
+/// Deletes one slice, and returns whether more may be due. `done` is the longest `retain` that this
+/// sweep has finished. A failed or cancelled slice resets it, so that one `retain` cannot block the
+/// shorter ones.
 pub(super) async fn slice<D: Swept>(
     database: &mut D,
     now: Timestamp,
@@ -51,9 +53,10 @@ pub(super) async fn slice<D: Swept>(
     Ok(false)
 }
 
-/// Of these tasks: all of those that ended before a moment; of the others the runs that did, but for the
-/// latest. There the first row that is young enough ends the search. Runs and attempts that finished
-/// before `since` are kept, and so is their task.
+/// The statements that delete expired history of the selected `tasks`. A task that finished before
+/// `before` is deleted entirely. Of the others, old runs are deleted except the latest, and the
+/// scan stops at the first recent row. Runs and attempts that finished before `since` are kept, and
+/// so is their task.
 pub(super) fn statements(tasks: &str, before: &str, since: Option<&str>) -> [String; 5] {
     let recent = |row: &str| {
         since.map_or(String::new(), |since| {
@@ -86,7 +89,7 @@ pub(super) fn statements(tasks: &str, before: &str, since: Option<&str>) -> [Str
             recent("r")
         )
     };
-    // An earlier task of the same id may have been somebody else's, who wanted nothing forgotten.
+    // An earlier incarnation of the id may have had another owner, who wanted its history kept.
     let its_executions =
         "CROSS JOIN execution_logs e WHERE e.task_id = t.id AND e.incarnation = t.incarnation";
     let its_runs = "CROSS JOIN runs r WHERE r.task_id = t.id AND r.incarnation = t.incarnation";

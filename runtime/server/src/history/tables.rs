@@ -1,5 +1,5 @@
-//! The tables that the writers fill, once for both databases: their columns, and what a row puts
-//! into them. `rows` reads them back, by name.
+//! The columns of the history tables and the values that a row binds to them, shared by both
+//! databases. `rows` reads them back by name.
 
 use std::fmt;
 
@@ -11,33 +11,33 @@ use dtask_core::state::outbox::{ActRow, AttemptRow, RunRow, TaskRow};
 use dtask_core::time::Timestamp;
 
 use super::more;
-use super::queries::signed;
+use super::sql::signed;
 use super::words::{CAUSES, OUTCOMES, STATUSES, WAITS, actor, word};
 
-/// A table. It is shown as the list of its columns.
+/// The schema of a history table. `Display` writes its column list.
 pub(super) struct Table {
     pub name: &'static str,
     pub key: &'static str,
-    /// In the order in which a row gives its values.
+    /// The columns, in the order in which rows bind them.
     pub columns: &'static [Column],
-    /// When an existing row gives way.
+    /// The condition under which an upsert replaces an existing row.
     pub newer: &'static str,
 }
 
 pub(super) struct Column {
     pub name: &'static str,
     pub kind: Kind,
-    /// It stays NULL in a one-shot task that runs at once and was never delayed, or in a scheduled run.
+    /// True if the column is NULL for a simple one-off task or a scheduled run.
     pub rare: bool,
 }
 
-/// What a column holds.
+/// The type of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Text,
     Number,
     Flag,
-    /// Up to a megabyte.
+    /// A blob of up to 1 MB.
     Bytes,
     Time,
 }
@@ -168,18 +168,18 @@ pub(super) static ACTS: Table = Table {
         column("target", Text),
         column("detail", Text),
     ],
-    // It is there already.
+    // Audit entries never change.
     newer: "false",
 };
 
 impl Table {
-    /// Some of its columns, as a list.
+    /// The comma-separated names of the `wanted` columns.
     pub(super) fn names(&self, wanted: impl Fn(&Column) -> bool) -> String {
         let names: Vec<_> = self.columns.iter().filter(|it| wanted(it)).map(|it| it.name).collect();
         names.join(", ")
     }
 
-    /// Lists leave the large columns out, so that the databases do not even read them.
+    /// The columns without blobs. Lists select these, so the database does not read the blobs.
     pub(super) fn brief(&self) -> String {
         self.names(|column| column.kind != Bytes)
     }
@@ -190,7 +190,7 @@ impl Table {
         self.names(|column| !column.rare)
     }
 
-    /// How an insert ends that meets a row which is there.
+    /// The ON CONFLICT clause of the table's upsert.
     pub(super) fn on_conflict(&self) -> String {
         let is_key = |name: &str| self.key.split(", ").any(|key| key == name);
         let others = self.columns.iter().map(|column| column.name).filter(|name| !is_key(name));
@@ -205,11 +205,11 @@ impl fmt::Display for Table {
     }
 }
 
-/// A statement that takes a row's values, column by column.
+/// Binds a row's values to a statement, column by column.
 pub(super) trait Values<'r> {
-    /// A text that rows share.
+    /// Binds a text that many rows may share.
     fn text(&mut self, value: &'r str) -> &mut Self;
-    /// A text that was made for this row.
+    /// Binds a text that was built for this row.
     fn made_text(&mut self, value: String) -> &mut Self;
     fn signed(&mut self, value: i64) -> &mut Self;
     fn flag(&mut self, value: bool) -> &mut Self;
@@ -217,12 +217,12 @@ pub(super) trait Values<'r> {
     fn time(&mut self, at: Timestamp) -> &mut Self;
     fn nulls(&mut self, count: usize) -> &mut Self;
 
-    /// A text that each row has for itself.
+    /// Binds a borrowed text that differs in each row.
     fn own_text(&mut self, value: &'r str) -> &mut Self {
         self.text(value)
     }
 
-    /// Numbers stay below 2^63 (tokens below 2^53, P7.1); one beyond is stored as the largest.
+    /// Values stay below 2^63 (P7.1), and a larger one saturates.
     fn number(&mut self, value: impl Into<u64>) -> &mut Self {
         self.signed(signed(value.into()))
     }
@@ -242,7 +242,7 @@ pub(super) trait Values<'r> {
     }
 }
 
-/// Whether all of its rare columns are NULL.
+/// Whether all rare columns of the task's row are NULL.
 pub(super) fn is_plain(task: &TaskRow) -> bool {
     let view = &task.view;
     view.at.is_none()
@@ -254,7 +254,7 @@ pub(super) fn is_plain(task: &TaskRow) -> bool {
         && more::is_plain(view)
 }
 
-/// A row of [`TASKS`]; without the rare columns for who has seen that it is `plain`.
+/// Binds a row of [`TASKS`]. With `plain`, the rare columns are omitted.
 pub(super) fn task<'r>(row: &mut impl Values<'r>, task: &'r TaskRow, plain: bool) {
     let view = &task.view;
     let profile = &view.profile;
@@ -273,7 +273,7 @@ pub(super) fn task<'r>(row: &mut impl Values<'r>, task: &'r TaskRow, plain: bool
     row.number(retry.backoff_base_ms).number(retry.backoff_max_ms);
     match retry.no_retry_exit.as_slice() {
         [] => row.text("[]"),
-        // JSON: [1,2].
+        // The debug format of a list of numbers is valid JSON.
         codes => row.made_text(format!("{codes:?}")),
     };
     row.number(profile.run_timeout_ms);
@@ -320,7 +320,7 @@ pub(super) fn task<'r>(row: &mut impl Values<'r>, task: &'r TaskRow, plain: bool
     }
 }
 
-/// `every` to `overlap`.
+/// Binds the columns from `every` to `overlap`.
 fn schedule<'v, 'r, V: Values<'r>>(row: &'v mut V, recurrence: &'r Recurrence) -> &'v mut V {
     match &recurrence.rule {
         Rule::Every { period_ms, start } => {
@@ -336,7 +336,7 @@ fn schedule<'v, 'r, V: Values<'r>>(row: &'v mut V, recurrence: &'r Recurrence) -
         .text(word(&words::OVERLAP, &recurrence.overlap))
 }
 
-/// A row of [`RUNS`].
+/// Binds a row of [`RUNS`].
 pub(super) fn run<'r>(row: &mut impl Values<'r>, run: &'r RunRow) {
     let view = &run.view;
     row.text(&run.task_id).number(run.incarnation).number(view.run.0).number(run.number);
@@ -352,7 +352,7 @@ pub(super) fn run<'r>(row: &mut impl Values<'r>, run: &'r RunRow) {
     };
 }
 
-/// A row of [`ATTEMPTS`].
+/// Binds a row of [`ATTEMPTS`].
 pub(super) fn attempt<'r>(row: &mut impl Values<'r>, attempt: &'r AttemptRow) {
     let view = &attempt.view;
     row.number(view.token.0).number(attempt.number).own_text(&attempt.task_id);
@@ -365,7 +365,7 @@ pub(super) fn attempt<'r>(row: &mut impl Values<'r>, attempt: &'r AttemptRow) {
     row.maybe_time(view.started_at).maybe_time(view.finished_at);
 }
 
-/// A row of [`ACTS`].
+/// Binds a row of the audit log.
 pub(super) fn act<'r>(row: &mut impl Values<'r>, ActRow { number, act }: &'r ActRow) {
     row.time(act.at).number(*number).text(actor(act)).text(act.verb.name());
     row.text(&act.target).text(&act.detail);

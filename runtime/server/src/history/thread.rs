@@ -1,6 +1,8 @@
-//! The history thread: performs a node's history effects on a writer, one at a time, and answers
-//! through the node's inbox. A database that is away is tried again with growing pauses; the node
-//! hears of each failed try and offers its batch again after the next `HistoryReady`.
+//! The history thread, which performs a node's history effects one at a time and replies through
+//! the node's inbox.
+//!
+//! It retries an unavailable database with backoff. The node is told of each failure, and resends
+//! its batch after the next `HistoryReady`.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,20 +18,20 @@ use super::writer::{Cursor, WriteError, Writer};
 use crate::host::inbox::NodeHandle;
 use crate::ports::{History, Report};
 
-/// Orders on their way to the thread. A node has one batch in flight and opens and closes rarely;
-/// when more wait, a batch is refused as if the database were away.
+/// The capacity of the thread's queue. A node has one batch in flight and rarely opens or closes,
+/// so a full queue means that the thread is stuck. Further commands are dropped.
 const ORDERS_MAX: usize = 16;
-/// The pause after the first failed try.
+/// The initial retry backoff.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
-/// How far the thread stands back where cores are short: it gets a tenth of what another thread
-/// gets, so that it never stands still.
+/// The thread's nice value. Under CPU contention it gets a tenth of a normal share, so it never
+/// starves.
 #[cfg(not(madsim))]
 const NICE: i32 = 10;
-/// The longest pause.
+/// The maximum retry backoff.
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// How often the thread looks whether the database is still there while it has nothing to store.
+/// How often an idle thread checks that the database is still available.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Between two searches for what history is to forget. By then a leader with a wrong clock has handed on.
+/// The interval between retention sweeps. A leader with a wrong clock steps down before its first.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
 /// The pause between two slices of a sweep while there is nothing to store.
 const SLICE_PAUSE: Duration = Duration::from_millis(100);
@@ -45,7 +47,7 @@ enum Order {
     Close,
 }
 
-/// The node's end. Dropping it ends the thread after the order at hand.
+/// The node's handle to the history thread. Dropping it ends the thread after its current command.
 pub struct HistoryHandle {
     orders: mpsc::Sender<Order>,
     report: Arc<OnceLock<Report>>,
@@ -58,10 +60,6 @@ impl std::fmt::Debug for HistoryHandle {
 }
 
 impl HistoryHandle {
-    /// Starts the thread.
-    ///
-    /// # Errors
-    /// The operating system refuses a thread.
     pub fn start<W: Writer>(writer: W, node: NodeHandle) -> std::io::Result<Self> {
         let (orders, receiver) = mpsc::channel(ORDERS_MAX);
         let report = Arc::<OnceLock<Report>>::default();
@@ -80,8 +78,8 @@ impl HistoryHandle {
 
     fn order(&self, order: Order) {
         if self.orders.try_send(order).is_err() {
-            // The node asks again when it hears nothing for long. So many wait only behind a change
-            // of the tables that takes as long.
+            // The node retries after a timeout. The queue fills only during a long schema
+            // migration.
             tracing::warn!(
                 "the history writer is busy, possibly with a schema migration; the node will retry"
             );
@@ -117,8 +115,8 @@ fn spawn(work: impl Future<Output = ()> + Send + 'static) -> std::io::Result<()>
     Ok(())
 }
 
-/// P9.5: history delays no run. Where cores are short, this thread is the one that waits; the
-/// outbox holds what it is behind, and refuses new tasks before it is full.
+/// P9.5: history must not delay any run, so this thread yields under CPU contention. The outbox
+/// buffers its backlog, and refuses new tasks before it is full.
 #[cfg(not(madsim))]
 fn give_way() {
     if let Err(error) = dtask_client::platform::set_thread_nice(NICE) {
@@ -126,22 +124,22 @@ fn give_way() {
     }
 }
 
-/// The simulator has one thread.
+/// The simulator is single-threaded, so the work runs as a task.
 #[cfg(madsim)]
 fn spawn(work: impl Future<Output = ()> + Send + 'static) -> std::io::Result<()> {
     tokio::spawn(work);
     Ok(())
 }
 
-/// What runs on the thread.
+/// The state of the history thread.
 struct Tender<W> {
     writer: W,
     node: NodeHandle,
     report: Arc<OnceLock<Report>>,
     orders: mpsc::Receiver<Order>,
-    /// The latest complaint: the same one is not logged again at every try.
+    /// The latest error, which is not logged again on every retry.
     last_error: Option<String>,
-    /// The epoch that was told to be open: the node may have the same database opened again and again.
+    /// The epoch that was last logged as opened, so that reopening the same database logs nothing.
     opened: Option<u64>,
     passes: Passes,
 }
@@ -152,21 +150,21 @@ impl<W: Writer> Tender<W> {
         while let Some(order) = next {
             next = match order {
                 Order::Open(cluster) => self.serve(cluster).await,
-                // Of a leadership that is over.
+                // These belong to a leadership that has ended.
                 Order::Store(_) | Order::Close => self.orders.recv().await,
             };
         }
         self.writer.close().await;
     }
 
-    /// Serves one leadership; returns the order that ended it.
+    /// Serves one leadership, and returns the command that ended it.
     async fn serve(&mut self, cluster: ClusterId) -> Option<Order> {
         let mut pause = Duration::ZERO;
         loop {
-            // A try that failed is followed by a pause, whether it was to open or to store. Without
-            // a failure there is none, because the pause lets batches go: the node may have asked
-            // for a second open while this thread was trying by itself, heard of the first, and
-            // put its batch behind the second. It would wait for that batch for ever.
+            // Back off only after a failure to open or store, because batches are discarded during
+            // the backoff. The node may have requested a second open while this thread was
+            // retrying, seen the first succeed, and queued its batch behind the second. Discarding
+            // that batch would leave the node waiting forever.
             if !pause.is_zero()
                 && let Err(order) = self.pause(pause).await
             {
@@ -237,7 +235,7 @@ impl<W: Writer> Tender<W> {
         }
     }
 
-    /// Tells whether more is to be forgotten.
+    /// Runs one slice of a retention sweep, and returns whether more is due.
     async fn sweep(&mut self) -> bool {
         let has_more = |swept: Result<bool, WriteError>| {
             swept.unwrap_or_else(|error| {
@@ -252,7 +250,7 @@ impl<W: Writer> Tender<W> {
             || has_more(self.passes.step(&mut self.writer, &self.node).await)
     }
 
-    /// Waits; an order that is not a batch ends the wait and the leadership.
+    /// Waits for the backoff. Any command other than a batch ends the wait and the leadership.
     async fn pause(&mut self, pause: Duration) -> Result<(), Option<Order>> {
         let wake = tokio::time::sleep(pause);
         tokio::pin!(wake);
@@ -261,7 +259,7 @@ impl<W: Writer> Tender<W> {
                 biased;
                 () = &mut wake => return Ok(()),
                 order = self.orders.recv() => match order {
-                    // Offered again after `HistoryReady`.
+                    // The node resends the batch after `HistoryReady`.
                     Some(Order::Store(_)) => {}
                     Some(Order::Close) => return Err(self.orders.recv().await),
                     other @ (Some(Order::Open(_)) | None) => return Err(other),
@@ -287,7 +285,7 @@ impl<W: Writer> Tender<W> {
     }
 
     async fn tell(&mut self, input: Input) {
-        // A node that is gone needs no answer; this thread ends with its handle.
+        // If the node is gone, this thread ends when its handle is dropped.
         let _ = self.node.tell(input).await;
     }
 }
@@ -302,7 +300,7 @@ mod tests {
 
     const CLUSTER: ClusterId = ClusterId(7);
 
-    /// A database that answers by a script; past its end everything succeeds.
+    /// A fake database that fails as scripted. After the script ends, every call succeeds.
     #[derive(Clone, Default)]
     struct Scripted {
         failures: Arc<Mutex<VecDeque<bool>>>,
@@ -311,7 +309,7 @@ mod tests {
     }
 
     impl Scripted {
-        /// `true` is a call that fails.
+        /// Each `true` makes one call fail.
         fn new(failures: &[bool]) -> Self {
             let failures = Arc::new(Mutex::new(failures.iter().copied().collect()));
             Self { failures, ..Self::default() }
@@ -369,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn each_failed_try_to_open_is_told_and_followed_by_another() {
+    fn failed_open_is_reported_and_retried() {
         let (mut history, mut inbox) = start(Scripted::new(&[true, true, false]));
         history.open(CLUSTER);
         assert!(matches!(answer(&mut inbox), Input::HistoryFailed { .. }));
@@ -380,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_batch_is_told_and_the_database_is_opened_again() {
+    fn failed_batch_is_reported_and_the_database_reopened() {
         let (mut history, mut inbox) = start(Scripted::new(&[false, false, true]));
         history.open(CLUSTER);
         assert_eq!(answer(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
@@ -394,14 +392,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_lost_its_leadership_ends_the_tries_and_may_lead_again() {
+    fn close_stops_retries_until_the_next_open() {
         let writer = Scripted::new(&[true]);
         let opens = writer.opens.clone();
         let (mut history, mut inbox) = start(writer);
         history.open(CLUSTER);
         assert!(matches!(answer(&mut inbox), Input::HistoryFailed { .. }));
         history.close();
-        // Late, of the leadership that is over: nobody answers it.
+        // A late batch from the ended leadership gets no reply.
         history.store(batch(0, 5));
         history.open(ClusterId(8));
         assert_eq!(answer(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
@@ -414,7 +412,8 @@ mod tests {
         let (mut history, mut inbox) = start(Scripted::new(&[]));
         history.open(CLUSTER);
         assert_eq!(answer(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });
-        // The node asked again while the thread was trying by itself, and then had its answer.
+        // The node requested another open while the thread was retrying, then saw the first
+        // succeed.
         history.open(CLUSTER);
         history.store(batch(0, 5));
         assert_eq!(answer(&mut inbox), Input::HistoryReady { epoch: 3, through: 0 });

@@ -1,10 +1,10 @@
-//! Choices as words: the columns that people read.
+//! The text values that history stores for enums.
 
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::Act;
 use dtask_core::state::view::{RunCause, TaskStatus, WaitCode};
 
-/// `status` of `tasks` and `runs`.
+/// The values of `status` in `tasks` and `runs`.
 pub(super) const STATUSES: [(&str, TaskStatus); 7] = [
     ("waiting", TaskStatus::Waiting),
     ("ready", TaskStatus::Ready),
@@ -15,7 +15,7 @@ pub(super) const STATUSES: [(&str, TaskStatus); 7] = [
     ("skipped", TaskStatus::Skipped),
 ];
 
-/// `status` of `execution_logs`; `None` is an attempt that runs.
+/// The values of `status` in `execution_logs`. `None` is a running attempt.
 pub(super) const OUTCOMES: [(&str, Option<AttemptOutcome>); 7] = [
     ("running", None),
     ended(AttemptOutcome::Succeeded),
@@ -30,7 +30,7 @@ const fn ended(outcome: AttemptOutcome) -> (&'static str, Option<AttemptOutcome>
     (outcome.name(), Some(outcome))
 }
 
-/// `cause`.
+/// The values of the column `cause`.
 pub(super) const CAUSES: [(&str, RunCause); 5] = [
     ("submit", RunCause::Submit),
     ("schedule", RunCause::Schedule),
@@ -39,7 +39,7 @@ pub(super) const CAUSES: [(&str, RunCause); 5] = [
     ("backfill", RunCause::Backfill),
 ];
 
-/// `wait`.
+/// The values of the column `wait`.
 pub(super) const WAITS: [(&str, WaitCode); 15] = [
     ("not_due", WaitCode::NotDue),
     ("backoff", WaitCode::Backoff),
@@ -58,17 +58,18 @@ pub(super) const WAITS: [(&str, WaitCode); 15] = [
     ("key_limit", WaitCode::KeyLimit),
 ];
 
-/// Who did it: `key` stands for whoever had the cluster's key, as no token's name does.
+/// The actor of an audit entry: a token's name, or `key` for the cluster key. No token has that
+/// name.
 pub(super) fn actor(act: &Act) -> &str {
     if act.by.is_empty() { "key" } else { &act.by }
 }
 
-/// The word for a value; each table names every value of its type.
+/// The stored text of a value. Each table above covers its whole type.
 pub(super) fn word<T: PartialEq>(words: &[(&'static str, T)], value: &T) -> &'static str {
     words.iter().find(|(_, known)| known == value).map_or("", |(word, _)| word)
 }
 
-/// The value of a word.
+/// Parses a stored text.
 pub(super) fn value<T: Copy>(words: &[(&'static str, T)], word: &str) -> Option<T> {
     words.iter().find(|(known, _)| *known == word).map(|(_, value)| *value)
 }

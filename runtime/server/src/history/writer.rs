@@ -1,4 +1,4 @@
-//! What a history database must do for its one writer, the leader.
+//! The trait that a history backend implements for its only writer, the leader.
 
 use std::future::Future;
 
@@ -7,17 +7,18 @@ use dtask_core::state::Retention;
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::Timestamp;
 
-/// The cursor row: which database this is, and how far it has come (P9.2).
+/// The cursor row, which identifies the database and records its progress (P9.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     /// Drawn at random when the database was claimed.
     pub epoch: u64,
-    /// The last change that it holds.
+    /// The number of the last stored change.
     pub through: u64,
 }
 
 impl Cursor {
-    /// Whoever may write to the database can write anything here, and what a leader reads goes into the log.
+    /// Validates the row. Anyone with write access can change it, and the leader puts it into the
+    /// log.
     pub(super) fn checked(self) -> Result<Self, WriteError> {
         if (1..1 << 53).contains(&self.epoch) {
             return Ok(self);
@@ -33,90 +34,63 @@ impl Cursor {
 /// One pass of the default retention over all tasks.
 #[derive(Clone, Debug)]
 pub struct DefaultSweep {
-    /// What to delete.
     pub retention: Retention,
     /// The pass is done with the task ids up to this one.
     pub after: String,
 }
 
-/// Why a database was not opened, or a batch not stored.
+/// The reason why a database was not opened or a batch was not stored.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    /// It belongs to another cluster; the operator's move.
+    /// The database belongs to another cluster, which an operator must fix.
     #[error(
         "the history database belongs to cluster {found:016x}, but this is cluster {ours:016x}; \
          give this cluster its own database, or move the existing one out of the way"
     )]
-    ForeignCluster {
-        /// Whose it is.
-        found: u64,
-        /// Who asked.
-        ours: u64,
-        /// Which database it is.
-        epoch: u64,
-    },
-    /// It is another database than the batch was made for: replaced, or restored.
+    ForeignCluster { found: u64, ours: u64, epoch: u64 },
+    /// The database was replaced or restored since the batch was built.
     #[error(
         "the history database has epoch {found}, but the pending changes expect epoch {wanted}; \
          the database was replaced or restored"
     )]
-    ForeignEpoch {
-        /// The row's.
-        found: u64,
-        /// The batch's.
-        wanted: u64,
-    },
-    /// The cursor stands elsewhere: another leader wrote, or an older backup was restored.
+    ForeignEpoch { found: u64, wanted: u64 },
+    /// The cursor is not where the batch expects it.
     #[error(
         "the history database is at change {found}, but this node expected change {after}; another \
          leader wrote to it, or it was restored from an older backup"
     )]
-    Moved {
-        /// The row's.
-        found: u64,
-        /// The batch's.
-        after: u64,
-    },
-    /// It cannot be reached, or refused a statement. Tried again.
+    Moved { found: u64, after: u64 },
+    /// The database is unreachable or refused a statement. The write is retried.
     #[error("cannot write to the history database: {0}")]
     Away(String),
 }
 
-/// One connection of the one writer.
+/// The leader's write connection to a history database.
 pub trait Writer: Send + 'static {
     /// Connects, migrates, and claims or checks the cursor row (P9.2).
-    ///
-    /// # Errors
-    /// [`WriteError::ForeignCluster`] or [`WriteError::Away`].
     fn open(
         &mut self,
         cluster: ClusterId,
     ) -> impl Future<Output = Result<Cursor, WriteError>> + Send;
 
-    /// Stores a batch and moves the cursor in one transaction, and returns where the cursor
-    /// stands: at the batch's `through`, or beyond if an earlier try had been stored already.
-    /// A row whose data the database rejects is recorded as lost, and the other rows are stored.
+    /// Stores a batch and moves the cursor in one transaction. Returns the cursor, which is beyond
+    /// the batch's `through` if an earlier try had succeeded. A row whose data the database rejects
+    /// is recorded as lost, and the other rows are stored.
     ///
-    /// # Errors
-    /// Nothing of the batch is stored then. The writer must be opened again.
+    /// After an error, nothing was stored and the writer must be reopened.
     fn store(
         &mut self,
         batch: &HistoryBatch,
     ) -> impl Future<Output = Result<u64, WriteError>> + Send;
 
-    /// Looks whether the database that was opened is still there. Called every few seconds while
-    /// nothing is stored, so that a loss is known before the next change.
-    ///
-    /// # Errors
-    /// It is not. The writer must be opened again.
+    /// Checks that the database is still available. It is called every few seconds while idle, so
+    /// that an outage is known before the next change. After an error, the writer must be reopened.
     fn look(&mut self) -> impl Future<Output = Result<(), WriteError>> + Send {
         async { Ok(()) }
     }
 
-    /// Forgets a slice of what has outlived its `retain` by `now`, and tells whether more has.
-    ///
-    /// # Errors
-    /// It was not; batches may be stored all the same.
+    /// Deletes a slice of the history that is older than its `retain`, and returns whether more is
+    /// due. Batches can still be stored after an error.
     fn sweep(&mut self, _now: Timestamp) -> impl Future<Output = Result<bool, WriteError>> + Send {
         async { Ok(false) }
     }
@@ -138,7 +112,6 @@ pub trait Writer: Send + 'static {
         None
     }
 
-    /// Lets go of the connection.
     fn close(&mut self) -> impl Future<Output = ()> + Send;
 }
 
@@ -147,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_epoch_that_no_node_gives_is_not_believed() {
+    fn out_of_range_epoch_is_rejected() {
         let is_believed = |epoch| Cursor { epoch, through: 0 }.checked().is_ok();
         assert_eq!(
             [0, 1, (1 << 53) - 1, i64::MAX as u64].map(is_believed),

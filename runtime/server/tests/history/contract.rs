@@ -1,10 +1,12 @@
-//! What every history database must do: exactly one row each, a cursor that only its cluster and
-//! epoch may move, readers beside the writer. Each fact is tested on each kind of database.
+//! The contract of a history backend: each row is stored exactly once, only the owning cluster and
+//! epoch advance the cursor, and reads run concurrently with writes. Every case runs on every
+//! backend.
 
 mod beside;
 mod changes;
 mod claims;
 mod overviews;
+mod pages;
 mod rejected;
 mod sweeps;
 
@@ -23,18 +25,19 @@ use dtask_server::ports::{ExecutionQuery, HistoryRead, RunQuery, TaskQuery};
 
 use crate::rows::{at, attempt, one_shot, recurring};
 
-pub(crate) use crate::lives::what_a_deleted_task_did_is_not_shown_of_the_next_with_its_id;
+pub(crate) use crate::lives::reused_id_does_not_inherit_history;
 
 pub(crate) use beside::*;
 pub(crate) use changes::*;
 pub(crate) use claims::*;
 pub(crate) use overviews::*;
+pub(crate) use pages::*;
 pub(crate) use rejected::*;
 pub(crate) use sweeps::*;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xfeed);
 
-/// A kind of database, and one of it that is a test's own.
+/// A database of one backend, private to one test.
 pub(crate) trait Backend: Sized + Send + 'static {
     type Writer: Writer;
     type Reader: HistoryRead;
@@ -44,13 +47,13 @@ pub(crate) trait Backend: Sized + Send + 'static {
     /// A statement that records a migration of a newer release.
     const NEWER_MIGRATION: &'static str;
 
-    /// An empty one.
+    /// Creates an empty database.
     fn empty() -> Self;
     fn writer(&self) -> Self::Writer;
     fn reader(&self) -> Self::Reader;
-    /// Statements of somebody else.
+    /// Runs SQL on a separate connection.
     async fn execute(&self, sql: &'static str);
-    /// The first row's numbers, by somebody else.
+    /// Runs a query on a separate connection and returns the integers of its first row.
     async fn numbers(&self, sql: &'static str) -> Vec<i64>;
 }
 
@@ -87,7 +90,7 @@ impl<B: Backend> Database<B> {
         }
     }
 
-    /// Tasks `first..=last` by number, each with one attempt.
+    /// A batch of the tasks numbered `first..=last`, each with one attempt.
     pub(crate) fn lives(&self, first: u64, last: u64) -> HistoryBatch {
         HistoryBatch {
             tasks: (first..=last).map(one_shot).collect(),
@@ -97,16 +100,12 @@ impl<B: Backend> Database<B> {
     }
 }
 
-fn ids(tasks: &[TaskView]) -> Vec<&str> {
-    tasks.iter().map(|task| &*task.id).collect()
-}
-
 pub(crate) async fn count(reader: &impl HistoryRead) -> usize {
     let query = TaskQuery { limit: 10_000, ..TaskQuery::default() };
     reader.tasks(query).await.expect("readable").len()
 }
 
-pub(crate) async fn what_was_stored_is_read_back_whole<B: Backend>() {
+pub(crate) async fn stored_rows_round_trip<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let every = {
         let mut row = recurring(2);
@@ -157,7 +156,7 @@ pub(crate) async fn what_was_stored_is_read_back_whole<B: Backend>() {
         assert_eq!(reader.runs(query).await, Ok(vec![brief]));
     }
     assert_eq!(reader.run("task-000001", 1, RunNumber(4)).await, Ok(Some(run)));
-    // Lists are brief.
+    // Lists omit payloads and output.
     let tasks = reader.tasks(TaskQuery { limit: 10, ..TaskQuery::default() }).await;
     let payloads: Vec<_> = tasks.expect("readable").iter().map(|it| it.payload.len()).collect();
     assert_eq!(payloads, [0, 0]);
@@ -166,11 +165,11 @@ pub(crate) async fn what_was_stored_is_read_back_whole<B: Backend>() {
     assert_eq!((view.token, view.output.len(), view.tail.len()), (Token(1), 0, 0));
 }
 
-pub(crate) async fn a_batch_offered_again_leaves_each_row_once<B: Backend>() {
+pub(crate) async fn retried_batch_stores_each_row_once<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let batch = db.lives(1, 1_234);
     assert_eq!(db.writer.store(&batch).await.expect("stored"), 1_234);
-    // As if the answer had been lost, on the same connection and on a new one.
+    // Retry as if the reply had been lost, on the same connection and on a new one.
     assert_eq!(db.writer.store(&batch).await.expect("known"), 1_234);
     let mut again = db.backend.writer();
     assert_eq!(again.open(CLUSTER).await.expect("opens"), Cursor { through: 1_234, ..db.cursor });
@@ -181,7 +180,7 @@ pub(crate) async fn a_batch_offered_again_leaves_each_row_once<B: Backend>() {
     assert_eq!(reader.executions(query).await.expect("readable").len(), 1_234);
 }
 
-pub(crate) async fn tasks_written_again_leave_the_cursor_until_the_gap_is_noted<B: Backend>() {
+pub(crate) async fn rewritten_tasks_keep_the_cursor_until_the_gap_is_recorded<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     db.writer.store(&db.lives(1, 2)).await.expect("stored");
     let again = HistoryBatch { tasks: vec![one_shot(1), one_shot(7)], ..db.batch(2, 2) };
@@ -197,7 +196,7 @@ pub(crate) async fn tasks_written_again_leave_the_cursor_until_the_gap_is_noted<
     for (id, before_gap) in [("task-000002", true), ("task-000010", false), ("nobody", false)] {
         assert_eq!(db.reader().is_before_gap(id).await, Ok(before_gap), "{id}");
     }
-    // What has ever been dropped, less what the gaps before name.
+    // The drop counts are cumulative, so the earlier gap is subtracted.
     let gap = gap.map(|gap| HistoryGap {
         from: 11,
         to: 12,
@@ -208,22 +207,19 @@ pub(crate) async fn tasks_written_again_leave_the_cursor_until_the_gap_is_noted<
     assert_eq!(db.backend.numbers(row).await, [11, 12, 4, 0, 0]);
 }
 
-pub(crate) async fn a_batch_that_does_not_continue_the_cursor_is_refused_and_stores_nothing<
-    B: Backend,
->() {
+pub(crate) async fn batch_ahead_of_the_cursor_is_refused<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let error = db.writer.store(&db.lives(3, 4)).await.expect_err("a gap");
     assert!(matches!(error, WriteError::Moved { found: 0, after: 2 }), "{error}");
     assert_eq!(count(&db.reader()).await, 0);
 }
 
-pub(crate) async fn of_two_leaders_one_moves_the_cursor_and_the_other_learns_where_it_stands<
-    B: Backend,
->() {
+pub(crate) async fn competing_leader_learns_the_cursor_position<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let mut newer = db.backend.writer();
     newer.open(CLUSTER).await.expect("opens");
-    // The newer leader stores other batches of the same changes; the older one, late, its own.
+    // The new leader stores the same changes in different batches, before the old leader's batch
+    // arrives.
     newer.store(&db.lives(1, 5)).await.expect("stored");
     newer.store(&db.lives(6, 9)).await.expect("stored");
     assert_eq!(db.writer.store(&db.lives(1, 7)).await.expect("all of it is there"), 9);
@@ -232,10 +228,10 @@ pub(crate) async fn of_two_leaders_one_moves_the_cursor_and_the_other_learns_whe
     assert_eq!(count(&db.reader()).await, 9);
 }
 
-pub(crate) async fn a_failed_statement_leaves_nothing_of_its_batch<B: Backend>() {
+pub(crate) async fn failed_statement_rolls_back_its_batch<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     db.writer.store(&db.lives(1, 3)).await.expect("stored");
-    // What the database refuses: somebody broke the table of the last statement.
+    // Make the batch fail after its tasks were written.
     db.backend.execute("ALTER TABLE execution_logs RENAME TO elsewhere").await;
     let error = db.writer.store(&db.lives(4, 6)).await.expect_err("no such table");
     assert!(matches!(error, WriteError::Away(_)), "{error}");
@@ -246,7 +242,7 @@ pub(crate) async fn a_failed_statement_leaves_nothing_of_its_batch<B: Backend>()
     assert_eq!(count(&db.reader()).await, 6);
 }
 
-pub(crate) async fn a_later_change_replaces_a_row_and_an_earlier_one_does_not<B: Backend>() {
+pub(crate) async fn only_a_later_change_replaces_a_row<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let with = |number, revision, serial, deleted| {
         let mut row = one_shot(1);
@@ -270,218 +266,4 @@ pub(crate) async fn a_later_change_replaces_a_row_and_an_earlier_one_does_not<B:
     assert_eq!(revision().await, None, "deleted");
     db.writer.store(&fourth).await.expect("stored");
     assert_eq!(revision().await, Some((9, 1)), "the id's next life");
-}
-
-pub(crate) async fn pages_lead_through_all_tasks_in_both_orders<B: Backend>() {
-    let mut db = Database::<B>::fresh().await;
-    db.writer.store(&db.lives(1, 57)).await.expect("stored");
-    let reader = db.reader();
-    for newest_first in [false, true] {
-        let (mut seen, mut after) = (Vec::new(), None);
-        loop {
-            let query = TaskQuery { newest_first, after, limit: 10, ..TaskQuery::default() };
-            let page = reader.tasks(query).await.expect("readable");
-            let Some(last) = page.last() else { break };
-            after = Some((last.created_at, last.id.clone()));
-            seen.extend(page.into_iter().map(|task| task.id));
-        }
-        let mut expected: Vec<Box<str>> = (1..=57).map(|n| format!("task-{n:06}").into()).collect();
-        if newest_first {
-            expected.reverse();
-        }
-        assert_eq!(seen, expected);
-    }
-}
-
-/// Words that are common, rare or in one stretch only, alone and together, with and without bounds.
-pub(crate) async fn pages_by_words_lead_through_all_tasks_that_have_them<B: Backend>() {
-    let mut db = Database::<B>::fresh().await;
-    let mut batch = db.lives(1, 3_000);
-    for (number, row) in batch.tasks.iter_mut().enumerate() {
-        // Many at one moment, many close together, many far apart; a few before 1970.
-        let micros = match number {
-            0..20 => number as i64 - 10,
-            20..1_500 => 1_000_000_000 + number as i64 / 100,
-            1_500..2_500 => 1_000_000_000 + number as i64 * 7,
-            _ => 1_000_000_000 + number as i64 * 100_000,
-        };
-        row.view.created_at = Timestamp::from_micros(micros);
-        let profile = std::sync::Arc::make_mut(&mut row.view.profile);
-        profile.kind = if number % 97 == 5 { "resize" } else { "exec" }.into();
-        profile.queue = if number % 300 < 120 { "mail" } else { "default" }.into();
-        if number % 11 == 3 {
-            profile.about.tags = vec![("team".into(), "mail".into()), ("x".into(), "y".into())];
-        }
-        if number % 5 == 0 {
-            row.view.status = TaskStatus::Failed;
-        }
-    }
-    db.writer.store(&batch).await.expect("stored");
-    let reader = db.reader();
-    let mut rows: Vec<TaskView> = batch.tasks.into_iter().map(|row| row.view).collect();
-    rows.sort_by(|one, other| (one.created_at, &one.id).cmp(&(other.created_at, &other.id)));
-    let resize = TaskFilter { kind: Some("resize".into()), ..TaskFilter::default() };
-    let mail = TaskFilter { queue: Some("mail".into()), ..TaskFilter::default() };
-    let both = TaskFilter { queue: Some("mail".into()), ..resize.clone() };
-    let team = vec![("team".into(), "mail".into())];
-    let ended = vec![TaskStatus::Succeeded, TaskStatus::Failed];
-    let (some, other) = (Timestamp::from_micros(3), Timestamp::from_micros(1_000_016_000));
-    let filters = [
-        resize.clone(),
-        mail.clone(),
-        both.clone(),
-        TaskFilter { tags: team.clone(), ..TaskFilter::default() },
-        TaskFilter { tags: team, ..mail.clone() },
-        TaskFilter { created_after: Some(some), created_before: Some(other), ..mail },
-        TaskFilter { statuses: vec![TaskStatus::Failed], ..both },
-        TaskFilter { statuses: ended, created_before: Some(other), ..resize.clone() },
-        TaskFilter { kind: Some("nothing".into()), ..resize },
-    ];
-    for filter in filters {
-        let meets = |view: &&TaskView| {
-            filter.kind.as_ref().is_none_or(|kind| *kind == view.profile.kind)
-                && filter.queue.as_ref().is_none_or(|queue| *queue == view.profile.queue)
-                && filter.tags.iter().all(|tag| view.profile.about.tags.contains(tag))
-                && (filter.statuses.is_empty() || filter.statuses.contains(&view.status))
-                && filter.created_after.is_none_or(|from| view.created_at >= from)
-                && filter.created_before.is_none_or(|to| view.created_at < to)
-        };
-        let mut expected: Vec<&str> = rows.iter().filter(meets).map(|view| &*view.id).collect();
-        for newest_first in [false, true] {
-            let (mut seen, mut after) = (Vec::new(), None);
-            loop {
-                let filter = filter.clone();
-                let page = TaskQuery { filter, newest_first, after, limit: 50 };
-                let page = reader.tasks(page).await.expect("readable");
-                let Some(last) = page.last() else { break };
-                after = Some((last.created_at, last.id.clone()));
-                seen.extend(page.into_iter().map(|task| task.id));
-            }
-            assert_eq!(seen.iter().map(|id| &**id).collect::<Vec<_>>(), expected, "{filter:?}");
-            expected.reverse();
-        }
-    }
-}
-
-pub(crate) async fn pages_by_words_lead_through_all_executions_that_have_them<B: Backend>() {
-    let mut db = Database::<B>::fresh().await;
-    let mut batch = db.lives(1, 2_000);
-    for (number, row) in batch.attempts.iter_mut().enumerate() {
-        row.view.worker = if number % 301 == 7 { "w2" } else { "w1" }.into();
-        row.queue = if number % 700 < 300 { "mail" } else { "default" }.into();
-    }
-    db.writer.store(&batch).await.expect("stored");
-    let reader = db.reader();
-    for (worker, queue) in [
-        (Some("w2"), None),
-        (Some("w1"), None),
-        (None, Some("mail")),
-        (Some("w2"), Some("mail")),
-        (Some("w3"), Some("mail")),
-    ] {
-        let meets = |row: &&AttemptRow| {
-            worker.is_none_or(|worker| worker == &*row.view.worker)
-                && queue.is_none_or(|queue| queue == &*row.queue)
-        };
-        let mut expected: Vec<Token> =
-            batch.attempts.iter().filter(meets).map(|row| row.view.token).collect();
-        for newest_first in [false, true] {
-            let (mut seen, mut place) = (Vec::new(), None);
-            loop {
-                let (worker, queue) = (worker.map(Box::from), queue.map(Box::from));
-                let (after, before) = if newest_first { (None, place) } else { (place, None) };
-                let page = ExecutionQuery {
-                    worker,
-                    queue,
-                    newest_first,
-                    after,
-                    before,
-                    limit: 50,
-                    ..Default::default()
-                };
-                let page = reader.executions(page).await.expect("readable");
-                let Some(last) = page.last() else { break };
-                place = Some(last.view.token);
-                seen.extend(page.into_iter().map(|row| row.view.token));
-            }
-            assert_eq!(seen, expected, "{worker:?} {queue:?}");
-            expected.reverse();
-        }
-    }
-    let (token, _) = reader.opened(Token(7)).await.expect("readable").expect("it is there");
-    assert_eq!((token, reader.opened(Token(2_001)).await), (Token(7), Ok(None)));
-}
-
-pub(crate) async fn each_filter_narrows_the_list_of_tasks<B: Backend>() {
-    let mut db = Database::<B>::fresh().await;
-    let mut tasks: Vec<TaskRow> = (1..=6).map(one_shot).collect();
-    tasks[1] = recurring(2);
-    tasks[2].view.status = TaskStatus::Failed;
-    std::sync::Arc::make_mut(&mut tasks[3].view.profile).kind = "resize".into();
-    tasks[4].deleted = true;
-    tasks[5].view.created_at = at(1_000);
-    let batch = HistoryBatch { tasks, ..db.batch(0, 6) };
-    db.writer.store(&batch).await.expect("stored");
-    let reader = db.reader();
-    let list = |filter: TaskFilter| {
-        let query = TaskQuery { filter, limit: 10, ..TaskQuery::default() };
-        let page = reader.tasks(query);
-        async move {
-            let page = page.await.expect("readable");
-            ids(&page).into_iter().map(|id| id[10..].to_owned()).collect::<String>()
-        }
-    };
-    let all = TaskFilter::default();
-    assert_eq!(list(all.clone()).await, "12346");
-    let statuses = vec![TaskStatus::Failed, TaskStatus::Waiting];
-    assert_eq!(list(TaskFilter { statuses, ..all.clone() }).await, "23");
-    assert_eq!(list(TaskFilter { kind: Some("resize".into()), ..all.clone() }).await, "4");
-    assert_eq!(list(TaskFilter { queue: Some("mail".into()), ..all.clone() }).await, "246");
-    let name = Some("nightly report".into());
-    assert_eq!(list(TaskFilter { name, ..all.clone() }).await, "2");
-    let name = Some("task-000003".into());
-    assert_eq!(list(TaskFilter { name, ..all.clone() }).await, "3");
-    assert_eq!(list(TaskFilter { owner: Some("billing".into()), ..all.clone() }).await, "2");
-    assert_eq!(list(TaskFilter { owner: Some("bill".into()), ..all.clone() }).await, "");
-    let tags = |tags: &[(&str, &str)]| {
-        let tags = tags.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        list(TaskFilter { tags, ..all.clone() })
-    };
-    assert_eq!(tags(&[("team", "mail"), ("a \"b\"", "}")]).await, "2");
-    assert_eq!(tags(&[("team", "MAIL")]).await, "");
-    assert_eq!(tags(&[("b\"", "}")]).await, "", "the end of a name is none");
-    assert_eq!(tags(&[("key", "customer \"7\"")]).await, "", "nor is another field");
-    let created_after = Some(at(1_000));
-    assert_eq!(list(TaskFilter { created_after, ..all.clone() }).await, "6");
-    let created_before = Some(at(1_000));
-    assert_eq!(list(TaskFilter { created_before, ..all }).await, "1234");
-}
-
-pub(crate) async fn each_filter_narrows_the_list_of_executions<B: Backend>() {
-    let mut db = Database::<B>::fresh().await;
-    let mut batch = db.lives(1, 5);
-    batch.attempts[1].view.outcome = None;
-    batch.attempts[2].view.outcome = Some(AttemptOutcome::TimedOut);
-    batch.attempts[3].view.worker = "w2".into();
-    batch.attempts[4].view.run = RunNumber(7);
-    batch.attempts[4].run = RunNumber(7);
-    db.writer.store(&batch).await.expect("stored");
-    let reader = db.reader();
-    let list = |query: ExecutionQuery| {
-        let page = reader.executions(ExecutionQuery { limit: 10, ..query });
-        async move {
-            let page = page.await.expect("readable");
-            page.iter().map(|row| row.view.token.0).collect::<Vec<_>>()
-        }
-    };
-    let all = ExecutionQuery::default();
-    assert_eq!(list(all.clone()).await, [1, 2, 3, 4, 5]);
-    assert_eq!(list(ExecutionQuery { after: Some(Token(3)), ..all.clone() }).await, [4, 5]);
-    let outcomes = vec![None, Some(AttemptOutcome::TimedOut)];
-    assert_eq!(list(ExecutionQuery { outcomes, ..all.clone() }).await, [2, 3]);
-    assert_eq!(list(ExecutionQuery { worker: Some("w2".into()), ..all.clone() }).await, [4]);
-    assert_eq!(list(ExecutionQuery { queue: Some("mail".into()), ..all.clone() }).await, [2, 4]);
-    assert_eq!(list(ExecutionQuery { run: Some(RunNumber(7)), ..all.clone() }).await, [5]);
-    let task_id = Some("task-000004".into());
-    assert_eq!(list(ExecutionQuery { task_id, ..all }).await, [4]);
 }

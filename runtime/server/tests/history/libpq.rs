@@ -12,11 +12,11 @@ use crate::contract::CLUSTER;
 /// Whether a URL connects.
 #[derive(Clone, Copy, Debug)]
 enum Outcome {
-    /// With both, and encrypted.
+    /// Both clients connect with TLS.
     Tls,
-    /// With both, and unencrypted.
+    /// Both clients connect without TLS.
     Plain,
-    /// With neither. DTask's error contains the text.
+    /// Neither client connects. DTask's error contains the text.
     Refused(&'static str),
     /// psql is not asked, because the difference is intended or depends on its version.
     Own(&'static Self),

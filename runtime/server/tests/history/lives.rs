@@ -1,4 +1,4 @@
-//! Two tasks with one id, one after the other.
+//! Contract case for a task id that is reused after deletion.
 
 use dtask_core::id::RunNumber;
 use dtask_core::state::outbox::{HistoryBatch, RunRow};
@@ -9,8 +9,8 @@ use dtask_server::ports::{ExecutionQuery, HistoryRead as _, RunQuery};
 use crate::contract::{Backend, Database};
 use crate::rows::{at, attempt, one_shot};
 
-/// A deleted id names a new task at once (P8.2).
-pub(crate) async fn what_a_deleted_task_did_is_not_shown_of_the_next_with_its_id<B: Backend>() {
+/// A deleted task's id can be reused immediately (P8.2).
+pub(crate) async fn reused_id_does_not_inherit_history<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let mut old = one_shot(1);
     old.deleted = true;

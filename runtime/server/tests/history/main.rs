@@ -1,5 +1,5 @@
-//! The contract of a history database, and what is one kind's own. A PostgreSQL server is started
-//! only with the feature `real`: plain unit tests need none.
+//! The history contract and backend-specific tests. PostgreSQL is started only with the feature
+//! `real`.
 
 mod contract;
 #[cfg(feature = "real")]
@@ -16,58 +16,58 @@ mod sqlite;
 #[cfg(feature = "real")]
 mod tls;
 
-/// Each fact of the contract as a test of one kind of database.
-macro_rules! facts {
-    ($backend:ty: $($fact:ident)*) => {
+/// Generates one test of `$backend` for each named contract case.
+macro_rules! contract_cases {
+    ($backend:ty: $($case:ident)*) => {
         $(
             #[tokio::test]
-            async fn $fact() {
-                crate::contract::$fact::<$backend>().await;
+            async fn $case() {
+                crate::contract::$case::<$backend>().await;
             }
         )*
     };
 }
 
-/// Every fact of the contract.
-macro_rules! every_fact {
+/// Generates a test of `$backend` for every contract case.
+macro_rules! contract_tests {
     ($backend:ty) => {
-        crate::facts! { $backend:
-            what_was_stored_is_read_back_whole
-            a_batch_offered_again_leaves_each_row_once
-            only_the_cluster_that_claimed_a_database_opens_or_moves_it
-            tasks_written_again_leave_the_cursor_until_the_gap_is_noted
-            tables_of_a_newer_program_are_used_as_they_are
-            a_database_without_its_rows_begins_anew
-            a_batch_for_another_epoch_is_refused_and_stores_nothing
-            a_batch_that_does_not_continue_the_cursor_is_refused_and_stores_nothing
-            of_two_leaders_one_moves_the_cursor_and_the_other_learns_where_it_stands
-            a_failed_statement_leaves_nothing_of_its_batch
+        crate::contract_cases! { $backend:
+            stored_rows_round_trip
+            retried_batch_stores_each_row_once
+            other_cluster_cannot_open_or_write
+            rewritten_tasks_keep_the_cursor_until_the_gap_is_recorded
+            schema_of_a_newer_release_is_accepted
+            missing_cursor_row_starts_a_new_epoch
+            batch_for_another_epoch_is_refused
+            batch_ahead_of_the_cursor_is_refused
+            competing_leader_learns_the_cursor_position
+            failed_statement_rolls_back_its_batch
             rejected_rows_are_recorded_and_all_other_rows_are_stored
             rejected_row_is_no_longer_lost_once_a_later_row_is_stored
             database_without_the_table_of_rejected_rows_is_readable
-            a_later_change_replaces_a_row_and_an_earlier_one_does_not
-            pages_lead_through_all_tasks_in_both_orders
-            pages_by_words_lead_through_all_tasks_that_have_them
-            pages_by_words_lead_through_all_executions_that_have_them
+            only_a_later_change_replaces_a_row
+            pages_cover_all_tasks_in_both_orders
+            filtered_pages_cover_all_matching_tasks
+            filtered_pages_cover_all_matching_executions
             each_filter_narrows_the_list_of_tasks
             each_filter_narrows_the_list_of_executions
-            runs_that_ended_badly_are_listed_over_all_tasks
-            what_has_ended_is_counted_once_whatever_is_sent_again
-            absurd_times_of_a_worker_count_for_thirty_days
+            unsuccessful_runs_are_listed_across_tasks
+            statistics_ignore_retried_batches
+            reported_run_time_is_capped_at_30_days
             a_namespace_has_the_rows_of_its_queues_and_no_others
             minutes_count_first_attempts_and_expire_after_48_hours
             executions_are_filtered_by_the_type_of_their_own_task
             runs_of_a_task_are_filtered_by_due_time
             latest_runs_of_several_tasks_are_read_at_once
-            what_a_deleted_task_did_is_not_shown_of_the_next_with_its_id
+            reused_id_does_not_inherit_history
             a_reader_sees_whole_batches_while_the_writer_writes
-            changes_are_told_in_their_order_and_the_oldest_are_forgotten
-            what_has_outlived_its_retain_is_forgotten_and_nothing_else
+            change_events_are_ordered_and_the_oldest_expire
+            sweep_deletes_only_expired_rows
             default_retention_spares_own_retentions_and_earlier_history
-            covers_answers_when_the_cursor_gets_there_and_not_before
-            a_database_whose_writer_has_gone_is_read_and_goes_on_with_the_next
+            covers_waits_for_the_cursor
+            closed_database_can_be_read_and_reopened
         }
     };
 }
 
-pub(crate) use {every_fact, facts};
+pub(crate) use {contract_cases, contract_tests};

@@ -1,5 +1,5 @@
-//! The contract on a real PostgreSQL, and what only a server can do: lose an answer, die in COMMIT,
-//! answer nothing, come back older.
+//! The contract on a real PostgreSQL server, plus server failures: a lost reply, a connection cut
+//! at COMMIT, a hang and a restore from an older backup.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -22,9 +22,9 @@ use sqlx::{Connection as _, Row as _};
 use crate::contract::{Backend, CLUSTER, Database, count, inserts, sums_of_earlier_rows};
 use crate::rows::{attempt, one_shot};
 
-crate::every_fact!(Schema);
+crate::contract_tests!(Schema);
 
-/// A database of the server that the tests of this process share.
+/// A database on the server that all tests of this process share.
 struct Schema {
     name: String,
 }
@@ -86,7 +86,7 @@ impl Backend for Schema {
     }
 }
 
-/// A server of a test's own, with a database that has been opened.
+/// Starts a dedicated server. Returns it with its URL, an open writer and an unstored first batch.
 async fn own_server() -> (Postgres, PostgresUrl, PostgresWriter, HistoryBatch) {
     let server = Postgres::start().expect("PostgreSQL starts");
     let url: PostgresUrl = server.url().parse().expect("a URL");
@@ -107,7 +107,7 @@ async fn own_server() -> (Postgres, PostgresUrl, PostgresWriter, HistoryBatch) {
 }
 
 #[tokio::test]
-async fn a_commit_whose_answer_is_lost_counts_as_stored() {
+async fn commit_with_lost_reply_counts_as_stored() {
     let mut db = Database::<Schema>::fresh().await;
     let cutter = Cutter::before(server().port()).expect("a proxy");
     let mut writer = db.backend.writer_through(&cutter);
@@ -115,14 +115,14 @@ async fn a_commit_whose_answer_is_lost_counts_as_stored() {
     cutter.next(Cut::BeforeAnswer);
     assert_eq!(writer.store(&db.lives(1, 3)).await.expect("resolved"), 3);
     assert_eq!(cutter.cuts(), 1, "the answer was lost");
-    // On the connection that resolved it, the next batch follows.
+    // The next batch reuses the connection that read the cursor.
     assert_eq!(writer.store(&db.lives(4, 5)).await.expect("stored"), 5);
     assert_eq!(count(&db.reader()).await, 5);
     assert_eq!(db.writer.open(CLUSTER).await.expect("opens").through, 5);
 }
 
 #[tokio::test]
-async fn a_commit_that_never_reached_the_server_is_told_as_away_and_stored_by_the_next_try() {
+async fn lost_commit_reports_unavailable_and_retry_succeeds() {
     let db = Database::<Schema>::fresh().await;
     let cutter = Cutter::before(server().port()).expect("a proxy");
     let mut writer = db.backend.writer_through(&cutter);
@@ -137,7 +137,7 @@ async fn a_commit_that_never_reached_the_server_is_told_as_away_and_stored_by_th
 }
 
 #[tokio::test]
-async fn of_a_server_killed_between_batches_nothing_is_lost_and_nothing_doubled() {
+async fn server_crash_between_batches_loses_and_duplicates_nothing() {
     let (mut server, url, mut writer, batch) = own_server().await;
     writer.store(&batch).await.expect("stored");
     server.kill().expect("dies");
@@ -160,7 +160,7 @@ async fn of_a_server_killed_between_batches_nothing_is_lost_and_nothing_doubled(
 }
 
 #[tokio::test]
-async fn a_server_that_answers_nothing_is_away_within_the_time_given() {
+async fn frozen_server_times_out() {
     let (server, url, writer, batch) = own_server().await;
     let mut writer = writer.patience(Duration::from_millis(500));
     writer.open(CLUSTER).await.expect("opens");
@@ -176,7 +176,7 @@ async fn a_server_that_answers_nothing_is_away_within_the_time_given() {
     assert!(read.is_err(), "{read:?}");
     assert!(begin.elapsed() < Duration::from_secs(20), "{:?}", begin.elapsed());
     server.thaw().expect("goes on");
-    // Whatever the frozen transaction did meanwhile, the cursor tells.
+    // The frozen transaction may or may not have committed. The cursor shows which.
     let cursor = writer.open(CLUSTER).await.expect("opens");
     if cursor.through == 3 {
         assert_eq!(writer.store(&again).await.expect("stored"), 4);
@@ -185,7 +185,7 @@ async fn a_server_that_answers_nothing_is_away_within_the_time_given() {
 }
 
 #[tokio::test]
-async fn a_database_restored_from_an_older_dump_shows_its_older_cursor() {
+async fn restored_database_reports_its_older_cursor() {
     let (server, url, mut writer, batch) = own_server().await;
     let folder = tempfile::tempdir().expect("a temporary directory");
     let dump = folder.path().join("dump");
@@ -202,7 +202,7 @@ async fn a_database_restored_from_an_older_dump_shows_its_older_cursor() {
 }
 
 #[tokio::test]
-async fn a_server_that_stops_and_starts_is_read_again_by_the_same_reader() {
+async fn reader_reconnects_after_server_restart() {
     let (mut server, url, mut writer, batch) = own_server().await;
     writer.store(&batch).await.expect("stored");
     let reader = PostgresReader::new(url).expect("a thread");
@@ -217,7 +217,7 @@ async fn a_server_that_stops_and_starts_is_read_again_by_the_same_reader() {
 }
 
 #[tokio::test]
-async fn a_password_is_in_no_error() {
+async fn errors_do_not_contain_the_password() {
     let wrong = server().url().replace("s3cret%2Fword", "s3cret%2Fwrong");
     let url: PostgresUrl = wrong.parse().expect("a URL");
     let error = PostgresWriter::new(url.clone()).open(CLUSTER).await.expect_err("wrong password");
@@ -242,7 +242,7 @@ async fn two_leaders_may_open_an_empty_database_at_once() {
 }
 
 #[tokio::test]
-async fn text_that_postgresql_cannot_hold_does_not_stop_history() {
+async fn nul_bytes_and_extreme_timestamps_are_stored() {
     let mut db = Database::<Schema>::fresh().await;
     let mut batch = db.lives(1, 2);
     batch.attempts[0].view.error = "nul \0 in what a handler said".into();
@@ -269,7 +269,7 @@ async fn a_batch_of_large_payloads_is_stored_whole() {
 }
 
 #[tokio::test]
-async fn a_batch_with_two_lives_of_an_id_keeps_the_later_one() {
+async fn batch_with_two_incarnations_keeps_the_later() {
     let mut db = Database::<Schema>::fresh().await;
     let mut batch = db.batch(0, 4);
     for (number, serial, deleted) in [(2, 1, true), (4, 9, false), (3, 1, true)] {
@@ -282,7 +282,7 @@ async fn a_batch_with_two_lives_of_an_id_keeps_the_later_one() {
     assert_eq!(task.map(|task| task.serial), Some(9));
 }
 
-/// As if the task recurred.
+/// A run row for the task's last run, as a recurring task would have.
 fn run_of(task: &TaskRow) -> RunRow {
     let view = task.view.last_run.clone().expect("it ran");
     let (number, incarnation) = (task.number, task.view.serial);
@@ -297,7 +297,7 @@ fn run_of(task: &TaskRow) -> RunRow {
     }
 }
 
-/// Every page of the API, with the index that must find it.
+/// Every paged query of the API, with the index that it must use.
 fn pages() -> Vec<(Page, &'static str)> {
     let text = || Some(Box::from("x"));
     let tasks = |filter| {
@@ -358,7 +358,7 @@ fn pages() -> Vec<(Page, &'static str)> {
 }
 
 #[tokio::test]
-async fn each_page_is_found_by_an_index_in_its_order() {
+async fn each_page_uses_an_ordered_index() {
     let mut db = Database::<Schema>::fresh().await;
     for batch in 0..10 {
         let mut lives = db.lives(batch * 1_000 + 1, (batch + 1) * 1_000);
@@ -376,7 +376,7 @@ async fn each_page_is_found_by_an_index_in_its_order() {
 }
 
 #[tokio::test]
-async fn a_tag_of_few_among_many_that_have_others_has_its_index() {
+async fn rare_tag_uses_the_tag_index() {
     let mut db = Database::<Schema>::fresh().await;
     let mut batch = db.lives(1, 10_000);
     for row in &mut batch.tasks {
@@ -391,12 +391,12 @@ async fn a_tag_of_few_among_many_that_have_others_has_its_index() {
     assert_eq!(reader.tasks(query.clone()).await.expect("readable").len(), 1);
     let plan = reader.explain(Page::Tasks(query)).await.expect("explained").join("\n");
     assert!(plan.contains("tasks_by_tag"), "{plan}");
-    // Taken for one in a hundred, it would be looked for among all as soon as there are more of them.
+    // With an estimate of 1% of the rows, the planner would switch to a scan as the table grows.
     assert!(plan.contains("rows=1 width=0"), "nobody knows how rare it is:\n{plan}");
 }
 
 #[tokio::test]
-async fn rows_from_before_the_sums_are_counted_alike() {
+async fn migration_backfills_statistics() {
     let migration = include_str!("../../../../migrations/postgres/0007_hours.sql");
     let minutes = include_str!("../../../../migrations/postgres/0013_minutes.sql");
     sums_of_earlier_rows::<Schema>(inserts(migration), minutes).await;

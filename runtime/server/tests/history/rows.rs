@@ -1,4 +1,4 @@
-//! Rows to store: made from their numbers, with every column in use somewhere.
+//! Row fixtures, derived from a number. Together they use every column.
 
 use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};

@@ -13,7 +13,7 @@ use sqlx::{AssertSqlSafe, Connection as _, Row as _};
 use crate::contract::{Backend, CLUSTER, Database, count, inserts, sums_of_earlier_rows};
 use crate::rows::{one_shot, recurring};
 
-crate::every_fact!(File);
+crate::contract_tests!(File);
 
 struct File {
     _dir: tempfile::TempDir,
@@ -66,7 +66,7 @@ impl Backend for File {
 }
 
 #[tokio::test]
-async fn a_file_that_is_not_there_is_away_and_not_empty() {
+async fn missing_file_is_an_error() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let reader = SqliteReader::new(&dir.path().join("none.db")).expect("a thread");
     let away = reader.task("x").await.expect_err("no file");
@@ -74,13 +74,13 @@ async fn a_file_that_is_not_there_is_away_and_not_empty() {
 }
 
 #[tokio::test]
-async fn a_deleted_file_is_noticed_and_what_it_left_does_not_touch_the_next_one() {
+async fn deleted_file_is_detected_and_its_wal_discarded() {
     let mut db = Database::<File>::fresh().await;
     let reader = db.reader();
     db.writer.store(&db.lives(1, 3)).await.expect("stored");
     db.writer.look().await.expect("it is there");
     assert_eq!(count(&reader).await, 3);
-    // Its log and its index stay, and the reader has them open.
+    // The WAL and shared-memory files remain, and the reader has them open.
     std::fs::remove_file(&db.backend.path).expect("deleted");
     let error = db.writer.look().await.expect_err("gone");
     assert!(error.to_string().contains("history.db was deleted or replaced"), "{error}");
@@ -95,7 +95,7 @@ async fn a_deleted_file_is_noticed_and_what_it_left_does_not_touch_the_next_one(
 }
 
 #[tokio::test]
-async fn a_file_that_is_put_in_the_place_of_another_is_read_without_the_others_log() {
+async fn replaced_file_is_read_without_the_old_wal() {
     let mut db = Database::<File>::fresh().await;
     db.writer.store(&db.lives(1, 3)).await.expect("stored");
     let copy = db.backend.path.with_extension("copy");
@@ -117,7 +117,7 @@ async fn a_file_that_is_put_in_the_place_of_another_is_read_without_the_others_l
 }
 
 #[tokio::test]
-async fn views_that_people_made_survive_tables_that_are_made_anew() {
+async fn user_views_survive_table_rebuilds() {
     let db = File::empty();
     let options = SqliteConnectOptions::new().filename(&db.path).create_if_missing(true);
     let mut old = SqliteConnection::connect_with(&options).await.expect("a file");
@@ -132,7 +132,7 @@ async fn views_that_people_made_survive_tables_that_are_made_anew() {
 }
 
 #[tokio::test]
-async fn rows_from_before_spans_are_found_by_their_words() {
+async fn migration_backfills_the_span_index() {
     let db = File::empty();
     let options = SqliteConnectOptions::new().filename(&db.path).create_if_missing(true);
     let mut old = SqliteConnection::connect_with(&options).await.expect("a file");
@@ -184,7 +184,7 @@ async fn rows_from_before_spans_are_found_by_their_words() {
 }
 
 #[tokio::test]
-async fn tags_from_before_their_spans_are_found() {
+async fn migration_backfills_tag_spans() {
     let mut db = Database::<File>::fresh().await;
     let batch = HistoryBatch { tasks: vec![one_shot(1), recurring(2)], ..db.batch(0, 2) };
     db.writer.store(&batch).await.expect("stored");
@@ -204,7 +204,7 @@ async fn tags_from_before_their_spans_are_found() {
 }
 
 #[tokio::test]
-async fn rows_from_before_the_sums_are_counted_alike() {
+async fn migration_backfills_statistics() {
     let migration = include_str!("../../../../migrations/sqlite/0012_hours.sql");
     let minutes = include_str!("../../../../migrations/sqlite/0018_minutes.sql");
     sums_of_earlier_rows::<File>(inserts(migration), minutes).await;

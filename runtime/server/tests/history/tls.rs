@@ -1,5 +1,5 @@
-//! History over TLS, with a real server and certificates of the test's own: what the URL asks for is
-//! what happens, and nothing goes out in the clear that should not.
+//! History over TLS, against a real server with generated certificates. The URL's `sslmode` must be
+//! enforced, with no fallback to plaintext.
 
 use std::path::Path;
 use std::process::Command;
@@ -33,7 +33,7 @@ fn encrypted() -> (Postgres, tempfile::TempDir) {
     (server, folder)
 }
 
-/// The server's URL by a name, with what follows the `?`.
+/// The server's URL with the given host name and query string.
 fn url(server: &Postgres, host: &str, words: &str) -> PostgresUrl {
     let url = format!("{}?{words}", server.url().replace("127.0.0.1", host));
     url.parse().expect("a URL")
@@ -43,7 +43,7 @@ fn trusting(mode: &str, folder: &Path, authority: &str) -> String {
     format!("sslmode={mode}&sslrootcert={}", folder.join(authority).display())
 }
 
-/// What writer and reader say of a server that they must not talk to.
+/// Asserts that the writer and the reader both fail to connect, and returns the writer's error.
 async fn refused(url: PostgresUrl) -> String {
     let error = PostgresWriter::new(url.clone()).open(CLUSTER).await.expect_err("refused");
     assert!(matches!(error, WriteError::Away(_)), "{error}");
@@ -84,7 +84,7 @@ async fn a_server_without_tls_is_refused_where_the_url_demands_it() {
         let said = refused(url(&server, "127.0.0.1", words)).await;
         assert!(said.to_lowercase().contains("tls"), "{words}: {said}");
     }
-    // Without a word of it nobody is refused, and nothing is checked.
+    // `prefer` falls back to plaintext.
     let mut writer = PostgresWriter::new(url(&server, "127.0.0.1", "sslmode=prefer"));
     writer.open(CLUSTER).await.expect("opens");
 }

@@ -1,4 +1,4 @@
-//! What PostgreSQL makes of moments, numbers and text, and how rows are read.
+//! Converts timestamps, numbers and text to and from PostgreSQL's types.
 
 use std::borrow::Cow;
 
@@ -19,15 +19,15 @@ use crate::history::sql::Value;
 
 /// PostgreSQL counts microseconds from 2000-01-01, we count them from 1970-01-01.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
-/// 4714-11-24 BC, the first moment that PostgreSQL knows.
+/// 4714-11-24 BC, the earliest timestamp that PostgreSQL supports.
 const FIRST_MICROS: i64 = -211_813_488_000_000_000;
 /// The fixed ids of two built-in types. sqlx would look up a type's name with a query, which
 /// discards the unnamed statement that it is about to execute.
 const TIMESTAMPTZ: Oid = Oid(1184);
 const TIMESTAMPTZ_ARRAY: Oid = Oid(1185);
 
-/// A moment as `timestamptz`. One before the calendar's first is stored as that; none is later
-/// than its last.
+/// A timestamp as `timestamptz`. Earlier values are clamped to the minimum, and none exceeds the
+/// maximum.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment(pub(super) Timestamp);
 
@@ -70,8 +70,7 @@ impl Decode<'_, Postgres> for Moment {
     }
 }
 
-/// PostgreSQL's text cannot hold a NUL, and what a handler says may: it is stored as U+FFFD, as
-/// every byte is that cannot be shown.
+/// Replaces NUL, which a handler can output but PostgreSQL's text cannot hold, with U+FFFD.
 pub(super) fn storable(text: Cow<'_, str>) -> Cow<'_, str> {
     if text.contains('\0') { text.replace('\0', "\u{fffd}").into() } else { text }
 }

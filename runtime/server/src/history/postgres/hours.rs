@@ -1,4 +1,4 @@
-//! Writes `dtask_hours` and `dtask_minutes` (see `history::hours`).
+//! Writes `dtask_hours` and `dtask_minutes` (see `history::stats`).
 
 use std::sync::LazyLock;
 

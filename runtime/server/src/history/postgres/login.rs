@@ -13,10 +13,6 @@ use super::settings::{Login, Server, Settings};
 use super::transport::Transport;
 use super::{certificate, files};
 
-/// The names of authentication methods in `require_auth`.
-pub(super) const METHODS: [&str; 7] =
-    ["none", "password", "md5", "scram-sha-256", "gss", "sspi", "oauth"];
-
 /// The limit for all messages of a login together, which normally have less than 1 KiB.
 const BYTES_MAX: usize = 1 << 20;
 

@@ -26,15 +26,9 @@ mod url;
 mod verifier;
 mod writer;
 
-use std::time::Duration;
-
 pub(crate) use connector::{Connector, Purpose};
-pub use parameters::Environment;
+pub use files::Environment;
 pub use reader::{Page, PostgresReader, Questions};
 pub use url::redact;
 pub use url::{PostgresUrl, UrlError};
 pub use writer::PostgresWriter;
-
-/// How long a server may take to accept a connection, including TLS and login, unless the URL sets
-/// `connect_timeout`.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -10,11 +10,8 @@ use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
 
-use super::files;
-use super::syntax::Parameter;
-
-/// Looks up an environment variable.
-pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+use super::files::{self, Environment};
+use super::syntax::{Parameter, looks_like_tls};
 
 /// The supported parameters, each with the environment variable that gives its default.
 const KNOWN: [(&str, Option<&str>); 28] = [
@@ -59,12 +56,6 @@ const ALIASES: [(&str, &str); 5] = [
 
 /// `sslkey` may hold the private key itself instead of its path.
 const SECRET: [&str; 3] = ["password", "sslpassword", "sslkey"];
-
-/// Parts of a parameter name that suggest a setting for TLS or server authentication.
-const TLS_WORDS: [&str; 12] = [
-    "ssl", "tls", "cert", "crl", "crypt", "secur", "verif", "gssenc", "binding", "require",
-    "slmode", "ssmode",
-];
 
 /// The effective parameters.
 #[derive(Default)]
@@ -205,12 +196,6 @@ fn known_name(name: &str) -> Option<&'static str> {
 /// Whether the value of a parameter is known not to be a secret.
 pub(super) fn is_public(name: &str) -> bool {
     known_name(name).is_some_and(|name| !SECRET.contains(&name))
-}
-
-pub(super) fn looks_like_tls(name: &str, value: &str) -> bool {
-    let (name, value) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
-    TLS_WORDS.iter().any(|word| name.contains(word))
-        || matches!(&*value.replace('_', "-"), "require" | "verify-ca" | "verify-full")
 }
 
 /// A parameter's name for a message. One without a value may be the rest of a password that

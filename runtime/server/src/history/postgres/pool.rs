@@ -8,9 +8,9 @@ use sqlx::{AssertSqlSafe, Error, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
-use super::CONNECT_TIMEOUT;
 use super::connection::{Connection, in_time, limits};
 use super::connector::{Connector, Purpose};
+use super::settings::CONNECT_TIMEOUT;
 use super::url::PostgresUrl;
 
 /// The number of queries that run at the same time. Further ones wait.

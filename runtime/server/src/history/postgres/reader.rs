@@ -1,4 +1,4 @@
-//! Reads of the database, each bounded in time: a server that does not answer is away.
+//! Reads history from PostgreSQL. Each query has a timeout, after which the server is unavailable.
 
 use std::sync::Arc;
 
@@ -19,21 +19,16 @@ use crate::ports::{BadRunQuery, ExecutionQuery, HistoryAway, HourQuery, RunQuery
 /// The SQLSTATE `untranslatable_character`.
 const UNTRANSLATABLE: &str = "22P05";
 
-/// Reads one PostgreSQL database.
 pub type PostgresReader = Reader<Questions>;
 
-/// The reader's connections.
+/// The connection pool of a [`PostgresReader`].
 #[derive(Clone, Debug)]
 pub struct Questions {
     pool: Arc<Pool>,
 }
 
 impl PostgresReader {
-    /// A reader of the database at `url`. Nothing is touched yet: a database that is not there is
-    /// told by each read.
-    ///
-    /// # Errors
-    /// The operating system refuses a thread.
+    /// Creates a reader without connecting. Each read reports it if the database is unavailable.
     pub fn new(url: PostgresUrl) -> std::io::Result<Self> {
         for warning in url.warnings() {
             tracing::warn!("{warning}");
@@ -42,36 +37,26 @@ impl PostgresReader {
     }
 }
 
-/// A question of the API.
+/// An API query whose plan [`PostgresReader::explain`] can show.
 #[derive(Clone, Debug)]
 pub enum Page {
-    /// One task.
     Task(Box<str>),
-    /// A page of tasks.
     Tasks(TaskQuery),
-    /// Tasks by the beginning of their id or name.
+    /// Tasks by a prefix of their id or name.
     Found(Box<str>),
-    /// A page of runs.
     Runs(RunQuery),
-    /// The latest runs of some tasks.
     LatestRuns(Vec<Box<str>>, u32),
-    /// A page of runs that ended badly.
+    /// A page of failed, cancelled or skipped runs.
     BadRuns(BadRunQuery),
-    /// A page of executions.
     Executions(ExecutionQuery),
-    /// One execution.
     Execution(Token),
-    /// When an execution was opened: one step of the search for a moment.
+    /// When an execution was opened: one step of a binary search by time.
     Opened(Token),
-    /// Sums by the hour.
     Hours(HourQuery),
 }
 
 impl PostgresReader {
-    /// How the server finds a page: `EXPLAIN (ANALYZE, BUFFERS)`, a line a string.
-    ///
-    /// # Errors
-    /// The database is away.
+    /// Returns the lines of `EXPLAIN (ANALYZE, BUFFERS)` for a query.
     pub async fn explain(&self, page: Page) -> Result<Vec<String>, HistoryAway> {
         let mut question = match page {
             Page::Task(id) => queries::task(&id),

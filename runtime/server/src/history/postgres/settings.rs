@@ -8,10 +8,16 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use sqlx::postgres::PgConnectOptions;
 
-use super::CONNECT_TIMEOUT;
-use super::login::METHODS;
-use super::parameters::{Environment, Parameters};
+use super::files::Environment;
+use super::parameters::Parameters;
 use super::tls::Tls;
+
+/// How long a server may take to accept a connection, including TLS and login, unless the URL sets
+/// `connect_timeout`.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The names of authentication methods in `require_auth`.
+const METHODS: [&str; 7] = ["none", "password", "md5", "scram-sha-256", "gss", "sspi", "oauth"];
 
 const DEFAULT_PORT: u16 = 5432;
 /// Where packages of PostgreSQL put its Unix socket.

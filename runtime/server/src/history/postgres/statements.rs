@@ -1,4 +1,5 @@
-//! The writer's statements: a column is an array (UNNEST), so any batch costs a few round trips.
+//! The PostgreSQL writer's statements. Each column is bound as an array (UNNEST), so a batch takes
+//! only a few round trips.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -12,15 +13,15 @@ use sqlx::{Arguments as _, AssertSqlSafe, Error, Result};
 use super::columns::{Moment, storable};
 use super::connection::Connection;
 use crate::history::changes::KEPT;
-use crate::history::queries::signed;
 use crate::history::rejected::IS_REJECTED_ROW;
+use crate::history::sql::signed;
 use crate::history::tables::{self, ACTS, ATTEMPTS, Kind, RUNS, TASKS, Table, Values};
 use crate::ports::Changes;
 
-/// Rows of one statement.
+/// The most rows in one statement.
 const ROWS_MAX: usize = 1_000;
-/// Payloads and outputs of one statement: PostgreSQL takes no message of 1 GiB, and its memory for
-/// one is a multiple of this.
+/// The most payload and output bytes in one statement. PostgreSQL refuses a message of 1 GiB, and
+/// needs several times a message's size in memory.
 const BYTES_MAX: usize = 16 << 20;
 
 static UPSERT_TASKS: LazyLock<String> = LazyLock::new(|| statement(&TASKS));
@@ -43,7 +44,7 @@ fn statement(table: &Table) -> String {
     format!("INSERT INTO {name} ({table}) SELECT * FROM unnest({arrays}) {}", table.on_conflict())
 }
 
-/// Notes a gap: what was dropped since the ones before it.
+/// Records a gap. Its counts are the cumulative ones minus those of earlier gaps.
 pub(super) async fn gap(db: &mut Connection, gap: &HistoryGap) -> Result<()> {
     let statement = sqlx::query(AssertSqlSafe(format!(
         "INSERT INTO dtask_gaps (first, last, tasks, runs, executions) \
@@ -63,7 +64,7 @@ pub(super) async fn gap(db: &mut Connection, gap: &HistoryGap) -> Result<()> {
     db.execute(statement).await.map(drop)
 }
 
-/// Names what a transaction changes, and forgets the oldest of these rows.
+/// Stores a transaction's events, and deletes the oldest ones.
 pub(super) async fn changes(db: &mut Connection, changes: &Changes) -> Result<()> {
     let statement = sqlx::query(
         "WITH old AS (DELETE FROM dtask_changes WHERE last <= $4) \
@@ -77,9 +78,8 @@ pub(super) async fn changes(db: &mut Connection, changes: &Changes) -> Result<()
     db.execute(statement).await.map(drop)
 }
 
-/// Upserts tasks.
 pub(super) async fn tasks(db: &mut Connection, rows: &[TaskRow]) -> Result<()> {
-    // A statement may meet each row once, and a batch may hold two lives of an id.
+    // An upsert can touch each row only once, but a batch can hold two incarnations of an id.
     let mut newest: HashMap<&str, usize> = HashMap::with_capacity(rows.len());
     let age = |row: &TaskRow| (row.view.serial, row.number);
     for (index, row) in rows.iter().enumerate() {
@@ -94,17 +94,15 @@ pub(super) async fn tasks(db: &mut Connection, rows: &[TaskRow]) -> Result<()> {
     upsert(db, &TASKS, &UPSERT_TASKS, kept, |row, task| tables::task(row, task, false)).await
 }
 
-/// Upserts runs.
 pub(super) async fn runs(db: &mut Connection, rows: &[RunRow]) -> Result<()> {
     upsert(db, &RUNS, &UPSERT_RUNS, rows.iter(), tables::run).await
 }
 
-/// Upserts attempts.
 pub(super) async fn attempts(db: &mut Connection, rows: &[AttemptRow]) -> Result<()> {
     upsert(db, &ATTEMPTS, &UPSERT_ATTEMPTS, rows.iter(), tables::attempt).await
 }
 
-/// Inserts what callers did, unless it is there.
+/// Inserts audit entries, skipping those that exist.
 pub(super) async fn acts(db: &mut Connection, rows: &[ActRow]) -> Result<()> {
     upsert(db, &ACTS, &INSERT_ACTS, rows.iter(), tables::act).await
 }
@@ -130,7 +128,7 @@ async fn upsert<'r, R: 'r>(
     Ok(())
 }
 
-/// The values of one statement, a column an array.
+/// The values of one statement, as one array per column.
 struct Rows<'r> {
     columns: Vec<Column<'r>>,
     /// The column that is bound next.

@@ -4,7 +4,17 @@
 use anyhow::{Context as _, Result, bail, ensure};
 use percent_encoding::percent_decode_str;
 
-use super::parameters::looks_like_tls;
+/// Parts of a parameter name that suggest a setting for TLS or server authentication.
+const TLS_WORDS: [&str; 12] = [
+    "ssl", "tls", "cert", "crl", "crypt", "secur", "verif", "gssenc", "binding", "require",
+    "slmode", "ssmode",
+];
+
+pub(super) fn looks_like_tls(name: &str, value: &str) -> bool {
+    let (name, value) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
+    TLS_WORDS.iter().any(|word| name.contains(word))
+        || matches!(&*value.replace('_', "-"), "require" | "verify-ca" | "verify-full")
+}
 
 /// A decoded parameter.
 pub(super) struct Parameter {

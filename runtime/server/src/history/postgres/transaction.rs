@@ -11,9 +11,8 @@ use super::connection::{Connection, in_time};
 use super::{hours, statements};
 use crate::history::changes;
 use crate::history::claim::cluster_text;
-use crate::history::queries::signed;
 use crate::history::rejected::{self, Rejected, Transaction};
-use crate::history::sql::Sql;
+use crate::history::sql::{Sql, signed};
 
 /// The SQLSTATE classes "data exception", "integrity constraint violation" and "program limit
 /// exceeded".

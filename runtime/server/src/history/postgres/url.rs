@@ -1,4 +1,4 @@
-//! `postgres://…`: how to reach the server, and what must never be shown of it.
+//! Parses a `postgres://` URL, and hides its password in all output.
 
 use std::fmt;
 use std::ops::Range;
@@ -7,34 +7,34 @@ use std::sync::Arc;
 
 use percent_encoding::percent_decode_str;
 
-use super::parameters::{self, Environment, Parameters};
+use super::files::Environment;
+use super::parameters::{self, Parameters};
 use super::settings::Settings;
 use super::syntax;
 
-/// What replaces a password.
+/// The placeholder for a password.
 const HIDDEN: &str = "***";
-/// A password this long is no word that a text has by chance.
+/// A password of this length is unlikely to occur in a text by chance.
 const LONG_CHARS: usize = 8;
 
-/// Why a URL is none. Never repeats it: it may hold a password.
+/// The reason why a URL is invalid. It never repeats the URL, which may hold a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid PostgreSQL URL: {0}")]
 pub struct UrlError(String);
 
-/// How to reach a database. Its password shows nowhere: not in `Debug`, not in `Display`, not in
-/// an error.
+/// A parsed PostgreSQL URL. Its password never appears in `Debug`, `Display` or an error.
 #[derive(Clone)]
 pub struct PostgresUrl {
     pub(super) settings: Arc<Settings>,
     shown: Box<str>,
-    /// The password as it is, and as the URL writes it.
+    /// The passwords, both decoded and as written in the URL.
     secrets: Vec<Box<str>>,
     /// Messages about parameters that have no effect.
     warnings: Vec<String>,
 }
 
 impl PostgresUrl {
-    /// Whether a text is meant to be one.
+    /// Whether `text` has a PostgreSQL URL scheme.
     pub fn is_one(text: &str) -> bool {
         text.starts_with("postgres://") || text.starts_with("postgresql://")
     }
@@ -44,7 +44,7 @@ impl PostgresUrl {
         &self.warnings
     }
 
-    /// A text without the password.
+    /// Removes the password from a text.
     pub(crate) fn hide(&self, text: &str) -> String {
         hide(text, &self.secrets)
     }
@@ -65,13 +65,13 @@ impl PostgresUrl {
         let settings = Settings::new(&parameters, environment).map_err(invalid)?;
         let mut warnings = parameters.warnings;
         warnings.extend(settings.tls.warning());
-        // As it is once its escapes are undone.
+        // Also hide the percent-decoded form.
         let plain = |secret: &str| percent_decode_str(secret).decode_utf8_lossy().into();
         let plain: Vec<Box<str>> = secrets.iter().map(|secret| plain(secret)).collect();
         secrets.extend(plain);
         secrets.sort_unstable();
         secrets.dedup();
-        // The longest first: a short one may be part of it.
+        // Longest first, because a short secret may be part of a longer one.
         secrets.sort_by_key(|secret| core::cmp::Reverse(secret.len()));
         Ok(Self { settings: Arc::new(settings), shown: shown.into(), secrets, warnings })
     }
@@ -108,8 +108,8 @@ impl PartialEq for PostgresUrl {
 
 impl Eq for PostgresUrl {}
 
-/// A text without passwords: in a URL whatever stands in the password's place, elsewhere those that are
-/// long. A short one is a word like others, and a text in which each `a` is struck out would tell it.
+/// Hides the password of any URL in `text`, and long secrets anywhere. Short secrets are not
+/// replaced elsewhere, because masking every `a` in a text would reveal the password.
 fn hide(text: &str, secrets: &[Box<str>]) -> String {
     let words = text.split_inclusive(char::is_whitespace);
     let text: String = words.map(|word| redact(word).0).collect();
@@ -117,7 +117,7 @@ fn hide(text: &str, secrets: &[Box<str>]) -> String {
     long.fold(text, |text, secret| text.replace(&**secret, HIDDEN))
 }
 
-/// A URL as it may be shown, whatever it is a URL of, and the passwords that were in it.
+/// Returns a URL of any scheme with its passwords masked, and the passwords.
 pub fn redact(url: &str) -> (String, Vec<Box<str>>) {
     let mut ranges = assigned_passwords(url);
     if let Some((scheme, rest)) = url.split_once("://") {
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_shows_nowhere() {
+    fn password_never_appears_in_output() {
         let texts = [
             "postgres://me:s3cret%2Fword@db.example:5433/history?sslmode=require",
             "postgresql://me:s3cret/word@db.example/history",
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_password_is_hidden_where_it_stands_and_not_told_by_what_is_struck_out() {
+    fn short_password_is_masked_only_inside_urls() {
         let url: PostgresUrl = "postgres://me:a@db.example/history".parse().expect("a URL");
         assert_eq!(url.to_string(), "postgres://me:***@db.example/history");
         let said = "database \"a\" at postgres://me:a@db.example/history is away";
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_url_is_refused_without_repeating_it() {
+    fn invalid_url_is_refused_without_repeating_it() {
         for text in ["postgres:/me:s3cret@x", "sqlite:s3cret", "postgres://x:s3cret@h:port/d"] {
             let error = text.parse::<PostgresUrl>().expect_err("it is none").to_string();
             assert!(!error.contains("s3cret"), "{error}");

@@ -1,4 +1,5 @@
-//! The leader's connection: the cursor's compare-and-set, and the rows behind it (P9.2).
+//! The leader's PostgreSQL history writer. Each batch is one transaction that advances the cursor
+//! with a compare-and-set and then writes the rows (P9.2).
 
 use std::time::Duration;
 
@@ -11,41 +12,42 @@ use sqlx::{Error, Result, Row as _};
 use super::columns::Moment;
 use super::connection::{Connection, in_time, limits};
 use super::connector::{Connector, Purpose};
+use super::settings::CONNECT_TIMEOUT;
 use super::url::PostgresUrl;
-use super::{CONNECT_TIMEOUT, encoding, migrate, transaction};
+use super::{encoding, migrate, transaction};
 use crate::history::DefaultSweep;
 use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
 use crate::history::default_sweep::{self, Paged};
-use crate::history::queries::signed;
 use crate::history::rejected::{self, Rejected};
+use crate::history::sql::signed;
 use crate::history::sweep::{self, Swept};
 use crate::history::writer::{Cursor, WriteError, Writer};
 
-/// How long the server may take for one statement, and wait for one lock.
+/// Server-side timeout for one statement and for one lock wait.
 const STATEMENT_MAX: Duration = Duration::from_secs(20);
 
 /// Writes history into one PostgreSQL database.
 #[derive(Debug)]
 pub struct PostgresWriter {
     connector: Connector,
-    /// How long the server may take for one statement.
     statement_max: Duration,
     connection: Option<Connection>,
-    /// How far a sweep has come.
+    /// The retention sweep's position between slices.
     swept: i64,
     rejected_at: Option<Timestamp>,
     /// The warning about the database's encoding has been logged.
     warned: bool,
 }
 
-/// The cursor row as it stands.
+/// The single row of `dtask_cursor`.
 struct CursorRow {
     cluster: String,
     cursor: Cursor,
 }
 
 impl PostgresWriter {
-    /// A writer of the database at `url`, whose tables the first leader makes.
+    /// Creates a writer without connecting. The first leader to open the database creates the
+    /// tables.
     pub const fn new(url: PostgresUrl) -> Self {
         Self {
             connector: Connector::new(url, Purpose::Write),
@@ -57,15 +59,15 @@ impl PostgresWriter {
         }
     }
 
-    /// The same writer, to be opened, for a server that may take at most `max` for one statement,
-    /// and half as long again for a transaction.
+    /// Sets the statement timeout, which applies from the next `open`. The transaction timeout is
+    /// 1.5 times as long.
     #[must_use]
     pub fn patience(mut self, max: Duration) -> Self {
         self.statement_max = max;
         self
     }
 
-    /// One statement beside the batches; whether it has changed a row.
+    /// Runs one statement on a new connection, outside any batch. Returns whether it changed a row.
     pub(in crate::history) async fn execute(&self, sql: String) -> Result<bool, WriteError> {
         let mut connection = self.connect().await.map_err(|error| self.away(&error))?;
         let done = connection.run(connection.alone(&sql));
@@ -78,7 +80,8 @@ impl PostgresWriter {
 
     async fn connect(&self) -> Result<Connection> {
         let mut connection = self.connector.connect().await?;
-        // P9.4: what was reported as stored survives a power cut, whatever the server's default.
+        // P9.4: a batch reported as stored must survive a power failure, regardless of the server's
+        // default.
         connection.settings = format!(
             "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; {}",
             limits(self.statement_max)
@@ -95,7 +98,7 @@ impl PostgresWriter {
         }
         migrate::run(&mut connection, self.statement_max).await?;
         let claim = in_time(self.statement_max, async {
-            // Two leaders of one cluster may meet here: the row of the first stays.
+            // Two leaders of one cluster may race here. The first insert wins.
             let insert = format!(
                 "INSERT INTO dtask_cursor (one, cluster_id, epoch, through) \
                  VALUES (1, '{}', {}, 0) ON CONFLICT (one) DO NOTHING",
@@ -123,7 +126,7 @@ impl PostgresWriter {
         connection: &mut Connection,
         batch: &HistoryBatch,
     ) -> Result<Option<Vec<Rejected>>> {
-        // A server that is stopped in its tracks ends no statement: this side counts as well.
+        // A frozen server does not enforce its own timeouts, so the client has one too.
         let max = self.transaction_max();
         match in_time(max, transaction::store_all(connection, batch)).await {
             Err(error) if transaction::is_data_error(&error) => {
@@ -134,12 +137,14 @@ impl PostgresWriter {
         }
     }
 
-    /// What the cursor row says about a batch that was not, or not surely, stored.
+    /// Reads the cursor to decide the outcome of a batch that failed or may have failed.
     ///
-    /// 1. The server commits and its answer is lost; or it is stopped before or in COMMIT.
-    /// 2. A fresh connection reads the cursor. At or beyond the batch's end: it is stored.
-    /// 3. Still at its beginning: the transaction may be alive and commit yet. The batch is offered
-    ///    again, waits for that transaction's row lock, and finds the cursor moved, or stores.
+    /// 1. The server commits but its reply is lost, or it freezes before or during COMMIT.
+    /// 2. A new connection reads the cursor. If it is at or past the batch's end, the batch is
+    ///    stored.
+    /// 3. If it is still at the batch's start, the old transaction may yet commit. The retry waits
+    ///    for that transaction's row lock, and then either finds the cursor advanced or stores the
+    ///    batch.
     async fn resolve(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
@@ -229,8 +234,8 @@ impl Writer for PostgresWriter {
             }
             Err(error) => {
                 drop(connection);
-                // P9.3: rows written again leave the cursor where it is, so it proves nothing; a
-                // repeat does no harm.
+                // P9.3: a batch that rewrites rows does not advance the cursor, so the cursor
+                // cannot show whether it committed. Retrying it is safe.
                 if batch.after == batch.through {
                     return Err(self.away(&error));
                 }

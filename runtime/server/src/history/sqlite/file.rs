@@ -1,12 +1,12 @@
-//! The database as the file system sees it. SQLite goes on writing to a file that was deleted or
-//! replaced, and tells nobody; and it takes what a former file has left beside it for its own.
+//! Detects that the database file was deleted or replaced. SQLite silently keeps writing to such a
+//! file, and would apply a previous database's leftover WAL to a new one.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// Which file lies at a path. While somebody has it open no other one gets its number.
+/// A file's identity. The inode is not reused while a process has the file open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FileId {
     device: u64,
@@ -14,14 +14,14 @@ pub(super) struct FileId {
 }
 
 impl FileId {
-    /// `None` when there is none to be seen.
+    /// Returns `None` if the file's metadata cannot be read.
     pub(super) fn at(path: &Path) -> Option<Self> {
         let found = fs::metadata(path).ok()?;
         Some(Self { device: found.dev(), inode: found.ino() })
     }
 }
 
-/// The files of a connection.
+/// The identities of a connection's database file and WAL.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Files {
     database: Option<FileId>,
@@ -29,7 +29,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Those at `path`, for a connection that has them open.
+    /// Identifies the files at `path`. The caller must have them open.
     pub(super) fn at(path: &Path) -> Self {
         Self { database: FileId::at(path), log: FileId::at(&beside(path, "-wal")) }
     }
@@ -39,17 +39,17 @@ impl Files {
         self.database.is_some() && self.database == FileId::at(path)
     }
 
-    /// Whether another database lies at `path`, beside the log of this one.
+    /// Whether this database was removed or replaced while its WAL is still next to `path`.
     fn left_a_log(&self, path: &Path) -> bool {
         !self.are_at(path) && self.log.is_some() && self.log == FileId::at(&beside(path, "-wal"))
     }
 }
 
-/// Makes an empty file where there is none, and removes what a former one has left: `before` are the
-/// files that were open last.
+/// Creates an empty database file if none exists, and removes a previous database's WAL and
+/// shared-memory files. `before` identifies the files that were last open.
 ///
-/// Another node that believes that it leads may do the same at this moment. Whoever comes second
-/// finds the first one's file and leaves what lies beside it alone.
+/// A stale leader may do this concurrently, so the directory is locked. The second caller finds the
+/// new file and leaves its WAL alone.
 pub(super) fn prepare(path: &Path, before: Option<Files>) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     let folder = File::open(folder.unwrap_or(Path::new(".")))?;

@@ -1,5 +1,5 @@
-//! History in one SQLite file: the embedded default. All nodes of a one-machine cluster share the
-//! file; only the leader writes.
+//! The default history backend: one SQLite file. All nodes of a single-machine cluster share the
+//! file, and only the leader writes.
 
 mod file;
 mod hours;
@@ -22,11 +22,11 @@ pub use writer::SqliteWriter;
 /// How long a statement waits for another process's lock.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Fits several rows with all their columns.
+/// The page size, which fits several full rows.
 const PAGE_BYTES: u32 = 8_192;
 
-/// The writer's page cache: the growing ends of all indexes, and more. It is part of a leader's
-/// memory.
+/// The writer's page cache, large enough for the hot end of every index. It counts towards the
+/// leader's memory use.
 const CACHE_KIB: i32 = 32_768;
 
 /// The write-ahead log grows while a long read blocks checkpoints, and is then truncated to this
@@ -38,32 +38,33 @@ fn options(path: &Path) -> SqliteConnectOptions {
     SqliteConnectOptions::new()
         .filename(path)
         .busy_timeout(BUSY_TIMEOUT)
-        // Rows of one task may come in two transactions, the attempt's first.
+        // A task's rows may arrive in two transactions, with the attempt before the task.
         .foreign_keys(false)
 }
 
-/// Of an empty file they make a database, whose page size and journal hold for everyone.
+/// Options for creating and migrating the database. The page size and journal mode persist in the
+/// file.
 fn table_options(path: &Path) -> SqliteConnectOptions {
     options(path)
         .page_size(PAGE_BYTES)
         .journal_mode(SqliteJournalMode::Wal)
         .synchronous(SqliteSynchronous::Full)
         .pragma("fullfsync", "ON")
-        // A migration may make a table anew and rename it: views that people made stay as they are.
+        // A migration may recreate and rename a table. This keeps user-defined views unchanged.
         .pragma("legacy_alter_table", "ON")
 }
 
-/// The writer's connection to a file that is there.
+/// Opens the writer's connection to an existing file.
 fn connect(path: &Path) -> rusqlite::Result<Connection> {
-    // One thread uses it, so that it needs no locks.
+    // One thread uses the connection, so it needs no mutex.
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(path, flags)?;
     connection.busy_timeout(BUSY_TIMEOUT)?;
-    // P9.4: what was reported as stored survives a power cut.
+    // P9.4: a batch reported as stored must survive a power failure.
     connection.pragma_update(None, "synchronous", "FULL")?;
     // On macOS a plain fsync does not flush the drive's cache. Other systems ignore this setting.
     connection.pragma_update(None, "fullfsync", true)?;
-    // As in `options`.
+    // Disabled for the reason given in `options`.
     connection.pragma_update(None, "foreign_keys", false)?;
     connection.pragma_update(None, "cache_size", -CACHE_KIB)?;
     connection.pragma_update(None, "journal_size_limit", WAL_BYTES_KEPT)?;

@@ -56,7 +56,7 @@ pub(super) fn run(connection: &Connection, query: &Sql) -> rusqlite::Result<Tabl
 enum Cell {
     Null,
     Integer(i64),
-    /// Text or a blob.
+    /// A TEXT or BLOB value.
     Bytes(Vec<u8>),
     /// DTask never stores floating-point numbers.
     Real,

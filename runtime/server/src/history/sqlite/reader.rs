@@ -1,4 +1,4 @@
-//! Reads of the history file.
+//! The SQLite history reader and its connection pool.
 
 use std::io;
 use std::path::Path;
@@ -16,12 +16,11 @@ use crate::history::reader::{Answer, Reader, Source, Tables};
 use crate::history::spans::Words;
 use crate::history::sql::Sql;
 
-/// Connections, and so questions answered side by side; further ones wait.
+/// The maximum number of connections, and so of concurrent queries. Further queries wait.
 const CONNECTIONS_MAX: usize = 4;
-/// How long a question waits for a connection.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reads one SQLite file.
+/// A history reader for one SQLite file.
 pub type SqliteReader = Reader<Questions>;
 
 /// The reader's connection pool. The pool of sqlx is not used, because it makes 3 round trips to a
@@ -41,10 +40,11 @@ struct Idle {
 }
 
 impl SqliteReader {
-    /// A reader of the file at `path`, which need not exist yet: until then reads are refused.
+    /// Creates a reader. The file need not exist yet; reads fail until it does.
     ///
     /// # Errors
-    /// The operating system refuses a thread.
+    ///
+    /// Fails if the reader's thread cannot be spawned.
     pub fn new(path: &Path) -> io::Result<Self> {
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         Self::of(|| Questions { path: path.into(), permits, idle: Arc::default() })
@@ -129,7 +129,7 @@ mod tests {
     use crate::history::queries::{execution_page, found, latest_execution, task_page};
     use crate::ports::{BadRunQuery, ExecutionQuery, Found, Occasion, TaskQuery};
 
-    /// How SQLite would find the rows, one step a line.
+    /// Returns SQLite's query plan, one step per line.
     async fn plan(db: &mut SqliteConnection, query: Sql) -> String {
         let explain = format!("EXPLAIN QUERY PLAN {}", query.text);
         let steps = sqlx::query(AssertSqlSafe(explain)).fetch_all(db).await.expect("explains");
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lists_do_not_walk_over_what_they_leave_out() {
+    async fn list_queries_skip_large_columns() {
         let mut db = empty().await;
         for (table, large) in [("tasks", "payload"), ("execution_logs", "output")] {
             let columns = format!("SELECT name FROM pragma_table_info('{table}') ORDER BY cid");
@@ -173,7 +173,7 @@ mod tests {
     const TOKENS: &str = "SEARCH execution_logs USING INTEGER PRIMARY KEY (rowid>? AND rowid<?)";
 
     #[tokio::test]
-    async fn each_filter_of_tasks_has_its_index() {
+    async fn each_task_filter_uses_an_index() {
         let mut db = empty().await;
         let text = || Some(Box::from("x"));
         let one = vec![TaskStatus::Failed];
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tasks_are_found_by_the_beginning_of_a_word() {
+    async fn prefix_search_uses_indexes() {
         let mut db = empty().await;
         let after = Found { word: "x7".into(), created_at: Timestamp::default(), id: "x7".into() };
         for after in [None, Some(&after)] {
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn runs_of_all_tasks_are_found_in_their_order() {
+    async fn run_lists_need_no_sort() {
         let mut db = empty().await;
         let occasion = Occasion {
             scheduled_for: Timestamp::default(),
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_filter_of_executions_has_its_index() {
+    async fn each_execution_filter_uses_an_index() {
         let mut db = empty().await;
         let base = ExecutionQuery { limit: 51, ..Default::default() };
         let text = || Some(Box::from("x"));

@@ -1,28 +1,27 @@
-//! A prepared statement that takes rows one by one, and is told of a value only when it differs from
-//! the row before: most columns say the same in most rows, and SQLite copies each text that it is
-//! given.
+//! Binds rows to a prepared statement, skipping values that equal the previous row's. Most columns
+//! repeat from row to row, and SQLite copies every text value that is bound.
 
 use dtask_core::time::Timestamp;
 use rusqlite::{CachedStatement, Connection, ToSql};
 
 use crate::history::tables::Values;
 
-/// Longer values are bound each time: to compare them costs as much.
+/// Longer values are always rebound, because comparing them costs as much as copying.
 const REMEMBERED_MAX: usize = 64;
 
-/// A statement that takes its values in the order of the columns.
+/// A prepared statement whose parameters are bound in column order.
 pub(super) struct Row<'db> {
     statement: CachedStatement<'db>,
-    /// What each parameter holds.
+    /// The value currently bound to each parameter.
     held: Vec<Held>,
-    /// Values of this row so far.
+    /// The number of values given for the current row.
     values: usize,
     failed: Option<rusqlite::Error>,
 }
 
-/// A parameter's value, which stays until it is bound again.
+/// A parameter's value, which persists until it is rebound.
 enum Held {
-    /// Not known.
+    /// Not bound yet, or not cached.
     Unknown,
     Null,
     Number(i64),
@@ -35,7 +34,7 @@ impl<'db> Row<'db> {
         Ok(Self { statement: db.prepare_cached(sql)?, held: Vec::new(), values: 0, failed: None })
     }
 
-    /// The next parameter.
+    /// Advances to the next parameter and returns its cached value.
     fn next(&mut self) -> &mut Held {
         self.values += 1;
         if self.held.len() < self.values {
@@ -51,7 +50,7 @@ impl<'db> Row<'db> {
         self
     }
 
-    /// Writes the row and makes ready for the next one.
+    /// Executes the statement and resets the position for the next row.
     pub(super) fn store(&mut self) -> rusqlite::Result<()> {
         self.values = 0;
         if let Some(error) = self.failed.take() {

@@ -1,20 +1,20 @@
-//! Writes the spans of a batch: which words occur in which stretches of the lists
-//! (see [`spans`](crate::history::spans)).
+//! Writes a batch's entries in the span index, which records the key ranges in which each filter
+//! value occurs (see [`spans`](crate::history::spans)).
 
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, TaskRow};
 use rusqlite::Connection;
 
 use super::row::Row;
-use crate::history::queries::signed;
 use crate::history::spans::{
     EXECUTION_QUEUES, List, TASK_QUEUES, TASK_TAGS, TASK_TYPES, WORKERS, tag,
 };
+use crate::history::sql::signed;
 use crate::history::tables::Values as _;
 
 const INSERT: &str = "INSERT OR IGNORE INTO dtask_spans (list, word, span) VALUES (?, ?, ?)";
 
-/// Notes where the words of the batch's rows are. A row that gave way to a newer one is noted too,
-/// which costs a page a look.
+/// Indexes the batch's rows. A row that lost to a newer version is indexed too, which only costs a
+/// query one extra span.
 pub(super) fn of(db: &Connection, batch: &HistoryBatch) -> rusqlite::Result<()> {
     let creation = |row: &TaskRow| row.view.created_at.as_micros();
     let token = |row: &AttemptRow| signed(row.view.token.0);
@@ -39,12 +39,12 @@ fn note<'b>(
     let mut found: Vec<(&str, i64)> = Vec::new();
     for (word, number) in rows {
         let entry = (word, list.span(number));
-        // Neighbours mostly agree.
+        // Adjacent rows usually have the same entry.
         if found.last() != Some(&entry) {
             found.push(entry);
         }
     }
-    // In the tree's order, each once.
+    // Insert in B-tree order, without duplicates.
     found.sort_unstable();
     found.dedup();
     let mut row = Row::new(db, INSERT)?;

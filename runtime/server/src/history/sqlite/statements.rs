@@ -1,6 +1,5 @@
-//! The writer's statements: one upsert of one row a table, which the database prepares once and
-//! steps through row after row. Against statements of 500 rows, that saves the list of values, its
-//! copies and its way to another thread.
+//! The writer's statements: a single-row upsert for each table, prepared once and executed for each
+//! row. This avoids building and copying the value lists of multi-row statements.
 
 use std::sync::LazyLock;
 
@@ -9,8 +8,8 @@ use rusqlite::Connection;
 
 use super::row::Row;
 use crate::history::changes::KEPT;
-use crate::history::queries::signed;
 use crate::history::rejected::IS_REJECTED_ROW;
+use crate::history::sql::signed;
 use crate::history::tables::{self, ACTS, ATTEMPTS, Column, RUNS, TASKS, Table, Values as _};
 use crate::ports::Changes;
 
@@ -20,14 +19,14 @@ static UPSERT_RUN: LazyLock<String> = LazyLock::new(|| statement(&RUNS, |_| true
 static UPSERT_ATTEMPT: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS, |_| true));
 static INSERT_ACT: LazyLock<String> = LazyLock::new(|| statement(&ACTS, |_| true));
 
-/// The upsert of rows in which all but the `given` columns are NULL: `excluded` has them so.
+/// Builds an upsert that binds only the `given` columns. The others are NULL in `excluded`.
 fn statement(table: &Table, given: fn(&Column) -> bool) -> String {
     let places: Vec<_> = table.columns.iter().filter(|it| given(it)).map(|_| "?").collect();
     let (name, columns, places) = (table.name, table.names(given), places.join(", "));
     format!("INSERT INTO {name} ({columns}) VALUES ({places}) {}", table.on_conflict())
 }
 
-/// Notes a gap: what was dropped since the ones before it.
+/// Records a gap. The drop counts are cumulative, so earlier gaps are subtracted.
 pub(super) fn gap(db: &Connection, gap: &HistoryGap) -> rusqlite::Result<()> {
     let sql = format!(
         "INSERT OR REPLACE INTO dtask_gaps (first, last, tasks, runs, executions) \
@@ -41,7 +40,7 @@ pub(super) fn gap(db: &Connection, gap: &HistoryGap) -> rusqlite::Result<()> {
     row.store()
 }
 
-/// Names what a transaction changes, and forgets the oldest of these rows.
+/// Records a transaction's change events and deletes the oldest ones.
 pub(super) fn changes(db: &Connection, changes: &Changes) -> rusqlite::Result<()> {
     let (first, last) = (signed(changes.first), signed(changes.last));
     db.prepare_cached(
@@ -53,7 +52,6 @@ pub(super) fn changes(db: &Connection, changes: &Changes) -> rusqlite::Result<()
     Ok(())
 }
 
-/// Upserts tasks.
 pub(super) fn tasks(db: &Connection, rows: &[TaskRow]) -> rusqlite::Result<()> {
     let mut plain = Row::new(db, &UPSERT_PLAIN_TASK)?;
     let mut any = Row::new(db, &UPSERT_TASK)?;
@@ -66,12 +64,11 @@ pub(super) fn tasks(db: &Connection, rows: &[TaskRow]) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Upserts runs.
 pub(super) fn runs(db: &Connection, rows: &[RunRow]) -> rusqlite::Result<()> {
     upsert(db, &UPSERT_RUN, rows, tables::run)
 }
 
-/// Inserts what callers did, unless it is there.
+/// Inserts audit entries, ignoring duplicates.
 pub(super) fn acts(db: &Connection, rows: &[ActRow]) -> rusqlite::Result<()> {
     if rows.is_empty() {
         return Ok(());
@@ -79,7 +76,6 @@ pub(super) fn acts(db: &Connection, rows: &[ActRow]) -> rusqlite::Result<()> {
     upsert(db, &INSERT_ACT, rows, tables::act)
 }
 
-/// Upserts attempts.
 pub(super) fn attempts(db: &Connection, rows: &[AttemptRow]) -> rusqlite::Result<()> {
     upsert(db, &UPSERT_ATTEMPT, rows, tables::attempt)
 }

@@ -1,4 +1,5 @@
-//! The leader's connection: the cursor's compare-and-set, and the rows behind it (P9.2).
+//! The leader's SQLite history writer. Each batch is one transaction that advances the cursor with
+//! a compare-and-set and then writes the rows (P9.2).
 
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
@@ -18,22 +19,21 @@ use crate::history::changes;
 use crate::history::claim::{check_cluster, cluster_text, fresh_epoch};
 use crate::history::default_sweep::{self, Paged};
 use crate::history::migrations;
-use crate::history::queries::signed;
 use crate::history::rejected::{self, Rejected, Transaction};
-use crate::history::sql::{Sql, Value};
+use crate::history::sql::{Sql, Value, signed};
 use crate::history::sweep::{self, Swept};
 use crate::history::writer::{Cursor, WriteError, Writer};
 
 /// Writes history into one SQLite file.
 ///
-/// Rows go through rusqlite, whose prepared statements take them one by one in the calling thread;
-/// sqlx, which reads and migrates, collects every value in a list for a thread of its own, and that
-/// cost a quarter of the leader's time for history. Calls block: the thread has nothing else to do.
+/// Rows go through rusqlite, which binds them on the calling thread. sqlx, which runs the
+/// migrations, copies every value to its own thread; that was measured at 25% of the leader's
+/// history time. Calls block, which is acceptable on the dedicated history thread.
 #[derive(Debug)]
 pub struct SqliteWriter {
     path: PathBuf,
     open: Option<Open>,
-    /// How far a sweep has come.
+    /// The retention sweep's position between slices.
     swept: i64,
     rejected_at: Option<Timestamp>,
 }
@@ -45,19 +45,19 @@ struct Open {
     files: Files,
 }
 
-/// The cursor row as it stands.
+/// The single row of `dtask_cursor`.
 struct CursorRow {
     cluster: String,
     cursor: Cursor,
 }
 
 impl SqliteWriter {
-    /// A writer of the file at `path`, which the first leader makes.
+    /// Creates a writer without opening the file. The first leader to open it creates it.
     pub const fn new(path: PathBuf) -> Self {
         Self { path, open: None, swept: 0, rejected_at: None }
     }
 
-    /// One statement beside the batches; whether it has changed a row.
+    /// Runs one statement on a new connection, outside any batch. Returns whether it changed a row.
     pub(in crate::history) fn execute(&self, sql: &str) -> Result<bool, WriteError> {
         Ok(self.connect()?.connection.execute(sql, []).map_err(away)? > 0)
     }
@@ -118,7 +118,7 @@ impl SqliteWriter {
         Ok(true)
     }
 
-    /// What the cursor row says about a batch that was not, or not surely, stored.
+    /// Reads the cursor to decide the outcome of a batch that failed or may have failed.
     fn resolve(&mut self, batch: &HistoryBatch) -> Result<u64, WriteError> {
         let open = match self.open.take() {
             Some(open) => open,
@@ -139,12 +139,11 @@ impl SqliteWriter {
         Ok(cursor.through)
     }
 
-    /// The files are looked at once the connection has them open: one that is put there in between
-    /// is noticed later.
+    /// Opens a connection, and fails if the database file was replaced meanwhile.
     fn connect(&self) -> Result<Open, WriteError> {
         let files = Files::at(&self.path);
         let connection = connect(&self.path).map_err(away)?;
-        // Opens the log too.
+        // The first read also opens the WAL.
         read_claim(&connection).map_err(away)?;
         if !files.are_at(&self.path) {
             return Err(gone(&self.path));
@@ -152,7 +151,7 @@ impl SqliteWriter {
         Ok(Open { connection, files: Files::at(&self.path) })
     }
 
-    /// What was written to a file that is not there any more is lost.
+    /// Fails if the open file was deleted or replaced, because writes to it are lost.
     fn in_place(&self) -> Result<(), WriteError> {
         match &self.open {
             Some(open) if !open.files.are_at(&self.path) => Err(gone(&self.path)),
@@ -238,7 +237,7 @@ impl Writer for SqliteWriter {
             migrate(&self.path).await?;
         }
         let open = self.connect()?;
-        // Two leaders of one cluster may meet here: the row of the first stays.
+        // Two leaders of one cluster may race here. The first insert wins.
         open.connection
             .execute(
                 "INSERT INTO dtask_cursor (one, cluster_id, epoch, through) VALUES (1, ?, ?, 0) \
@@ -275,12 +274,12 @@ impl Writer for SqliteWriter {
                 self.in_place()?;
                 self.resolve(batch)
             }
-            // The commit may have happened before its answer was lost: a fresh connection's view
-            // of the cursor decides. A batch that is there counts as stored.
+            // The commit may have succeeded despite the error, so read the cursor on a new
+            // connection to find out.
             Err(error) => {
                 drop(open);
-                // P9.3: rows written again leave the cursor where it is, so it proves nothing; a
-                // repeat does no harm.
+                // P9.3: a batch that rewrites rows does not advance the cursor, so the cursor
+                // cannot show whether it committed. Retrying it is safe.
                 if batch.after == batch.through {
                     return Err(away(error));
                 }
@@ -324,8 +323,8 @@ impl Writer for SqliteWriter {
     }
 }
 
-/// Another core has written the rows' texts. Asked for together, many are on their way at once; SQLite would
-/// wait for each.
+/// Loads the rows' strings into this CPU's cache, since another core wrote them. Touching them
+/// together overlaps the cache misses, which SQLite would take one at a time.
 fn fetch(batch: &HistoryBatch) {
     let ends = |text: &[u8]| black_box((text.first().copied(), text.last().copied()));
     for row in &batch.tasks {
@@ -340,21 +339,21 @@ fn fetch(batch: &HistoryBatch) {
     }
 }
 
-/// Whether the tables are those of this program, or of a newer one: it only adds.
+/// Whether the schema is that of this release or a newer one. Migrations only add to it.
 fn is_current(path: &Path) -> bool {
     let done = connect(path).and_then(|connection| {
         let sql = "SELECT count(*) FROM _sqlx_migrations WHERE success";
         connection.query_row(sql, [], |row| row.get::<_, i64>(0))
     });
-    // What cannot be read is told by the migration.
+    // On a read error the migration runs, and reports it.
     done.is_ok_and(|done| done >= migrations::SQLITE.iter().count() as i64)
 }
 
-/// Makes the tables, or brings them up to date.
+/// Creates or upgrades the tables.
 async fn migrate(path: &Path) -> Result<(), WriteError> {
     let mut connection = table_options(path).connect().await.map_err(away)?;
     migrations::SQLITE
-        // `run` asks for a bound that a future across threads cannot meet (rust-lang 100013).
+        // `run` has a bound that a `Send` future cannot satisfy (rust-lang/rust#100013).
         .run_direct(None, &mut connection, false)
         .await
         .map_err(|error| {

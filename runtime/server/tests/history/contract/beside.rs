@@ -1,4 +1,4 @@
-//! The contract's part about readers beside the writer: what they see of it, and after it.
+//! Contract cases for reads that run concurrently with the writer.
 
 use super::*;
 
@@ -22,7 +22,7 @@ pub(crate) async fn a_reader_sees_whole_batches_while_the_writer_writes<B: Backe
     assert_eq!(count(&reader).await, 2_000);
 }
 
-pub(crate) async fn covers_answers_when_the_cursor_gets_there_and_not_before<B: Backend>() {
+pub(crate) async fn covers_waits_for_the_cursor<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let reader = db.reader();
     assert!(

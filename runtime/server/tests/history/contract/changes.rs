@@ -1,4 +1,4 @@
-//! What each transaction changed, for whoever follows events.
+//! Contract case for the change events that each transaction records for watchers.
 
 use dtask_proto::v1;
 use dtask_server::ports::Changes;
@@ -6,7 +6,7 @@ use prost::Message as _;
 
 use super::*;
 
-pub(crate) async fn changes_are_told_in_their_order_and_the_oldest_are_forgotten<B: Backend>() {
+pub(crate) async fn change_events_are_ordered_and_the_oldest_expire<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let reader = db.reader();
     assert_eq!(reader.changes(0).await, Ok(None));
@@ -22,7 +22,7 @@ pub(crate) async fn changes_are_told_in_their_order_and_the_oldest_are_forgotten
     assert_eq!(told(reader.changes(2).await).0, 1, "the rest of a transaction comes with it");
     assert_eq!(told(reader.changes(3).await), (4, 4, vec![(4, false)]));
     assert_eq!(reader.changes(4).await, Ok(None));
-    // Changes that the database never gets are one event, and far behind them all others are old.
+    // A gap becomes one event. This one is long enough to expire all earlier events.
     let dropped = Dropped { tasks: 0, runs: 0, attempts: 0 };
     let gap = Some(HistoryGap { from: 5, to: 200_000, dropped });
     db.writer.store(&HistoryBatch { gap, ..db.batch(4, 200_000) }).await.expect("stored");

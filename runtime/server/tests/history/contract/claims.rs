@@ -1,9 +1,8 @@
-//! The contract's part about whose a database is: who claimed it, with which tables, and that nobody
-//! else moves it.
+//! Contract cases for database ownership: the claiming cluster, its epoch and the schema version.
 
 use super::*;
 
-pub(crate) async fn only_the_cluster_that_claimed_a_database_opens_or_moves_it<B: Backend>() {
+pub(crate) async fn other_cluster_cannot_open_or_write<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let mut stranger = db.backend.writer();
     let error = stranger.open(ClusterId(0xbeef)).await.expect_err("foreign");
@@ -19,15 +18,15 @@ pub(crate) async fn only_the_cluster_that_claimed_a_database_opens_or_moves_it<B
     assert_eq!(db.reader().claim().await, Ok(Some((CLUSTER, db.cursor.epoch))));
 }
 
-pub(crate) async fn tables_of_a_newer_program_are_used_as_they_are<B: Backend>() {
+pub(crate) async fn schema_of_a_newer_release_is_accepted<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    // As if a newer program had led: it adds tables and columns, and notes that it did.
+    // Simulate a leader of a newer release, which records its migrations.
     db.backend.execute(B::NEWER_MIGRATION).await;
     assert_eq!(db.writer.open(CLUSTER).await.expect("opens"), db.cursor);
     db.writer.store(&db.lives(1, 2)).await.expect("stored");
 }
 
-pub(crate) async fn a_database_without_its_rows_begins_anew<B: Backend>() {
+pub(crate) async fn missing_cursor_row_starts_a_new_epoch<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     db.backend.execute("DELETE FROM dtask_cursor").await;
     let error = db.writer.store(&db.lives(1, 2)).await.expect_err("nobody's");
@@ -36,7 +35,7 @@ pub(crate) async fn a_database_without_its_rows_begins_anew<B: Backend>() {
     assert!(cursor.through == 0 && cursor.epoch != db.cursor.epoch, "{cursor:?}");
 }
 
-pub(crate) async fn a_batch_for_another_epoch_is_refused_and_stores_nothing<B: Backend>() {
+pub(crate) async fn batch_for_another_epoch_is_refused<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let batch = HistoryBatch { epoch: db.cursor.epoch + 1, ..db.lives(1, 2) };
     let error = db.writer.store(&batch).await.expect_err("another database");
@@ -44,9 +43,7 @@ pub(crate) async fn a_batch_for_another_epoch_is_refused_and_stores_nothing<B: B
     assert_eq!(count(&db.reader()).await, 0);
 }
 
-pub(crate) async fn a_database_whose_writer_has_gone_is_read_and_goes_on_with_the_next<
-    B: Backend,
->() {
+pub(crate) async fn closed_database_can_be_read_and_reopened<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     db.writer.store(&db.lives(1, 3)).await.expect("stored");
     db.writer.close().await;

@@ -1,4 +1,4 @@
-//! Questions over all tasks.
+//! Contract cases for queries across tasks, and for the hourly and per-minute statistics.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ const ENDS: [TaskStatus; 5] = [
     TaskStatus::Cancelled,
 ];
 
-/// Run `run` of a task, due in that second and ended in its own way.
+/// Run number `run` of a task, due at second `run`, with a status that cycles through `STATUSES`.
 fn run(task: &TaskRow, run: u32) -> RunRow {
     RunRow {
         payload: dtask_core::state::OwnPayload::Unrecorded,
@@ -48,7 +48,7 @@ fn run(task: &TaskRow, run: u32) -> RunRow {
     }
 }
 
-/// Three schedules with forty runs each.
+/// A database with 3 schedules of 40 runs each.
 async fn with_runs<B: Backend>() -> (Database<B>, Vec<RunRow>) {
     let mut db = Database::<B>::fresh().await;
     let tasks: Vec<TaskRow> = (1..=3).map(recurring).collect();
@@ -68,7 +68,7 @@ fn occasion(row: &RunRow) -> Occasion {
     }
 }
 
-pub(crate) async fn runs_that_ended_badly_are_listed_over_all_tasks<B: Backend>() {
+pub(crate) async fn unsuccessful_runs_are_listed_across_tasks<B: Backend>() {
     let (db, runs) = with_runs::<B>().await;
     let reader = db.reader();
     for (statuses, from, to) in [
@@ -108,7 +108,7 @@ pub(crate) async fn latest_runs_of_several_tasks_are_read_at_once<B: Backend>() 
     assert_eq!(found, expected);
 }
 
-/// What the sums say, over all hours.
+/// The statistics of all hours.
 async fn sums(reader: &impl HistoryRead, by_queue: bool) -> Vec<HourRow> {
     let (from, to) = (Timestamp::from_micros(0), Timestamp::MAX);
     let query =
@@ -116,8 +116,8 @@ async fn sums(reader: &impl HistoryRead, by_queue: bool) -> Vec<HourRow> {
     reader.hours(query).await.expect("readable")
 }
 
-/// Rows of which some are ended attempts, some run, some are skipped runs; and the same once all have
-/// ended.
+/// Two batches. The first has finished attempts, running attempts and skipped runs. The second
+/// finishes the running attempts.
 fn night<B: Backend>(db: &Database<B>) -> [HistoryBatch; 2] {
     let tasks: Vec<TaskRow> = (1..=40).map(recurring).collect();
     let attempts: Vec<AttemptRow> = (1..=40)
@@ -152,11 +152,11 @@ fn night<B: Backend>(db: &Database<B>) -> [HistoryBatch; 2] {
     ]
 }
 
-pub(crate) async fn what_has_ended_is_counted_once_whatever_is_sent_again<B: Backend>() {
+pub(crate) async fn statistics_ignore_retried_batches<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let [first, second] = night(&db);
     db.writer.store(&first).await.expect("stored");
-    // The answer was lost; then another leader writes all tasks again.
+    // Retry after a lost reply, then rewrite all tasks as a new leader would.
     db.writer.store(&first).await.expect("known");
     let again = HistoryBatch { tasks: first.tasks.clone(), ..db.batch(50, 50) };
     db.writer.store(&again).await.expect("stored");
@@ -178,8 +178,8 @@ pub(crate) async fn what_has_ended_is_counted_once_whatever_is_sent_again<B: Bac
     assert_eq!(rows.iter().map(|row| row.at).collect::<BTreeSet<_>>().len(), 8, "{rows:?}");
 }
 
-/// Else the hour's sum overflows, and no batch is stored from then on.
-pub(crate) async fn absurd_times_of_a_worker_count_for_thirty_days<B: Backend>() {
+/// Without the cap the hour's sum overflows, and every later batch fails.
+pub(crate) async fn reported_run_time_is_capped_at_30_days<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let mut batch = db.lives(1, 3);
     for row in &mut batch.attempts {
@@ -212,8 +212,9 @@ pub(crate) async fn a_namespace_has_the_rows_of_its_queues_and_no_others<B: Back
     assert_eq!(Vec::from_iter(rows.iter().map(|it| &*it.queue)), queues[..2]);
 }
 
-/// `inserts` are those of the migration that made `dtask_hours`, and `minutes` is the migration that
-/// added `dtask_minutes`: a history from before is counted alike, and is readable in between.
+/// Checks that migrations backfill the same statistics that the writer produces, and that the
+/// database is readable between them. `inserts` come from the migration that created `dtask_hours`,
+/// and `minutes` is the migration that added `dtask_minutes`.
 pub(crate) async fn sums_of_earlier_rows<B: Backend>(
     inserts: [&'static str; 2],
     minutes: &'static str,
@@ -316,7 +317,7 @@ pub(crate) async fn runs_of_a_task_are_filtered_by_due_time<B: Backend>() {
     assert_eq!(Vec::from_iter(rows.iter().map(|row| row.view.run.0)), [7, 8, 9]);
 }
 
-/// The two statements of a migration that count what is there.
+/// Extracts the two backfill statements of a migration.
 pub(crate) fn inserts(migration: &'static str) -> [&'static str; 2] {
     let begin = migration.find("INSERT INTO").expect("it counts");
     let mut statements = migration[begin..].split(';').map(str::trim);

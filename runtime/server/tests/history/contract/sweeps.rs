@@ -1,4 +1,4 @@
-//! What history forgets.
+//! Contract cases for retention sweeps.
 
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::{Conditions, Event, Needs, OnFailure};
@@ -7,7 +7,7 @@ use dtask_server::history::DefaultSweep;
 
 use super::*;
 
-pub(crate) async fn what_has_outlived_its_retain_is_forgotten_and_nothing_else<B: Backend>() {
+pub(crate) async fn sweep_deletes_only_expired_rows<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let mut batch = db.lives(1, 2_500);
     for row in batch.tasks.iter_mut().skip(1) {
@@ -23,7 +23,7 @@ pub(crate) async fn what_has_outlived_its_retain_is_forgotten_and_nothing_else<B
         };
         std::sync::Arc::make_mut(&mut row.view.profile).conditions = conditions.boxed();
     }
-    // The third goes on, and its second run is its latest.
+    // The third task is unfinished, and run 2 is its latest.
     let third = &mut batch.tasks[2].view;
     (third.finished_at, third.runs_count) = (None, 2);
     for run in [1, 2] {
@@ -43,7 +43,7 @@ pub(crate) async fn what_has_outlived_its_retain_is_forgotten_and_nothing_else<B
     }
     db.writer.store(&batch).await.expect("stored");
     let counts = "SELECT (SELECT count(*) FROM tasks), (SELECT count(*) FROM runs), (SELECT count(*) FROM execution_logs)";
-    // A hundred different ones take three slices, also when nothing is due.
+    // 100 distinct retention periods take 3 slices, even when nothing has expired.
     for more in [true, true, false] {
         assert_eq!(db.writer.sweep(at(3_600)).await.expect("swept"), more);
     }

@@ -1,4 +1,4 @@
-//! What a URL and the environment mean, and which URLs are refused.
+//! Tests of how a URL and the environment become connection settings, and of invalid URLs.
 
 use super::super::tls::Mode;
 use super::super::{PostgresUrl, UrlError};
