@@ -12,11 +12,11 @@ use prost_types::{
 
 type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
 
-/// The files whose messages users see; those between our own processes have no JSON.
+/// The files of the client API. Messages between DTask's own processes have no JSON mapping.
 const CLIENT_API: [&str; 5] = ["types", "task", "admin", "cluster", "overview"];
 
-/// Integers that are moments; other names that end in `_at` are too.
-const MOMENTS: [&str; 10] = [
+/// Integer fields that are timestamps, besides those whose names end in `_at`.
+const TIMESTAMPS: [&str; 10] = [
     "failing_since",
     "at",
     "since",
@@ -29,7 +29,7 @@ const MOMENTS: [&str; 10] = [
     "as_of",
 ];
 
-/// Integers that are durations.
+/// Integer fields that are durations.
 const DURATIONS: [&str; 19] = [
     "every",
     "catch_up",
@@ -52,7 +52,8 @@ const DURATIONS: [&str; 19] = [
     "delay",
 ];
 
-/// Messages with one field, whose JSON is that field's: a map has no lists but these.
+/// Single-field messages that serialize as their field. They exist because a protobuf map value
+/// cannot be a list.
 const BARE: [&str; 1] = ["Runs"];
 
 fn main() -> Fallible<()> {
@@ -71,7 +72,7 @@ fn main() -> Fallible<()> {
 
     let mut config = prost_build::Config::new();
     config.btree_map(["."]).bytes(["."]);
-    // A spec is wide, and a request is moved a dozen times on its way through tonic.
+    // A spec is large, and tonic moves a request about a dozen times.
     config.boxed(".dtask.v1.SubmitTaskRequest.task");
     if env::var_os("CARGO_FEATURE_JSON").is_some() {
         std::fs::write(out.join("enum_names.rs"), json_attributes(&set, &mut config)?)?;
@@ -89,13 +90,14 @@ fn main() -> Fallible<()> {
     } else {
         tonic_prost_build::configure()
             .build_transport(false)
-            .codec_path("crate::codec::Both")
+            .codec_path("crate::codec::ProtoCodec")
             .compile_fds_with_config(set, config)?;
     }
     Ok(())
 }
 
-/// An enum of every call of the schema, so that whoever must have an opinion on each is told of a new one.
+/// Generates `Rpc`, an enum of all RPCs, so that exhaustive matches fail to compile when one is
+/// added.
 fn rpcs(set: &FileDescriptorSet) -> Fallible<String> {
     let (mut names, mut paths, mut known) = (String::new(), String::new(), String::new());
     for file in set.file.iter().filter(|file| file.package() == "dtask.v1") {
@@ -109,10 +111,10 @@ fn rpcs(set: &FileDescriptorSet) -> Fallible<String> {
         }
     }
     Ok(format!(
-        "/// Every call of the schema.\n#[derive(Clone, Copy, Debug, PartialEq, Eq)]\npub enum Rpc {{\n\
-         {names}}}\n\nimpl Rpc {{\n    /// The call at a path of HTTP/2.\n    \
+        "/// Every RPC of the schema.\n#[derive(Clone, Copy, Debug, PartialEq, Eq)]\npub enum Rpc {{\n\
+         {names}}}\n\nimpl Rpc {{\n    /// The RPC with this HTTP/2 path.\n    \
          pub fn at(path: &str) -> Option<Self> {{\n        Some(match path {{\n{paths}            \
-         _ => return None,\n        }})\n    }}\n\n    /// The call of a name.\n    \
+         _ => return None,\n        }})\n    }}\n\n    /// The RPC with this method name.\n    \
          pub fn named(name: &str) -> Option<Self> {{\n        Some(match name {{\n{known}            \
          _ => return None,\n        }})\n    }}\n}}\n"
     ))
@@ -145,11 +147,11 @@ fn json_attributes(set: &FileDescriptorSet, config: &mut prost_build::Config) ->
     Ok(names)
 }
 
-/// What `src/schema.rs` cannot read from descriptors.
+/// Generates the field lists that `src/schema.rs` cannot derive from descriptors.
 fn kinds() -> String {
     let files = CLIENT_API.map(|name| format!("dtask/v1/{name}.proto"));
     format!(
-        "const CLIENT_FILES: &[&str] = &{files:?};\nconst MOMENTS: &[&str] = &{MOMENTS:?};\n\
+        "const CLIENT_FILES: &[&str] = &{files:?};\nconst TIMESTAMPS: &[&str] = &{TIMESTAMPS:?};\n\
          const DURATIONS: &[&str] = &{DURATIONS:?};\n"
     )
 }
@@ -158,7 +160,7 @@ fn is_client_api(file: &FileDescriptorProto) -> bool {
     CLIENT_API.iter().any(|name| file.name() == format!("dtask/v1/{name}.proto"))
 }
 
-/// How a field whose JSON is not serde's own is written.
+/// The serde attribute for a field that needs a custom JSON mapping.
 fn mapping(message: &DescriptorProto, field: &FieldDescriptorProto) -> Option<String> {
     let name = field.name();
     let module = match field.r#type() {
@@ -179,11 +181,14 @@ fn mapping(message: &DescriptorProto, field: &FieldDescriptorProto) -> Option<St
         }
         Type::Bytes if message.name() == "LogChunk" => "text",
         Type::Bytes => "value",
-        Type::Int64 if MOMENTS.contains(&name) || name.ends_with("_at") => "moment",
+        Type::Int64 if TIMESTAMPS.contains(&name) || name.ends_with("_at") => "moment",
         Type::Int64 if name == "retain" => "retention",
         Type::Int64 if DURATIONS.contains(&name) => "duration",
         Type::Int64 => {
-            panic!("{}.{name}: add this field to MOMENTS or DURATIONS in build.rs", message.name())
+            panic!(
+                "{}.{name}: add this field to TIMESTAMPS or DURATIONS in build.rs",
+                message.name()
+            )
         }
         _ => return None,
     };
@@ -191,7 +196,7 @@ fn mapping(message: &DescriptorProto, field: &FieldDescriptorProto) -> Option<St
     Some(format!("with = \"crate::json::{module}{optional}\""))
 }
 
-/// `WAIT_CODE_NOT_DUE` of `WaitCode` is `not_due`.
+/// Generates an enum's `Named` implementation. `WAIT_CODE_NOT_DUE` of `WaitCode` becomes `not_due`.
 fn write_names(out: &mut String, descriptor: &EnumDescriptorProto) -> Fallible<()> {
     let kind = descriptor.name();
     let mut prefix = String::new();

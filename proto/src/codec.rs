@@ -1,7 +1,7 @@
-//! Messages to and from the frames of gRPC.
+//! The gRPC codec, which also limits how much memory decoding a message can allocate.
 //!
-//! prost reads and writes byte by byte. Through tonic's buffers each byte costs a call; through `Bytes`
-//! and a vector it does not.
+//! prost reads and writes byte by byte, which costs a call per byte through tonic's buffers. This
+//! codec uses `Bytes` and `Vec` instead.
 
 use std::any::TypeId;
 use std::marker::PhantomData;
@@ -14,17 +14,18 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 
 use crate::{PARTS_MAX, v1};
 
-/// A hello or a heartbeat: more than all names and tokens of a worker.
+/// The maximum size of a worker's hello or heartbeat, well above what its names and fencing tokens
+/// need.
 const TOKENS_BYTES_MAX: usize = 2 << 20;
 
-/// Sends `S` and receives `R`.
+/// A codec that encodes `S` and decodes `R`.
 #[derive(Default)]
-pub(crate) struct Both<S, R>(PhantomData<(S, R)>);
+pub(crate) struct ProtoCodec<S, R>(PhantomData<(S, R)>);
 
-/// One direction.
+/// The encoder or decoder for messages of type `M`.
 pub(crate) struct Of<M>(PhantomData<M>);
 
-impl<S: Message + 'static, R: Message + Default + 'static> Codec for Both<S, R> {
+impl<S: Message + 'static, R: Message + Default + 'static> Codec for ProtoCodec<S, R> {
     type Encode = S;
     type Decode = R;
     type Encoder = Of<S>;
@@ -68,7 +69,7 @@ impl<M: Message + Default + 'static> Decoder for Of<M> {
     }
 }
 
-/// Counts the wide parts of a message before memory is taken for them.
+/// Rejects a message with too many elements before decoding allocates memory for them.
 fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
     let with_specs = [
         TypeId::of::<v1::SubmitTaskRequest>(),
@@ -82,12 +83,12 @@ fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
         true if kind == TypeId::of::<v1::WorkerToLeader>() => {
             &[&[2], &[3], &[4, 1], &[5, 1], &[9, 1]]
         }
-        // `filter`.
+        // The request's `filter` field.
         true if kind == TypeId::of::<v1::ActOnTasksRequest>() => &[&[2]],
         true => &[&[]],
         false => return Ok(()),
     };
-    // Their tokens are packed: a byte each on the wire, and eight once they are read.
+    // Fencing tokens are packed: as little as 1 byte on the wire, but 8 once decoded.
     let names_tokens =
         |(number, field): (u32, &[u8])| matches!(number, 2 | 3).then_some(field.len());
     let is_long = kind == TypeId::of::<v1::WorkerToLeader>()
@@ -102,8 +103,8 @@ fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
     Ok(())
 }
 
-/// How many fields lie along a path of their numbers, and how many beside it repeat a number, as the items
-/// of lists and maps do. What is malformed is told when it is read.
+/// Counts the nested messages along `path`, a list of field numbers, plus repeated occurrences of
+/// other fields (list and map items). Malformed input is left for the decoder to report.
 fn parts(message: &[u8], path: &[u32]) -> usize {
     let (mut sum, mut seen) = (0, 0_u128);
     for (number, mut field) in fields(message) {
@@ -121,25 +122,26 @@ fn parts(message: &[u8], path: &[u32]) -> usize {
     sum
 }
 
-/// The fields of a message: their numbers, and what follows these.
+/// Iterates over a message's fields as pairs of field number and encoded value.
 fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     std::iter::from_fn(move || {
         let (number, kind) = (!rest.is_empty()).then(|| decode_key(&mut rest).ok())??;
         let from = rest;
         if skip_field(kind, number, &mut rest, DecodeContext::default()).is_err() {
-            // prost would read what there is of it.
+            // Count a truncated field too, since prost would decode the part that is present.
             rest = &[];
         }
         Some((number, &from[..from.len() - rest.len()]))
     })
 }
 
-/// Each call has its own, and most messages are small; a stream hands on 32 KiB at a time, as tonic's do.
+/// Starts small, because each RPC has its own buffer and most messages are short. A stream yields
+/// every 32 KiB, like tonic's default.
 fn buffers() -> BufferSettings {
     BufferSettings::new(256, 32 << 10)
 }
 
-/// The code that gRPC's specification gives it.
+/// The gRPC specification assigns INTERNAL to a message that cannot be parsed.
 fn unreadable(error: prost::DecodeError) -> Status {
     Status::internal(error.to_string())
 }
@@ -149,13 +151,13 @@ mod tests {
     use super::*;
     use v1::worker_to_leader::Frame;
 
-    /// Whether a message passes that has so many parts, each a copy of one.
+    /// Whether `times` concatenated copies of `one` pass `check_parts`.
     fn passes<M: Message + 'static>(one: &M, times: usize) -> bool {
         check_parts(TypeId::of::<M>(), &one.encode_to_vec().repeat(times)).is_ok()
     }
 
     #[test]
-    fn empty_parts_are_counted_before_they_are_read() {
+    fn empty_elements_are_counted_before_decoding() {
         let spec = v1::TaskSpec { steps: vec![v1::Step::default(); 999], ..Default::default() };
         let batch = v1::SubmitTasksRequest { tasks: vec![spec.clone()], ..Default::default() };
         assert!(passes(&batch, 200) && !passes(&batch, 201));
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn so_are_the_items_of_lists_and_maps() {
+    fn list_and_map_items_are_counted() {
         let filter = v1::ListTasksRequest { tag: vec!["ab".into(); 1_000], ..Default::default() };
         assert!(passes(&filter, 200) && !passes(&filter, 201));
         assert!(!passes(

@@ -26,6 +26,6 @@ pub mod schema;
 /// The encoded `FileDescriptorSet` of the schema, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// Tasks, steps, reports and items of lists in one message. An empty one has two or three bytes, and up to
-/// hundreds once it is read.
+/// The maximum total of tasks, steps, reports and list items in one message. An empty element takes
+/// 2 or 3 bytes on the wire, but up to several hundred once decoded.
 pub const PARTS_MAX: usize = 200_000;

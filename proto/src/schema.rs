@@ -1,5 +1,5 @@
-//! The schema of the client API as JSON Schema, in the dialect of OpenAPI 3.1: what the descriptors say
-//! of messages and calls, with the comments of the `.proto` files as descriptions.
+//! The client API as JSON Schema (OpenAPI 3.1 dialect), derived from the protobuf descriptors.
+//! Comments in the `.proto` files become descriptions.
 
 use std::collections::BTreeMap;
 
@@ -13,36 +13,36 @@ use serde_json::{Map, Value, json};
 
 include!(concat!(env!("OUT_DIR"), "/kinds.rs"));
 
-/// A call of gRPC.
+/// The description and message types of one RPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// What it does.
+    /// The RPC's comment in its `.proto` file.
     pub says: String,
-    /// The message that it takes.
+    /// The name of the request message.
     pub takes: String,
-    /// The message that it answers.
+    /// The name of the response message.
     pub answers: String,
 }
 
-/// What the schema has.
+/// The types and RPCs of the client API.
 #[derive(Clone, Debug, Default)]
 pub struct Schema {
-    /// Messages and enums by their names, as JSON Schema.
+    /// The JSON Schema of each message and enum, by name.
     pub nouns: Map<String, Value>,
-    /// Calls by their names.
+    /// The RPCs, by method name.
     pub calls: BTreeMap<String, Call>,
 }
 
-/// Numbers of the descriptors' fields, which lead to a comment.
+/// Field numbers in `descriptor.proto`, which form the path of a source comment.
 const MESSAGES: i32 = 4;
 const ENUMS: i32 = 5;
 const SERVICES: i32 = 6;
 const PARTS: i32 = 2;
 
 impl Schema {
-    /// The client API.
+    /// Builds the schema of the client API.
     pub fn of_clients() -> Self {
-        // Our own descriptors decode: a test reads them.
+        // The embedded descriptors always decode; a test checks that.
         let files = FileDescriptorSet::decode(crate::DESCRIPTORS).unwrap_or_default().file;
         let mut schema = Self::default();
         for file in files.iter().filter(|file| CLIENT_FILES.contains(&file.name())) {
@@ -89,7 +89,7 @@ impl Schema {
     }
 }
 
-/// What stands before each part of a file, one line a paragraph.
+/// The leading comment of each element of a file, joined into one line and keyed by source path.
 fn comments(file: &FileDescriptorProto) -> BTreeMap<Vec<i32>, String> {
     let places = file.source_code_info.iter().flat_map(|info| &info.location);
     let said = places.filter(|place| !place.leading_comments().is_empty());
@@ -106,13 +106,13 @@ fn describe(noun: &mut Value, said: String) {
     }
 }
 
-/// `WAIT_CODE_NOT_DUE` of `WaitCode` is `not_due`: as in `json::names`.
+/// An enum value's JSON name, as in `json::names`: `WAIT_CODE_NOT_DUE` of `WaitCode` is `not_due`.
 fn word(choice: &EnumDescriptorProto, name: &str) -> String {
     let capitals = choice.name().chars().filter(char::is_ascii_uppercase).count();
     name.splitn(capitals + 1, '_').last().unwrap_or_default().to_ascii_lowercase()
 }
 
-/// What a field holds in our JSON.
+/// The JSON Schema of a field's value.
 fn shape(message: &DescriptorProto, field: &FieldDescriptorProto) -> Value {
     let name = field.name();
     let refers = |to: &str| {
@@ -135,9 +135,9 @@ fn shape(message: &DescriptorProto, field: &FieldDescriptorProto) -> Value {
         Type::Enum | Type::Message | Type::Group => refers(field.type_name()),
         Type::String => json!({"type": "string"}),
         Type::Bool => json!({"type": "boolean"}),
-        // Any JSON; bytes that are none are {"base64": "…"}.
+        // Any JSON value. Other bytes are `{"base64": "…"}`.
         Type::Bytes => json!({}),
-        Type::Int64 if MOMENTS.contains(&name) || name.ends_with("_at") => {
+        Type::Int64 if TIMESTAMPS.contains(&name) || name.ends_with("_at") => {
             json!({"type": "string", "format": "date-time"})
         }
         Type::Int64 if DURATIONS.contains(&name) => {
@@ -160,7 +160,7 @@ fn shape(message: &DescriptorProto, field: &FieldDescriptorProto) -> Value {
     }
 }
 
-/// What is absent is null.
+/// Also allows null, which represents an absent value.
 fn nullable(shape: Value) -> Value {
     match shape.get("type").cloned() {
         Some(Value::String(kind)) if kind != "array" && kind != "boolean" => {
@@ -180,7 +180,7 @@ mod tests {
     use crate::v1;
 
     #[test]
-    fn nouns_and_calls_have_their_comments() {
+    fn types_and_rpcs_have_descriptions() {
         let schema = Schema::of_clients();
         let status = &schema.nouns["Task"]["properties"]["status"];
         assert_eq!(status["anyOf"][0]["$ref"], "#/components/schemas/TaskStatus");
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn words_of_choices_are_those_of_the_json() {
+    fn enum_values_match_the_json_mapping() {
         fn check<E: Named>(schema: &Schema, name: &str) {
             let words = schema.nouns[name]["enum"].as_array().expect("words");
             assert_eq!(words.len(), E::NAMES.len());

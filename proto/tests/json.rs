@@ -1,5 +1,5 @@
-//! The JSON mapping, message by message, against golden files: what has worked in one release
-//! works the same in the next. `DTASK_BLESS=1` writes the files anew; review the difference.
+//! Compares the JSON of every message with a golden file, so that the mapping stays compatible
+//! across releases. `DTASK_BLESS=1` rewrites the files; review the diff.
 
 mod cluster;
 mod overview;
@@ -33,14 +33,14 @@ fn golden<M: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(name: &
         keeps(&value(&json), &value(&expected)),
         "{name} differs from its golden file:\n{json}"
     );
-    // As a value a payload's large number is rounded.
+    // Parse the text, because `Value` would round a large number in a payload.
     assert_eq!(serde_json::from_str(&json).ok().as_ref(), Some(message), "{name} is not whole");
     let back: M = serde_json::from_str(&expected).expect("a golden file is readable");
     assert_eq!(&back, message, "{name} does not read back");
 }
 
-/// Whether all that was written is written the same. A message may have gained fields; that they say
-/// nothing shows when the file is read back.
+/// Whether `now` contains every field of `was`, unchanged. New fields are allowed; deserializing
+/// the golden file checks that they have default values.
 fn keeps(now: &Value, was: &Value) -> bool {
     match (now, was) {
         (Value::Object(now), Value::Object(was)) => {
@@ -172,7 +172,7 @@ fn results() -> Vec<SubmitResult> {
 }
 
 #[test]
-fn nouns_match_their_golden_files() {
+fn resources_match_their_golden_files() {
     golden("TaskSpec", &spec());
     golden("Task", &task());
     golden("Run", &run());
@@ -184,7 +184,7 @@ fn nouns_match_their_golden_files() {
 }
 
 #[test]
-fn questions_match_their_golden_files() {
+fn requests_match_their_golden_files() {
     let (id, task_id) = ("report".to_owned(), "report".to_owned());
     golden(
         "SubmitTaskRequest",
@@ -301,7 +301,7 @@ fn questions_match_their_golden_files() {
 }
 
 #[test]
-fn answers_match_their_golden_files() {
+fn responses_match_their_golden_files() {
     golden("SubmitTaskResponse", &accepted());
     golden("SubmitTasksResponse", &SubmitTasksResponse { results: results() });
     golden("SubmitResult", &results()[0]);

@@ -1,4 +1,4 @@
-//! What the JSON mapping refuses, and what it gives back as it was.
+//! Tests of the JSON mapping's errors and round trips.
 
 use bytes::Bytes;
 use dtask_proto::v1::TaskSpec;
@@ -18,7 +18,7 @@ fn missing_keys_and_nulls_mean_absent() {
 }
 
 #[test]
-fn a_payload_that_looks_like_the_escape_reads_back_as_it_is() {
+fn payload_that_looks_like_the_base64_wrapper_round_trips() {
     let payload = Bytes::from_static(br#"{"base64":"aGk="}"#);
     let spec = TaskSpec { payload: payload.clone(), ..TaskSpec::default() };
     let json = serde_json::to_string(&spec).expect("messages are JSON");
@@ -26,9 +26,9 @@ fn a_payload_that_looks_like_the_escape_reads_back_as_it_is() {
     assert_eq!(back.payload, payload);
 }
 
-/// Else one such payload is a list that nobody can read.
+/// Otherwise one such payload would make a whole task list unparsable.
 #[test]
-fn json_nested_deeper_than_readers_bear_travels_as_bytes() {
+fn deeply_nested_json_is_sent_as_base64() {
     let nested = |levels: usize| Bytes::from("[".repeat(levels) + &"]".repeat(levels));
     for (levels, as_it_is) in [(100, true), (101, false), (200_000, false)] {
         let spec = TaskSpec { payload: nested(levels), ..TaskSpec::default() };
@@ -38,7 +38,7 @@ fn json_nested_deeper_than_readers_bear_travels_as_bytes() {
         let back: TaskSpec = serde_json::from_str(&text).expect("our own JSON reads back");
         assert_eq!(back, spec, "{levels} levels");
     }
-    // Brackets in a text are none.
+    // Brackets inside a string do not count.
     let text = Bytes::from(format!("\"\\\"{}\"", "[".repeat(200)));
     let spec = TaskSpec { payload: text, ..TaskSpec::default() };
     let json = serde_json::to_value(&spec).expect("a reader takes it");

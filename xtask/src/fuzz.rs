@@ -1,5 +1,5 @@
-//! `cargo xtask fuzz`: campaigns of the fuzz targets, with the nightly compiler and cargo-fuzz.
-//! The test command does not come here: it replays the committed corpora with the stable compiler.
+//! `cargo xtask fuzz`: runs the fuzz targets with nightly Rust and cargo-fuzz. `cargo xtask test`
+//! does not use this; it replays the committed corpora on stable Rust.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -14,22 +14,22 @@ use anyhow::{Context as _, Result, bail, ensure};
 const BUILD: &[&str] = &["+nightly", "fuzz", "build", "-O", "-a", "-s", "none"];
 /// Where cargo-fuzz puts the binaries, below `fuzz/target`.
 const BINARIES: &str = "fuzz/target/x86_64-unknown-linux-gnu/release";
-/// What campaigns collect, before it is minimised into the committed corpora.
+/// The working corpora, before they are minimised into the committed ones.
 const WORK: &str = "fuzz/target/work";
-/// Bounds of one input and of the process. An input that is slow because the machine is busy is
-/// no finding.
+/// Time and memory limits. The timeout is generous, so that a busy machine does not cause a false
+/// finding.
 const BOUNDS: &[&str] = &["-timeout=60", "-report_slow_units=60", "-rss_limit_mb=2048"];
-/// How often a campaign says how far it is.
+/// The interval between progress lines.
 const PROGRESS: Duration = Duration::from_secs(30);
 
-/// What was asked for.
+/// The parsed command-line arguments.
 struct Plan {
     targets: Vec<String>,
     minutes: u64,
     minimise: bool,
 }
 
-/// Runs campaigns, or minimises what they have found.
+/// Runs the fuzz targets, or minimises their corpora.
 pub(crate) fn run(words: &[&str]) -> Result<()> {
     let plan = plan(words)?;
     cargo_fuzz_is_there()?;
@@ -84,7 +84,7 @@ fn plan(words: &[&str]) -> Result<Plan> {
     Ok(plan)
 }
 
-/// The names of the binaries; the replay compares them with the table of bodies.
+/// The names of the fuzz targets. The corpus replay test checks them against its own table.
 fn targets() -> Result<Vec<String>> {
     let entries =
         fs::read_dir("fuzz/fuzz_targets").context("run this command in the workspace root")?;
@@ -124,20 +124,21 @@ fn work(target: &str) -> Result<PathBuf> {
     Ok(work)
 }
 
-/// What libFuzzer told of a campaign.
+/// Statistics parsed from libFuzzer's output.
 #[derive(Default)]
 struct Figures {
     executions: String,
     per_second: String,
     edges: String,
     features: String,
-    /// Inputs that together reach everything that was reached.
+    /// The number of inputs in the corpus.
     inputs: String,
-    /// The last words of one that stopped early.
+    /// The failing input's path, or why the fuzzer stopped early.
     finding: Option<String>,
 }
 
-/// A finding ends it; its input is under `fuzz/artifacts`.
+/// Fuzzes one target for `minutes` or until it fails. A failing input is saved under
+/// `fuzz/artifacts`.
 fn campaign(target: &str, minutes: u64) -> Result<Figures> {
     let artifacts = format!("fuzz/artifacts/{target}/");
     fs::create_dir_all(&artifacts)?;
@@ -164,7 +165,7 @@ fn campaign(target: &str, minutes: u64) -> Result<Figures> {
         let line = line?;
         let line = String::from_utf8_lossy(&line);
         figures.hear(&line);
-        // Everything from a panic on is what there is to know.
+        // Print every line from the first sign of a crash.
         talks |= line.contains("panicked at") || line.starts_with("==");
         if talks || shown.elapsed() >= PROGRESS {
             println!("{line}");
@@ -178,7 +179,7 @@ fn campaign(target: &str, minutes: u64) -> Result<Figures> {
 }
 
 impl Figures {
-    /// Takes what a line of libFuzzer's holds.
+    /// Updates the statistics from one line of libFuzzer's output.
     fn hear(&mut self, line: &str) {
         let after = |name: &str| {
             let rest = line.split_once(name)?.1.trim_start();
@@ -207,15 +208,15 @@ impl Figures {
     }
 }
 
-/// The committed corpus becomes the smallest known set of inputs that reaches everything that it
-/// and the campaigns reached.
+/// Replaces the committed corpus with a minimal set of inputs that covers both it and the working
+/// corpus.
 fn minimise(target: &str) -> Result<()> {
     let corpus = Path::new("fuzz/corpus").join(target);
     let fresh = Path::new(WORK).join(format!("{target}.fresh"));
     let _ = fs::remove_dir_all(&fresh);
     fs::create_dir_all(&fresh)?;
     let mut command = binary(target);
-    // By edges alone, not by how often each was taken: hundreds of files instead of thousands.
+    // Ignore hit counts, which keeps hundreds of files instead of thousands.
     command.args(["-set_cover_merge=1", "-use_counters=0"]).args(BOUNDS);
     command.arg(&fresh).arg(&corpus).arg(work(target)?);
     crate::stages::check(command)?;
@@ -234,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_read_from_what_libfuzzer_says() {
+    fn stats_are_parsed_from_libfuzzer_output() {
         let mut figures = Figures::default();
         for line in [
             "#8192\tNEW    cov: 100 ft: 90 corp: 12/34b lim: 4 exec/s: 5 rss: 30Mb L: 4/4 MS: 1 X-",

@@ -1,7 +1,7 @@
-//! What developers and CI run: `cargo xtask test` and its parts.
+//! Build and test automation for developers and CI: `cargo xtask test` and its stages.
 //!
-//! Each stage is one or more commands that anyone can type; xtask prints them, times them, stops
-//! at the first failure and says how to repeat it.
+//! Each stage is one or more ordinary commands. xtask prints and times them, stops at the first
+//! failure and says how to repeat it.
 
 mod command;
 mod compat;

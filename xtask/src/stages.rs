@@ -17,11 +17,11 @@ use crate::{lint, package, packages};
 const MADSIM: &[&str] =
     &["--target-dir", "target/madsim", "--config", "build.rustflags=['--cfg','madsim']"];
 
-/// Seeds of the World in one run of the test command. In full, until each probe is met:
+/// The number of simulator seeds in `cargo xtask test`. To run until every probe is hit, use
 /// `dtask-sim run --seeds 300 --probed-within 1200`.
 const SEEDS: &str = "200";
 
-/// Tests of `tests/` that tell one story each of real faults, too much its own for the matrix.
+/// Fault-injection tests in `tests/` whose scenarios do not fit the matrix.
 const STORIES: &[&str] = &["kill", "history_postgres", "network"];
 
 const FMT: Stage = Stage { name: "fmt", summary: "Rust formatting check", steps: &[First(fmt)] };
@@ -208,8 +208,8 @@ fn prepare_sdk() -> Result<()> {
     suites::build_sdk_examples()
 }
 
-/// Each is built, installed as its users do, and tried there against the release binary; and each worker
-/// against a leader that plays foul. Then the examples, which use what was installed.
+/// Builds and installs each SDK as a user would, tests it against the release binary, and tests
+/// each worker against a misbehaving leader. Then runs the examples with the installed SDKs.
 fn sdk() -> Result<()> {
     for script in ["sdk/rust/check", "sdk/python/check", "sdk/typescript/check"] {
         check(Command::new(script))?;
@@ -237,7 +237,7 @@ fn npm(words: &[&str]) -> Result<()> {
     check(command("npm", &[&["--prefix", "tests/web"], words].concat()))
 }
 
-/// Pictures of every page, for whoever changes one; or the one in README.md anew.
+/// Takes screenshots of every web UI page, or regenerates the one in README.md.
 pub(crate) fn screens(words: &[&str]) -> Result<()> {
     packages::all()?;
     build()?;
@@ -255,8 +255,8 @@ fn real() -> Result<()> {
     faults(&["--short"])
 }
 
-/// The matrix of real faults: all cases and the stories that have a test of their own, or the
-/// named cases.
+/// Runs the named cases of the fault matrix. Without arguments, runs all cases and the standalone
+/// fault tests.
 pub(crate) fn matrix(words: &[&str]) -> Result<()> {
     build()?;
     faults(words)?;

@@ -1,4 +1,4 @@
-//! Milliseconds as `1h30m`.
+//! Durations: milliseconds in protobuf, and text such as `1h30m` in JSON.
 
 use std::fmt::Write as _;
 
@@ -30,10 +30,11 @@ pub fn format(millis: i64) -> String {
     if millis == 0 { "0s".to_owned() } else { text }
 }
 
-/// Reads `1h30m`, `45s`, `1500ms`, `30d`, `2w`: numbers with units, in any order.
+/// Parses whole numbers with units, in any order: `1h30m`, `45s`, `1500ms`, `30d`, `2w`.
 ///
 /// # Errors
-/// One sentence with the remedy.
+///
+/// Returns a message for the user if the text is not a duration.
 pub fn parse(text: &str) -> Result<i64, String> {
     total(text).ok_or_else(|| match text.starts_with('-') {
         true => format!("`{text}` is negative; use a duration of 0s or more, such as 30s"),
@@ -58,24 +59,26 @@ fn total(text: &str) -> Option<i64> {
     if text.is_empty() { None } else { i64::try_from(total).ok() }
 }
 
-/// For serde.
+/// Serializes milliseconds as a duration string.
 ///
 /// # Errors
-/// None of our own.
+///
+/// Fails only if the serializer does.
 pub fn serialize<S: Serializer>(millis: &i64, out: S) -> Result<S::Ok, S::Error> {
     out.serialize_str(&format(*millis))
 }
 
-/// For serde.
+/// Deserializes a duration string into milliseconds.
 ///
 /// # Errors
-/// Not a string, or not a duration.
+///
+/// Fails if the value is not a duration string.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     let Text(text) = Text::deserialize(from)?;
     parse(&text).map_err(de::Error::custom)
 }
 
-/// The text of a duration: whoever writes a number instead is told what belongs there.
+/// A duration string. Deserializing another JSON type gives an error with an example.
 struct Text(String);
 
 impl<'de> Deserialize<'de> for Text {
@@ -84,14 +87,15 @@ impl<'de> Deserialize<'de> for Text {
     }
 }
 
-/// The same for a duration that may be absent: null.
+/// The mapping of a duration that may be null.
 pub mod optional {
     use super::{Deserialize, Deserializer, Serializer, Text, de};
 
-    /// For serde.
+    /// Serializes a duration, or null.
     ///
     /// # Errors
-    /// None of our own.
+    ///
+    /// Fails only if the serializer does.
     pub fn serialize<S: Serializer>(millis: &Option<i64>, out: S) -> Result<S::Ok, S::Error> {
         match millis {
             Some(millis) => super::serialize(millis, out),
@@ -99,10 +103,11 @@ pub mod optional {
         }
     }
 
-    /// For serde.
+    /// Deserializes a duration, or null.
     ///
     /// # Errors
-    /// As for a duration.
+    ///
+    /// Fails on any other value.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
         let text = Option::<Text>::deserialize(from)?;
         text.map(|Text(text)| super::parse(&text).map_err(de::Error::custom)).transpose()
@@ -114,7 +119,7 @@ mod tests {
     use super::{format, parse};
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn durations_round_trip() {
         for millis in [0, 1, 999, 1_000, 1_500, 60_000, 5_400_000, 86_400_000, 2_592_000_000] {
             assert_eq!(parse(&format(millis)), Ok(millis), "{}", format(millis));
         }

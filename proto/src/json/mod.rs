@@ -1,10 +1,10 @@
-//! DTask's JSON mapping of the client API: what serde's own mapping of the generated messages
-//! does not say. `build.rs` chooses a module here for each field.
+//! The JSON mapping of the client API, for fields where serde's default is not enough. `build.rs`
+//! assigns a module from here to each such field.
 //!
-//! It is not proto3's canonical mapping (which prints 64-bit integers as strings): field names
-//! are snake_case, integers numbers, enums lower snake case without prefix, times RFC 3339 in
-//! UTC, durations `1h30m`, and payloads the JSON that they are. Golden files in `tests/golden`
-//! keep it.
+//! This is not proto3's canonical mapping. Field names are snake_case, 64-bit integers are numbers,
+//! enum values are lower snake case without a prefix, times are RFC 3339 in UTC, durations look
+//! like `1h30m`, and JSON payloads are embedded as they are. The files in `tests/golden` pin the
+//! format.
 
 pub mod duration;
 pub mod moment;
@@ -19,7 +19,7 @@ use std::fmt;
 pub use names::Named;
 use serde::{Deserializer, de};
 
-/// Reads a string; whatever else is there is told that `expected` belongs there.
+/// Deserializes a string. For any other type, the error says that `expected` was expected.
 fn read_text<'de, D: Deserializer<'de>>(
     from: D,
     expected: &'static str,

@@ -1,20 +1,21 @@
-//! Microseconds since the epoch as RFC 3339 in UTC.
+//! Timestamps: microseconds since the Unix epoch in protobuf, and RFC 3339 in UTC in JSON.
 
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serializer, de};
 
-/// Writes a moment: `2026-01-05T01:30:00Z`, with a fraction only where there is one. One outside the
-/// calendar is written as its nearest end: a list with such a row is still a list.
+/// Formats a timestamp as `2026-01-05T01:30:00Z`, with a fraction only if it is nonzero. An
+/// out-of-range value is clamped, so that one bad row cannot fail a whole list.
 pub fn format(micros: i64) -> String {
     let end = if micros < 0 { jiff::Timestamp::MIN } else { jiff::Timestamp::MAX };
     jiff::Timestamp::from_microsecond(micros).unwrap_or(end).to_string()
 }
 
-/// Reads RFC 3339 with an offset.
+/// Parses an RFC 3339 time with a UTC offset.
 ///
 /// # Errors
-/// One sentence with the remedy.
+///
+/// Returns a message for the user if the text is invalid or out of range.
 pub fn parse(text: &str) -> Result<i64, String> {
     let moment: jiff::Timestamp = text.parse().map_err(|_| match is_too_late(text) {
         true => format!("`{text}` is out of range; use a year from 1 to 9998"),
@@ -26,37 +27,39 @@ pub fn parse(text: &str) -> Result<i64, String> {
     Ok(moment.as_microsecond())
 }
 
-/// Whether a text that is no moment begins with a year that the calendar does not have.
+/// Whether unparsable text starts with a year after 9998.
 fn is_too_late(text: &str) -> bool {
     let year = text.trim_start_matches('+').split_once('-').map_or("", |(year, _)| year);
     let digits = !year.is_empty() && year.bytes().all(|byte| byte.is_ascii_digit());
     digits && (year.len() > 4 || year == "9999")
 }
 
-/// For serde.
+/// Serializes microseconds as an RFC 3339 string.
 ///
 /// # Errors
-/// None of our own.
+///
+/// Fails only if the serializer does.
 pub fn serialize<S: Serializer>(micros: &i64, out: S) -> Result<S::Ok, S::Error> {
     out.serialize_str(&format(*micros))
 }
 
-/// For serde.
+/// Deserializes an RFC 3339 string into microseconds.
 ///
 /// # Errors
-/// Not a string, or not RFC 3339 with an offset.
+///
+/// Fails if the value is not an RFC 3339 string with an offset.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     let Text(text) = Text::deserialize(from)?;
     parse(&text).map_err(de::Error::custom)
 }
 
-/// What a deserializer is told when a moment is wanted: one of queries also takes `-12h`.
+/// The newtype name that marks a timestamp field, so that the query-string deserializer can also
+/// accept relative times such as `-12h`.
 pub const NAME: &str = "dtask.v1.Moment";
 
-/// What belongs there.
 const EXPECTED: &str = "a time, such as \"2026-01-05T09:00:00Z\"";
 
-/// The text of a moment.
+/// A timestamp string, deserialized as a newtype called [`NAME`].
 struct Text(String);
 
 impl<'de> Deserialize<'de> for Text {
@@ -77,14 +80,15 @@ impl<'de> Deserialize<'de> for Text {
     }
 }
 
-/// The same for a moment that may be absent: null.
+/// The mapping of a timestamp that may be null.
 pub mod optional {
     use super::{Deserialize, Deserializer, Serializer, Text, de};
 
-    /// For serde.
+    /// Serializes a timestamp, or null.
     ///
     /// # Errors
-    /// As for a moment.
+    ///
+    /// Fails only if the serializer does.
     pub fn serialize<S: Serializer>(micros: &Option<i64>, out: S) -> Result<S::Ok, S::Error> {
         match micros {
             Some(micros) => super::serialize(micros, out),
@@ -92,10 +96,11 @@ pub mod optional {
         }
     }
 
-    /// For serde.
+    /// Deserializes a timestamp, or null.
     ///
     /// # Errors
-    /// As for a moment.
+    ///
+    /// Fails on any other value.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
         let text = Option::<Text>::deserialize(from)?;
         text.map(|Text(text)| super::parse(&text).map_err(de::Error::custom)).transpose()
@@ -107,7 +112,7 @@ mod tests {
     use super::{format, parse};
 
     #[test]
-    fn every_number_is_written_as_some_moment() {
+    fn out_of_range_timestamps_are_clamped() {
         assert_eq!(format(0), "1970-01-01T00:00:00Z");
         for micros in [i64::MIN, i64::MAX] {
             let end = parse(&format(micros)).expect("what is written is read");
@@ -116,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_year_beyond_the_calendar_is_told_as_one() {
+    fn year_out_of_range_has_its_own_error() {
         for text in ["9999-12-31T23:59:59Z", "10000-01-01T00:00:00Z", "+12026-01-05T09:00:00Z"] {
             let told = parse(text).expect_err(text);
             assert!(told.contains("use a year from 1 to 9998"), "{told}");

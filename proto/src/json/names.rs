@@ -1,8 +1,8 @@
-//! Enums by their names: lower snake case without prefix; the unspecified value is null.
+//! Enum values as JSON names: lower snake case without the prefix. The unspecified value is null.
 
 use serde::{Deserialize, Deserializer, Serializer, de};
 
-/// An enum of the schema; implemented by what `build.rs` writes.
+/// A protobuf enum with JSON names. `build.rs` generates the implementations.
 pub trait Named: Copy {
     /// Numbers and names, without the unspecified value.
     const NAMES: &'static [(i32, &'static str)];
@@ -15,10 +15,11 @@ pub fn name<E: Named>(number: i32) -> Option<&'static str> {
     E::NAMES.iter().find(|(n, _)| *n == number).map(|(_, name)| *name)
 }
 
-/// The value of a name. A hyphen may stand for an underscore, as on the command line.
+/// Looks up a value by name. A hyphen may replace an underscore, as on the command line.
 ///
 /// # Errors
-/// One sentence that lists the names.
+///
+/// Returns a message that lists the valid names.
 pub fn number<E: Named>(name: &str) -> Result<i32, String> {
     let spelled = || name.bytes().map(|byte| if byte == b'-' { b'_' } else { byte });
     E::NAMES.iter().find(|(_, n)| n.bytes().eq(spelled())).map(|(number, _)| *number).ok_or_else(
@@ -29,10 +30,11 @@ pub fn number<E: Named>(name: &str) -> Result<i32, String> {
     )
 }
 
-/// For serde.
+/// Serializes a value as its name, or null if it has none.
 ///
 /// # Errors
-/// None of our own.
+///
+/// Fails only if the serializer does.
 pub fn serialize<E: Named, S: Serializer>(number: &i32, out: S) -> Result<S::Ok, S::Error> {
     match name::<E>(*number) {
         Some(name) => out.serialize_str(name),
@@ -40,10 +42,11 @@ pub fn serialize<E: Named, S: Serializer>(number: &i32, out: S) -> Result<S::Ok,
     }
 }
 
-/// For serde.
+/// Deserializes a name. Null gives the unspecified value.
 ///
 /// # Errors
-/// An unknown name.
+///
+/// Fails on an unknown name.
 pub fn deserialize<'de, E: Named, D: Deserializer<'de>>(from: D) -> Result<i32, D::Error> {
     match Option::<String>::deserialize(from)? {
         Some(name) => number::<E>(&name).map_err(de::Error::custom),
@@ -51,25 +54,27 @@ pub fn deserialize<'de, E: Named, D: Deserializer<'de>>(from: D) -> Result<i32, 
     }
 }
 
-/// The same for repeated fields.
+/// The mapping of repeated enum fields.
 pub mod list {
     use serde::Serialize as _;
 
     use super::{Deserialize, Deserializer, Named, Serializer, de};
 
-    /// For serde.
+    /// Serializes values as a list of names.
     ///
     /// # Errors
-    /// None of our own.
+    ///
+    /// Fails only if the serializer does.
     pub fn serialize<E: Named, S: Serializer>(numbers: &[i32], out: S) -> Result<S::Ok, S::Error> {
         let names: Vec<_> = numbers.iter().map(|number| super::name::<E>(*number)).collect();
         names.serialize(out)
     }
 
-    /// For serde.
+    /// Deserializes a list of names.
     ///
     /// # Errors
-    /// An unknown name.
+    ///
+    /// Fails on an unknown name.
     pub fn deserialize<'de, E: Named, D: Deserializer<'de>>(from: D) -> Result<Vec<i32>, D::Error> {
         let names = Vec::<String>::deserialize(from)?;
         names.iter().map(|name| super::number::<E>(name).map_err(de::Error::custom)).collect()

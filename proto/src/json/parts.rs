@@ -1,4 +1,4 @@
-//! Lists of tasks and of steps, counted as they are read.
+//! Limits the number of tasks and steps in a JSON list while it is deserialized.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -7,9 +7,9 @@ use serde::{Deserialize, Deserializer, de};
 
 use crate::{PARTS_MAX, v1};
 
-/// What is wide in memory, however little its text says.
+/// A list element that is large in memory even if its JSON is short.
 pub trait Part {
-    /// Itself, and those within it.
+    /// The number of elements in this one, including itself.
     fn parts(&self) -> usize {
         1
     }
@@ -23,10 +23,11 @@ impl Part for v1::TaskSpec {
     }
 }
 
-/// For serde.
+/// Deserializes a list of tasks or steps.
 ///
 /// # Errors
-/// More than [`PARTS_MAX`].
+///
+/// Fails if it has more than [`PARTS_MAX`] elements in total.
 pub fn deserialize<'de, T: Part + Deserialize<'de>, D: Deserializer<'de>>(
     from: D,
 ) -> Result<Vec<T>, D::Error> {

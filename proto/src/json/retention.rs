@@ -3,7 +3,7 @@
 /// The number that stands for `forever`.
 pub const FOREVER: i64 = -1;
 
-/// Writes a retention.
+/// Formats a retention as a duration or `forever`.
 pub fn format(millis: i64) -> String {
     if millis == FOREVER { "forever".to_owned() } else { super::duration::format(millis) }
 }

@@ -1,4 +1,4 @@
-//! What a handler printed: a string where it is UTF-8, else `{"base64": "…"}`.
+//! Task log output in JSON: a string if it is valid UTF-8, otherwise `{"base64": "…"}`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -6,10 +6,11 @@ use bytes::Bytes;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serializer, de};
 
-/// For serde.
+/// Serializes bytes as a string or a base64 object.
 ///
 /// # Errors
-/// None of our own.
+///
+/// Fails only if the serializer does.
 pub fn serialize<S: Serializer>(bytes: &Bytes, out: S) -> Result<S::Ok, S::Error> {
     match std::str::from_utf8(bytes) {
         Ok(text) => out.serialize_str(text),
@@ -21,10 +22,11 @@ pub fn serialize<S: Serializer>(bytes: &Bytes, out: S) -> Result<S::Ok, S::Error
     }
 }
 
-/// For serde.
+/// Deserializes a string or a base64 object.
 ///
 /// # Errors
-/// Neither a string nor base64.
+///
+/// Fails on any other value, or on invalid base64.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]

@@ -1,5 +1,5 @@
-//! Payloads and results: bytes that are JSON travel as that JSON, byte for byte; others, and JSON that
-//! readers would choke on, as `{"base64": "…"}`; none as null.
+//! Payloads and results in JSON. Valid JSON is embedded byte for byte. Other bytes, and JSON that
+//! is nested too deeply, become `{"base64": "…"}`. An empty value is null.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,22 +8,23 @@ use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize as _, Serializer, de};
 use serde_json::value::RawValue;
 
-/// The key of what is not JSON.
+/// The key of the object that wraps non-JSON bytes.
 const BASE64: &str = "base64";
-/// Lists and objects within each other. Many readers take 128 levels and no more, a list of tasks
-/// around the payload among them; others recurse until their stack is gone.
+/// The maximum nesting depth of embedded JSON. Many parsers allow 128 levels, including the
+/// response around the payload, and others overflow their stack.
 const LEVELS_MAX: usize = 100;
 
-/// For serde (serde_json's serializers only).
+/// Serializes a payload. It works only with serde_json.
 ///
 /// # Errors
-/// None of our own.
+///
+/// Fails only if the serializer does.
 pub fn serialize<S: Serializer>(bytes: &Bytes, out: S) -> Result<S::Ok, S::Error> {
     if bytes.is_empty() {
         return out.serialize_none();
     }
     match serde_json::from_slice::<&RawValue>(bytes) {
-        // An object that looks like our own escape is escaped too, so that it reads back as it is.
+        // An object that looks like the base64 wrapper is wrapped too, so that it round-trips.
         Ok(raw) if escaped(raw.get()).is_none() && levels(raw.get()) <= LEVELS_MAX => {
             raw.serialize(out)
         }
@@ -35,10 +36,11 @@ pub fn serialize<S: Serializer>(bytes: &Bytes, out: S) -> Result<S::Ok, S::Error
     }
 }
 
-/// For serde (serde_json's deserializers only).
+/// Deserializes a payload. It works only with serde_json.
 ///
 /// # Errors
-/// `base64` that is none.
+///
+/// Fails if a `base64` field is invalid.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     let raw = Box::<RawValue>::deserialize(from)?;
     match (raw.get(), escaped(raw.get())) {
@@ -51,7 +53,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error
     }
 }
 
-/// How many lists and objects of a JSON text stand within each other.
+/// The maximum nesting depth of arrays and objects in a JSON text.
 fn levels(json: &str) -> usize {
     let (mut level, mut deepest) = (0_usize, 0);
     let (mut quoted, mut escaped) = (false, false);
@@ -69,7 +71,7 @@ fn levels(json: &str) -> usize {
     deepest
 }
 
-/// The text of `{"base64": TEXT}`.
+/// Returns TEXT if `json` is `{"base64": TEXT}`.
 fn escaped(json: &str) -> Option<String> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]

@@ -1,4 +1,4 @@
-//! Questions over all tasks.
+//! The JSON of queries across tasks.
 
 use dtask_proto::v1::*;
 

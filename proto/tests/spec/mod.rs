@@ -1,4 +1,4 @@
-//! What a task may say, and its steps.
+//! The JSON of a task spec and its steps.
 
 use bytes::Bytes;
 use dtask_proto::v1::{self, *};
