@@ -22,10 +22,11 @@ pub mod optional {
         }
     }
 
-    /// Writes the field.
+    /// Serializes a retention, or null.
     ///
     /// # Errors
-    /// Those of the serializer.
+    ///
+    /// Fails only if the serializer does.
     pub fn serialize<S: Serializer>(millis: &Option<i64>, out: S) -> Result<S::Ok, S::Error> {
         match millis {
             Some(millis) => out.serialize_str(&super::format(*millis)),
@@ -33,10 +34,11 @@ pub mod optional {
         }
     }
 
-    /// Reads the field.
+    /// Deserializes a retention, or null.
     ///
     /// # Errors
-    /// The value is neither a duration nor `forever`.
+    ///
+    /// Fails if the value is neither a duration nor `forever`.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
         let parse = |Text(text)| match text.as_str() {
             "forever" => Ok(super::FOREVER),
