@@ -17,7 +17,7 @@ use tonic::Code;
 use super::Surface;
 use crate::edge::authn::unauthenticated;
 use crate::edge::context::RequestContext;
-use crate::service::Api;
+use crate::service::{Api, fresh_id};
 
 /// The longest `X-Request-Id` that is accepted from a client.
 const REQUEST_ID_MAX: usize = 128;
@@ -195,6 +195,6 @@ fn request_id(headers: &HeaderMap) -> String {
     let given = headers.get("x-request-id").and_then(|value| value.to_str().ok());
     match given {
         Some(id) if !id.is_empty() && id.len() <= REQUEST_ID_MAX => id.to_owned(),
-        _ => crate::service::fresh_id(),
+        _ => fresh_id(),
     }
 }

@@ -17,7 +17,7 @@ use super::logs::chunk;
 use crate::convert::rejected;
 use crate::host::inbox::Pieces;
 use crate::service::forward::{Line, Tasks};
-use crate::service::{Api, No, odd};
+use crate::service::{Api, No, odd, refusal};
 
 /// The latest offset that the client has acknowledged.
 type Said = watch::Receiver<u64>;
@@ -60,23 +60,21 @@ impl Api {
         let mut pieces = self.node.follow(question, self.context.quota.clone()).await?;
         // The first reply tells where the output is.
         match pieces.next().await {
-            Some(Reply::Rejected(rejection)) => {
-                match crate::service::refusal(self.context.forwarded, rejection) {
-                    No::AskLeader(address) => {
-                        let said = stream::unfold(said, |mut said| async move {
-                            said.changed().await.ok()?;
-                            let offset = *said.borrow_and_update();
-                            Some((v1::AttachLogsRequest { offset, ..Default::default() }, said))
-                        });
-                        let said = stream::once(ready(first)).chain(said);
-                        let read =
-                            |mut to: Tasks| async move { to.attach_logs(self.signed(said)).await };
-                        let stream = self.leaders.stream(&address, read).await?;
-                        Ok(Attachment::Leader(Box::new(stream)))
-                    }
-                    No::Refused(fault) => Err(fault),
+            Some(Reply::Rejected(rejection)) => match refusal(self.context.forwarded, rejection) {
+                No::AskLeader(address) => {
+                    let said = stream::unfold(said, |mut said| async move {
+                        said.changed().await.ok()?;
+                        let offset = *said.borrow_and_update();
+                        Some((v1::AttachLogsRequest { offset, ..Default::default() }, said))
+                    });
+                    let said = stream::once(ready(first)).chain(said);
+                    let read =
+                        |mut to: Tasks| async move { to.attach_logs(self.signed(said)).await };
+                    let stream = self.leaders.stream(&address, read).await?;
+                    Ok(Attachment::Leader(Box::new(stream)))
                 }
-            }
+                No::Refused(fault) => Err(fault),
+            },
             Some(Reply::NotLive { .. }) => self.ended_before(&first, token).await,
             Some(piece) => {
                 // The task may have moved to another queue during the wait.

@@ -16,7 +16,7 @@ use tonic::Streaming;
 use crate::convert::rejected;
 use crate::host::inbox::Pieces;
 use crate::service::forward::{Line, Tasks};
-use crate::service::{Api, No, odd};
+use crate::service::{Api, No, odd, refusal};
 
 /// Without `follow`, the stream ends when the worker sends nothing for this long.
 const HELD_MAX: Duration = Duration::from_millis(500);
@@ -68,7 +68,7 @@ impl Api {
         let wait = if follow { FOLLOW_MAX } else { HELD_MAX };
         match tokio::time::timeout(wait, pieces.next()).await {
             Ok(Some(Reply::Rejected(rejection))) => {
-                match crate::service::refusal(self.context.forwarded, rejection) {
+                match refusal(self.context.forwarded, rejection) {
                     No::AskLeader(address) => {
                         let read = |mut client: Tasks| async move {
                             client.stream_logs(self.signed(request)).await
