@@ -1,4 +1,4 @@
-//! The figures of a run, as people and as scripts read them.
+//! The results of a benchmark, as text and as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,30 +10,31 @@ use super::BenchConfig;
 use super::load::Load;
 use crate::bench::percentiles::Percentiles;
 
-/// What a run measured. The JSON keys are part of the interface.
+/// The results of one benchmark. The JSON keys are a public interface.
 #[derive(Clone, Debug, Serialize)]
 pub struct Figures {
     /// Tasks submitted and completed.
     pub tasks: u64,
-    /// Tasks in one call.
+    /// Tasks per request.
     pub batch: usize,
-    /// Callers, or batches in flight.
+    /// Concurrent requests.
     pub clients: usize,
-    /// Accepted tasks a second.
+    /// Accepted tasks per second.
     pub submitted_per_s: f64,
-    /// Tasks a second whose completion was committed.
+    /// Tasks per second whose completion was committed.
     pub completed_per_s: f64,
-    /// Tasks a second whose rows were committed in the history database.
+    /// Tasks per second that were stored in the history database.
     pub stored_per_s: f64,
-    /// From the call to its acknowledgement.
+    /// The time from a request to its response.
     pub submit_ms: Percentiles,
-    /// From the call to the start of the handler, by the wall clocks of caller and worker.
+    /// The time from a request to the start of the handler, by the wall clocks of client and
+    /// worker.
     pub start_ms: Option<Percentiles>,
-    /// Microseconds of CPU a task, by process (`--local` only).
+    /// Microseconds of CPU time per task, by process (`--local` only).
     pub cpu_us_per_task: BTreeMap<String, f64>,
-    /// Resident memory that a waiting task takes, by scheduler (`--local --waiting` only).
+    /// Resident bytes per waiting task, by node (`--local --waiting` only).
     pub memory_bytes_per_task: BTreeMap<String, f64>,
-    /// Last start before a kill -9 of the leader to first start after it (`--local` only).
+    /// The longest pause between task starts after the leader is killed (`--local` only).
     pub failover_gap_ms: Option<f64>,
 }
 

@@ -1,4 +1,4 @@
-//! The callers: a closed loop of single calls or of batches, or an open loop at a rate.
+//! Generates the load: single submits or batches, in a closed loop or at a fixed rate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,25 +15,24 @@ use uuid::Uuid;
 use super::percentiles::Percentiles;
 use super::{BenchConfig, KIND, connect};
 
-/// Connections that callers share: one is bounded by one HTTP/2 connection's task.
+/// The connections that all clients share. A single one would be limited by its HTTP/2 task.
 const CONNECTIONS: usize = 4;
 /// Tasks whose start latency is looked up afterwards.
 const SAMPLES: usize = 500;
-/// Tries of one call before the run is given up.
+/// Attempts at one request before the benchmark fails.
 const TRIES_MAX: u32 = 100;
 
-/// What the callers were told.
+/// The combined results of all clients.
 #[derive(Debug)]
 pub(crate) struct Load {
-    /// Acknowledged tasks.
     pub(crate) accepted: u64,
-    /// Microseconds from call to acknowledgement.
+    /// The microseconds from each request to its response.
     pub(crate) submit_us: Histogram<u64>,
-    /// Some tasks, and when they were submitted.
+    /// The ids and submit times of the sampled tasks.
     samples: Vec<(String, SystemTime)>,
 }
 
-/// What one caller was told.
+/// The results of one client.
 struct Told {
     accepted: u64,
     submit_us: Histogram<u64>,
@@ -97,7 +96,7 @@ async fn call(
     }
 }
 
-/// One call, repeated with the same ids while the answer is "not now".
+/// Submits one batch, and retries with the same ids while the cluster is busy or unavailable.
 async fn send(
     client: &mut TaskServiceClient<Channel>,
     ids: &[Uuid],
@@ -148,7 +147,7 @@ fn spec(id: &Uuid, payload: &Bytes, at: Option<i64>) -> TaskSpec {
     }
 }
 
-/// From submit to the handler's start, of the sampled tasks, from their executions.
+/// The time from submit to handler start of the sampled tasks, read from their executions.
 pub(crate) async fn start_latency(
     config: &ClientConfig,
     leader: &str,

@@ -1,4 +1,4 @@
-//! Schedulers and workers as processes of their own, in a temporary directory.
+//! Runs a benchmark cluster of node and worker processes in a temporary directory.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -15,21 +15,21 @@ use dtask_proto::v1::{ListExecutionsRequest, ListWorkersRequest, SubmitTaskReque
 
 use super::{KIND, connect, postgres, usage};
 
-/// Callers before and after the kill submit this often.
+/// The interval between submits during the failover measurement.
 const FAILOVER_EVERY: Duration = Duration::from_millis(5);
 
-/// Tries of one submit across a failover, ten milliseconds apart.
+/// Attempts at one submit during a failover, 10 ms apart.
 const TRIES_MAX: usize = 400;
 
-/// The processes of a local run; killed, and their directory removed, when dropped.
+/// A local benchmark cluster. Dropping it kills its processes and removes its directory.
 #[derive(Debug)]
 pub(crate) struct Local {
     folder: PathBuf,
-    /// The cluster's key, if it is closed.
+    /// The cluster key file, if the cluster is secured.
     pub(super) key: Option<PathBuf>,
     nodes: Vec<Process>,
     workers: Vec<Process>,
-    /// PostgreSQL's first process, when history goes to a server on this machine.
+    /// The id of PostgreSQL's main process, if the history database runs on this machine.
     database: Option<u32>,
 }
 
@@ -41,8 +41,8 @@ struct Process {
 }
 
 impl Local {
-    /// Starts `nodes` schedulers, and `workers` workers of `slots` slots. History goes to the URL,
-    /// or to an SQLite file that is removed with the rest.
+    /// Starts `nodes` nodes, and `workers` workers with `slots` slots each. Without a `history`
+    /// URL, they use a temporary SQLite file.
     pub(crate) async fn start(
         nodes: usize,
         (workers, slots): (usize, u32),
@@ -93,11 +93,11 @@ impl Local {
     fn spawn(&self, words: &[String], log: &str, history: Option<&str>) -> Result<Child> {
         let log = std::fs::File::create(self.folder.join(format!("{log}.log")))?;
         let mut command = Command::new(std::env::current_exe()?);
-        // They talk to each other alone.
+        // Do not inherit the credentials of another cluster.
         command.env_remove("DTASK_ACCESS").env_remove("DTASK_CLUSTER_KEY");
         command.envs(self.key.iter().map(|key| ("DTASK_CLUSTER_KEY", key)));
         if let Some(url) = history {
-            // Not as a flag: it may hold a password.
+            // Not a flag, because the URL may contain a password.
             command.env("DTASK_HISTORY", url);
         }
         command
@@ -109,12 +109,12 @@ impl Local {
             .context("cannot start a node or worker for the benchmark")
     }
 
-    /// Where the schedulers listen.
+    /// The gRPC addresses of the nodes.
     pub(crate) fn servers(&self) -> Vec<String> {
         self.nodes.iter().filter_map(|node| node.grpc.clone()).collect()
     }
 
-    /// Returns when every worker has its session.
+    /// Waits until every worker is connected.
     pub(crate) async fn wait_for_workers(&self, client: &ClientConfig, leader: &str) -> Result<()> {
         let mut admin = WorkerAdminServiceClient::new(connect(client, leader).await?);
         let deadline = Instant::now() + Duration::from_secs(30);
@@ -146,7 +146,7 @@ impl Local {
         own.chain(database.map(|time| ("PostgreSQL".to_owned(), time))).collect()
     }
 
-    /// Microseconds a task, by process; the leader is marked.
+    /// Microseconds of CPU time per task, by process. The leader is labelled.
     pub(crate) fn cpu_per_task(
         &self,
         before: &BTreeMap<String, Duration>,
@@ -198,8 +198,8 @@ impl Local {
             .collect()
     }
 
-    /// Kills the leader with -9 under a light load: milliseconds from the last start of a handler
-    /// before it to the first one after it that was not already on its way.
+    /// Kills the leader with SIGKILL under a light load, and returns the longest pause between two
+    /// handler starts around that time, in milliseconds.
     pub(crate) async fn failover_gap(
         &mut self,
         client: &ClientConfig,
@@ -237,7 +237,7 @@ impl Local {
 impl Drop for Local {
     fn drop(&mut self) {
         for process in self.nodes.iter_mut().chain(&mut self.workers) {
-            // They may have ended already; then there is nothing to do.
+            // These fail only if the process has already exited.
             let _ = process.child.kill();
             let _ = process.child.wait();
         }
@@ -247,8 +247,8 @@ impl Drop for Local {
     }
 }
 
-/// Submits a task every few milliseconds for `time`, each to whichever server answers, and returns
-/// when each started (wall clock, microseconds).
+/// Submits a task every few milliseconds for `time`, trying the servers in turn. Returns the tasks'
+/// start times in microseconds since 1970.
 async fn trickle(config: ClientConfig, servers: Vec<String>, time: Duration) -> Result<Vec<i64>> {
     let mut clients = Vec::new();
     for server in &servers {

@@ -23,37 +23,36 @@ use tonic::transport::Endpoint;
 
 pub use figures::Figures;
 
-/// What to measure.
+/// The options of `dtask bench`.
 #[derive(Clone, Debug)]
 pub struct BenchConfig {
-    /// Schedulers to submit to, `host:port`; ignored with `local`.
+    /// The `host:port` of the nodes to submit to. Ignored with `local`.
     pub servers: Vec<String>,
     /// The credentials and the namespace. With `closed`, the local cluster adds its key.
     pub client: ClientConfig,
-    /// How many tasks.
     pub tasks: u64,
-    /// Callers (or batches in flight) at once.
+    /// The number of concurrent requests.
     pub clients: usize,
-    /// Tasks in one call; 1 is a call for each.
+    /// Tasks per request.
     pub batch: usize,
-    /// Tasks a second in an open loop; `None` goes as fast as answers come.
+    /// Tasks per second in an open loop. With `None`, each client submits again as soon as it has a
+    /// response.
     pub rate: Option<u64>,
-    /// Bytes of each payload.
     pub payload_bytes: usize,
-    /// Start this many schedulers, and the workers, in a temporary directory.
+    /// Starts this many nodes, and the workers, in a temporary directory.
     pub local: Option<usize>,
     /// Worker processes with `local`.
     pub workers: usize,
     /// Slots of each worker with `local`.
     pub slots: u32,
-    /// Where history goes with `local`; `None` is an SQLite file.
+    /// The history database with `local`. The default is an SQLite file.
     pub history: Option<String>,
-    /// Tasks are due in an hour: none runs, and what is measured is the memory that they take.
+    /// Makes tasks due in an hour, so that none runs and their memory use can be measured.
     pub waiting: bool,
-    /// With `local` and at least three schedulers: kill the leader under load at the end and
-    /// measure the gap.
+    /// With `local` and at least 3 nodes, kills the leader at the end and measures the failover
+    /// gap.
     pub failover: bool,
-    /// Its own cluster has a key.
+    /// Secures the local cluster with a cluster key.
     pub closed: bool,
 }
 
@@ -63,7 +62,8 @@ pub const KIND: &str = "bench";
 /// How long to wait for completion and for history after the last submit.
 const DRAIN: Duration = Duration::from_secs(120);
 
-/// Runs the load and returns its figures. Boxed, so that it is compiled here, for speed.
+/// Runs the benchmark. The future is boxed so that it is compiled with this crate's optimization
+/// level.
 pub fn run(config: BenchConfig) -> futures_util::future::LocalBoxFuture<'static, Result<Figures>> {
     Box::pin(measure(config))
 }
@@ -125,7 +125,7 @@ async fn measure(mut config: BenchConfig) -> Result<Figures> {
     Ok(figures)
 }
 
-/// Where the leader listens, `host:port`.
+/// Waits for a leader, and returns its `host:port`.
 async fn leader(client: &ClientConfig, servers: &[String], within: Duration) -> Result<String> {
     ensure!(!servers.is_empty(), "no server address was given; pass --server or --local");
     let deadline = Instant::now() + within;
@@ -173,7 +173,7 @@ async fn until(
     }
 }
 
-/// A connection with windows that let a batch pass without a round trip.
+/// Connects with HTTP/2 windows that are large enough for a whole batch.
 async fn connect(client: &ClientConfig, server: &str) -> Result<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{server}"))?
         .connect_timeout(Duration::from_secs(2))

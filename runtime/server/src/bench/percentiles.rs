@@ -1,4 +1,4 @@
-//! How measured times are spread.
+//! Latency percentiles for benchmark results.
 
 use std::fmt;
 
@@ -8,11 +8,8 @@ use serde::Serialize;
 /// Latencies in milliseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Percentiles {
-    /// Half are faster.
     pub p50: f64,
-    /// One in a hundred is slower.
     pub p99: f64,
-    /// One in a thousand is slower.
     pub p99_9: f64,
 }
 

@@ -1,4 +1,4 @@
-//! Which process of this machine serves a PostgreSQL URL: its CPU time counts as well.
+//! Finds the local PostgreSQL server behind a URL, so that the benchmark can count its CPU time.
 
 use anyhow::{Context as _, Result};
 use sqlx::Row as _;
@@ -7,7 +7,8 @@ use super::usage;
 use crate::history::PostgresUrl;
 use crate::history::postgres::{Connector, Purpose};
 
-/// The first process of the server behind `url`; `None` when it is no PostgreSQL, or runs elsewhere.
+/// The id of the server's main process. `None` if the URL is not PostgreSQL's, or the server is
+/// remote.
 pub(crate) async fn first_process(url: &str) -> Result<Option<u32>> {
     if !PostgresUrl::is_one(url) {
         return Ok(None);
@@ -17,7 +18,8 @@ pub(crate) async fn first_process(url: &str) -> Result<Option<u32>> {
         let mut connection = Connector::new(url.clone(), Purpose::Write).connect().await?;
         let rows = connection.rows("SELECT pg_backend_pid()").await?;
         let pid: i32 = rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
-        // The connection's process is a child of the first one, and exits when the connection closes.
+        // The connection's process is a child of the main one, and exits when the connection
+        // closes.
         let parent = usage::parent(pid.unsigned_abs());
         connection.close().await?;
         Ok::<_, sqlx::Error>(parent)

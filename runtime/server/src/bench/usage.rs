@@ -15,8 +15,7 @@ pub(crate) fn cpu_time(pid: u32) -> Result<Duration> {
     Ok(ticks_time(ticks))
 }
 
-/// As [`cpu_time`], with all children: those that live, and those that have ended and were waited
-/// for (the 16th and 17th field).
+/// Like [`cpu_time`], plus running children and those that have been reaped (fields 16 and 17).
 pub(crate) fn family_cpu_time(pid: u32) -> Result<Duration> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let mut ticks: u64 = fields(&stat, 11).take(4).sum();
@@ -34,19 +33,19 @@ fn ticks_time(ticks: u64) -> Duration {
     Duration::from_millis(ticks * 1_000 / rustix::param::clock_ticks_per_second())
 }
 
-/// The numbers behind a process's name, from one of them on.
+/// The numeric fields of a `stat` line, starting at index `first` after the process name.
 fn fields(stat: &str, first: usize) -> impl Iterator<Item = u64> {
     let after = stat.rsplit(") ").next().unwrap_or_default();
     after.split(' ').skip(first).map_while(|field| field.parse().ok())
 }
 
-/// Who started a process.
+/// The id of the parent process.
 pub(crate) fn parent(pid: u32) -> Option<u32> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     fields(&stat, 1).next().and_then(|pid| u32::try_from(pid).ok())
 }
 
-/// A process's program.
+/// The process's command name.
 pub(crate) fn name(pid: u32) -> Option<String> {
     let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
     Some(name.trim_end().to_owned())

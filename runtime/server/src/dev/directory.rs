@@ -1,14 +1,15 @@
-//! The directory of `dtask dev`: whose it is, and for how many nodes.
+//! Prepares the data directory of `dtask dev`, and never touches one that it did not create.
 
 use std::fs;
 use std::path::Path;
 
 use crate::serve::config::ServeError;
 
-/// Says that a directory is `dtask dev`'s, and for how many nodes.
+/// The marker file of a `dtask dev` directory. It records the number of nodes.
 const MARK: &str = "dev.json";
 
-/// Makes the directory, or checks that it is for as many nodes; true when it is new.
+/// Creates the directory, or checks that the existing one has this number of nodes. Returns whether
+/// it is new.
 pub(super) fn prepare(dir: &Path, nodes: u32, fresh: bool) -> Result<bool, ServeError> {
     let mark = dir.join(MARK);
     let known = mark.exists();

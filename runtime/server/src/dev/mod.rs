@@ -1,7 +1,7 @@
-//! `dtask dev`: scheduler nodes, workers and history in one process on this machine.
+//! `dtask dev`: scheduler nodes, workers and a history database in one local process.
 //!
-//! The nodes are real: each has its thread, its directory and its ports, and they talk over
-//! loopback gRPC. Nothing here knows more of a node than `dtask serve` does.
+//! The nodes are the same as those of `dtask serve`. Each has its own thread, directory and ports,
+//! and they communicate over loopback gRPC.
 
 mod directory;
 mod ports;
@@ -25,60 +25,58 @@ use crate::serve::node;
 use crate::serve::node::Running;
 use crate::serve::skipping::Calendar;
 
-/// What `dtask dev` is told.
+/// The options of `dtask dev`.
 #[derive(Clone, Debug)]
 pub struct DevConfig {
-    /// Scheduler nodes.
     pub nodes: u32,
-    /// Workers.
     pub workers: u32,
-    /// Where everything is kept.
+    /// The directory for all nodes' data and the history database.
     pub dir: PathBuf,
     /// gRPC address of the first node.
     pub grpc: DevAddress,
     /// HTTP address of the first node.
     pub http: DevAddress,
-    /// Further names by which browsers and callers reach its HTTP.
+    /// Additional allowed HTTP host names.
     pub http_names: Vec<String>,
-    /// Throw away what an earlier `dtask dev` left.
+    /// Deletes the data of an earlier `dtask dev` first.
     pub fresh: bool,
-    /// The calendar stands at this moment, and moves by lines on stdin.
+    /// Starts a manual clock at this time, which lines on stdin advance.
     pub clock: Option<Timestamp>,
-    /// Where tasks of type `http` may go; without any, the workers do not run them.
+    /// The URLs that `http` tasks may call. If there are none, the workers do not run that type.
     pub allow_http: Vec<dtask_worker::UrlPrefix>,
     /// The secrets that tasks may use.
     pub secrets: dtask_worker::Secrets,
     /// How long commands and their child processes have to exit.
     pub grace: dtask_worker::Grace,
-    /// Listening beyond this machine is allowed.
+    /// Allows listening on other addresses than loopback.
     pub insecure: bool,
-    /// How the program is called in the commands that are printed.
+    /// The program name to use in the printed example commands.
     pub program: String,
-    /// The binary that watches the workers' processes (this process's own, if it
-    /// intercepts it); `None`: they end with this process's word only.
+    /// The binary to run as the workers' watchdog, usually this one. Without it, commands are
+    /// stopped only if this process shuts down cleanly.
     pub watchdog: Option<PathBuf>,
 }
 
-/// An address, and whether the next free port does when it is taken.
+/// A listen address of `dtask dev`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DevAddress {
-    /// `host:port`.
     pub address: String,
-    /// Nobody asked for this very port.
+    /// The address is a default, so the next free port may be used instead.
     pub movable: bool,
 }
 
 /// Attempts that each worker runs at once.
 const SLOTS: u32 = 16;
-/// Open files of a running handler: its pipes, and its process.
+/// The file descriptors of one running handler: its pipes and its process.
 const FILES_OF_HANDLER: usize = 4;
-/// How long running attempts may take at the end before they are handed back.
+/// How long running attempts get to finish at shutdown before they are requeued.
 const DRAIN: Duration = Duration::from_secs(3);
 
-/// Runs until `shutdown` resolves, then drains workers and stops nodes, within seconds.
+/// Runs until `shutdown` resolves, then drains the workers and stops the nodes within seconds.
 ///
 /// # Errors
-/// Why it did not start, or why a node ended by itself.
+///
+/// A node failed to start, or stopped by itself.
 pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
     let new = directory::prepare(&config.dir, config.nodes, config.fresh)?;
     if config.clock.is_some() && (!new || config.nodes > 1) {
@@ -116,7 +114,7 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
     }
 }
 
-/// Greets a new directory, shows what to try, and waits.
+/// Runs the welcome task in a new directory, prints example commands, and never returns.
 async fn live(config: &DevConfig, servers: &[String], new: bool) -> std::convert::Infallible {
     if new {
         say(&welcome::greet(servers, config.workers > 0).await);
@@ -166,7 +164,8 @@ fn start_nodes(config: &DevConfig) -> Result<(Vec<Running>, Option<Calendar>), S
     Ok((nodes.collect::<Result<_, _>>()?, calendar))
 }
 
-/// Workers on this runtime: handlers are processes, so the loops have little to do.
+/// Starts the workers on the current runtime. Their handlers are child processes, so they need no
+/// threads of their own.
 fn start_workers(
     config: &DevConfig,
     servers: &[String],
@@ -190,7 +189,8 @@ fn start_workers(
             queues: Vec::new(),
             labels: Vec::new(),
             drain_timeout: DRAIN,
-            // The schedulers are in the same process: a longer lease outlives nothing.
+            // The nodes are in the same process, so there is no outage for a longer lease to
+            // bridge.
             lease: limits::LEASE_TTL_MIN.max(config.grace.lease_min()),
             handlers,
         };
@@ -220,7 +220,7 @@ fn guarded_handlers(config: &DevConfig) -> std::io::Result<Handlers> {
     handlers.exec().map_err(std::io::Error::other)
 }
 
-/// Resolves when a node ends by itself, with its place.
+/// Resolves with the index of the first node that stops.
 async fn first_end(nodes: &mut [Running]) -> usize {
     let ends = nodes.iter_mut().map(|node| Box::pin(node.ended()));
     let ((), at, _) = futures_util::future::select_all(ends).await;
@@ -238,7 +238,7 @@ async fn stop_nodes(nodes: Vec<Running>) -> Result<(), ServeError> {
     Ok(())
 }
 
-/// First of all where people look.
+/// Prints the addresses, starting with the web UI's.
 fn say_where(config: &DevConfig, nodes: &[Running]) {
     let count =
         |number: u32, word: &str| format!("{number} {word}{}", if number == 1 { "" } else { "s" });
@@ -266,7 +266,7 @@ fn say_where(config: &DevConfig, nodes: &[Running]) {
     say(&format!("  history  {}", config.dir.join("history.db").display()));
 }
 
-/// Three commands that work as printed.
+/// Example commands that work as printed.
 fn commands(config: &DevConfig, servers: &[String]) -> String {
     let program = &config.program;
     let server = match servers {
@@ -281,7 +281,7 @@ fn commands(config: &DevConfig, servers: &[String]) -> String {
     )
 }
 
-/// A line for people; a closed pipe is their way of not reading it.
+/// Prints a line, and ignores a closed pipe.
 fn say(text: &str) {
     let mut out = std::io::stdout();
     let _reader_left = writeln!(out, "{text}").and_then(|()| out.flush());

@@ -1,4 +1,4 @@
-//! The ports of `dtask dev`: as asked, or the next free ones when nobody asked.
+//! Binds the ports of `dtask dev`. A default port that is in use is replaced by the next free one.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
@@ -6,10 +6,10 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use super::DevAddress;
 use crate::serve::config::ServeError;
 
-/// Ports tried beyond the wish: a machine with so many taken has another trouble.
+/// How many ports in use are skipped before giving up.
 const TRIES: u16 = 100;
 
-/// Binds `count` ports, each after the one before.
+/// Binds `count` ascending ports.
 pub(super) fn bind(
     option: &'static str,
     wish: &DevAddress,
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn taken_default_moves_on_and_a_wish_does_not() {
+    fn default_port_in_use_is_skipped_but_an_explicit_one_fails() {
         let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = taken.local_addr().expect("it is bound").to_string();
         let mut wish = DevAddress { address, movable: true };

@@ -1,4 +1,4 @@
-//! `dtask dev --clock`: each line on stdin moves the calendar, and is answered on stdout.
+//! `dtask dev --clock`: each line on stdin advances the manual clock, and gets a reply on stdout.
 
 use std::time::Duration;
 
@@ -10,10 +10,12 @@ use tokio::sync::mpsc;
 use super::say;
 use crate::serve::skipping::Calendar;
 
-/// Returns when stdin ends: the test that has started this process is over.
+/// Processes clock commands until stdin closes, which means that the test that started this process
+/// is over.
 pub(super) async fn obey(calendar: &Calendar) {
     let (read, mut lines) = mpsc::channel(1);
-    // Not one of the runtime's threads: nothing can end its read, and nobody is to wait for it.
+    // Use a plain thread, because the read cannot be interrupted and the runtime must not wait for
+    // it.
     std::thread::spawn(move || {
         std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| read.blocking_send(line))
     });
@@ -26,7 +28,7 @@ pub(super) async fn obey(calendar: &Calendar) {
     }
 }
 
-/// A moment, or a duration from now.
+/// Parses an absolute time, or a duration from `now`.
 fn goal(line: &str, now: Timestamp) -> Result<Timestamp, FieldError> {
     if line.contains(':') {
         return parse_time("clock", line, None);

@@ -1,4 +1,4 @@
-//! The welcome task: what a new user sees run.
+//! Runs the welcome task, the first task that a new user sees.
 
 use std::time::{Duration, Instant};
 
@@ -7,14 +7,15 @@ use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use tonic::Status;
 
-/// A first election and a first attempt fit many times.
+/// Far longer than the first election and the first attempt take.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Between tries while no leader is known.
+/// The delay between retries while there is no leader.
 const RETRY: Duration = Duration::from_millis(20);
 const ID: &str = "welcome";
 const PAYLOAD: &str = r#"{"argv":["sh","-c","echo Welcome to DTask: this ran on a worker"]}"#;
 
-/// Runs the welcome task through the first node and tells its result, or why there is none.
+/// Submits the welcome task through the first node, and returns a message with its output or its
+/// error. It waits for the result only if there are workers.
 pub(super) async fn greet(servers: &[String], runs: bool) -> String {
     let Some(server) = servers.first() else { return String::new() };
     let began = Instant::now();
@@ -41,7 +42,7 @@ async fn submit(server: &str, runs: bool) -> Result<Option<String>, Status> {
         payload: PAYLOAD.into(),
         ..v1::TaskSpec::default()
     };
-    // The same id: a repeat after an unknown outcome is the same task (P8.2).
+    // The fixed id makes a retry after an unknown outcome safe (P8.2).
     while let Err(status) = client
         .submit_task(v1::SubmitTaskRequest {
             task: Some(Box::new(task.clone())),
@@ -86,7 +87,7 @@ async fn result(client: &mut TaskServiceClient<Channel>) -> Result<String, Statu
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
-/// Whether to try again: a cluster that has just started elects its leader first.
+/// Fails unless the error is transient. A new cluster must first elect a leader.
 fn again(status: &Status) -> Result<(), Status> {
     match status.code() {
         tonic::Code::Unavailable | tonic::Code::Unknown => Ok(()),

@@ -1,5 +1,5 @@
-//! What is done with backups where no node runs: look into one, take one of a stopped node's directory
-//! (P14).
+//! Works with backup files without a running node: reads and verifies them, writes them safely, and
+//! takes one from a stopped node's data directory (P14).
 
 use std::fs;
 use std::io::{BufReader, Read as _, Write as _};
@@ -16,10 +16,11 @@ pub use dtask_core::node::Backup;
 use dtask_core::state::snapshot::Loader;
 use dtask_core::state::{State, Tail};
 
-/// Reads a backup, and checks all of it.
+/// Reads a backup file and verifies all of it.
 ///
 /// # Errors
-/// In words: what is wrong with it.
+///
+/// A message that says why the file is unusable.
 pub fn read(path: &Path) -> Result<Backup, String> {
     let wrong = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
     let spoilt = |error: &dyn std::fmt::Display| {
@@ -48,11 +49,12 @@ pub fn read(path: &Path) -> Result<Backup, String> {
     Ok(Backup { head, state })
 }
 
-/// Takes a backup of the directory of a node that does not run: its newest snapshot and its whole log. Tells
-/// whose directory it is, and what that node did not know to be agreed.
+/// Writes a backup of a stopped node's data directory, from its latest snapshot and its whole log.
+/// Also returns the node's id, and the log tail that the node did not know to be committed.
 ///
 /// # Errors
-/// In words: the directory cannot be read, or the file not written.
+///
+/// The directory cannot be read, or the file cannot be written.
 pub fn take(data: &Path, file: &Path) -> Result<(NodeId, Backup, Tail), String> {
     let (found, mut backup) = agreed(data)?;
     let tail = backup.take_tail(&found)?;
@@ -68,7 +70,7 @@ pub fn take(data: &Path, file: &Path) -> Result<(NodeId, Backup, Tail), String> 
     Ok((found.node, growing.finish()?, tail))
 }
 
-/// All that a directory holds, and what its node knew to be agreed.
+/// Reads a data directory, and rebuilds the state up to the node's commit index.
 pub(super) fn agreed(data: &Path) -> Result<(Recovered, Backup), String> {
     let found = storage::look(data).map_err(|error| error.to_string())?;
     let mut found = found.ok_or_else(|| {
@@ -79,7 +81,7 @@ pub(super) fn agreed(data: &Path) -> Result<(Recovered, Backup), String> {
     Ok((found, backup))
 }
 
-/// A state's snapshot, in pieces.
+/// Encodes a snapshot of `state` in pieces.
 pub(super) fn walk(state: &mut State) -> impl Iterator<Item = Bytes> + '_ {
     state.begin_snapshot();
     let mut done = false;
@@ -94,25 +96,27 @@ pub(super) fn walk(state: &mut State) -> impl Iterator<Item = Bytes> + '_ {
     })
 }
 
-/// A backup that grows beside its place, and takes it when it is whole. Until then another one may stand there.
+/// Writes a backup to a temporary file, and renames it when it is complete. An earlier backup at
+/// that path stays intact until then.
 #[derive(Debug)]
 pub struct Growing {
     file: fs::File,
     temp: std::path::PathBuf,
     place: std::path::PathBuf,
-    /// It has its own name.
+    /// The temporary file has been renamed.
     placed: bool,
 }
 
 impl Growing {
-    /// Begins it.
-    ///
     /// # Errors
-    /// In words.
+    ///
+    /// `place` is unsafe to overwrite, or another backup is being written to it.
     pub fn new(place: &Path) -> Result<Self, String> {
-        // A link's own file is written anew, and the link stays. Another user's could lead anywhere.
+        // For a symbolic link, replace its target and keep the link. Another user's link could
+        // point anywhere.
         let own = [0, rustix::process::geteuid().as_raw()];
-        // So could one's own in his folder, where he can swap it after this look.
+        // So could the user's own link in a directory where another user can swap it after this
+        // check.
         let folder = place.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
         let is_safe = |folder: fs::Metadata| {
             own.contains(&folder.uid())
@@ -153,33 +157,34 @@ impl Growing {
             let was_there = fresh.is_err();
             let file =
                 fresh.or_else(|_| open_private(&temp, false)).map_err(|error| wrong(&error))?;
-            // File systems without locks have others by their own names.
+            // Any other error means that the file system has no locks, and is ignored.
             if matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) {
                 return Err(wrong(&"another backup is being written to this file"));
             }
-            // Another one may have given its own file the name since it was opened.
+            // Another backup may have replaced the temporary file since it was opened.
             if is_at(&file, &temp) {
                 if !was_there {
                     return Ok(Self { file, temp, place, placed: false });
                 }
-                // A killed backup has left it, or somebody who wants to read this one.
+                // The file was left by a killed backup, or planted by a user who wants to read this
+                // one.
                 fs::remove_file(&temp).map_err(|error| wrong(&error))?;
             }
         }
     }
 
-    /// Appends.
-    ///
     /// # Errors
-    /// In words.
+    ///
+    /// The write failed.
     pub fn push(&mut self, piece: &[u8]) -> Result<(), String> {
         self.file.write_all(piece).map_err(|error| format!("{}: {error}", self.place.display()))
     }
 
-    /// Reads it back, and gives it its name.
+    /// Verifies the file by reading it back, and renames it.
     ///
     /// # Errors
-    /// In words: it is no sound backup, or the disk failed. What had the name before still has it.
+    ///
+    /// The backup is invalid or the disk failed. An earlier file at the path is then unchanged.
     pub fn finish(mut self) -> Result<Backup, String> {
         let wrong = |error: std::io::Error| format!("{}: {error}", self.place.display());
         self.file.sync_all().map_err(wrong)?;
@@ -196,24 +201,24 @@ impl Growing {
 impl Drop for Growing {
     fn drop(&mut self) {
         if !self.placed {
-            // Nothing is lost if it stays.
+            // A leftover temporary file is harmless.
             let _gone = fs::remove_file(&self.temp);
         }
     }
 }
 
-/// Whether this file lies there.
+/// Whether `path` still refers to `file`.
 fn is_at(file: &fs::File, path: &Path) -> bool {
     let name = |it: std::io::Result<fs::Metadata>| it.ok().map(|it| (it.dev(), it.ino()));
     name(file.metadata()) == name(fs::symlink_metadata(path))
 }
 
-/// Payloads are in it: nobody else may read it.
+/// Opens a file that only its owner can read, because a backup contains payloads.
 fn open_private(path: &Path, new: bool) -> std::io::Result<fs::File> {
     use std::os::unix::fs::OpenOptionsExt as _;
     let mut options = fs::OpenOptions::new();
     options.write(true).create(true).create_new(new).truncate(false).mode(0o600);
-    // Nor does it wait for a reader, should that be a pipe.
+    // Do not follow a link, or block if the path is a FIFO.
     let flags = rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::NONBLOCK;
     options.custom_flags(flags.bits().cast_signed()).open(path)
 }

@@ -1,4 +1,4 @@
-//! What a scheduler node is told at its start, and what can be wrong with that.
+//! The configuration of a scheduler node, its validation, and the errors that stop a node.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};
@@ -14,153 +14,124 @@ use crate::storage::{self, Options};
 pub use super::listen::Listen;
 use crate::http::origin::Names;
 
-/// Where gRPC is when nobody says otherwise.
+/// The default gRPC port.
 pub const GRPC: u16 = 7100;
-/// Where HTTP is then.
+/// The default HTTP port.
 pub const HTTP: u16 = 7180;
 
-/// Which history database a node uses when it leads.
+/// The value of `--history`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HistoryChoice {
-    /// Nobody said: nowhere, and a trouble if the cluster has a database.
+    /// The option was not given. This acts like `None`, but is reported as a trouble if the cluster
+    /// has a database.
     Unsaid,
-    /// An SQLite file.
     Sqlite(PathBuf),
-    /// A PostgreSQL database.
     #[cfg(not(madsim))]
     Postgres(crate::history::PostgresUrl),
-    /// None: finished tasks are known for as long as they are in memory.
+    /// No database. Finished tasks can be read only while they are in memory.
     None,
 }
 
-/// One scheduler node.
+/// The options of one scheduler node.
 #[derive(Debug)]
 pub struct ServeConfig {
-    /// Its id; zero where it joins a cluster, which gives it one. A directory that belongs to a cluster has its
-    /// own, which counts.
+    /// The node's id, or 0 if it joins a cluster that assigns one. The id in an existing data
+    /// directory takes precedence.
     pub id: NodeId,
-    /// Its directory; made if it is missing.
+    /// The data directory, which is created if it is missing.
     pub data: PathBuf,
-    /// Whom it forms a cluster with, itself too, with the gRPC `host:port` of each; later, where they may be
-    /// found.
+    /// The founding members, including this node, with their gRPC `host:port`. Once the cluster has
+    /// formed, these are only address hints.
     pub peers: Vec<(NodeId, String)>,
-    /// Nodes of a cluster that it is to join, by gRPC `host:port`.
+    /// The gRPC `host:port` of nodes in the cluster to join.
     pub join: Vec<String>,
-    /// For gRPC: clients, workers and the other nodes.
+    /// The port for clients, workers and other nodes.
     pub grpc: Listen,
-    /// For HTTP.
     pub http: Listen,
-    /// Where others reach its gRPC; `None` means what `peers` says of it, else where it listens.
+    /// The gRPC address that others should use. It defaults to this node's entry in `peers`, or
+    /// else its listen address.
     pub advertise_grpc: Option<String>,
-    /// Where others reach its HTTP; `None` means where it listens.
+    /// The HTTP address that others should use. It defaults to the listen address.
     pub advertise_http: Option<String>,
-    /// Further names by which callers reach its HTTP, beside those it advertises.
+    /// Allowed HTTP host names, in addition to the advertised ones.
     pub http_names: Vec<String>,
-    /// How many connections it may hold at once ([`connections`]).
+    /// The connection limit. See [`connections`].
     pub connections_max: usize,
-    /// Its history database.
     pub history: HistoryChoice,
-    /// What may wait in memory for it, in bytes.
+    /// The size limit of the history backlog, in bytes.
     pub outbox_bytes_max: u64,
     /// The feature level at which this node holds the cluster; `None` lets the level rise.
     pub max_level: Option<u32>,
-    /// What makes it a scheduler; `None` leaves the door open.
+    /// The cluster key or node certificate. `None` disables TLS and authentication.
     pub proof: Option<Proof>,
-    /// The organisation's own certificate and its key, for browsers and other programs.
+    /// The operator's own certificate and key files, for browsers and other third-party clients.
     pub own_certificate: Option<(PathBuf, PathBuf)>,
-    /// Listening beyond this machine is allowed although the door stands open.
+    /// Allows listening on other addresses than loopback without authentication.
     pub insecure: bool,
-    /// The smallest log that is worth a snapshot, in bytes; `None` means the default of the core.
+    /// The log size in bytes below which no snapshot is taken. `None` uses the default.
     pub snapshot_log_bytes_min: Option<u64>,
 }
 
-/// Why a node does not start, or stopped by itself. One line, with the remedy.
+/// Why a node failed to start or stopped by itself. Each message is one line and includes a remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The options contradict themselves.
+    /// An option is invalid, or conflicts with another.
     #[error("{option}: {detail}")]
-    Option {
-        /// Which option.
-        option: &'static str,
-        /// What is wrong, and what to write instead.
-        detail: String,
-    },
+    Option { option: &'static str, detail: String },
     /// The data directory cannot be used.
     #[error("{0}")]
     Data(String),
-    /// A port cannot be had.
+    /// A port cannot be bound.
     #[error("{option} {address}: {source}{}", remedy(.source))]
-    Port {
-        /// Which option names it.
-        option: &'static str,
-        /// The address.
-        address: String,
-        /// Why.
-        source: std::io::Error,
-    },
+    Port { option: &'static str, address: String, source: std::io::Error },
     /// The host name of a listen address does not resolve.
     #[error(
         "{option}: cannot resolve {address}: {source}; check the name, or start the node again \
          when name resolution works"
     )]
-    Unresolved {
-        /// The option that has the address.
-        option: &'static str,
-        /// The address.
-        address: String,
-        /// The resolver's error.
-        source: std::io::Error,
-    },
-    /// The history database's options are wrong.
+    Unresolved { option: &'static str, address: String, source: std::io::Error },
+    /// The history database's options are invalid.
     #[error("--history: {0}")]
     History(String),
-    /// The node cannot go on.
+    /// The node refuses to continue until an operator acts.
     #[error("{0}")]
     Halted(String),
-    /// It was to form a cluster that is there already.
+    /// The node was to found a cluster, but the cluster already exists.
     #[error("the cluster was formed without this node; start the node again to join it")]
     LeftOut,
-    /// The disk could not persist: a crash, by design (P4.4).
+    /// A write to the Raft log failed, which stops the node by design (P4.4).
     #[error(
         "cannot write the Raft log in {data}; free up disk space or replace the disk, then restart \
          the node"
     )]
-    Disk {
-        /// The data directory.
-        data: PathBuf,
-    },
-    /// The same while the log was opened.
+    Disk { data: PathBuf },
+    /// A disk failure while the Raft log was being opened.
     #[error("{0}")]
     DiskAtStart(String),
-    /// A fault of ours: the node's thread panicked, and has said where.
+    /// The node's thread panicked.
     #[error(
         "node {0} stopped because of an internal error (see the panic message above); restart it \
          to resume from its Raft log"
     )]
     Broken(NodeId),
-    /// The system gives too few open files.
+    /// The open file limit is too low.
     #[error(
         "the open file limit is {files}, but at least {needed} is required; raise the hard limit \
          (`ulimit -Hn`, or LimitNOFILE in the systemd unit)"
     )]
-    Files {
-        /// How many there are.
-        files: usize,
-        /// How many there must be.
-        needed: usize,
-    },
+    Files { files: usize, needed: usize },
     /// A thread or a runtime could not be started.
     #[error("cannot start: {0}")]
     Start(#[from] std::io::Error),
 }
 
 impl ServeError {
-    /// What a service manager needs to know (P16.4): 2 for wrong options, 4 when a person must act, 1
-    /// when a restart may help.
+    /// The exit status for a service manager (P16.4): 2 for invalid options, 4 if an operator must
+    /// act, and 1 if a restart may help.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Option { .. } | Self::History(_) => 2,
-            // At a machine's start its network may come later.
+            // At boot, the network may come up later.
             Self::Port { source, .. } if source.kind() == ErrorKind::AddrNotAvailable => 1,
             Self::Data(_) | Self::Port { .. } | Self::Halted(_) | Self::Files { .. } => 4,
             Self::LeftOut
@@ -173,11 +144,12 @@ impl ServeError {
     }
 }
 
-/// Raises the limit of open files, and tells how many connections each of `nodes` in this process may
-/// hold when `others` files are for something else.
+/// Raises the open file limit, and returns the connection limit for each of `nodes` nodes in this
+/// process. `others` files are set aside for other uses.
 ///
 /// # Errors
-/// Too few for any.
+///
+/// The open file limit is too low.
 pub fn connections(nodes: usize, others: usize) -> Result<usize, ServeError> {
     let files = files::raise();
     connections::connections(files.saturating_sub(others), nodes)
@@ -196,7 +168,7 @@ fn remedy(error: &std::io::Error) -> &'static str {
 }
 
 impl ServeConfig {
-    /// Checks what can be checked before anything is touched.
+    /// Validates the options, without changing anything on disk.
     pub(super) fn check(&self) -> Result<(), ServeError> {
         let joins = !self.join.is_empty();
         if !joins && !storage::is_taken(&self.data) {
@@ -256,7 +228,7 @@ impl ServeConfig {
         self.check_history()
     }
 
-    /// Whoever forms a cluster has a number, and names all who do, itself too.
+    /// A founding member needs an id, and must be listed among its own peers.
     pub(super) fn check_founder(&self) -> Result<(), ServeError> {
         let id = self.id;
         if id.0 == 0 {
@@ -271,8 +243,8 @@ impl ServeConfig {
         Ok(())
     }
 
-    /// A file that is no database is a wrong option where a node starts for the first time. Later it is
-    /// one that was spoilt, and no reason not to run what was accepted (P9.5).
+    /// Refuses a `--history` file that is not a database, but only on a node's first start. Later
+    /// it means corruption, which must not stop accepted tasks from running (P9.5).
     fn check_history(&self) -> Result<(), ServeError> {
         let HistoryChoice::Sqlite(path) = &self.history else { return Ok(()) };
         let is_new = std::fs::read_dir(&self.data).map_or(true, |mut data| data.next().is_none());
@@ -287,28 +259,28 @@ impl ServeConfig {
         }
     }
 
-    /// How its log is opened.
+    /// The options for opening the Raft log.
     pub(super) fn log(&self) -> Options {
         let others = self.peers.iter().map(|(peer, _)| *peer).filter(|peer| *peer != self.id);
         Options::new(self.id, others.collect())
     }
 
-    /// Where others reach its gRPC, before a port is bound.
+    /// The gRPC address that others should use, as far as it is known before the port is bound.
     pub(super) fn reached_at(&self) -> String {
         let named =
             self.peers.iter().find(|(peer, _)| *peer == self.id).map(|(_, address)| address);
-        // A port of 0 was a wish, not an address.
+        // Port 0 is not a real address.
         let named = named.filter(|address| !address.ends_with(":0"));
         self.advertise_grpc.as_ref().or(named).cloned().unwrap_or_else(|| self.grpc.address())
     }
 
-    /// The same of its HTTP.
+    /// The HTTP address that others should use.
     pub(super) fn http_at(&self) -> String {
         self.advertise_http.clone().unwrap_or_else(|| self.http.address())
     }
 
-    /// What callers call this node over HTTP: what it is told to go by, and every address of its own
-    /// that names a host.
+    /// The allowed HTTP host names: the configured ones, and the hosts in this node's own
+    /// addresses.
     pub(super) fn names(&self) -> Names {
         let own = self.peers.iter().find(|(id, _)| *id == self.id).map(|(_, address)| address);
         let listens = match &self.http {
@@ -325,14 +297,14 @@ pub(super) fn option(option: &'static str, detail: impl Into<String>) -> ServeEr
     ServeError::Option { option, detail: detail.into() }
 }
 
-/// Whether an address leads to a machine, and not to all that one has.
+/// Whether an address names a specific host, unlike `0.0.0.0`.
 fn is_somewhere(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or("", |(host, _)| host);
     let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<std::net::IpAddr>();
     !host.is_empty() && ip.map_or(true, |ip| !ip.is_unspecified())
 }
 
-/// Why a file cannot be an SQLite database. One that is missing or empty becomes one.
+/// Why a file cannot be used as an SQLite database. A missing or empty file can.
 fn why_no_database(path: &Path) -> Option<String> {
     const BEGIN: &[u8] = b"SQLite format 3\0";
     let mut begin = Vec::new();
@@ -385,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn address_beyond_this_machine_needs_insecure() {
+    fn non_loopback_address_needs_insecure() {
         let mut config = config();
         config.http = Listen::Address("0.0.0.0:7180".to_owned());
         refused(&config, &["--http", "0.0.0.0:7180", "--insecure"]);
@@ -410,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn http_name_is_a_host_and_nothing_more() {
+    fn http_name_must_be_a_bare_host_name() {
         let mut config = config();
         config.http_names = vec!["dtask.example.com".to_owned(), "node_1".to_owned()];
         assert!(config.check().is_ok());
@@ -419,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn file_that_is_no_database_is_refused_by_a_new_node_only() {
+    fn invalid_history_file_is_refused_only_by_a_new_node() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let (data, file) = (folder.path().join("data"), folder.path().join("notes.txt"));
         std::fs::write(&file, "buy milk").expect("it writes");

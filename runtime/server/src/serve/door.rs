@@ -1,5 +1,6 @@
-//! A node's door, by its options. A directory that was behind a closed one is never opened without: whoever
-//! forgets the key in a new unit file would lay open all that it holds (P11.9).
+//! Sets up a node's TLS and authentication from its options. A secured node's data directory is
+//! never opened without credentials, so that a key missing from a new unit file cannot expose its
+//! data (P11.9).
 
 use std::os::unix::net::UnixListener;
 use std::path::Path;
@@ -12,7 +13,7 @@ use super::config::{ServeConfig, ServeError};
 use crate::edge::authn::Authenticator;
 use crate::edge::tls::{Outer, ServerTls};
 
-/// Stands in the directory of a node whose door is closed.
+/// The marker file in the data directory of a secured node.
 pub(super) const MARK: &str = "closed";
 
 /// Creates the node's authentication layer, which also holds its credentials for outgoing connections.
@@ -43,7 +44,8 @@ pub(super) fn of(config: &ServeConfig) -> Result<Arc<Authenticator>, ServeError>
     Ok(Authenticator::closed(locks, client))
 }
 
-/// Not every file system has sockets, and a node serves without one: the key opens the same.
+/// Binds the admin socket. A failure is only logged, because some file systems have no sockets and
+/// the cluster key gives the same access.
 pub(super) fn admin_socket(data: &Path) -> Option<UnixListener> {
     admin_socket::bind(data).inspect_err(|error| tracing::warn!(
         %error,
@@ -55,7 +57,7 @@ fn set(mark: &Path) -> std::io::Result<()> {
     if mark.exists() { Ok(()) } else { std::fs::write(mark, "") }
 }
 
-/// By which others reach the node: a certificate names them.
+/// The host names and addresses for the node's certificate.
 fn names(config: &ServeConfig) -> Vec<String> {
     let mut names: Vec<String> = config.names().list().map(str::to_owned).collect();
     names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));

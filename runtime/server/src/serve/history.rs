@@ -1,4 +1,4 @@
-//! Which history a node has: the two ends of the database that its options name.
+//! Creates the history writer and reader for the database in a node's options.
 
 use std::sync::Arc;
 
@@ -8,15 +8,15 @@ use crate::history::{HistoryHandle, PostgresReader, PostgresWriter, SqliteReader
 use crate::host::inbox::NodeHandle;
 use crate::ports::{History, HistoryRead};
 
-/// Both ends of a history database.
+/// The writer and reader of one history database.
 pub(super) struct Ports {
-    /// For the leader.
+    /// Used only while the node is the leader.
     pub(super) write: Box<dyn History>,
-    /// For every node; `None` when there is nothing to read.
+    /// `None` if there is no database.
     pub(super) read: Option<Arc<dyn HistoryRead>>,
 }
 
-/// Touches no database yet: the node that leads opens it (P9.2).
+/// Does not connect yet. The leader opens the database (P9.2).
 pub(super) fn choose(choice: &HistoryChoice, node: NodeHandle) -> std::io::Result<Ports> {
     match choice {
         HistoryChoice::None | HistoryChoice::Unsaid => {

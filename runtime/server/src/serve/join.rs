@@ -1,7 +1,8 @@
-//! How a machine with an empty directory becomes a node: it forms a cluster with its peers, or, where that
-//! cluster is there already or `--join` names one, it asks to be let in (P13.5).
+//! Turns an empty data directory into a cluster member. The node founds a cluster with its peers,
+//! or joins one if it already exists or `--join` is given (P13.5).
 //!
-//! Its incarnation is synced before it asks, so whoever is interrupted asks for the same place again.
+//! The node's incarnation is synced before it asks to join, so after an interruption it gets the
+//! same id again.
 
 use std::time::Duration;
 
@@ -21,21 +22,22 @@ use super::node::opened;
 use super::replace;
 use crate::storage;
 
-/// How long a node may take to say whether its cluster is there. One that does not run refuses at once.
+/// The timeout for asking a node about its cluster. A node that is down refuses the connection at
+/// once.
 pub(super) const LOOK_MAX: Duration = Duration::from_secs(1);
-/// How long a cluster may take to let somebody in.
+/// The timeout for a join request.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// How often a node looks for a cluster that was formed without it.
+/// How often a founding node checks whether the cluster has formed without it.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
-/// Between two tries.
+/// The delay between rounds of join requests.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// What a directory makes of its node.
+/// The role in which a node starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Entered {
-    /// It belongs to a cluster.
+    /// It already belongs to a cluster.
     Member,
-    /// It is to form one, with its peers.
+    /// It will found a cluster with its peers.
     Founder,
 }
 
@@ -63,10 +65,11 @@ impl LostDirectory {
     }
 }
 
-/// Joins, if this node is to, and adds to its configuration whom it has met. Also returns the
-/// credentials that it has read.
+/// Joins a cluster if necessary, and adds the members that it learns of to `config.peers`. Also
+/// returns the node's credentials.
 ///
 /// # Errors
+///
 /// The directory cannot be used, or the cluster refuses this node.
 pub(super) async fn enter(
     config: &mut ServeConfig,
@@ -80,7 +83,7 @@ pub(super) async fn enter(
         client = client.with_credentials_from(proof).map_err(wrong)?;
     }
     let Some(incarnation) = begun else {
-        // It may have been stopped before it heard who else belongs to its cluster.
+        // The node may have stopped before it learned the other members' addresses.
         if config.peers.iter().all(|(peer, _)| *peer == config.id) {
             let met = look(&client, &config.join).await.into_iter();
             let met = met.map(|(address, found)| (NodeId(found.node_id), address));
@@ -92,10 +95,10 @@ pub(super) async fn enter(
         config.join = formed(&client, &others(config)).await;
     }
     if config.join.is_empty() {
-        // A directory without a cluster does not say who it is.
+        // The directory has no id yet, so the options must provide one.
         return config.check_founder().map(|()| (Entered::Founder, client));
     }
-    // Once let in it could not serve.
+    // Check the ports first, so that the cluster does not gain a member that cannot start.
     config.grpc.is_free("--grpc")?;
     config.http.is_free("--http")?;
     let request = v1::JoinRequest {
@@ -125,19 +128,19 @@ pub(super) async fn enter(
     Ok((Entered::Member, client))
 }
 
-/// Where the cluster answers that this node was to form.
+/// The addresses among `others` at which a cluster has already formed.
 pub(super) async fn formed(client: &ClientConfig, others: &[String]) -> Vec<String> {
     let found = look(client, others).await.into_iter();
     found.filter(|(_, it)| !it.cluster_id.is_empty()).map(|(address, _)| address).collect()
 }
 
-/// Where the others are that this node is to form a cluster with.
+/// The addresses of the other founding members.
 pub(super) fn others(config: &ServeConfig) -> Vec<String> {
     let others = config.peers.iter().filter(|(peer, _)| *peer != config.id);
     others.map(|(_, address)| address.clone()).collect()
 }
 
-/// What those say who answer soon.
+/// The cluster status of each node that responds in time.
 pub(super) async fn look(
     client: &ClientConfig,
     addresses: &[String],
@@ -152,8 +155,8 @@ pub(super) async fn look(
     found.into_iter().filter_map(|answer| answer.ok().flatten()).collect()
 }
 
-/// Resolves when the cluster is there without this node that was to form it: the others did not answer when it
-/// started. Once it is a member, never.
+/// Resolves if the cluster turns out to have formed without this founding node, whose peers were
+/// unreachable when it started. Never resolves once the node is a member.
 pub(super) async fn left_out(
     client: &ClientConfig,
     id: NodeId,
@@ -182,7 +185,7 @@ pub(super) async fn left_out(
     }
 }
 
-/// Asks each of them in turn until one lets this node in.
+/// Sends the join request to each address in turn until one accepts it.
 async fn ask(
     client: &ClientConfig,
     addresses: &[String],

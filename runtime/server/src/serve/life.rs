@@ -1,5 +1,6 @@
-//! One life of a scheduler node on the runtime at hand: its loop and the network on this runtime,
-//! HTTP on another. The process gives it files and bound sockets, a simulator its own.
+//! Runs one scheduler node from start to stop: its event loop and gRPC on the current runtime, and
+//! HTTP on another. The real process and the simulator each supply their own disk, clock and
+//! sockets.
 
 use std::io;
 use std::sync::Arc;
@@ -23,43 +24,39 @@ use crate::http::origin::Names;
 use crate::ports::{Disk, History, HistoryRead};
 use crate::service::Service;
 
-/// How long answers that are already written may take to leave a node that stops.
+/// How long a stopping node waits for its last responses to be sent.
 pub(super) const LAST_WORDS: Duration = Duration::from_millis(100);
 
-/// What one life is made of.
+/// Everything that a node needs in order to run.
 pub struct Life<M, C, D, H> {
-    /// The node's id.
     pub id: NodeId,
-    /// The node.
+    /// The node's state machine.
     pub machine: M,
-    /// Both clocks.
     pub clock: C,
-    /// Log and snapshots, opened.
+    /// The opened Raft log and snapshots.
     pub disk: D,
-    /// The newest durable `Persist`, as the disk reports it.
+    /// The number of the latest `Persist` that the disk has made durable.
     pub durable: watch::Receiver<u64>,
-    /// The history database, for the leader.
+    /// The history writer, which only the leader uses.
     pub history: H,
-    /// The history database, for every node; `None` when there is nothing to read.
+    /// The history reader, or `None` if there is no database.
     pub read: Option<Arc<dyn HistoryRead>>,
-    /// It has none, and nobody said so: that may be a mistake.
+    /// `--history` was not given, which may be a mistake.
     pub history_unsaid: bool,
-    /// The way into the node.
+    /// The sending end of `inbox`.
     pub handle: NodeHandle,
-    /// What arrives there.
     pub inbox: Inbox,
-    /// For gRPC.
     pub grpc: Socket,
-    /// For HTTP.
     pub http: Socket,
-    /// What callers call this node over HTTP.
+    /// The allowed HTTP host names.
     pub names: Names,
 }
 
 /// Serves until `shutdown` becomes true, the node halts, or its disk fails.
 ///
 /// # Errors
-/// The operating system refuses a runtime or a thread.
+///
+/// A runtime or thread cannot be created.
 pub async fn live<M, C, D, H>(
     life: Life<M, C, D, H>,
     shutdown: watch::Receiver<bool>,
@@ -96,14 +93,14 @@ where
         shutdown,
     })
     .await;
-    // The host has answered what it could; the answers still have to leave.
+    // Give the last responses time to be sent.
     tokio::time::sleep(LAST_WORDS).await;
     server.abort();
     drop(http);
     Ok(ended)
 }
 
-/// HTTP on a thread of its own; it ends when the returned sender is dropped.
+/// Serves HTTP on its own thread until the returned sender is dropped.
 #[cfg(not(madsim))]
 fn serve_http(
     socket: Socket,
@@ -119,7 +116,7 @@ fn serve_http(
     Ok(stop)
 }
 
-/// The simulator has one thread.
+/// Serves HTTP in a task, because the simulator has one thread.
 #[cfg(madsim)]
 fn serve_http(
     socket: Socket,
@@ -138,7 +135,7 @@ async fn until_stopped(
     stopping: watch::Receiver<bool>,
 ) {
     let served = listener::serve_http(socket, crate::http::router(service, names), stopping).await;
-    // What was answered still has to leave; open event streams do not keep a node that stops.
+    // Give the last responses time to be sent, but do not wait for open event streams.
     tokio::time::sleep(LAST_WORDS).await;
     if let Err(error) = served {
         tracing::error!(%error, "the HTTP server failed");

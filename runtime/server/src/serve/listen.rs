@@ -6,17 +6,17 @@ use dtask_client::address;
 
 use super::config::{ServeError, option};
 
-/// Where a node listens.
+/// Where a node listens for one protocol.
 #[derive(Debug)]
 pub enum Listen {
-    /// At this `host:port`; port 0 takes any free one.
+    /// A `host:port`. Port 0 picks any free port.
     Address(String),
-    /// At a socket that is bound already.
+    /// A socket that is already bound.
     Bound(TcpListener),
 }
 
 impl Listen {
-    /// Secure by default: beyond loopback only when the operator says so.
+    /// Refuses an address other than loopback, unless `allow_remote` is set.
     pub(super) fn check(&self, option_name: &'static str, far: bool) -> Result<(), ServeError> {
         let addresses: Vec<SocketAddr> = match self {
             Self::Bound(listener) => listener.local_addr().into_iter().collect(),
@@ -44,7 +44,7 @@ impl Listen {
         }
     }
 
-    /// Refuses a port that others have.
+    /// Fails if the port is in use.
     pub(super) fn is_free(&self, option: &'static str) -> Result<(), ServeError> {
         match self {
             Self::Address(address) => Self::Address(address.clone()).bind(option).map(drop),
@@ -52,7 +52,8 @@ impl Listen {
         }
     }
 
-    /// Binds, if it is not bound.
+    /// Binds the address if necessary, and returns the non-blocking listener with its actual
+    /// address.
     pub(super) fn bind(
         self,
         option: &'static str,

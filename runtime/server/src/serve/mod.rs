@@ -1,6 +1,7 @@
-//! `dtask serve`: one scheduler node as a process, and several of them as `dtask dev`.
+//! `dtask serve`: runs one scheduler node as a process, including joining a cluster. Also has the
+//! offline backup and restore operations.
 //!
-//! A thin shell: it waits, performs and answers. What a task may do is decided in `dtask_core`.
+//! This module only does I/O. Decisions about tasks are made in `dtask_core`.
 
 #[cfg(not(madsim))]
 pub mod backup;

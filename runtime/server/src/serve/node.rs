@@ -1,5 +1,5 @@
-//! One scheduler node on a thread of its own, with its options checked, its disk opened and its
-//! ports bound; what it then does is `life`.
+//! Starts a scheduler node: validates its options, opens its data directory, binds its ports, and
+//! runs it on its own thread.
 
 use std::net::SocketAddr;
 use std::thread::JoinHandle;
@@ -25,26 +25,26 @@ use crate::http::origin::Names;
 use crate::storage;
 use crate::storage::{OpenError, OpenedLog, Options};
 
-/// A node that runs.
+/// A handle to a running node.
 #[derive(Debug)]
 pub struct Running {
-    /// Its id.
     pub id: NodeId,
-    /// Where its gRPC listens.
+    /// The bound gRPC address.
     pub grpc: SocketAddr,
-    /// Where its HTTP listens.
+    /// The bound HTTP address.
     pub http: SocketAddr,
     stop: watch::Sender<bool>,
-    /// Its sender lives as long as the thread.
+    /// Closes when the node's thread ends.
     life: watch::Receiver<()>,
     thread: JoinHandle<Result<(), ServeError>>,
 }
 
-/// Runs a node until `shutdown` resolves, then lets it hand leadership on and answer what it has
-/// begun, within seconds.
+/// Runs a node until `shutdown` resolves. The node then has a few seconds to transfer leadership
+/// and finish its requests.
 ///
 /// # Errors
-/// Why it did not start, or ended by itself.
+///
+/// The node failed to start, or stopped by itself.
 pub async fn run(
     mut config: ServeConfig,
     lost: LostDirectory,
@@ -111,20 +111,22 @@ pub async fn run(
     ended
 }
 
-/// Starts a node: checks its options, opens its disk, binds its ports, in this order, so that a
-/// directory in use is told before a port in use.
+/// Starts a node. It opens the data directory before it binds the ports, so that a second copy of a
+/// node reports the directory as in use.
 ///
 /// # Errors
-/// Which of these failed.
+///
+/// An option is invalid, or the directory or a port is unusable.
 pub fn start(config: ServeConfig) -> Result<Running, ServeError> {
     let log = config.log();
     start_with(config, &log, inbox(), None)
 }
 
-/// Starts a sole node in a new directory, with a calendar that stands at `moment` until it is moved.
+/// Starts a single node in a new directory, with a manual clock that is set to `time`.
 ///
 /// # Errors
-/// As [`start`].
+///
+/// As for [`start`].
 pub fn start_skipping(
     config: ServeConfig,
     moment: Timestamp,
@@ -182,20 +184,21 @@ fn start_with(
 }
 
 impl Running {
-    /// Asks the node to stop: it hands leadership on and answers what it has begun.
+    /// Asks the node to transfer leadership, finish its requests and stop.
     pub fn stop(&self) {
         self.stop.send_replace(true);
     }
 
-    /// Resolves when it has ended.
+    /// Resolves when the node's thread has ended.
     pub async fn ended(&mut self) {
         let _sender_dropped = self.life.changed().await;
     }
 
-    /// Waits for the node's end.
+    /// Blocks until the node's thread has ended.
     ///
     /// # Errors
-    /// Why it ended by itself.
+    ///
+    /// The node stopped by itself.
     pub fn join(self) -> Result<(), ServeError> {
         match self.thread.join() {
             Ok(result) => result,
@@ -211,7 +214,7 @@ fn open(config: &ServeConfig, log: &Options, node: NodeHandle) -> Result<OpenedL
     opened(storage::open(&config.data, log, tell))
 }
 
-/// What came of opening a data directory.
+/// Converts an error from opening a data directory.
 pub(super) fn opened<T>(result: Result<T, OpenError>) -> Result<T, ServeError> {
     result.map_err(|error| match error {
         OpenError::Disk(said) => ServeError::DiskAtStart(said),
@@ -224,7 +227,7 @@ pub(super) fn opened<T>(result: Result<T, OpenError>) -> Result<T, ServeError> {
     })
 }
 
-/// What a node's thread is given.
+/// The values that move into a node's thread.
 struct Parts {
     id: NodeId,
     data: std::path::PathBuf,
@@ -243,7 +246,7 @@ struct Parts {
     names: Names,
 }
 
-/// The life of a node's thread.
+/// The body of a node's thread.
 fn live(
     parts: Parts,
     hands: Option<Hands>,
@@ -294,7 +297,7 @@ async fn drive<M: Machine<Input = Input, Effect = Effect>>(
 fn node_config(parts: &Parts, incarnation: Incarnation) -> NodeConfig {
     let mut voters: Vec<NodeId> = parts.peers.iter().map(|(id, _)| *id).collect();
     voters.sort_unstable();
-    // The seed chooses election timeouts: two nodes, or two lives of one, must not share it.
+    // The seed determines election timeouts, so it must differ between nodes and between restarts.
     let (seed, _) = uuid::Uuid::new_v4().as_u64_pair();
     let mut node = NodeConfig::new(parts.id, voters, incarnation, seed);
     node.addresses = parts.addresses.clone();
@@ -312,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn panic_of_a_node_is_told_as_one_and_a_restart_may_help() {
+    fn panic_is_reported_with_the_exit_status_for_a_restart() {
         let (alive, life) = watch::channel(());
         let (stop, _) = watch::channel(false);
         let thread = std::thread::spawn(move || {

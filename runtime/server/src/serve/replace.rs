@@ -66,11 +66,9 @@ pub(super) fn is_own_directory(data: &Path, configured: NodeId) -> Result<bool, 
 /// What to do next, according to the leader's view of the cluster.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
-    /// There is no predecessor.
     Done,
     /// The leader does not know this node's address yet, or still hears from the predecessor.
     Wait,
-    /// Remove the member with this id.
     Remove(u64),
 }
 

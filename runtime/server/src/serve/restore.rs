@@ -1,5 +1,5 @@
-//! A cluster begins again: with a backup, or with what the last node of a lost majority holds, and with
-//! all that the history database knows beyond that (P14).
+//! Creates a new cluster from a backup, or from the last survivor of a lost quorum, and adds the
+//! newer changes that the history database has (P14).
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -19,24 +19,25 @@ use super::{HistoryChoice, door, join};
 use crate::history::survivor::Survivor;
 use crate::storage;
 
-/// What a directory held before it was recovered: a backup in it.
+/// The backup of a data directory's previous contents that a recovery leaves in it.
 const BEFORE: &str = "before-recovery.dtask";
-/// How long nobody must have written to a database before it is taken over.
+/// How long a history database must see no writes before it is taken over.
 const WATCH: Duration = Duration::from_secs(3);
 
-/// A directory that is ready.
+/// The result of a restore or recovery.
 #[derive(Debug)]
 pub struct Restored {
-    /// Whose it is.
+    /// The id of the new cluster's only node.
     pub node: NodeId,
-    /// What history has added, if it was asked.
+    /// The changes that were taken from history, if a database was given.
     pub recalled: Option<Recalled>,
 }
 
-/// Makes `data` the directory of a node that begins a cluster with the state of a backup.
+/// Turns the empty directory `data` into the only node of a new cluster with a backup's state.
 ///
 /// # Errors
-/// In words, with the remedy.
+///
+/// A message that includes a remedy.
 pub async fn restore(
     client: &ClientConfig,
     backup: Backup,
@@ -55,7 +56,8 @@ pub async fn restore(
     begin(client, backup, data, history, now, None).await
 }
 
-/// Root would leave files there that the node cannot open, and follow the links of whoever owns it.
+/// Refuses another user's directory. Root would create files there that the node cannot open, and
+/// would follow that user's links.
 fn check_owner(data: &Path) -> Result<(), String> {
     match std::fs::metadata(data).map(|about| about.uid()) {
         Ok(owner) if owner != 0 && owner != rustix::process::geteuid().as_raw() => Err(format!(
@@ -67,11 +69,12 @@ fn check_owner(data: &Path) -> Result<(), String> {
     }
 }
 
-/// P14.6: the same in the directory of a stopped node, with all that it holds. `lost` are the other
-/// members.
+/// Turns a stopped node's directory into the only node of a new cluster, with everything in its log
+/// (P14.6). `lost` must list all other members.
 ///
 /// # Errors
-/// In words, with the remedy.
+///
+/// A message that includes a remedy.
 pub async fn recover(
     client: &ClientConfig,
     data: &Path,
@@ -119,8 +122,9 @@ pub async fn recover(
         .map_err(|why| format!("{why} (the node's data is saved in the backup {})", file.display()))
 }
 
-/// The database is handed over last, and no node starts with the directory before that: whatever fails
-/// leaves the database as it was. With a tail, the backup is of that very directory.
+/// Writes the new cluster's data directory. The database is taken over last, and no node can start
+/// before that, so a failure leaves the database unchanged. If there is a `tail`, the backup was
+/// taken from `data` itself.
 async fn begin(
     client: &ClientConfig,
     Backup { head, mut state }: Backup,
@@ -182,8 +186,8 @@ async fn begin(
     Ok(Restored { node, recalled })
 }
 
-/// Nodes of `cluster` that answer where the members of a state were. One that is frozen, or does not let
-/// this program in, is not dead.
+/// The nodes of `cluster` that still respond at the members' addresses. Fails if a process listens
+/// there without identifying itself, because it may be a frozen or secured node.
 async fn living(
     client: &ClientConfig,
     state: &State,

@@ -1,8 +1,8 @@
-//! A sole node whose calendar stands still until it is told to move: for the tests of those who
-//! write tasks.
+//! A manual wall clock for a single node, for users' tests of their tasks.
 //!
-//! It then goes from one due moment to the next, and stays at each until nothing runs, so no fire
-//! time is missed. The monotonic clock is real: leases and run timeouts last as long as ever.
+//! When it is advanced, it steps from one due time to the next and waits at each until nothing is
+//! running, so no fire time is missed. The monotonic clock stays real, so leases and run timeouts
+//! are unaffected.
 
 use dtask_core::effect::Effect;
 use dtask_core::machine::{Deadline, Machine, Outbox, When};
@@ -12,16 +12,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::host::inbox::{Gone, NodeHandle};
 
-/// Reads and moves the calendar of such a node.
+/// Reads and advances a node's manual wall clock.
 #[derive(Clone, Debug)]
 pub struct Calendar {
     node: NodeHandle,
     wall: watch::Receiver<Timestamp>,
-    /// Whoever finds it full waits.
+    /// Holds one target time. Further callers wait.
     goals: mpsc::Sender<Goal>,
 }
 
-/// The node's end of a [`Calendar`].
+/// The node's side of a [`Calendar`].
 pub(super) struct Hands {
     wall: watch::Sender<Timestamp>,
     goals: mpsc::Receiver<Goal>,
@@ -40,15 +40,16 @@ impl Calendar {
         (Self { node, wall, goals }, Hands { wall: shows, goals: wanted })
     }
 
-    /// Where it stands.
     pub fn now(&self) -> Timestamp {
         *self.wall.borrow()
     }
 
-    /// Returns when everything has run that is due by `moment` and has a worker. It never goes back.
+    /// Advances the clock, and returns once everything that is due by `time` and has a worker has
+    /// run. The clock never goes back.
     ///
     /// # Errors
-    /// The node has ended.
+    ///
+    /// The node has stopped.
     pub async fn go_to(&self, moment: Timestamp) -> Result<(), Gone> {
         let (reached, there) = oneshot::channel();
         self.goals.send(Goal { moment: moment.in_calendar(), reached }).await.map_err(|_| Gone)?;
@@ -57,12 +58,12 @@ impl Calendar {
     }
 }
 
-/// A node that is shown the [`Calendar`] in the place of the wall clock.
+/// Wraps a node, and replaces its wall time with that of a [`Calendar`].
 pub(super) struct Skipping {
     node: Node,
     hands: Hands,
     goal: Option<Goal>,
-    /// What the node was shown last.
+    /// The time that the node last saw.
     shown: Now,
 }
 
@@ -99,7 +100,7 @@ impl Machine for Skipping {
         }
     }
 
-    /// Always on the monotonic clock, since the host's wall clock is another than the node's.
+    /// Always a monotonic deadline, because the host's wall clock differs from the node's.
     fn next_deadline(&self) -> Option<Deadline> {
         if *self.hands.wall.borrow() != self.shown.wall {
             return Some(Deadline { at: When::Mono(self.shown.mono), why: "time has skipped" });

@@ -1,4 +1,5 @@
-//! Troubles that nobody meets in passing: a node looks for them once a second.
+//! Checks once per second for troubles that no request would reveal, such as an expiring
+//! certificate or a lagging member.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,10 +11,10 @@ use crate::host::inbox::NodeHandle;
 use crate::host::memory;
 use crate::host::status::NodeStatus;
 
-/// A member that lacks what was agreed so many looks ago does not keep up.
+/// A member is lagging if it lacks entries that were committed this many checks ago.
 const LOOKS: usize = 30;
 
-/// Looks for as long as the node lives.
+/// Runs the checks until the node stops.
 pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_unsaid: bool) {
     let mut agreed = VecDeque::new();
     while let Ok(Reply::Cluster(cluster)) = node.ask(Request::Cluster).await {
@@ -28,7 +29,8 @@ pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_uns
     }
 }
 
-/// While a node without history leads, what happens is in no database, and no restore brings it back.
+/// Warns if this node has no history database but the cluster does. Changes made while it leads
+/// would be stored nowhere, and no restore could recover them.
 fn lost_history(cluster: &ClusterView) -> Option<String> {
     (cluster.history_epoch != 0).then(|| {
         format!(
@@ -40,7 +42,8 @@ fn lost_history(cluster: &ClusterView) -> Option<String> {
     })
 }
 
-/// Its callers are told so, but nobody may look at the fire times that it skips.
+/// Warns of namespaces at their quota. Clients get errors, but skipped fire times could go
+/// unnoticed.
 fn full_namespaces(cluster: &ClusterView) -> impl Iterator<Item = String> {
     let leads = cluster.leader == Some(cluster.node);
     cluster.full_namespaces.iter().filter(move |_| leads).map(|name| {
@@ -52,8 +55,8 @@ fn full_namespaces(cluster: &ClusterView) -> impl Iterator<Item = String> {
     })
 }
 
-/// Members that answer their leader and do not catch up: they would not stand in for one that fails.
-/// `agreed` is how far the log was at the last looks.
+/// Warns of members that respond to the leader but do not catch up, and so could not replace a
+/// failed one. `commits` holds the commit index at each recent check.
 fn laggards(cluster: &ClusterView, agreed: &mut VecDeque<u64>) -> Vec<String> {
     if cluster.leader != Some(cluster.node) {
         agreed.clear();
@@ -83,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_that_stands_still_is_named_and_one_that_follows_is_not() {
+    fn only_a_stalled_member_is_reported() {
         let node = |id, has| NodeView {
             id: NodeId(id),
             grpc: "".into(),

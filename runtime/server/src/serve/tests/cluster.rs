@@ -1,4 +1,4 @@
-//! Three nodes over loopback gRPC: submit, forward, read, run, restart, catch up.
+//! Tests of a three-node cluster over gRPC: submits, forwarding, reads, restarts and catching up.
 
 use dtask_core::limits;
 use dtask_proto::v1;
@@ -32,7 +32,7 @@ async fn every_node_takes_submits_and_answers_reads() {
 }
 
 #[tokio::test]
-async fn request_id_makes_one_task_wherever_it_is_asked() {
+async fn request_id_creates_one_task_across_nodes() {
     let cluster = Nodes::start(3, None);
     let keyed = |task, request_id: &str| v1::SubmitTaskRequest {
         task: Some(Box::new(task)),
@@ -49,7 +49,7 @@ async fn request_id_makes_one_task_wherever_it_is_asked() {
         assert_eq!(accepted.id, "order-17");
         let named = ask(keyed(task("own", "noop"), "order-18")).await.expect("it is legal");
         assert_eq!(named.id, "own");
-        // The first node may have been asked twice, when a leader went.
+        // The first request may have been retried after a leader change.
         assert!(at == 0 || !accepted.created && !named.created);
         for other in
             [keyed(task("", "other"), "order-17"), keyed(task("own-2", "noop"), "order-18")]
@@ -70,7 +70,7 @@ async fn every_node_says_why_a_task_waits() {
     for at in 0..3 {
         let mut client = cluster.tasks(at).await;
         let look = v1::GetTaskRequest { id: "lonely".to_owned(), stale: false };
-        // While a new leader is on its way nobody knows.
+        // There is no reason during an election.
         let why = cluster.until("a node knows why", async || {
             let status = answered(async || client.get_status(look.clone()).await).await;
             status.expect("it exists").wait
@@ -124,7 +124,7 @@ async fn worker_runs_a_task_and_any_node_shows_it() {
 }
 
 #[tokio::test]
-async fn cluster_goes_on_without_its_leader_and_takes_it_back() {
+async fn cluster_survives_losing_its_leader_which_then_catches_up() {
     let mut cluster = Nodes::start(3, None);
     let leader = cluster.leader().await;
     submit(&mut cluster.tasks(leader).await, task("before", "noop")).await;
@@ -141,7 +141,7 @@ async fn cluster_goes_on_without_its_leader_and_takes_it_back() {
     cluster.stop_all().await;
 }
 
-/// P3.6: also nodes that have never led are known by where they advertise themselves.
+/// P3.6: the advertised addresses are known even for nodes that have never led.
 #[tokio::test]
 async fn every_node_is_shown_with_both_its_addresses() {
     let cluster = Nodes::start(3, None);
@@ -161,8 +161,8 @@ async fn every_node_is_shown_with_both_its_addresses() {
     cluster.stop_all().await;
 }
 
-/// P1.3: the largest task, the largest batch by bytes and by count, through every path there is:
-/// forwarded, agreed, sent to peers, written, and read back at a restart.
+/// P1.3: the largest task, and the largest batches by size and by count, are forwarded, replicated,
+/// written and read back after a restart.
 #[tokio::test]
 async fn largest_task_and_largest_batches_reach_every_node_and_outlive_a_restart() {
     let mut cluster = Nodes::start(3, None);
@@ -201,7 +201,7 @@ async fn node_behind_the_log_catches_up_by_snapshot() {
     submit(&mut cluster.tasks(leader).await, task("first", "noop")).await;
     cluster.stop(absent).await;
     let mut client = cluster.tasks((leader + 2) % 3).await;
-    // Snapshots are taken while the node is away, and the log before them goes.
+    // Snapshots are taken while the node is down, and the log before them is deleted.
     for batch in 0..20 {
         let tasks = (0..100).map(|n| v1::TaskSpec {
             payload: vec![b'x'; 200].into(),

@@ -1,4 +1,4 @@
-//! `dtask dev` from its start to its end, twice in one directory.
+//! Tests of `dtask dev` from start to stop, including a restart in the same directory.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -24,7 +24,7 @@ fn config(dir: &Path, nodes: u32) -> DevConfig {
         nodes,
         workers: 1,
         dir: dir.to_owned(),
-        // Further nodes take the ports after this one, which somebody may have: any will do.
+        // Further nodes use the following ports, which may be taken, so they must be movable.
         grpc: address(),
         http: address(),
         http_names: Vec::new(),
@@ -35,12 +35,12 @@ fn config(dir: &Path, nodes: u32) -> DevConfig {
         grace: dtask_worker::Grace::default(),
         insecure: false,
         program: "dtask".to_owned(),
-        // This binary is a test's and cannot become one.
+        // A test binary cannot act as the watchdog.
         watchdog: None,
     }
 }
 
-/// Runs `dtask dev` until the first node knows how the welcome task stands.
+/// Runs `dtask dev` until the welcome task has succeeded.
 async fn once(config: DevConfig) -> Result<v1::TaskStatus, ServeError> {
     let server = config.grpc.address.clone();
     let (stop, stopping) = oneshot::channel::<()>();
@@ -83,7 +83,7 @@ async fn once_refused(config: DevConfig) -> String {
 }
 
 #[tokio::test]
-async fn three_nodes_greet_too() {
+async fn welcome_task_runs_on_three_nodes() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let status = once(config(&folder.path().join("data"), 3)).await.expect("it starts and ends");
     assert_eq!(status, v1::TaskStatus::Succeeded);

@@ -1,4 +1,4 @@
-//! Changing tasks and pausing them, by all doors of a running node.
+//! Tests of updating and pausing tasks, queues and the cluster, over HTTP and gRPC.
 
 use dtask_client::api::Fault;
 use dtask_proto::v1;
@@ -24,7 +24,7 @@ fn refused(said: &Said, status: u16, reason: &str) {
 }
 
 #[tokio::test]
-async fn a_patch_changes_what_it_names_and_a_null_brings_the_default_back() {
+async fn patch_changes_only_its_fields_and_null_restores_a_default() {
     let cluster = Nodes::start(1, None);
     nightly(&cluster).await;
     let look = call(&cluster, 0, &format!("GET {TASK}"), "", "").await;
@@ -39,7 +39,7 @@ async fn a_patch_changes_what_it_names_and_a_null_brings_the_default_back() {
     assert_eq!((of("payload"), of("revision")), (json!({"pages": 3}), json!(2)));
     assert_ne!(of("next_run_at"), look.body["next_run_at"]);
 
-    // Sent again after a lost answer it finds its own work; another edit is told who was faster.
+    // A resend after a lost response succeeds, and a different edit with the old tag fails.
     let again = call(&cluster, 0, &format!("PATCH {TASK}"), "If-Match: \"1\"\r\n", later).await;
     assert_eq!((again.status, &again.body["revision"]), (200, &json!(2)), "{}", again.text);
     let other = call(&cluster, 0, &format!("PATCH {TASK}"), "If-Match: \"1\"\r\n", "{}").await;
@@ -51,7 +51,7 @@ async fn a_patch_changes_what_it_names_and_a_null_brings_the_default_back() {
 }
 
 #[tokio::test]
-async fn a_put_is_the_whole_spec_and_makes_no_task() {
+async fn put_replaces_the_spec_and_creates_no_task() {
     let cluster = Nodes::start(1, None);
     nightly(&cluster).await;
     let whole = json!({"type": "noop", "every": "1h"}).to_string();
@@ -76,7 +76,7 @@ async fn a_put_is_the_whole_spec_and_makes_no_task() {
 }
 
 #[tokio::test]
-async fn what_has_begun_or_ended_is_not_changed() {
+async fn started_or_finished_task_cannot_be_updated() {
     let cluster = Nodes::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
@@ -95,7 +95,7 @@ async fn what_has_begun_or_ended_is_not_changed() {
         let line = format!("PATCH /v1/tasks/{id}");
         refused(&call(&cluster, 0, &line, "", r#"{"priority":1}"#).await, 409, reason);
     }
-    // Once history has it, it leaves memory, and is as unchangeable.
+    // The task leaves memory once it is stored, and still cannot be changed.
     let level = async || (cluster.view(0).await.history_lag == 0).then_some(());
     cluster.until("history comes level", level).await;
     let patch = ("PATCH /v1/tasks/ended", r#"{"priority":1}"#);
@@ -106,7 +106,7 @@ async fn what_has_begun_or_ended_is_not_changed() {
 }
 
 #[tokio::test]
-async fn a_task_is_paused_with_a_note_and_goes_on_where_it_is_told() {
+async fn task_is_paused_with_a_note_and_resumed() {
     let cluster = Nodes::start(1, None);
     nightly(&cluster).await;
     let pause = format!("POST {TASK}/pause");
@@ -127,9 +127,9 @@ async fn a_task_is_paused_with_a_note_and_goes_on_where_it_is_told() {
     cluster.stop_all().await;
 }
 
-/// Any node takes them, and passes them on to the leader.
+/// The requests go to a follower, which forwards them.
 #[tokio::test]
-async fn a_paused_queue_or_cluster_starts_nothing_until_it_goes_on() {
+async fn paused_queue_or_cluster_starts_nothing_until_resumed() {
     let cluster = Nodes::start(3, None);
     let _worker = cluster.worker();
     let follower = (cluster.leader().await + 1) % 3;
@@ -167,7 +167,7 @@ async fn a_paused_queue_or_cluster_starts_nothing_until_it_goes_on() {
 }
 
 #[tokio::test]
-async fn a_limited_queue_runs_so_many_at_once() {
+async fn queue_limits_are_set_enforced_and_lifted() {
     let cluster = Nodes::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
@@ -203,9 +203,9 @@ async fn a_limited_queue_runs_so_many_at_once() {
     cluster.stop_all().await;
 }
 
-/// Everybody's edit counts: whoever finds the task changed meanwhile writes his anew.
+/// An update that loses a race is merged again, so all of them apply.
 #[tokio::test]
-async fn edits_at_the_same_time_lose_none() {
+async fn concurrent_updates_all_apply() {
     let cluster = Nodes::start(3, None);
     nightly(&cluster).await;
     let edits = [r#"{"priority":7}"#, r#"{"max_retries":9}"#, r#"{"timeout":"5m"}"#];
@@ -223,7 +223,7 @@ async fn edits_at_the_same_time_lose_none() {
 }
 
 #[tokio::test]
-async fn what_would_be_passed_over_is_refused() {
+async fn input_that_would_be_ignored_is_refused() {
     let cluster = Nodes::start(1, None);
     nightly(&cluster).await;
     let condition = "If-Match: \"1.77\"\r\n";
@@ -231,7 +231,7 @@ async fn what_would_be_passed_over_is_refused() {
         let said = call(&cluster, 0, &line, condition, "").await;
         refused(&said, 400, "FIELD_INVALID");
     }
-    // A template whose variable was not set: the job would run at once.
+    // An empty expression, as from an unset template variable, must not make the task run at once.
     let spec = json!({"id": "b", "type": "noop", "cron_expr": ""}).to_string();
     refused(&call(&cluster, 0, "POST /v1/tasks", "", &spec).await, 400, "FIELD_INVALID");
     let never = json!({"cron_expr": "0 0 3 1 1 * 2020"}).to_string();

@@ -1,4 +1,4 @@
-//! Following what changes, from one node to the next.
+//! Tests of the event stream, including resuming it at another node.
 
 use dtask_proto::v1::{self, TaskStatus};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 
 use super::nodes::{Nodes, submit, task};
 
-/// The events of a node behind a cursor, until `last` is one of them.
+/// Reads a node's server-sent events up to the first for which `last` is true.
 async fn follow(
     cluster: &Nodes,
     at: usize,
@@ -31,7 +31,7 @@ async fn follow(
 }
 
 #[tokio::test]
-async fn events_go_on_at_another_node_behind_the_last_one_seen() {
+async fn event_stream_resumes_at_another_node() {
     let cluster = Nodes::start(3, None);
     let _worker = cluster.worker();
     let leader = cluster.leader().await;
@@ -55,7 +55,7 @@ async fn events_go_on_at_another_node_behind_the_last_one_seen() {
 }
 
 #[tokio::test]
-async fn the_stream_of_grpc_tells_the_same_events() {
+async fn grpc_streams_the_same_events() {
     let cluster = Nodes::start(1, None);
     let _worker = cluster.worker();
     let mut client = cluster.tasks(cluster.leader().await).await;

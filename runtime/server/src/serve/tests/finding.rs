@@ -1,4 +1,4 @@
-//! Lists by what comes next, and by the beginning of a word.
+//! Tests of listing tasks by next run time, by tag and by prefix.
 
 use dtask_proto::v1;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::nodes::{Nodes, submit, task};
 use super::surface::call;
 
-/// The ids of all pages of a list.
+/// The ids on all pages of a list.
 async fn ids(cluster: &Nodes, query: &str) -> Vec<String> {
     let (mut ids, mut token) = (Vec::new(), String::new());
     loop {
@@ -49,7 +49,7 @@ async fn schedules_are_listed_by_what_runs_next_and_paused_ones_last() {
 }
 
 #[tokio::test]
-async fn a_tag_finds_no_task_that_says_the_same_elsewhere() {
+async fn tag_filter_does_not_match_other_fields() {
     let cluster = Nodes::start(1, None);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -61,7 +61,7 @@ async fn a_tag_finds_no_task_that_says_the_same_elsewhere() {
 }
 
 #[tokio::test]
-async fn a_task_is_found_by_the_beginning_of_its_id_or_name() {
+async fn task_is_found_by_a_prefix_of_its_id_or_name() {
     let cluster = Nodes::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;

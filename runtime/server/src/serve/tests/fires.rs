@@ -1,4 +1,4 @@
-//! What runs next, as a list of fire times and as their number in each stretch.
+//! Tests that the list of upcoming fire times agrees with their counts.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::nodes::Nodes;
 use super::surface::call;
 
 #[tokio::test]
-async fn list_and_counts_agree_about_a_late_beginning_and_a_day_that_does_not_count() {
+async fn list_and_counts_agree_on_a_late_start_and_an_excluded_day() {
     let cluster = Nodes::start(1, None);
     cluster.leader().await;
     for schedule in [
@@ -20,7 +20,8 @@ async fn list_and_counts_agree_about_a_late_beginning_and_a_day_that_does_not_co
     let list = call(&cluster, 0, &format!("{span}&page_size=1000"), "", "").await;
     let counts = call(&cluster, 0, &format!("{span}&step=1m"), "", "").await;
     let counted = counts.body["counts"].as_array().into_iter().flatten().filter_map(Value::as_u64);
-    // Noon to midnight; each second of the minute before that day and of the one behind it.
+    // Hourly from noon to midnight, plus every second of the minutes before and after the excluded
+    // day.
     let expected = 13 + 60 + 60;
     assert_eq!(list.body["fires"].as_array().map(Vec::len), Some(expected), "{}", list.text);
     assert_eq!(counted.sum::<u64>(), expected as u64, "{}", counts.text);

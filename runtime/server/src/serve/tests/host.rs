@@ -1,4 +1,4 @@
-//! The host loop, driving a machine that writes down what it is fed.
+//! Tests of the host's event loop, with a fake state machine that records its inputs.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,17 +22,17 @@ use crate::host::status::NodeStatus;
 use crate::host::turns::{Ended, HostParts, run};
 use crate::ports::{Disk, SnapshotRead};
 
-/// How long a test waits before it says that something never happens.
+/// The timeout for anything that should happen.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Answers a barrier once its `Persist` is durable; halts at a cancel; asks too much of the disk at
-/// a delete; ignores the rest.
+/// A fake node. It replies to a barrier once its `Persist` is durable, halts on a cancel, makes the
+/// disk fail on a delete, and ignores everything else.
 #[derive(Default)]
 struct Scribe {
     fed: Arc<Mutex<Vec<Input>>>,
     asked: Vec<dtask_core::id::Ticket>,
     persists: u64,
-    /// There is always more to do at once, as in a walk over a large state.
+    /// Always has an expired deadline, as during a scan of a large state.
     busy: bool,
 }
 
@@ -84,10 +84,10 @@ fn persist(n: u64) -> Persist {
     Persist { n, hard_state: Default::default(), entries: Vec::new(), fact: None }
 }
 
-/// The number of a record at which the disk fails.
+/// The number of the `Persist` at which the disk fails.
 const FATAL: u64 = u64::MAX;
 
-/// Durable as soon as it is told.
+/// A fake disk on which every write is durable at once.
 struct QuickDisk(Option<watch::Sender<u64>>);
 
 impl Disk for QuickDisk {
@@ -142,7 +142,7 @@ fn start_with(scribe: Scribe) -> Running {
 }
 
 #[tokio::test]
-async fn answer_comes_after_its_record_is_durable() {
+async fn reply_is_sent_after_its_write_is_durable() {
     let running = start();
     let reply = running.node.ask(Request::Barrier).await;
     assert_eq!(reply, Ok(Reply::Applied { index: 1, changes: 0 }));
@@ -151,31 +151,31 @@ async fn answer_comes_after_its_record_is_durable() {
 }
 
 #[tokio::test]
-async fn caller_that_leaves_withdraws_its_question() {
+async fn dropped_request_is_abandoned() {
     let running = start();
     let ask = running.node.ask(Request::Workers);
     assert!(tokio::time::timeout(Duration::from_millis(20), ask).await.is_err());
-    // The next answer says that everything before it was fed.
+    // The reply proves that all earlier inputs have been processed.
     running.node.ask(Request::Barrier).await.expect("the host runs");
     let fed = running.fed.lock().expect("no test panics while it holds this");
     let Input::Ask { ticket, .. } = fed[0] else { panic!("{fed:?}") };
     assert_eq!(fed[1], Input::Abandon { ticket });
 }
 
-/// Leaves no room in the node's queue. Without a pause the host takes nothing out meanwhile.
+/// Fills the inbox. This does not yield, so the host cannot drain it meanwhile.
 fn fill(node: &NodeHandle) {
     let tell = || tokio::task::unconstrained(node.tell(Input::PeerUnreachable { to: NodeId(9) }));
     while tell().now_or_never().is_some() {}
 }
 
 #[tokio::test]
-async fn caller_that_leaves_while_the_queue_is_full_is_forgotten() {
+async fn request_dropped_while_the_inbox_is_full_is_abandoned() {
     let running = start();
     let mut ask = Box::pin(running.node.ask(Request::Workers));
     tokio::select! {
         biased;
         answer = &mut ask => panic!("{answer:?}"),
-        // Its answer says that the question before it was fed.
+        // The reply proves that the earlier request has been processed.
         barrier = running.node.ask(Request::Barrier) => barrier.expect("the host runs"),
     };
     fill(&running.node);
@@ -187,7 +187,7 @@ async fn caller_that_leaves_while_the_queue_is_full_is_forgotten() {
 }
 
 #[tokio::test]
-async fn question_whose_caller_left_before_its_turn_is_not_put() {
+async fn request_dropped_while_queued_is_not_delivered() {
     let running = start();
     let mut ask = Box::pin(running.node.ask(Request::Workers));
     assert!((&mut ask).now_or_never().is_none());
@@ -209,7 +209,7 @@ async fn halt_ends_the_loop_with_its_reason() {
 }
 
 #[tokio::test]
-async fn shutdown_is_told_to_the_node_and_ends_the_loop() {
+async fn shutdown_reaches_the_node_and_ends_the_loop() {
     let running = start();
     running.node.ask(Request::Barrier).await.expect("the host runs");
     running.stop.send_replace(true);
@@ -220,7 +220,7 @@ async fn shutdown_is_told_to_the_node_and_ends_the_loop() {
 }
 
 #[tokio::test]
-async fn shutdown_is_heard_while_there_is_always_more_to_do() {
+async fn busy_loop_notices_shutdown() {
     let running = start_with(Scribe { busy: true, ..Scribe::default() });
     running.node.ask(Request::Barrier).await.expect("the host runs");
     running.stop.send_replace(true);
@@ -229,9 +229,9 @@ async fn shutdown_is_heard_while_there_is_always_more_to_do() {
 }
 
 #[tokio::test]
-async fn dead_disk_is_seen_while_there_is_always_more_to_do() {
+async fn busy_loop_notices_a_failed_disk() {
     let running = start_with(Scribe { busy: true, ..Scribe::default() });
-    // Its record is the last one that this disk takes.
+    // The disk fails on this request's write.
     let question = Request::Delete { id: "a".into(), cancel: false, past: None };
     drop(running.node.ask(question).await);
     let ended = tokio::time::timeout(PATIENCE, running.ended).await.expect("it is seen");

@@ -11,8 +11,8 @@ use super::nodes::{Nodes, submit, task};
 const TASKS: usize = 12;
 const PAYLOAD: usize = 900 << 10;
 
-/// Every page of a list, through a client that takes 4 MiB a message, as gRPC's do by themselves:
-/// ids with what their payloads weigh, and how many pages there were.
+/// Reads all pages of a list with gRPC's default 4 MiB message limit. Returns the ids with their
+/// payload sizes, and the number of pages.
 async fn pages(
     client: &mut TaskServiceClient<Channel>,
     mut request: v1::ListTasksRequest,
@@ -49,7 +49,7 @@ async fn large_tasks_are_listed_briefly_or_in_pages_that_end_early() {
     let (rest, _) = pages(&mut client, rest).await;
     assert_eq!(first.tasks.len() + rest.len(), TASKS, "a page token is valid in every view");
 
-    // The same from memory alone.
+    // Repeat without a usable history database.
     cluster.stop(0).await;
     cluster.spoil_history();
     cluster.restart(0);

@@ -1,4 +1,4 @@
-//! Many tasks at once, over HTTP.
+//! Tests of bulk actions over HTTP.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ async fn post(cluster: &Nodes, at: usize, act: &str, body: &Value) -> Said {
 }
 
 #[tokio::test]
-async fn filter_counts_first_and_leaves_alone_what_came_since() {
+async fn bulk_action_skips_tasks_changed_since_the_dry_run() {
     let cluster = Nodes::start(3, None);
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
@@ -67,7 +67,7 @@ async fn ids_are_acted_on_one_by_one_and_a_repeat_retries_nothing_twice() {
         assert_eq!(done["faults"][0]["error"]["reason"], "NOT_FOUND", "{done}");
         assert_eq!(call(&cluster, 0, "GET /v1/tasks/a", "", "").await.body["runs_count"], 2);
     }
-    // The path hides no task of that name.
+    // The bulk route does not shadow a task with that id.
     let same = call(&cluster, 0, "GET /v1/tasks/retry", "", "").await;
     assert_eq!((same.status, &same.body["id"]), (200, &json!("retry")), "{}", same.text);
     assert_eq!(call(&cluster, 0, "DELETE /v1/tasks/retry", "", "").await.status, 200);
@@ -88,7 +88,7 @@ async fn schedules_are_paused_once_and_what_ended_is_deleted() {
     let schedules = json!({"filter": {"recurring": true}, "dry_run": true});
     let seen = post(&cluster, 0, "pause", &schedules).await.body;
     assert_eq!(seen["count"], 1, "{seen}");
-    // It fires between the two calls.
+    // The schedule fires between the dry run and the action.
     let fired = async || {
         let task = call(&cluster, 0, "GET /v1/tasks/often", "", "").await.body;
         (task["runs_count"].as_u64() > Some(0)).then_some(())
@@ -137,7 +137,7 @@ async fn schedules_that_were_edited_since_they_were_counted_are_left_alone() {
 }
 
 #[tokio::test]
-async fn what_would_mean_every_task_by_mistake_is_refused() {
+async fn ambiguous_or_empty_selection_is_refused() {
     let cluster = Nodes::start(1, None);
     cluster.leader().await;
     for (body, field) in [

@@ -1,4 +1,4 @@
-//! The host on a machine of the tests' own; whole clusters in one process over loopback.
+//! Tests of whole clusters in one process over loopback, and of the host's event loop.
 
 mod cluster;
 mod dev;

@@ -1,4 +1,4 @@
-//! A cluster of nodes in this process, on loopback and temporary directories.
+//! A test cluster in this process, on loopback ports and temporary directories.
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::serve::config::{HistoryChoice, Listen, ServeConfig};
 use crate::serve::node;
 use crate::serve::node::Running;
 
-/// Nothing that heals takes longer, even on a loaded machine.
+/// The timeout for anything that should happen, even on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) struct Nodes {
@@ -32,12 +32,12 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// `count` nodes that know each other.
+    /// Starts a cluster of `count` nodes.
     pub(super) fn start(count: usize, snapshot_log_bytes_min: Option<u64>) -> Self {
         Self::start_held(count, snapshot_log_bytes_min, None)
     }
 
-    /// The same, held at a feature level.
+    /// Like [`Self::start`], with `--max-level`.
     pub(super) fn start_held(
         count: usize,
         snapshot_log_bytes_min: Option<u64>,
@@ -87,7 +87,6 @@ impl Nodes {
         self.begin(at, Listen::Address(grpc.to_string()), Listen::Address(http.to_string()));
     }
 
-    /// Stops node `at`.
     pub(super) async fn stop(&mut self, at: usize) {
         let mut node = self.nodes[at].take().expect("it runs");
         node.stop();
@@ -98,14 +97,14 @@ impl Nodes {
     /// Makes the history file unreadable. No node may be running.
     pub(super) fn spoil_history(&self) {
         for end in ["-wal", "-shm"] {
-            // Gone already when the last node closed it in order.
+            // These are already gone if the last node closed the database cleanly.
             let _or_not_there =
                 std::fs::remove_file(self.folder.path().join(format!("history.db{end}")));
         }
         std::fs::write(self.folder.path().join("history.db"), [7; 8_192]).expect("it writes");
     }
 
-    /// Changes the history database behind the nodes' backs.
+    /// Runs an SQL statement directly on the history database.
     pub(super) fn change_history(&self, statement: &str) {
         let database = rusqlite::Connection::open(self.folder.path().join("history.db"));
         let database = database.expect("it is there");
@@ -127,7 +126,6 @@ impl Nodes {
         self.addresses[at].1
     }
 
-    /// A connection to node `at`.
     pub(super) async fn channel(&self, at: usize) -> Channel {
         ClientConfig::default()
             .connect(&self.addresses[at].0.to_string())
@@ -135,7 +133,6 @@ impl Nodes {
             .expect("it listens")
     }
 
-    /// A client of node `at`.
     pub(super) async fn tasks(&self, at: usize) -> TaskServiceClient<Channel> {
         TaskServiceClient::new(self.channel(at).await)
     }
@@ -147,7 +144,7 @@ impl Nodes {
         view.expect("any node answers").into_inner()
     }
 
-    /// Which running node leads, by its own word.
+    /// Waits until a running node reports itself as the leader, and returns its index.
     pub(super) async fn leader(&self) -> usize {
         self.until("a node leads", async || {
             for at in (0..self.nodes.len()).filter(|at| self.nodes[*at].is_some()) {
@@ -175,7 +172,7 @@ impl Nodes {
         .await;
     }
 
-    /// Asks again and again, within patience.
+    /// Polls `ask` until it returns a value, and panics on timeout.
     pub(super) async fn until<T>(&self, what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
         let asking = async {
             loop {
@@ -188,9 +185,13 @@ impl Nodes {
         tokio::time::timeout(PATIENCE, asking).await.unwrap_or_else(|_| panic!("never: {what}"))
     }
 
-    /// A worker of type `noop`, of `hello`, which writes to its log, of `fails`, of `echo`, which returns
-    /// its payload and time zone, of `clock`, which returns its fire time and zone, and of `stays`, which
-    /// runs until it is stopped. It ends with the sender.
+    /// Starts a worker that stops when the returned sender is dropped. Its task types are:
+    ///
+    /// - `noop` and `fails`
+    /// - `hello`, which writes to its log
+    /// - `echo`, which returns its payload and time zone
+    /// - `clock`, which returns its fire time and time zone
+    /// - `stays`, which runs until it is stopped
     pub(super) fn worker(&self) -> oneshot::Sender<()> {
         let (stop, stopping) = oneshot::channel::<()>();
         let handlers = Handlers::new().noop("noop").and_then(|handlers| {
@@ -241,12 +242,11 @@ impl Nodes {
     }
 }
 
-/// A task of `kind`.
 pub(super) fn task(id: &str, kind: &str) -> v1::TaskSpec {
     v1::TaskSpec { id: id.to_owned(), r#type: kind.to_owned(), ..v1::TaskSpec::default() }
 }
 
-/// Submits until a leader has taken it: the same id makes repeats harmless.
+/// Submits a task, and retries until a leader accepts it. The fixed id makes retries safe.
 pub(super) async fn submit(
     client: &mut TaskServiceClient<Channel>,
     task: v1::TaskSpec,
@@ -260,7 +260,7 @@ pub(super) async fn submit(
     accepted.expect("it is legal")
 }
 
-/// Submits until a leader has taken all of the batch: the same ids make repeats harmless.
+/// Like [`submit`], for a batch.
 pub(super) async fn submit_all(
     client: &mut TaskServiceClient<Channel>,
     tasks: impl IntoIterator<Item = v1::TaskSpec>,
@@ -280,8 +280,7 @@ pub(super) async fn submit_all(
     taken.await.expect("all of it is legal")
 }
 
-/// Asks until a leader has answered, as callers do: while leaders change nobody may be there, or the
-/// one that was asked goes before it has answered (P3.6). Any other refusal is an answer.
+/// Retries a request through leader changes, as a client would (P3.6). Any other error is returned.
 pub(super) async fn answered<T>(
     mut ask: impl AsyncFnMut() -> Result<tonic::Response<T>, tonic::Status>,
 ) -> Result<T, tonic::Status> {

@@ -1,4 +1,5 @@
-//! Questions over all tasks, as a page or a person asks them.
+//! Tests of the overview routes: fire times, cron explanations, recent runs, troubles, errors and
+//! statistics.
 
 use dtask_proto::v1;
 use serde_json::{Value, json};
@@ -13,11 +14,11 @@ fn column(rows: &Value, name: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn what_runs_next_is_listed_over_all_tasks_on_their_own_clocks() {
+async fn fire_times_of_all_tasks_are_listed_in_their_own_time_zones() {
     let cluster = Nodes::start(1, None);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
-    // The spring of a year that is to come.
+    // The night before a future switch to daylight saving time.
     let night = 1_995_411_600_000_000; // 2033-03-26T01:00:00Z
     let cron = |expr: &str, zone: &str| v1::TaskSpec {
         cron_expr: expr.to_owned(),
@@ -54,7 +55,7 @@ async fn what_runs_next_is_listed_over_all_tasks_on_their_own_clocks() {
     assert_eq!((&fires[3], &said.body["partial"]), (&moved, &json!(false)));
     assert_eq!(column(fires, "mark"), ["null", "null", "null", "moved", "null", "null"]);
 
-    // The same in pages of two, and of one task.
+    // The same list in pages of two, and then for selected tasks.
     let (mut seen, mut token) = (Vec::new(), String::new());
     loop {
         let page =
@@ -93,7 +94,7 @@ async fn an_expression_is_explained_or_refused_by_the_name_of_its_field() {
 }
 
 #[tokio::test]
-async fn latest_runs_of_many_tasks_come_at_once_and_bad_ones_over_all() {
+async fn latest_and_unsuccessful_runs_are_listed() {
     let cluster = Nodes::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
@@ -116,7 +117,7 @@ async fn latest_runs_of_many_tasks_come_at_once_and_bad_ones_over_all() {
         runs.map(|run| (run["run"].as_u64().expect("a number"), status(run))).collect()
     };
     let two = |status: &str| vec![(2, status.to_owned()), (3, status.to_owned())];
-    // From memory and history, and again once what has ended has left memory.
+    // Read once at once, and again after the finished runs have left memory.
     for _ in 0..2 {
         let said = call(&cluster, 0, line, "", "").await;
         let runs = &said.body["runs"];
@@ -169,7 +170,7 @@ async fn troubles_name_the_tasks_and_what_to_do_on_every_node() {
 }
 
 #[tokio::test]
-async fn failures_are_told_by_their_error_and_counted_by_the_hour() {
+async fn failures_are_grouped_by_error_and_counted_by_hour() {
     let cluster = Nodes::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;

@@ -1,5 +1,4 @@
-//! Tasks that have ended and left memory: triggered, retried and deleted as history tells of them
-//! (P8.5).
+//! Tests of triggering, retrying and deleting tasks that have finished and left memory (P8.5).
 
 use dtask_client::api::Fault;
 use dtask_client::net::Channel;
@@ -11,7 +10,7 @@ use super::nodes::{Nodes, answered, submit, task};
 
 type Tasks = TaskServiceClient<Channel>;
 
-/// Until history has everything, so that what has ended is in memory no more.
+/// Waits until history has every change, so that finished tasks have left memory.
 pub(super) async fn stored(cluster: &Nodes) {
     cluster
         .until("history comes level", async || {
@@ -40,7 +39,7 @@ pub(super) fn reason(status: &tonic::Status) -> String {
 }
 
 #[tokio::test]
-async fn task_that_history_alone_has_is_retried_triggered_and_deleted() {
+async fn archived_task_is_retried_triggered_and_deleted() {
     let mut cluster = Nodes::start(1, None);
     let _worker = cluster.worker();
     let mut client = cluster.tasks(0).await;
@@ -57,7 +56,7 @@ async fn task_that_history_alone_has_is_retried_triggered_and_deleted() {
     assert_eq!((again.incarnation, again.runs_count), (first.incarnation, 2));
     let done = ended(&cluster, &mut client, "a").await;
     assert_eq!(done.status(), v1::TaskStatus::Succeeded);
-    // The same request once more: the same answer, no third run.
+    // A repeated request gets the same response, and starts no third run.
     let repeat = client.retry_task(retry("a", None, "r1")).await.expect("known").into_inner();
     assert_eq!(repeat.runs_count, 2);
     let reused = client.retry_task(retry("a", Some(1), "r1")).await.expect_err("another request");
@@ -78,7 +77,7 @@ async fn task_that_history_alone_has_is_retried_triggered_and_deleted() {
     let delete = v1::DeleteTaskRequest { id: "a".to_owned(), cancel: false };
     let was = client.delete_task(delete).await.expect("what has ended is removed").into_inner();
     assert_eq!((was.id.as_str(), was.runs_count), ("a", 3));
-    // Before history has heard of it, and afterwards.
+    // Check before and after history has stored the deletion.
     for _ in 0..2 {
         let trigger = v1::TriggerTaskRequest { id: "a".to_owned(), ..Default::default() };
         let gone = client.trigger_task(trigger).await.expect_err("it is deleted");
@@ -88,7 +87,7 @@ async fn task_that_history_alone_has_is_retried_triggered_and_deleted() {
     cluster.stop_all().await;
 }
 
-/// P8.3: what a request id stands for does not depend on what became of its task.
+/// P8.3: a request id keeps its meaning whatever happens to its task.
 #[tokio::test]
 async fn request_id_is_recognised_when_its_task_is_in_memory_no_more() {
     let cluster = Nodes::start(1, None);
@@ -132,7 +131,7 @@ async fn request_id_is_recognised_when_its_task_is_in_memory_no_more() {
 }
 
 #[tokio::test]
-async fn database_that_is_away_is_unavailable_and_never_not_found() {
+async fn unreadable_database_gives_unavailable_instead_of_not_found() {
     let mut cluster = Nodes::start(1, None);
     let _worker = cluster.worker();
     let mut client = cluster.tasks(0).await;
@@ -159,7 +158,7 @@ async fn database_that_is_away_is_unavailable_and_never_not_found() {
 }
 
 #[tokio::test]
-async fn follower_hands_a_retry_on_to_the_leader() {
+async fn follower_forwards_a_retry() {
     let cluster = Nodes::start(3, None);
     let _worker = cluster.worker();
     let leader = cluster.leader().await;

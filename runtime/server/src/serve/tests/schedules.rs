@@ -1,4 +1,4 @@
-//! What failed last night: schedules that fail, runs and executions over all tasks, newest first.
+//! Tests of schedules: finding failures, listing runs and executions, manual runs and backfills.
 
 use dtask_client::net::Channel;
 use dtask_proto::v1;
@@ -61,7 +61,7 @@ async fn schedule_that_fails_is_found_with_its_last_run() {
     let recurring = client.list_tasks(recurring).await.expect("a page").into_inner();
     assert_eq!(ids(&recurring.tasks), ["good", "bad"]);
 
-    // Over all tasks, within a span of time.
+    // Failed executions of all tasks, within a time range.
     let failed = |from, to| v1::ListExecutionsRequest {
         status: vec![v1::ExecutionStatus::Failed.into()],
         order_by: "id desc".to_owned(),
@@ -159,7 +159,7 @@ async fn running_attempt_says_since_when() {
 }
 
 #[tokio::test]
-async fn run_by_hand_waits_for_the_one_before_unless_it_may_run_beside_it() {
+async fn manual_run_waits_for_the_previous_one_unless_overlap_is_allowed() {
     let cluster = Nodes::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
@@ -190,12 +190,12 @@ async fn run_by_hand_waits_for_the_one_before_unless_it_may_run_beside_it() {
 }
 
 #[tokio::test]
-async fn fire_times_of_the_past_run_once_more() {
+async fn backfill_runs_past_fire_times() {
     let cluster = Nodes::start(1, None);
     let _worker = cluster.worker();
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
-    // Not the cluster's own time: before its first command that is 1970, and half a million hours.
+    // Do not use the cluster's time, which is 1970 before its first command.
     let now = dtask_client::api::when::now().as_micros();
     let starts_at = Some(now - 100 * HOUR * 1_000 - 1_000_000);
     submit(&mut client, v1::TaskSpec { every: Some(HOUR), starts_at, ..task("a", "noop") }).await;
@@ -233,7 +233,7 @@ async fn fire_times_of_the_past_run_once_more() {
 }
 
 #[tokio::test]
-async fn half_a_million_fire_times_of_the_past_are_refused() {
+async fn oversized_backfill_is_refused() {
     let cluster = Nodes::start(1, None);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -243,7 +243,7 @@ async fn half_a_million_fire_times_of_the_past_are_refused() {
     let refused = call(&cluster, 0, "POST /v1/tasks/a/backfill", "", all).await;
     let wrong = &refused.body["errors"][0];
     assert_eq!((refused.status, &wrong["field"]), (400, &json!("to")), "{}", refused.text);
-    // As far as it says one may go.
+    // The hint gives the latest valid end of the range.
     assert!(wrong["hint"].as_str().is_some_and(|hint| hint.contains("2020-01-07T22:40:00Z")));
     let some = r#"{"from":"2020-01-01T00:00:00Z","to":"2020-01-07T22:40:00Z","dry_run":true}"#;
     let told = call(&cluster, 0, "POST /v1/tasks/a/backfill", "", some).await;

@@ -1,4 +1,4 @@
-//! The JSON surface of a running node, spoken to by hand.
+//! Tests of the HTTP API of a running node, with a minimal HTTP client.
 
 use dtask_client::api::Fault;
 use dtask_proto::v1;
@@ -64,7 +64,7 @@ async fn tasks_over_http_are_created_repeated_and_refused() {
     let reuse = call(&cluster, 0, "POST /v1/tasks", key, r#"{"type":"other"}"#).await;
     assert_eq!((reuse.status, &reuse.body["reason"]), (422, &json!("IDEMPOTENCY_KEY_REUSED")));
 
-    // Sent again, and said so.
+    // A resend that is marked as one.
     let marked = format!("{key}Idempotency-Retry: true\r\n");
     let repeat = call(&cluster, 0, "POST /v1/tasks", &marked, r#"{"type":"noop"}"#).await;
     assert_eq!((repeat.status, &repeat.body["id"]), (200, &keyed.body["id"]), "{}", repeat.text);
@@ -76,7 +76,7 @@ async fn tasks_over_http_are_created_repeated_and_refused() {
     let own = call(&cluster, 0, "POST /v1/tasks", key, r#"{"type":"noop","id":"b"}"#).await;
     assert_eq!(own.status, 422, "the key stands for another task: {}", own.text);
 
-    // A repeat is answered as the first, with a key or without.
+    // A repeated cancel gets the same response, with or without a key.
     for head in ["", "Idempotency-Key: c1\r\n", "Idempotency-Key: c1\r\n"] {
         let gone = call(&cluster, 0, "POST /v1/tasks/a/cancel", head, "").await;
         let said = (gone.status, &gone.body["status"]);
@@ -100,7 +100,7 @@ async fn batch_under_a_key_is_repeated_and_another_under_it_is_refused_as_a_whol
     let again = call(&cluster, 0, "POST /v1/tasks/batch", key, batch).await;
     assert_eq!(ids(&again), ids(&made));
     assert_eq!(again.body["results"][0]["accepted"]["created"], json!(false), "{}", again.text);
-    // One task more than before: none of them is made.
+    // The same key with one more task creates none of them.
     let longer = batch.replacen("]}", r#",{"type":"noop","id":"more"}]}"#, 1);
     let other = call(&cluster, 0, "POST /v1/tasks/batch", key, &longer).await;
     assert_eq!((other.status, &other.body["reason"]), (422, &json!("IDEMPOTENCY_KEY_REUSED")));
@@ -112,14 +112,14 @@ async fn batch_under_a_key_is_repeated_and_another_under_it_is_refused_as_a_whol
 }
 
 #[tokio::test]
-async fn a_re_send_of_a_deleted_task_is_told_so_and_any_other_submit_makes_a_new_one() {
+async fn resend_of_a_deleted_task_gets_410_and_a_new_submit_creates_it() {
     let cluster = Nodes::start(1, None);
     cluster.leader().await;
     let task = json!({"id": "a", "type": "noop", "every": "1h"}).to_string();
     let key = "Idempotency-Key: k1\r\n";
     assert_eq!(call(&cluster, 0, "POST /v1/tasks", key, &task).await.status, 201);
     assert_eq!(call(&cluster, 0, "DELETE /v1/tasks/a", "", "").await.status, 200);
-    // Marked, or under the request id of the first sending.
+    // A resend is recognized by its retry header, or by the first request's key.
     for head in ["Idempotency-Retry: true\r\n", key] {
         let told = call(&cluster, 0, "POST /v1/tasks", head, &task).await;
         assert_eq!((told.status, &told.body["reason"]), (410, &json!("DELETED")), "{}", told.text);
@@ -142,9 +142,9 @@ async fn cancel_of_a_run_that_is_not_there_says_so() {
     cluster.stop_all().await;
 }
 
-/// One such task made every list an error, for everybody.
+/// A single task with such a time must not make every list fail.
 #[tokio::test]
-async fn time_outside_the_calendar_is_refused_and_a_stored_one_spoils_no_list() {
+async fn out_of_range_time_is_refused_and_a_stored_one_breaks_no_list() {
     let cluster = Nodes::start(1, None);
     cluster.leader().await;
     let mut client = cluster.tasks(0).await;
@@ -173,7 +173,7 @@ async fn time_outside_the_calendar_is_refused_and_a_stored_one_spoils_no_list() 
     cluster.stop_all().await;
 }
 
-/// `POST /v1/tasks/batch` submits many; a task may have the word for its id all the same.
+/// The route `POST /v1/tasks/batch` must not shadow a task with that id.
 #[tokio::test]
 async fn task_with_the_id_batch_is_a_task() {
     let cluster = Nodes::start(1, None);
@@ -191,7 +191,7 @@ async fn task_with_the_id_batch_is_a_task() {
     cluster.stop_all().await;
 }
 
-/// Whoever names a run means it: silence would read as "it did nothing".
+/// An empty result would suggest that the run exists and did nothing.
 #[tokio::test]
 async fn run_that_is_not_there_is_not_found_by_any_call() {
     let cluster = Nodes::start(1, None);
@@ -218,7 +218,7 @@ async fn run_that_is_not_there_is_not_found_by_any_call() {
 }
 
 #[tokio::test]
-async fn wrong_requests_over_http_are_told_what_is_wrong() {
+async fn invalid_requests_get_specific_errors() {
     let cluster = Nodes::start(1, None);
     cluster.leader().await;
     let is_open = async || {

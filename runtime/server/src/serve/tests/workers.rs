@@ -1,4 +1,4 @@
-//! Letting a worker go, and hearing how far its handlers are.
+//! Tests of draining a worker, and of progress reports.
 
 use dtask_proto::v1;
 
