@@ -1,13 +1,12 @@
-//! `HOST:PORT`, as every option has an address, and what somebody meant who wrote it otherwise.
+//! Validates `HOST:PORT` addresses, and suggests a correction for an invalid one.
 
-/// Whether a text is an address.
 pub fn is_one(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok()
     })
 }
 
-/// The address that a text was probably meant to be; `port` is where one without a port is expected.
+/// Returns the address that `text` was probably meant to be. `port` is the default port.
 pub fn meant_by(text: &str, port: u16) -> String {
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let bare = rest.split('/').next().unwrap_or_default().trim();
@@ -28,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_address_leads_to_one() {
+    fn invalid_address_gets_a_valid_suggestion() {
         for (text, meant) in [
             ("21100", "127.0.0.1:21100"),
             (":21100", "127.0.0.1:21100"),

@@ -1,5 +1,5 @@
-//! The admin socket in the directory of a closed node. Whoever can change that directory commands the cluster
-//! anyway, so he comes in there and shows nothing (P11.7).
+//! The Unix socket in the data directory of a secured node. It requires no credentials, because a
+//! user who can write to that directory already controls the cluster (P11.7).
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
@@ -9,10 +9,10 @@ use std::path::Path;
 
 use crate::platform::socket_path;
 
-/// Its name in a data directory.
+/// The socket's file name in the data directory.
 pub const NAME: &str = "admin.sock";
 
-/// Listens in a directory whose lock this process holds: so a socket that is there is a dead node's.
+/// Creates the socket. The caller holds the directory's lock, so an existing socket is stale.
 pub fn bind(data: &Path) -> io::Result<UnixListener> {
     let path = data.join(NAME);
     match fs::remove_file(&path) {
@@ -26,20 +26,20 @@ pub fn bind(data: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Whether whoever has connected is the node's user, or root. The file's mode may have been changed.
+/// Whether the peer is the node's user or root. The file's mode is not enough, as it can be
+/// changed.
 pub fn is_own(stream: &tokio::net::UnixStream) -> bool {
     stream
         .peer_cred()
         .is_ok_and(|peer| [0, rustix::process::geteuid().as_raw()].contains(&peer.uid()))
 }
 
-/// Connects to the node that listens there.
 pub async fn connect(path: &Path) -> io::Result<tokio::net::UnixStream> {
     let (short, _folder) = socket_path(path)?;
     tokio::net::UnixStream::connect(short).await
 }
 
-/// Whether this process comes in there, or will once the node is back.
+/// Whether this process can connect to the socket, or could once the node is running again.
 pub fn opens(path: &Path) -> bool {
     let tried = socket_path(path).and_then(|(short, _folder)| UnixStream::connect(short));
     tried.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)

@@ -1,6 +1,6 @@
-//! What went wrong, in the words of whoever noticed first.
+//! Finds the root cause of an error, for use in messages.
 
-/// The innermost cause: "connection refused" rather than "transport error".
+/// Returns the innermost source in lower case: "connection refused" instead of "transport error".
 pub fn cause(error: &dyn std::error::Error) -> String {
     let mut inner = error;
     while let Some(source) = inner.source() {

@@ -1,14 +1,16 @@
-//! Open files: how many this process may have. Many systems give 1,024 and let a process ask for
-//! more, since programs that use `select` know no higher numbers; this one does, its handlers may not.
+//! Raises the limit on open files for this process, and restores it for handlers.
+//!
+//! Many systems set a soft limit of 1,024 because `select` cannot handle higher descriptors. DTask
+//! does not use `select`, but a handler's program might.
 
 use std::sync::OnceLock;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// What this process was started with.
+/// The limit with which this process was started.
 static GIVEN: OnceLock<Rlimit> = OnceLock::new();
 
-/// Asks for as many as there may be, and tells how many that are.
+/// Raises the soft limit as far as possible, and returns it.
 pub fn raise() -> usize {
     let given = *GIVEN.get_or_init(|| getrlimit(Resource::Nofile));
     let most = match (given.maximum, crate::platform::OPEN_FILES_MAX) {
@@ -16,19 +18,19 @@ pub fn raise() -> usize {
         (maximum, _) => maximum,
     };
     let all = Rlimit { current: most, maximum: given.maximum };
-    // One that the system refuses leaves what was given.
+    // If the system refuses, the original limit stays in force.
     let limit = if setrlimit(Resource::Nofile, all).is_ok() { most } else { given.current };
     limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
 }
 
-/// How many this process was given, for programs that it starts; `None` when nothing was changed.
+/// Returns the original soft limit, or `None` if it was not raised.
 pub fn given() -> Option<u64> {
     GIVEN.get().and_then(|given| given.current)
 }
 
-/// Goes back to `soft` open files, before another program takes this process over.
+/// Sets the soft limit, just before this process executes a handler's program.
 pub fn lower(soft: u64) {
     let now = getrlimit(Resource::Nofile);
-    // It was allowed before; a refusal leaves the handler more than it was given.
+    // If this fails, the handler only gets a higher limit than the original one.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(soft), maximum: now.maximum });
 }

@@ -1,5 +1,5 @@
-//! When a process must end whose handlers are functions (P7.4): one that does not come to an await
-//! can be stopped in no other way. How it is ended is the business of whoever gives the alarm.
+//! Tracks the time at which a worker whose handlers are functions must kill its own process (P7.4).
+//! A function that never reaches an `.await` cannot be stopped in any other way.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,16 @@ use dtask_core::time::Instant;
 
 type Set = dyn FnMut(Option<Instant>) + Send + Sync;
 
-/// Stands at the end of the first lease of anything that may still run.
+/// Keeps a caller's timer set to the earliest lease expiry of any handler that may still be
+/// running.
 pub(super) struct Alarm {
     set: Box<Set>,
     at: Option<Instant>,
-    /// The machine's word, which leaves out whom it has killed.
+    /// The latest deadline from the state machine. It does not cover attempts that were already
+    /// killed.
     guard: Option<Instant>,
-    /// Those, until they have ended, each with the last word that covered it.
+    /// Attempts that were killed but are still running, each with the last deadline that covered
+    /// it.
     killed: BTreeMap<Token, Instant>,
 }
 
@@ -23,7 +26,7 @@ impl Alarm {
         Self { set, at: None, guard: None, killed: BTreeMap::new() }
     }
 
-    /// Upholds S11: it stands before the function that it covers begins.
+    /// Moves the deadline. The timer is set before a function that it covers starts (S11).
     pub(super) fn guard(&mut self, until: Instant) {
         self.guard = Some(until);
         self.adjust();
@@ -33,7 +36,7 @@ impl Alarm {
         self.killed.extend(self.guard.map(|until| (token, until)));
     }
 
-    /// A turn has ended, and these attempts have not.
+    /// Updates the timer at the end of an event-loop iteration.
     pub(super) fn turned<T>(&mut self, running: &BTreeMap<Token, T>) {
         self.killed.retain(|token, _| running.contains_key(token));
         self.guard.take_if(|_| running.is_empty());
@@ -55,15 +58,15 @@ mod tests {
     #[test]
     fn renewals_of_others_do_not_cover_a_function_that_outlives_its_kill() {
         let (tell, told) = std::sync::mpsc::channel();
-        let mut alarm = Alarm::new(Box::new(move |at| tell.send(at).expect("it is heard")));
+        let mut alarm = Alarm::new(Box::new(move |at| tell.send(at).expect("the test listens")));
         let [early, late] = [13, 16].map(Instant::from_micros);
         let mut running = BTreeMap::from([(Token(1), ()), (Token(2), ())]);
         alarm.guard(early);
         alarm.killed(Token(1));
         alarm.guard(late);
-        for stands in [Some(early), Some(late), None] {
+        for expected in [Some(early), Some(late), None] {
             alarm.turned(&running);
-            assert_eq!(told.try_iter().collect::<Vec<_>>(), [stands]);
+            assert_eq!(told.try_iter().collect::<Vec<_>>(), [expected]);
             running.pop_first();
         }
     }

@@ -1,4 +1,4 @@
-//! Handlers that are async functions of the worker's own process.
+//! Handlers that are async functions in the worker's own process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,67 +11,62 @@ use tokio_util::sync::CancellationToken;
 
 use super::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
 
-/// An attempt, as its function sees it.
+/// The argument of a function handler, through which it reads its attempt and reports on it.
 #[derive(Clone, Debug)]
 pub struct TaskHandle {
-    /// Task, run, attempt, step, payload, upstreams, saved data, and the fencing token.
     pub assignment: Arc<Assignment>,
     stop: CancellationToken,
     log: Log,
 }
 
 impl TaskHandle {
-    /// Resolves when the function shall come to an end (cancelled, timed out, lease lost, worker
-    /// draining). It has a few seconds; then it is dropped at its next await.
+    /// Resolves when the function must stop: on cancellation, timeout, lease loss or the end of a
+    /// drain. After a grace period, its future is dropped.
     pub async fn stopped(&mut self) {
         self.stop.cancelled().await;
     }
 
-    /// The same as a token, for other tasks and threads.
+    /// The signal of [`TaskHandle::stopped`] as a token, which other tasks and threads can hold.
     pub const fn cancellation(&self) -> &CancellationToken {
         &self.stop
     }
 
-    /// Writes to the attempt's log.
     pub async fn log(&self, text: impl Into<Bytes>) {
         self.log.write(text.into()).await;
     }
 
-    /// Tells how far the function has come, 0 to 100.
+    /// Reports progress, from 0 to 100.
     pub async fn progress(&self, percent: u32, note: &str) {
         self.log.progress(Progress::new(percent, note)).await;
     }
 
-    /// Leaves at most 16 KiB for the next attempt of the run, which finds them in its assignment.
+    /// Saves a checkpoint of at most 16 KiB, which the run's next attempt finds in its assignment.
     pub async fn save(&self, data: impl Into<Bytes>) {
         self.log.save(data.into()).await;
     }
 }
 
-/// Why a function failed.
+/// The error that a function handler returns.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct TaskError {
-    /// For people.
     pub message: String,
-    /// Another attempt may help.
     pub retryable: bool,
-    /// It is no failure: the function asks to be run again after so long.
+    /// If set, this is not a failure: the function asks to be run again after this delay.
     pub again_after: Option<Duration>,
 }
 
 impl TaskError {
-    /// A failure that another attempt may mend.
     pub fn retry(message: impl Into<String>) -> Self {
         Self { message: message.into(), retryable: true, again_after: None }
     }
 
-    /// A failure for good.
+    /// A failure that is not retried.
     pub fn fatal(message: impl Into<String>) -> Self {
         Self { message: message.into(), retryable: false, again_after: None }
     }
 
-    /// Not now: the run goes on after `wait`, and this costs it no attempt.
+    /// Requests another attempt after `wait`, without using up a retry.
     pub fn again_after(wait: Duration) -> Self {
         Self { again_after: Some(wait), ..Self::retry(ASKED_AGAIN) }
     }
@@ -119,7 +114,7 @@ struct FunctionControl {
 
 impl Control for FunctionControl {
     fn signal(&mut self, signal: Signal) {
-        // A kill may come without a warning, and what blocks hears the token alone.
+        // A kill may come without a preceding `Term`, and blocking code can see only the token.
         self.asks.cancel();
         if signal == Signal::Kill {
             self.task.abort();
@@ -128,7 +123,7 @@ impl Control for FunctionControl {
 }
 
 impl Drop for FunctionControl {
-    /// The attempt has ended, or the worker has.
+    /// Runs when the attempt has finished or the worker has stopped.
     fn drop(&mut self) {
         self.asks.cancel();
         self.task.abort();

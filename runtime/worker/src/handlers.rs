@@ -1,4 +1,4 @@
-//! Which types a worker runs, and how one attempt is begun, stopped and ended.
+//! The registry of a worker's handlers by task type.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,38 +15,32 @@ use super::builtin::BuiltinSettings;
 use super::function::{FunctionRunner, TaskError, TaskHandle};
 use crate::runner::{Begun, Events, Runner};
 
-/// Why a handler cannot be registered.
+/// The error of registering a handler.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandlerError {
-    /// Two handlers for one type.
     #[error("more than one handler is registered for task type {0:?}")]
     Twice(String),
-    /// Not `TYPE=COMMAND`.
     #[error("invalid handler {0:?}; use TYPE=COMMAND, such as resize=./resize.sh")]
     Malformed(String),
 }
 
-/// The types that a worker runs.
+/// The handlers of a worker by task type, and the settings that they share.
 #[derive(Default)]
 pub struct Handlers {
     runners: BTreeMap<Box<str>, Arc<dyn Runner>>,
-    /// Ends this process when a function outlives its lease.
+    /// Kills this process if a function outlives its lease.
     pub(super) alarm: Option<Alarm>,
-    /// How long handlers and their child processes have to exit.
     pub(super) grace: Grace,
     pub(super) builtin: BuiltinSettings,
 }
 
 impl Handlers {
-    /// No types yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Registers a runner of one's own.
-    ///
-    /// # Errors
-    /// When the type has one.
+    /// Registers a custom runner. Like every other registration, it fails if the type has a
+    /// handler.
     pub fn runner(
         mut self,
         kind: impl Into<Box<str>>,
@@ -60,13 +54,9 @@ impl Handlers {
         Ok(self)
     }
 
-    /// Registers an async function. It gets the attempt with its token and payload, and returns
-    /// the result. It is told when it shall stop ([`TaskHandle::stopped`]) and dropped at its
-    /// next await when it does not; code that never awaits cannot be stopped, so side effects
-    /// rely on the fencing token.
-    ///
-    /// # Errors
-    /// When the type has a handler.
+    /// Registers an async function. When it must stop, [`TaskHandle::stopped`] resolves, and later
+    /// its future is dropped. Code that never awaits cannot be stopped, so it should protect its
+    /// side effects with the fencing token.
     pub fn function<F, R>(
         self,
         kind: impl Into<Box<str>>,
@@ -79,8 +69,9 @@ impl Handlers {
         self.runner(kind, FunctionRunner::new(function))
     }
 
-    /// `set` is told the moment of the monotonic clock at which this process must be ended, since a
-    /// function would else outlive its lease; `None` while nothing runs.
+    /// Calls `set` whenever the time changes at which this process must be killed, because a
+    /// function would otherwise outlive its lease. The time is on the monotonic clock, or `None`
+    /// while nothing runs.
     pub fn alarm(self, set: impl FnMut(Option<Instant>) + Send + Sync + 'static) -> Self {
         Self { alarm: Some(Alarm::new(Box::new(set))), ..self }
     }
@@ -90,16 +81,11 @@ impl Handlers {
         Self { grace, ..self }
     }
 
-    /// Registers a type whose attempts succeed at once, without a task of their own (`dtask
-    /// bench`).
-    ///
-    /// # Errors
-    /// When the type has a handler.
+    /// Registers a type whose attempts succeed immediately, without a tokio task (`dtask bench`).
     pub fn noop(self, kind: impl Into<Box<str>>) -> Result<Self, HandlerError> {
         self.runner(kind, Noop)
     }
 
-    /// The registered types.
     pub fn kinds(&self) -> Vec<Box<str>> {
         self.runners.keys().cloned().collect()
     }

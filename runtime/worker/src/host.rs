@@ -1,4 +1,5 @@
-//! The host of the Worker machine: feeds what has arrived, ends the turn, performs effects.
+//! The worker's event loop. Each iteration (turn) feeds the inputs that have arrived to the
+//! `Worker` state machine, and performs its effects.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -24,13 +25,15 @@ use super::search::Search;
 use super::session::Session;
 use super::{Drained, WorkConfig, WorkError};
 
-/// Inputs on their way to the machine. Full slows handlers that write and the reading of frames,
-/// never the machine.
+/// The capacity of the input queue. A full queue slows handlers' output and the reading of frames,
+/// but never the state machine.
 const INBOX_MAX: usize = 1_024;
-/// Inputs of one turn: a turn stays short, and frames of many attempts leave together.
+/// The maximum number of inputs per turn, which keeps turns short but still batches many attempts
+/// into one frame.
 const TURN_INPUTS_MAX: usize = 1_024;
 
-/// Works until `shutdown` resolves and the drain is over; an heir until it has been heard.
+/// Runs until `shutdown` resolves and the drain has finished. With `heir`, it only reports the
+/// death of a worker, and returns once a leader has the report.
 pub(super) async fn run(
     config: WorkConfig,
     heir: bool,
@@ -67,7 +70,8 @@ pub(super) async fn run(
                 host.driver.feed(host.clock.now(), Input::Drain { within });
             }
             input = inbox.recv() => {
-                // One yield lets everything that is ready arrive, so that it shares the turn.
+                // Yielding once lets other ready tasks send their inputs, so that they join this
+                // turn.
                 tokio::task::yield_now().await;
                 let now = host.clock.now();
                 host.take(now, input);
@@ -81,14 +85,15 @@ pub(super) async fn run(
     }
 }
 
-/// The machine and what its effects need.
+/// The state machine, and the resources that its effects act on.
 struct Host {
     client: ClientConfig,
     clock: SystemClock,
     driver: Driver<Worker>,
     drain_timeout: std::time::Duration,
     handlers: Handlers,
-    /// Running attempts; each ends with its `Ended`. Dropped, it kills them.
+    /// The running attempts, each removed by its `Input::Ended`. Dropping an entry kills the
+    /// attempt.
     running: BTreeMap<Token, Box<dyn Control>>,
     session: Option<Session>,
     search: Search,
@@ -134,8 +139,8 @@ impl Host {
         self.perform(now);
     }
 
-    /// Performs effects until there are none: an attempt that ends where it begins is fed back at
-    /// once, so that its report leaves in the same turn.
+    /// Performs effects until there are none. An attempt that finishes as it starts is fed back
+    /// immediately, so that its report is sent in the same turn.
     fn perform(&mut self, now: Now) {
         loop {
             let effects: Vec<Effect> = self.driver.effects().collect();
@@ -257,8 +262,8 @@ fn log_problem(problem: &AttemptProblem) {
             "attempt failed"
         }
     };
-    // A program that embeds the worker may have installed no subscriber. It must still hear of failures.
-    // The simulator has none either, and fails attempts on purpose.
+    // A program that embeds the worker may have no subscriber, but must still see failures. The
+    // simulator has none either, but fails attempts on purpose.
     if !cfg!(madsim) && tracing::dispatcher::get_default(tracing::Dispatch::is::<NoSubscriber>) {
         let (task, kind, run, number) =
             (&attempt.task_id, &attempt.kind, attempt.run, attempt.number);

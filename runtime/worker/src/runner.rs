@@ -1,4 +1,5 @@
-//! What runs an attempt, and what both sides tell each other meanwhile.
+//! The interface between the worker's event loop and a handler: starting an attempt, signalling it
+//! and receiving its events.
 
 use bytes::Bytes;
 use dtask_core::frame::{Assignment, Pipe, Progress};
@@ -6,45 +7,45 @@ use dtask_core::id::Token;
 use dtask_core::worker::{Ending, Input, Signal};
 use tokio::sync::mpsc;
 
-/// What an attempt says that its handler has handed back.
+/// The error text of an attempt whose handler has requested a later one.
 pub(super) const ASKED_AGAIN: &str = "the handler asked to be run again later";
 
-/// Runs attempts of one type.
+/// Starts the attempts of one task type.
 pub trait Runner: Send + Sync + 'static {
-    /// Begins an attempt. One that ends at once says so; any other tells `events` of its end and
-    /// listens to the control that it returns.
+    /// Starts an attempt. Unless it finishes immediately, it must report its end to `events` and
+    /// obey the returned control.
     fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun;
 }
 
-/// What became of a begun attempt.
+/// The result of [`Runner::begin`].
 pub enum Begun {
-    /// It has ended; `events` was dropped unused.
+    /// The attempt finished immediately, and did not use `events`.
     Ended(Ending),
-    /// It runs.
     Running(Box<dyn Control>),
 }
 
-/// Stops a running attempt.
+/// The event loop's handle to a running attempt.
 pub trait Control: Send + 'static {
-    /// Asks it to end, or ends it.
+    /// Asks the attempt to stop, or kills it.
     fn signal(&mut self, signal: Signal);
 
-    /// It may write until its writes weigh this much ([`dtask_core::worker::weight`]). Who does not
-    /// listen loses what an attached reader does not take in time.
+    /// Lets the attempt write output up to this total size, as [`dtask_core::worker::weight`]
+    /// measures it. An attempt that ignores the limit loses the output that an attached reader does
+    /// not take in time.
     fn allow(&mut self, weight: u64) {
         let _ = weight;
     }
 }
 
-/// Where an attempt tells what happens to it. Dropped without [`Events::ended`] it reports a
-/// failure, so that no attempt is forgotten when its handler panics.
+/// Reports the start and end of an attempt. If it is dropped without [`Events::ended`], it reports
+/// a failure, so that an attempt is not forgotten when its handler panics.
 #[derive(Debug)]
 pub struct Events {
     log: Log,
     told: bool,
 }
 
-/// Where an attempt's live output, progress and saved data go. What comes after its end is dropped.
+/// Reports an attempt's live output, progress and checkpoints. Anything after its end is dropped.
 #[derive(Clone, Debug)]
 pub struct Log {
     token: Token,
@@ -52,26 +53,25 @@ pub struct Log {
 }
 
 impl Log {
-    /// Appends to the attempt's log. Waits while the worker is behind, which slows a handler that
-    /// writes faster than anyone can read.
+    /// Appends to the attempt's log. It waits while the event loop is behind, which slows a handler
+    /// that writes too fast.
     pub async fn write(&self, data: Bytes) {
         self.write_to(Pipe::Stderr, data).await;
     }
 
-    /// Tells how far the handler has come.
     pub async fn progress(&self, progress: Progress) {
         let _ = self.inbox.send(Input::Progress { token: self.token, progress }).await;
     }
 
-    /// Leaves something for the next attempt of the run.
+    /// Saves a checkpoint for the next attempt of the run.
     pub async fn save(&self, data: Bytes) {
         let _ = self.inbox.send(Input::Saved { token: self.token, data }).await;
     }
 
-    /// Appends to the log of a process whose stdout is part of it.
+    /// Like [`Log::write`], for output from a particular pipe.
     pub(super) async fn write_to(&self, pipe: Pipe, data: Bytes) {
         if !data.is_empty() {
-            // An error means that the worker's life is over: nobody is left to tell.
+            // An error means that the worker has stopped.
             let _ = self.inbox.send(Input::Output { token: self.token, pipe, data }).await;
         }
     }
@@ -82,29 +82,29 @@ impl Events {
         Self { log: Log { token, inbox }, told: false }
     }
 
-    /// The attempt ends within `begin`: nothing is told.
+    /// Discards this value without a report, for an attempt that finishes within [`Runner::begin`].
     pub fn unused(mut self) {
         self.told = true;
     }
 
-    /// What the handler writes waits for a reader. Comes first.
+    /// Reports that a client reads the output live, so none may be dropped. Call it before
+    /// `started`.
     pub async fn attached(&self) {
         let _ = self.log.inbox.send(Input::Attached { token: self.log.token }).await;
     }
 
-    /// The handler has started.
     pub async fn started(&self) {
         let _ = self.log.inbox.send(Input::Started { token: self.log.token }).await;
     }
 
-    /// Where the live output goes.
     pub const fn log(&self) -> &Log {
         &self.log
     }
 
-    /// The handler has ended and nothing of it is left.
+    /// Reports the result. The handler and all of its processes must have stopped.
     pub async fn ended(mut self, ending: Ending) {
-        // Told only after the wait: a task that is aborted in it must still report.
+        // `has_reported` is set after the wait, so that a task that is aborted during it still reports a
+        // failure.
         if let Ok(permit) = self.log.inbox.reserve().await {
             permit.send(Input::Ended { token: self.log.token, ending });
         }

@@ -1,6 +1,4 @@
-//! A worker that finds no leader says so: which servers it asked, and what it found there.
-//!
-//! Sessions write down how they went; the host looks once a second.
+//! Logs a warning while the worker cannot find a leader, with the last result from each server.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,17 +8,17 @@ use std::time::Duration;
 use dtask_core::worker::Note;
 use tokio::time::Instant;
 
-/// How long a search may take before it is worth a line: an election is shorter.
+/// The delay before the first warning, which is longer than an election.
 const SAY_AFTER: Duration = Duration::from_secs(2);
-/// How often the line is repeated.
+/// The interval between further warnings.
 const SAY_EVERY: Duration = Duration::from_secs(300);
 
-/// What was found at each server since the worker last had a session.
+/// The last result of connecting to each server since the worker lost its session. Sessions write
+/// it, and the event loop reads it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Findings(Arc<Mutex<BTreeMap<Box<str>, String>>>);
 
 impl Findings {
-    /// The newest word about a server.
     pub(super) fn note(&self, server: &str, what: impl Into<String>) {
         let mut found = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         found.insert(server.into(), what.into());
@@ -41,11 +39,11 @@ impl Findings {
     }
 }
 
-/// The search for a leader.
+/// Tracks how long the worker has been without a leader.
 #[derive(Debug)]
 pub(super) struct Search {
     pub(super) findings: Findings,
-    /// Since when there is no session; `None` while one stands.
+    /// When the worker started or lost its last session. `None` while it has a session.
     since: Option<Instant>,
     said: Option<Instant>,
 }
@@ -55,7 +53,6 @@ impl Search {
         Self { findings: Findings::default(), since: Some(Instant::now()), said: None }
     }
 
-    /// Follows what the worker says of its sessions.
     pub(super) fn follow(&mut self, note: &Note) {
         match note {
             Note::Joined { .. } => (self.since, self.said) = (None, None),
@@ -71,7 +68,8 @@ impl Search {
         }
     }
 
-    /// Says what was found when the search has taken long; when to look again.
+    /// Logs the warning if it is due. Returns the time until the next one, or `None` during a
+    /// session.
     pub(super) fn look(&mut self) -> Option<Duration> {
         let now = Instant::now();
         let due = self.said.map_or(self.since? + SAY_AFTER, |said| said + SAY_EVERY);

@@ -1,4 +1,4 @@
-//! One connection to a server: frames out, frames in, and word of its end.
+//! The worker's connection to one node, which carries frames in both directions.
 
 mod outgoing;
 
@@ -17,7 +17,7 @@ use tracing::debug;
 use self::outgoing::Outgoing;
 use super::search::Findings;
 
-/// A connection. Dropped, it is closed.
+/// A connection and the task that drives it. Dropping it closes the connection.
 #[derive(Debug)]
 pub(super) struct Session {
     connection: ConnectionId,
@@ -26,7 +26,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Begins to connect; `inbox` hears `Connected`, frames, and at last `Disconnected`.
+    /// Starts connecting. `inbox` receives `Connected`, then the frames, and finally
+    /// `Disconnected`.
     pub(super) fn open(
         connection: ConnectionId,
         client: ClientConfig,
@@ -53,12 +54,12 @@ impl Session {
         Self { connection, outgoing, task }
     }
 
-    /// Which connection this is.
     pub(super) const fn connection(&self) -> ConnectionId {
         self.connection
     }
 
-    /// Queues a frame; false when the connection is stuck.
+    /// Queues a frame. Returns false if the queue is full, which means that the connection is
+    /// stuck.
     pub(super) fn send(&self, session: Option<SessionId>, frame: WorkerFrame) -> bool {
         self.outgoing.push(session, frame)
     }
@@ -98,7 +99,8 @@ async fn converse(
     let mut client = WorkerServiceClient::new(channel)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
-    // Before the call: a server may send its headers only once it has read the Hello.
+    // This precedes the call, because a server may send its headers only after it has read the
+    // Hello.
     let _ = inbox.send(Input::Connected { connection }).await;
     let outgoing = futures_util::stream::poll_fn(move |context| {
         let next = queue.poll_next(context);

@@ -70,7 +70,7 @@ async fn tell(told: Told, context: Context) -> Result<(), Failure> {
     Err(Failure::again_after(Duration::from_millis(told.again_ms)))
 }
 
-// One thread, so that `block` blocks the one that speaks to the leader.
+// A single thread, so that the `block` handler also blocks the connection to the leader.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), dtask::Error> {
     Worker::new()

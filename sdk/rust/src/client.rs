@@ -20,7 +20,8 @@ use dtask_server::serve::skipping::Calendar;
 use tonic::{Response, Status};
 
 pub use self::list::Filter;
-pub use self::submit::{Accepted, Submitted};
+pub use self::submit::Submitted;
+use crate::accepted::Accepted;
 use crate::error::Error;
 use crate::middleware::submit::Layer;
 use crate::middleware::{NextSubmit, Submission};

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::task::read;
+use crate::json::read;
 use crate::time::system_time;
 use crate::{CancellationToken, Failure};
 

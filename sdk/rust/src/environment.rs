@@ -1,4 +1,4 @@
-//! The variables that `dtask` itself reads.
+//! Reads the environment variables that the SDK shares with the `dtask` binary.
 
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use dtask_proto::v1;
 use serde::de::DeserializeOwned;
 
 use crate::time::{from_micros, from_millis};
-use crate::{Error, task};
+use crate::{Error, json};
 
 /// The status of a task, a run or a workflow step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -139,7 +139,7 @@ impl TaskInfo {
             let hint = format!("read task {} with `Client::get`", self.id);
             Error::refused(Fault::invalid("payload", "is not included in lists", hint))
         })?;
-        task::parse(payload, format_args!("the payload of task {}", self.id))
+        json::parse(payload, format_args!("the payload of task {}", self.id))
     }
 
     pub(crate) fn without_payload(task: v1::Task) -> Self {

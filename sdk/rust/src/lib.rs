@@ -3,6 +3,7 @@
 #![doc = include_str!("../README.md")]
 #![warn(missing_docs)]
 
+mod accepted;
 mod call;
 mod client;
 mod context;
@@ -10,6 +11,7 @@ mod environment;
 mod error;
 mod info;
 mod items;
+mod json;
 pub mod middleware;
 mod new_task;
 pub mod options;
@@ -26,8 +28,9 @@ mod time;
 mod worker;
 mod workflow;
 
+pub use accepted::Accepted;
 pub use call::Call;
-pub use client::{Accepted, Client, ClientBuilder, Filter, Submitted};
+pub use client::{Client, ClientBuilder, Filter, Submitted};
 pub use context::Context;
 pub use error::{Error, ErrorKind, Failure, InvalidField};
 pub use info::{PauseInfo, RunInfo, Status, StepInfo, TaskInfo, WaitInfo};

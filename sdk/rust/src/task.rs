@@ -1,12 +1,12 @@
-//! Task types, and the JSON encoding of their payloads and results.
+//! Typed task definitions, which clients and workers share.
 
 use std::marker::PhantomData;
 
 use bytes::Bytes;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
-use crate::{Call, Error};
+use crate::Call;
+use crate::json::write;
 
 /// A task type with the payload type `P` and the result type `R`, both encoded as JSON.
 ///
@@ -29,29 +29,8 @@ impl<P, R> Task<P, R> {
     where
         P: Serialize,
     {
-        // `()` is no payload: some types must have none.
+        // `()` becomes an empty payload, which some task types require.
         let payload = write(&payload).map(|json| if json == "null" { Bytes::new() } else { json });
         Call::new(payload, None).option("type", self.name)
     }
-}
-
-/// Serializes a payload.
-pub(crate) fn write(payload: &impl Serialize) -> Result<Bytes, Error> {
-    serde_json::to_vec(payload).map(Bytes::from).map_err(|error| {
-        Error::new("JSON_INVALID", format!("cannot serialize the payload: {error}"))
-    })
-}
-
-/// Reads a payload, a result or saved data; nothing counts as `null`.
-pub(crate) fn read<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
-    serde_json::from_slice(if json.is_empty() { b"null" } else { json })
-}
-
-/// Like [`read`], with an error that names the value as `what`.
-pub(crate) fn parse<T: DeserializeOwned>(
-    json: &[u8],
-    what: std::fmt::Arguments<'_>,
-) -> Result<T, Error> {
-    read(json)
-        .map_err(|error| Error::new("JSON_INVALID", format!("cannot deserialize {what}: {error}")))
 }

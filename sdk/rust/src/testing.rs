@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use crate::time::system_time;
 use crate::{Client, Error, Worker};
 
-/// How often a new scheduler is asked whether its worker has come.
+/// How often a new scheduler is polled until its worker has connected.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// An in-process scheduler node and worker for tests. Dropping it stops both and deletes their
@@ -35,7 +35,7 @@ pub struct Scheduler {
     node: TempNode,
 }
 
-/// The node and its directory, which outlives it.
+/// A node and its temporary directory. Dropping it stops the node and then removes the directory.
 #[derive(Debug)]
 pub(crate) struct TempNode {
     pub(crate) running: Option<Running>,

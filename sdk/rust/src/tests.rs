@@ -20,8 +20,7 @@ const NEW_YEAR: &str = "2026-01-01T00:00:00Z";
 const HOUR: Duration = Duration::from_secs(3_600);
 
 #[tokio::test]
-async fn a_schedule_follows_its_zone_into_summer_time_and_is_changed_by_saying_it_again()
--> Result<(), Error> {
+async fn schedule_follows_daylight_saving_time_and_can_be_redeclared() -> Result<(), Error> {
     let (kit, ran) = start("2026-03-28T00:00:00Z").await?;
     let begin = kit.now();
     for payload in [2, 2, 4] {
@@ -36,7 +35,7 @@ async fn a_schedule_follows_its_zone_into_summer_time_and_is_changed_by_saying_i
 }
 
 #[tokio::test]
-async fn delays_and_retries_come_when_their_time_does() -> Result<(), Error> {
+async fn delays_and_retries_wait_for_the_clock() -> Result<(), Error> {
     let (kit, ran) = start("2040-01-01T00:00:00Z").await?;
     let call = HALVE.with(3).delay(2 * HOUR).retries(1).option("backoff", "fixed");
     let call = call.option("backoff_base", "2h").option("backoff_max", "2h");
@@ -51,7 +50,7 @@ async fn delays_and_retries_come_when_their_time_does() -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn an_id_runs_once_and_refusals_have_reasons() -> Result<(), Error> {
+async fn repeated_id_runs_once_and_errors_have_reasons() -> Result<(), Error> {
     let (kit, ran) = start(NEW_YEAR).await?;
     for _ in 0..2 {
         let client = kit.client().clone();
@@ -71,7 +70,7 @@ async fn an_id_runs_once_and_refusals_have_reasons() -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn a_panic_and_a_payload_of_another_type_fail_their_tasks_alone() -> Result<(), Error> {
+async fn panic_and_invalid_payload_fail_only_their_own_tasks() -> Result<(), Error> {
     let (kit, _ran) = start(NEW_YEAR).await?;
     for (call, part) in [
         (HALVE.with(0).retries(0), "panicked: nothing to halve"),
@@ -84,7 +83,7 @@ async fn a_panic_and_a_payload_of_another_type_fail_their_tasks_alone() -> Resul
 }
 
 #[tokio::test]
-async fn a_function_knows_its_deadline_and_cleans_up_when_it_is_cancelled() -> Result<(), Error> {
+async fn handler_knows_its_deadline_and_cleans_up_when_cancelled() -> Result<(), Error> {
     const STAY: Task<()> = Task::new("stay");
     let (tell, mut begun) = tokio::sync::mpsc::unbounded_channel();
     let worker = Worker::new().handle(STAY, move |(), context| {
@@ -159,11 +158,11 @@ async fn retry_repeats_a_run_with_its_payload_or_another() -> Result<(), Error> 
 }
 
 #[test]
-fn the_first_program_of_the_readme_is_the_one_that_is_run() {
+fn readme_quickstart_matches_the_example() {
     assert!(include_str!("../README.md").contains(include_str!("../examples/shop.rs")));
 }
 
-/// A scheduler whose worker halves even numbers, and the attempts that it has begun.
+/// Starts a scheduler whose worker halves even numbers. The receiver gets each attempt's context.
 async fn start(moment: &str) -> Result<(Scheduler, mpsc::Receiver<Context>), Error> {
     let (tell, ran) = mpsc::channel();
     let worker = Worker::new().handle(HALVE, move |number, context| {

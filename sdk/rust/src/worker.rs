@@ -17,9 +17,9 @@ use crate::middleware::{NextAttempt, Output};
 use crate::target::Target;
 use crate::{Context, Error, Failure, Task, environment};
 
-/// As `dtask work`.
+/// The default number of slots, as for `dtask work`.
 const SLOTS: u32 = 16;
-/// As `dtask work`.
+/// The default drain timeout, as for `dtask work`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A worker, which receives tasks from the cluster and runs their handlers.
@@ -36,7 +36,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Worker {
     handlers: Vec<(&'static str, Handler)>,
     middleware: Vec<Layer>,
-    /// Each attempt holds it too: one that blocks outlives a worker that is dropped.
+    /// Each attempt also holds the timer, because a blocking attempt can outlive a dropped worker.
     kill_timer: Arc<OnceLock<Arc<KillTimer>>>,
     target: Target,
     slots: Option<u32>,
@@ -199,7 +199,8 @@ impl Worker {
         }
     }
 
-    /// As it was told, without the environment.
+    /// Builds the worker's configuration from the settings made in code, without reading the
+    /// environment.
     pub(crate) fn config(
         self,
         name: String,

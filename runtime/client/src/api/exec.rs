@@ -1,4 +1,4 @@
-//! The payload of an `exec` task: checked where it is submitted, read where it runs.
+//! The payload of an `exec` task. Nodes validate it on submit, and workers parse it to run it.
 
 use std::collections::BTreeMap;
 
@@ -6,39 +6,34 @@ use dtask_core::limits::SECRETS_MAX;
 use dtask_core::spec::secret::{NAME_RULE, is_valid_name};
 use serde::Deserialize;
 
-/// The type of tasks that are command lines.
+/// The task type that runs a command line.
 pub const EXEC: &str = "exec";
-/// How a payload is written.
+/// An example payload for error messages.
 pub const EXAMPLE: &str = r#"{"argv":["sh","-c","…"],"env":{…},"cwd":"…","stdin":"…"}"#;
 
-/// A command line, ready to be started.
+/// The validated payload of an `exec` task.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Payload {
-    /// The program and its arguments; the program has a name.
+    /// The program, which is not empty, and its arguments.
     pub argv: Vec<String>,
-    /// Variables beside those that every handler gets.
+    /// Environment variables in addition to those that every command gets.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
     /// Variables whose values are secrets, each with the name of its secret.
     #[serde(default)]
     pub secret_env: BTreeMap<String, String>,
-    /// Where it runs.
     #[serde(default)]
     pub cwd: Option<String>,
-    /// What it reads.
     #[serde(default)]
     pub stdin: Option<String>,
-    /// Someone reads the output as it comes: nothing of it is dropped, and the command waits when
-    /// its reader does (`dtask run`).
+    /// A client reads the output live (`dtask run`). No output is dropped, so a slow reader slows
+    /// the command.
     #[serde(default)]
     pub attached: bool,
 }
 
-/// Reads a payload.
-///
-/// # Errors
-/// What no process could be started with, without the [`EXAMPLE`].
+/// Parses and validates a payload. The error message does not include [`EXAMPLE`].
 pub fn parse(payload: &[u8]) -> Result<Payload, String> {
     if payload.is_empty() {
         return Err("the payload is empty".to_owned());
@@ -77,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_payload_is_read() {
+    fn complete_payload_is_parsed() {
         let text = r#"{"argv":["a","b"],"env":{"K":"v"},"cwd":"/tmp","stdin":"in"}"#;
         let payload = parse(text.as_bytes()).expect("it is well formed");
         assert_eq!(payload.argv, ["a", "b"]);
@@ -86,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_payload_is_told_what_is_wrong() {
+    fn error_names_the_problem_of_a_malformed_payload() {
         for (text, part) in [
             ("", "empty"),
             ("[]", "malformed"),

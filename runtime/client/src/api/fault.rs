@@ -1,5 +1,4 @@
-//! The one place where a refusal becomes an answer: the wire's `Error`, gRPC's status with its
-//! details, and HTTP's status number.
+//! The API's error type, and its conversions to a gRPC status and an HTTP status code.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +10,15 @@ use tonic::{Code, Status};
 
 use super::Reason;
 
-/// When to try again while nobody leads: an election's length.
+/// The retry delay while there is no leader, which is about the length of an election.
 pub const ELECTION_RETRY_MS: i64 = 500;
 
-/// A refused call: the wire's own error, which every surface renders.
+/// An error that a node returns for a request. gRPC, HTTP, the CLI and the SDK all render this
+/// type.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault(pub v1::Error);
 
 impl Fault {
-    /// A refusal with a reason of the closed list in docs/reference/errors.md.
     pub fn new(code: Code, reason: Reason, detail: impl Into<String>) -> Self {
         Self(v1::Error {
             code: code_name(code).to_owned(),
@@ -30,14 +29,14 @@ impl Fault {
         })
     }
 
-    /// The same, with a hint when to try again.
+    /// Adds the delay after which the client should retry.
     #[must_use]
     pub fn retry_after_ms(mut self, millis: i64) -> Self {
         self.0.retry_after = Some(millis);
         self
     }
 
-    /// A wrong field of the request.
+    /// An error for one invalid field of the request.
     pub fn invalid(field: &str, detail: impl Into<String>, hint: impl Into<String>) -> Self {
         let detail = detail.into();
         let mut fault =
@@ -47,53 +46,54 @@ impl Fault {
         fault
     }
 
-    /// Nothing is known by this id.
     pub fn not_found(what: &str, id: &str) -> Self {
         let id = &id[..id.floor_char_boundary(1_000)];
         Self::new(Code::NotFound, Reason::NotFound, format!("{what} {id:?} not found"))
     }
 
-    /// Nobody leads; nothing was done.
+    /// The cluster has no leader, and the request had no effect.
     pub fn no_leader() -> Self {
         Self::new(Code::Unavailable, Reason::NoLeader, "the cluster has no leader")
             .retry_after_ms(ELECTION_RETRY_MS)
     }
 
-    /// The leader was lost on the way.
+    /// The leader was lost while the request was in flight.
     pub fn outcome_unknown() -> Self {
         let detail = "the leader became unavailable before it responded, so the request may or may \
                       not have been applied; retry with the same id to find out";
         Self::new(Code::Unknown, Reason::OutcomeUnknown, detail).retry_after_ms(ELECTION_RETRY_MS)
     }
 
-    /// A re-send whose id may have been forgotten: final, so there is no time to retry after.
+    /// The id of a resent request may have left the deduplication window. This error is final, so
+    /// it has no retry delay.
     pub fn forgotten() -> Self {
         let detail = "this id may have been evicted early from the deduplication window, so the \
                       task may already have run; it was not submitted again";
         Self::new(Code::Unknown, Reason::OutcomeUnknown, detail)
     }
 
-    /// The history database is away (P8.6: never "not found").
+    /// The history database cannot be read. That must never be reported as "not found" (P8.6).
     pub fn history_unavailable() -> Self {
         let detail = "the history database is unavailable, and the task is not in memory";
         Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
     }
 
-    /// `--history none`: there is no database that could be asked.
+    /// The request needs a history database, and the cluster runs with `--history none`.
     pub fn no_history() -> Self {
         let detail = "this request needs a history database, but the cluster runs with --history \
                       none; you can still list the executions of a single task";
         Self::new(Code::Unimplemented, Reason::HistoryUnavailable, detail)
     }
 
-    /// The history database is not this cluster's: as good as away (P9.2).
+    /// The history database belongs to another cluster, which counts as unavailable (P9.2).
     pub fn history_foreign(found: ClusterId) -> Self {
         let detail =
             format!("the history database belongs to a different cluster ({:016x})", found.0);
         Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
     }
 
-    /// The history database is this cluster's, and not the one that is written: as good as away.
+    /// This node's history database is not the one that the leader writes, which counts as
+    /// unavailable.
     pub fn history_elsewhere() -> Self {
         let detail = "the task is not in memory, and this node's history database is not the one \
                       that the cluster writes to; if this persists, restart the node with the same \
@@ -101,19 +101,19 @@ impl Fault {
         Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
     }
 
-    /// The node is going down; nothing was done.
+    /// The node is shutting down, and the request had no effect.
     pub fn stopping() -> Self {
         Self::new(Code::Unavailable, Reason::Unavailable, "the node is shutting down")
             .retry_after_ms(ELECTION_RETRY_MS)
     }
 
-    /// Others were in the way all the time; nothing was done.
+    /// The request kept conflicting with other work, and had no effect.
     pub fn busy(why: &str) -> Self {
         let detail = format!("{why}; try again");
         Self::new(Code::Unavailable, Reason::Unavailable, detail).retry_after_ms(100)
     }
 
-    /// The node answered something that the question does not have: a fault of ours.
+    /// A bug in DTask, such as a reply of the wrong kind for its request.
     pub fn internal(detail: impl Into<String>) -> Self {
         Self::new(Code::Internal, Reason::Internal, detail)
     }
@@ -124,22 +124,19 @@ impl Fault {
         self.0.detail.trim_end_matches("; nothing was done")
     }
 
-    /// Why; `None` for a reason of a newer node.
+    /// Returns the reason, or `None` if it comes from a newer node and is unknown here.
     pub fn reason(&self) -> Option<Reason> {
         Reason::of(&self.0.reason)
     }
 
-    /// Whether it is for this reason.
     pub fn is(&self, reason: Reason) -> bool {
         self.0.reason == reason.word()
     }
 
-    /// gRPC's code.
     pub fn code(&self) -> Code {
         code_of(&self.0.code)
     }
 
-    /// HTTP's number.
     pub fn http_status(&self) -> u16 {
         match (self.code(), self.reason()) {
             (_, Some(Reason::PayloadTooLarge | Reason::BatchTooLarge)) => 413,
@@ -163,7 +160,8 @@ impl Fault {
         }
     }
 
-    /// As gRPC carries it: in headers. Large ones end a connection, which callers of a follower share.
+    /// Shortens the texts to fit into gRPC headers. Oversized headers would close the connection,
+    /// which all clients of a follower share.
     #[must_use]
     pub fn brief(mut self) -> Self {
         let cut = |text: &mut String, most: usize| {
@@ -182,8 +180,8 @@ impl Fault {
         self
     }
 
-    /// gRPC's status with `ErrorInfo`, `BadRequest`, `RetryInfo`, and our own `Error` for clients
-    /// that know it.
+    /// Converts to a gRPC status with the details `ErrorInfo`, `BadRequest`, `RetryInfo` and
+    /// DTask's own `Error`.
     pub fn into_status(self) -> Status {
         let code = self.code();
         let error = self.brief().0;
@@ -210,8 +208,8 @@ impl Fault {
         Status::with_details(code, message, Bytes::from(rich.encode_to_vec()))
     }
 
-    /// What another node refused. `None` when the status was not made by [`Fault::into_status`]:
-    /// then the transport failed, not the node.
+    /// Reverses [`Fault::into_status`]. Returns `None` for any other status, which means that the
+    /// transport failed.
     pub fn from_status(status: &Status) -> Option<Self> {
         let rich = RpcStatus::decode(status.details()).ok()?;
         let own = rich.details.iter().find(|any| any.type_url.ends_with("/dtask.v1.Error"))?;
@@ -231,7 +229,7 @@ impl From<Fault> for Status {
     }
 }
 
-/// gRPC's codes by their names on the wire.
+/// The gRPC codes and their names in `v1::Error`.
 const CODES: [(Code, &str); 17] = [
     (Code::Ok, "OK"),
     (Code::Cancelled, "CANCELLED"),
@@ -260,7 +258,7 @@ fn code_of(name: &str) -> Code {
     CODES.iter().find(|(_, known)| *known == name).map_or(Code::Unknown, |(code, _)| *code)
 }
 
-// google.rpc's messages, as googleapis publishes them: five small ones do not carry a crate.
+// These small messages of `google.rpc` are copied from googleapis to avoid a dependency.
 
 #[derive(Clone, PartialEq, Message)]
 struct RpcStatus {
@@ -336,7 +334,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fault_survives_the_way_over_a_status() {
+    fn error_round_trips_through_a_status() {
         let fault = Fault::invalid("queue", "is too long", "at most 128 characters");
         let status = fault.clone().into_status();
         assert_eq!(status.code(), Code::InvalidArgument);
@@ -344,13 +342,13 @@ mod tests {
     }
 
     #[test]
-    fn status_fits_into_headers_whatever_was_asked() {
+    fn status_of_a_huge_error_fits_into_headers() {
         let status = Fault::not_found("task", &"é".repeat(20_000)).into_status();
         assert!(status.message().len() + status.details().len() < 4_000);
     }
 
     #[test]
-    fn status_of_a_broken_connection_is_not_a_fault() {
+    fn status_of_a_broken_connection_is_not_an_api_error() {
         assert_eq!(Fault::from_status(&Status::unavailable("broken pipe")), None);
     }
 

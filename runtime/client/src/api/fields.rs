@@ -1,5 +1,5 @@
-//! A task's spec, field by field, by the schema alone: whoever edits, compares or shows all of them
-//! forgets none that comes later.
+//! Treats a task spec as a map of JSON fields. Code that edits, compares or prints all fields then
+//! also covers those that are added to the schema later.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -9,23 +9,21 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-use crate::api::{Fault, json};
+use super::Fault;
+use super::json::decode::read;
 
-/// What fields hold, as JSON has them.
+/// JSON values by field name.
 pub type Fields = BTreeMap<String, Box<RawValue>>;
 
-/// The fields of a spec in the order of the schema.
+/// The field names of a spec, in schema order.
 pub static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
     let spec = serde_json::to_value(v1::TaskSpec::default());
     let fields: Map<String, Value> = spec.and_then(serde_json::from_value).unwrap_or_default();
     fields.into_iter().map(|(name, _)| name).collect()
 });
 
-/// The fields that a spec gives. Its payload is not among them: JSON would give it back without the
-/// spaces around it.
-///
-/// # Errors
-/// None that a message of the schema can cause.
+/// Returns the fields that are set in a spec. The payload is left out, because a round trip through
+/// JSON would drop its surrounding whitespace.
 pub fn given(spec: &v1::TaskSpec) -> Result<Fields, Fault> {
     let mut given = all(spec)?;
     let empty = all(&v1::TaskSpec::default())?;
@@ -33,11 +31,8 @@ pub fn given(spec: &v1::TaskSpec) -> Result<Fields, Fault> {
     Ok(given)
 }
 
-/// The fields of a spec that a task has, without its payload and its trace context, which is not part
-/// of its definition.
-///
-/// # Errors
-/// As [`given`].
+/// Returns the spec fields of a stored task, without its payload and its trace context, which is
+/// not part of its definition.
 pub fn held(task: &v1::Task) -> Result<Fields, Fault> {
     let mut held = all(task)?;
     let is_left_out = |name: &str| ["payload", "traceparent", "tracestate"].contains(&name);
@@ -48,16 +43,13 @@ pub fn held(task: &v1::Task) -> Result<Fields, Fault> {
 fn all(message: &impl Serialize) -> Result<Fields, Fault> {
     let text = serde_json::to_vec(message)
         .map_err(|error| Fault::internal(format!("cannot serialize a message as JSON: {error}")))?;
-    json::read(&text)
+    read(&text)
 }
 
-/// The spec that these fields make; the others are empty.
-///
-/// # Errors
-/// A field that is none.
+/// Builds a spec from these fields. An unknown field is an error.
 pub fn spec(fields: &Fields) -> Result<v1::TaskSpec, Fault> {
     let text = serde_json::to_vec(fields).map_err(|error| {
         Fault::internal(format!("cannot serialize the fields as JSON: {error}"))
     })?;
-    json::read(&text)
+    read(&text)
 }

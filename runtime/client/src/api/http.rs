@@ -1,4 +1,4 @@
-//! The payload of an `http` task: checked where it is submitted, read where it runs.
+//! The payload of an `http` task. Nodes validate it on submit, and workers parse it to run it.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,16 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use url::Url;
 
-/// The type of tasks that are requests.
+/// The task type that sends an HTTP request.
 pub const HTTP: &str = "http";
-/// How a payload is written.
+/// An example payload for error messages.
 pub const EXAMPLE: &str =
     r#"{"url":"https://…","method":"POST","headers":{…},"body":…,"expect_status":[200]}"#;
 
-/// No method that opens a tunnel, or that sends the request back with its signature.
+/// The allowed methods. CONNECT would open a tunnel, and TRACE would echo the request's signature.
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
-/// Headers by which a caller could reach another place than the allowed one, or hide a second request.
+/// Forbidden headers, with which a task could reach a URL that is not allowed or smuggle a second
+/// request.
 const FRAMING: [&str; 7] = [
     "host",
     "x-original-url",
@@ -28,9 +29,9 @@ const FRAMING: [&str; 7] = [
     "connection",
     "upgrade",
 ];
-/// Headers that begin so are the worker's word.
+/// The prefixes of headers that only the worker may set.
 const OWN: [&str; 2] = ["dtask-", "webhook-"];
-/// As many as servers take.
+/// Many servers reject requests with more headers.
 const HEADERS_MAX: usize = 64;
 
 /// The address of a request.
@@ -45,11 +46,10 @@ pub enum Target {
 /// A header whose value is a secret.
 #[derive(Debug)]
 pub struct SecretHeader {
-    /// The header's name.
     pub name: HeaderName,
     /// Text that precedes the secret's value, such as `Bearer `. Can be empty.
     pub prefix: String,
-    /// The secret's name.
+    /// The name of the secret that provides the value.
     pub secret: String,
 }
 
@@ -60,18 +60,18 @@ pub struct Payload {
     pub target: Target,
     /// Headers that the worker adds to `headers`.
     pub secret_headers: Vec<SecretHeader>,
-    /// How.
     pub method: Method,
-    /// The caller's, and the body's type.
+    /// The task's headers, and the body's content type.
     pub headers: HeaderMap,
-    /// With `upstreams`, a JSON object.
+    /// The request body, which is a JSON object if `upstreams` is set.
     pub body: Bytes,
-    /// The statuses that are a success; none means 200 to 299.
+    /// The status codes that count as success. Empty means 200 to 299.
     pub expect_status: Vec<u16>,
-    /// The body gets a field `upstreams`.
+    /// Whether the worker adds the results of the task's dependencies to the body, as `upstreams`.
     pub upstreams: bool,
 }
 
+/// The payload as JSON, before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written<'a> {
@@ -89,10 +89,7 @@ struct Written<'a> {
     upstreams: bool,
 }
 
-/// Reads a payload.
-///
-/// # Errors
-/// What no request could be made of, without the [`EXAMPLE`].
+/// Parses and validates a payload. The error message does not include [`EXAMPLE`].
 pub fn parse(payload: &[u8]) -> Result<Payload, String> {
     if payload.is_empty() {
         return Err("the payload is empty".to_owned());
@@ -134,10 +131,8 @@ pub fn parse(payload: &[u8]) -> Result<Payload, String> {
     })
 }
 
-/// Reads a URL that a worker could call, perhaps relative to another.
-///
-/// # Errors
-/// The end of a sentence about it.
+/// Parses a URL that a worker could request, optionally relative to `base`. The error message is a
+/// sentence without its subject.
 pub fn address(base: Option<&Url>, text: &str) -> Result<Url, String> {
     let url = Url::options().base_url(base).parse(text);
     let url =
@@ -191,7 +186,7 @@ fn header_map(written: &BTreeMap<String, String>) -> Result<HeaderMap, String> {
         let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse()) else {
             return Err(format!("header {name:?} has an invalid character in its name or value"));
         };
-        // Some servers make no difference between the two.
+        // Some servers treat `_` and other punctuation in a name like `-`.
         let plain = name.as_str().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         if FRAMING.contains(&&*plain) || OWN.iter().any(|own| plain.starts_with(own)) {
             return Err(format!("header {name:?} is set by the worker and cannot be overridden"));

@@ -1,21 +1,20 @@
-//! The closed list of reasons for which a call is refused. `types.proto` documents each; on the wire they
-//! are words, and a newer node may say one that is not here.
+//! The machine-readable reasons of API errors, each of which `types.proto` documents. They are sent
+//! as strings, so a newer node may return one that is not listed here.
 
 use dtask_core::spec::InvalidReason;
 
 macro_rules! reasons {
     ($($name:ident = $word:literal,)*) => {
-        /// Why a call is refused.
+        /// The reason of an API error.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Reason {
             $(#[doc = $word] $name,)*
         }
 
         impl Reason {
-            /// All of them.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// As it stands in answers.
+            /// The reason's name in responses, such as `NOT_FOUND`.
             pub const fn word(self) -> &'static str {
                 match self { $(Self::$name => $word,)* }
             }
@@ -62,7 +61,6 @@ reasons! {
 }
 
 impl Reason {
-    /// The one that a word stands for.
     pub fn of(word: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|reason| reason.word() == word)
     }

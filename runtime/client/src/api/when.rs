@@ -1,4 +1,4 @@
-//! Moments in questions: a time, how long ago, or how far ahead.
+//! Parses the absolute and relative times in queries.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -6,17 +6,14 @@ use dtask_core::spec::FieldError;
 use dtask_core::spec::text::{missing_offset, parse_duration_ms, parse_time};
 use dtask_core::time::Timestamp;
 
-/// The clock of whoever asks, or is asked.
+/// Reads this machine's wall clock.
 pub fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp::from_micros(i64::try_from(since.as_micros()).unwrap_or(i64::MAX))
 }
 
-/// Reads `now`, `2026-01-05T09:00:00Z`, `-12h` as that long before `now`, or `+12h` as that long after
-/// it. In a query a plus sign stands for a space.
-///
-/// # Errors
-/// Names `field` when the text is neither.
+/// Parses `now`, a time such as `2026-01-05T09:00:00Z`, or an offset from `now` such as `-12h` or
+/// `+12h`. A leading space counts as a plus sign, which a query string decodes to a space.
 pub fn moment(field: &str, text: &str, now: Timestamp) -> Result<Timestamp, FieldError> {
     let (sign, span) = match (text.strip_prefix('-'), text.strip_prefix(['+', ' '])) {
         (Some(span), _) => (-1_000, span),
@@ -51,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_a_time_or_how_long_ago() {
+    fn query_time_is_absolute_or_relative() {
         let now = Timestamp::from_seconds(1_767_603_600);
         let nine = moment("from", "2026-01-05T09:00:00Z", now).expect("a time");
         assert_eq!((nine, moment("from", "now", now)), (now, Ok(now)));

@@ -1,35 +1,30 @@
-//! Access files: where a cluster is, whom to believe there, and the token that opens it; all that a caller
-//! or a worker needs, in one secret file.
+//! Access files. One secret TOML file has everything that a client or worker needs to connect to a
+//! secured cluster.
 
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// What an access file holds.
+/// The content of an access file.
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Access {
-    /// gRPC `host:port` of the nodes.
+    /// The gRPC addresses (`host:port`) of the nodes.
     pub servers: Vec<String>,
-    /// What is said to a node, and to nobody else.
+    /// The access token, which is sent only to a node whose certificate has been verified.
     pub token: String,
-    /// Certificates as PEM: a node is one if one of these says so.
+    /// The CA certificates that sign the nodes' certificates, as PEM.
     pub authority: String,
 }
 
 impl Access {
-    /// # Errors
-    /// In words: the file cannot be read, or is none.
     pub fn read(path: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(path);
         let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         Self::of(path, &text)
     }
 
-    /// What the file at `path` was found to hold.
-    ///
-    /// # Errors
-    /// In words: it is none.
+    /// Parses `text`. `path` is used only in the error message.
     pub fn of(path: &Path, text: &str) -> Result<Self, String> {
         toml::from_str(text).map_err(|error| {
             let why = error.message();

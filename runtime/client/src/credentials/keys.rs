@@ -1,8 +1,9 @@
-//! The cluster's key: one secret file that makes a scheduler (P11.1). Each node derives all certificates
-//! from it, in memory alone: nothing is ordered, copied or renewed by hand.
+//! The cluster key: a secret file from which each node derives its CA and certificates in memory
+//! (P11.1), so that no certificate has to be issued, copied or renewed by hand.
 //!
-//! The file may hold several keys: the first signs, all are trusted. So a key is changed without a pause:
-//! append the new one everywhere, put it first everywhere, drop the old.
+//! The file may contain several keys. The first one signs, and all are trusted. To rotate a key
+//! without downtime, append the new one on every node, move it to the front, and then remove the
+//! old one.
 
 use std::fs;
 use std::io::Write as _;
@@ -20,18 +21,19 @@ use super::tls::NODE;
 use super::trust::DERIVED_CA_NAME;
 use crate::api::when;
 
-/// How a key ends in its file.
+/// The last line of each key in the file.
 const END: &str = "-----END PRIVATE KEY-----";
-/// The days between which a certificate among the cluster's own programs is said to hold.
+/// The validity period, in years, of the CA and of the certificates that DTask's own programs
+/// check.
 const YEARS: (i32, i32) = (2000, 2100);
-/// A certificate for others holds for as many days: browsers take none that lasts for years.
+/// The lifetime of the certificate for browsers and other clients. Browsers reject long-lived ones.
 const OUTER_DAYS: i64 = 90;
 const DAY_MICROS: i64 = 24 * 60 * 60 * 1_000_000;
 
-/// What the file holds: at least one key.
+/// The keys of a cluster key file. There is at least one.
 pub struct Keys(Vec<KeyPair>);
 
-/// A certificate with its own key.
+/// A certificate and its private key.
 pub type Signed = (CertificateDer<'static>, PrivateKeyDer<'static>);
 
 impl std::fmt::Debug for Keys {
@@ -40,10 +42,7 @@ impl std::fmt::Debug for Keys {
     }
 }
 
-/// Makes a file with a new key, which nobody else can read. One that is there is left alone.
-///
-/// # Errors
-/// In words, with the remedy.
+/// Creates a cluster key file that only its owner can read. An existing file is an error.
 pub fn make(path: &Path) -> Result<(), String> {
     let key = Keys::fresh().map_err(|error| format!("cannot generate a cluster key: {error}"))?;
     let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
@@ -59,16 +58,12 @@ pub fn make(path: &Path) -> Result<(), String> {
     })
 }
 
-/// On the curve P-256, named here: the library's own choice is P-384, at which a handshake takes many times as long.
+/// Generates a P-256 key. The library's default is P-384, whose handshakes are many times slower.
 fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 impl Keys {
-    /// Reads a file of keys.
-    ///
-    /// # Errors
-    /// In words, with the remedy.
     pub fn read(path: &Path) -> Result<Self, String> {
         let shown = path.display();
         let cannot = |error| format!("cannot read {shown}: {error}");
@@ -78,7 +73,7 @@ impl Keys {
         })
     }
 
-    /// A new key, as it stands in a file.
+    /// Generates a key and returns it as PEM.
     pub fn fresh() -> Result<String, rcgen::Error> {
         new_key().map(|key| key.serialize_pem())
     }
@@ -93,12 +88,12 @@ impl Keys {
         }
     }
 
-    /// The authorities whose certificates are trusted, for callers.
+    /// Returns one CA certificate for each key, as PEM.
     pub fn authorities(&self) -> Result<String, rcgen::Error> {
         self.0.iter().map(|key| Ok(authority().self_signed(key)?.pem())).collect()
     }
 
-    /// What whoever has the key shows, on both sides of a connection.
+    /// Issues the certificate that nodes and administrators present, both as server and as client.
     pub fn inner(&self) -> Result<Signed, rcgen::Error> {
         let mut params = CertificateParams::new([NODE.to_owned()])?;
         for_ever(&mut params);
@@ -107,7 +102,8 @@ impl Keys {
         self.sign(params)
     }
 
-    /// What browsers and other programs are shown by a node of these names and addresses.
+    /// Issues the certificate that a node with these host names and addresses presents to browsers
+    /// and other HTTP clients.
     pub fn outer(&self, names: &[String]) -> Result<Signed, rcgen::Error> {
         let mut params = CertificateParams::new(names)?;
         let day = |days: i64| {
@@ -117,7 +113,7 @@ impl Keys {
             let (month, day) = (date.month().unsigned_abs(), date.day().unsigned_abs());
             date_time_ymd(i32::from(date.year()), month, day)
         };
-        // A caller's clock may be behind.
+        // It starts a day early, because a client's clock may be behind.
         (params.not_before, params.not_after) = (day(-1), day(OUTER_DAYS));
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         self.sign(params)
@@ -134,7 +130,7 @@ impl Keys {
     }
 }
 
-/// Refuses a file that makes a scheduler and that others can read.
+/// Fails if other users have access to a key file.
 pub fn secret(path: &Path) -> Result<(), String> {
     let shown = path.display();
     let file = fs::metadata(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
@@ -170,7 +166,7 @@ fn name(text: &str) -> DistinguishedName {
     name
 }
 
-/// For programs that judge certificates at a fixed moment.
+/// Sets a validity period that contains the fixed time at which derived certificates are checked.
 fn for_ever(params: &mut CertificateParams) {
     params.not_before = date_time_ymd(YEARS.0, 1, 1);
     params.not_after = date_time_ymd(YEARS.1, 1, 1);

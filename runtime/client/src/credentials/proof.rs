@@ -1,5 +1,5 @@
-//! What makes a scheduler: the cluster's key (P11.1), or a certificate by an organisation's own authority
-//! that carries the nodes' name (P11.4).
+//! The credentials of a node or administrator: the cluster key (P11.1), or a certificate for the
+//! nodes' DNS name that an organization's own CA has signed (P11.4).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,37 +16,38 @@ use super::shown::{Shown, read_pair};
 use super::tls::{ClientTls, NODE, provider};
 use super::trust::{are_derived, trusted};
 
-/// The files that a scheduler, or whoever manages them, is given.
+/// The files that contain the credentials of a node or administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
-    /// The cluster's key.
+    /// The path of a cluster key file.
     Key(PathBuf),
-    /// As PEM.
+    /// PEM files from an organization's own CA.
     Certificate {
-        /// Its own certificate, and those between it and the authority.
+        /// The node's certificate, followed by any intermediate certificates.
         chain: PathBuf,
-        /// The key of the first.
+        /// The private key of the node's certificate.
         key: PathBuf,
-        /// The authorities whose word counts.
+        /// The trusted CA certificates.
         authorities: PathBuf,
     },
 }
 
-/// What these files hold.
+/// The credentials of a node or administrator, loaded from a `CredentialSource`.
 pub struct Papers {
-    /// Who is believed, as PEM.
+    /// The trusted CA certificates, as PEM.
     pub authorities: String,
-    /// What is shown to the cluster's own programs.
+    /// The certificate for connections between DTask's own programs.
     pub inner: Arc<Shown>,
-    /// What signs further certificates.
+    /// The cluster key, if there is one, for signing the certificate that browsers see.
     pub keys: Option<Keys>,
 }
 
 impl Proof {
-    /// What the options name: `--cluster-key`, and `--node-cert`, `--node-key`, `--node-ca`.
+    /// Combines `--cluster-key` with `own`, which is `--node-cert`, `--node-key` and `--node-ca`.
     ///
     /// # Errors
-    /// In words: they do not go together.
+    ///
+    /// The options contradict each other or are incomplete.
     pub fn of(key: Option<&Path>, own: [Option<&Path>; 3]) -> Result<Option<Self>, &'static str> {
         match (key, own.map(|path| path.map(Path::to_owned))) {
             (key, [None, None, None]) => Ok(key.map(|key| Self::Key(key.to_owned()))),
@@ -62,7 +63,7 @@ impl Proof {
         }
     }
 
-    /// The option that is named when something is wrong with it.
+    /// The command-line option to name in an error about these files.
     pub const fn option(&self) -> &'static str {
         match self {
             Self::Key(_) => "--cluster-key",
@@ -90,11 +91,11 @@ impl Proof {
                   whose validity dates are not checked; use a CA with another name",
             ));
         }
-        let believed = authorities.clone();
+        let cas = authorities.clone();
         let inner = Shown::of_files(move || {
             secret(&key)?;
             let pair = read_pair(&chain, &key)?;
-            check(&pair.cert, &believed).map_err(|why| {
+            check(&pair.cert, &cas).map_err(|why| {
                 format!(
                     "{}: {why}; a node needs a valid certificate that is signed by --node-ca, has \
                      the DNS name {NODE}, and has the extended key usages serverAuth and \
@@ -134,14 +135,16 @@ impl ClientConfig {
     }
 }
 
-/// Judges certificates of those who connect, and lets in who has none: he needs a token.
+/// Creates the verifier for client certificates. It admits a client without one, which then needs
+/// an access token.
 pub fn judge(authorities: &str) -> Result<Arc<dyn ClientCertVerifier>, String> {
     let roots = Arc::new(trusted(authorities)?);
     let judge = WebPkiClientVerifier::builder_with_provider(roots, provider());
     judge.allow_unauthenticated().build().map_err(|error| error.to_string())
 }
 
-/// Upholds P11.4: the authority has signed for printers and people too.
+/// Whether a certificate is for the nodes' DNS name, and not through a wildcard. The CA may also
+/// have signed certificates for other machines and for people (P11.4).
 pub fn names_a_node(certificate: &CertificateDer<'_>) -> bool {
     let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
     let fits =
@@ -149,7 +152,7 @@ pub fn names_a_node(certificate: &CertificateDer<'_>) -> bool {
     fits(NODE) && !fits("wildcard.dtask.internal")
 }
 
-/// Judges a node's own certificate as the others will, on both sides of a connection.
+/// Verifies a node's own certificate as its peers will, both as server and as client.
 fn check(
     chain: &[CertificateDer<'_>],
     authorities: &str,

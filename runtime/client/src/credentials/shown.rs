@@ -1,5 +1,5 @@
-//! A certificate that is shown, and made or read anew from time to time. When that fails the former one
-//! is shown on.
+//! Supplies the certificate for TLS handshakes, and periodically reloads or reissues it. If that
+//! fails, the previous certificate stays in use.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,16 +18,16 @@ use x509_cert::certificate::{CertificateInner, Raw};
 use super::keys::Signed;
 use crate::credentials::tls::provider;
 
-/// An organisation's files are looked at again after so long: whoever renews them tells nobody.
+/// How long certificate files are cached. Nothing notifies the process when they are renewed.
 const FILES_KEPT: Duration = Duration::from_secs(1);
-/// What is derived from the cluster's key is made anew after so long.
+/// How long a certificate that is derived from the cluster key is used before it is reissued.
 const DERIVED_KEPT: Duration = Duration::from_hours(24);
-/// A certificate's end is told so long before, or in the last quarter of a shorter life.
+/// Expiry is reported this long in advance, or in the last quarter of a shorter validity period.
 const WARNING: Duration = Duration::from_hours(14 * 24);
 
 type Make = Box<dyn Fn() -> Result<CertifiedKey, String> + Send + Sync>;
 
-/// The certificate of now.
+/// A certificate that refreshes itself, for both the server's and the client's side of a handshake.
 pub struct Shown {
     make: Make,
     kept: Duration,
@@ -37,7 +37,7 @@ pub struct Shown {
 struct Current {
     since: Instant,
     pair: Arc<CertifiedKey>,
-    /// Why it is not a newer one.
+    /// The error of the last refresh, if it failed.
     stale: Option<String>,
 }
 
@@ -70,7 +70,8 @@ impl Shown {
         Ok(Arc::new(Self { make, kept, now: Mutex::new(now) }))
     }
 
-    /// What somebody must do about it, if anything.
+    /// Returns a warning if the certificate is about to expire, has expired or could not be
+    /// reloaded.
     pub fn trouble(&self) -> Option<String> {
         let current = self.current();
         let (first, last) = validity(current.pair.cert.first()?).unwrap_or((0, u64::MAX));
@@ -113,13 +114,13 @@ impl ResolvesClientCert for Shown {
     }
 }
 
-/// Certificates and their key, as PEM.
+/// Reads a certificate chain and its private key from PEM files.
 pub fn read_pair(chain: &Path, key: &Path) -> Result<CertifiedKey, String> {
     let all = CertificateDer::pem_file_iter(chain).and_then(Iterator::collect);
     let all: Vec<_> = all.map_err(|error| format!("{}: {error}", chain.display()))?;
     let own =
         PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{}: {error}", key.display()))?;
-    // Whoever renews them writes one file after the other: a pair that does not fit is none yet.
+    // A renewal writes the files one after the other, so the two may not match for a moment.
     CertifiedKey::from_der(all, own, &provider()).map_err(|error| {
         format!(
             "certificate {} and key {} are not a valid pair: {error}",

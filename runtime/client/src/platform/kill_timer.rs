@@ -7,6 +7,8 @@ use std::time::Duration;
 use dtask_core::time::Instant;
 use rustix::process::{Signal, getpid, kill_process};
 
+use super::posix::exit_as_killed;
+
 /// The longest wait of the portable timer. A wait does not count system sleep, so this is how late
 /// the timer can fire after the machine wakes.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -62,10 +64,4 @@ fn watch(deadlines: &Receiver<Option<Instant>>) {
             Err(RecvTimeoutError::Timeout) => {}
         }
     }
-}
-
-/// Exits immediately with the status that a shell reports for SIGKILL. It is async-signal-safe.
-pub(super) fn exit_as_killed() -> ! {
-    // SAFETY: `_exit` runs no code of this process.
-    unsafe { libc::_exit(128 + libc::SIGKILL) }
 }

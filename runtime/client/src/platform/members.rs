@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process_group};
 
+use super::posix::group_of;
+
 /// How long the portable implementation trusts that a process which `ps` listed is not a zombie.
 const LISTING_VALID_FOR: Duration = Duration::from_secs(1);
 
@@ -24,7 +26,7 @@ pub struct Member {
 }
 
 impl Member {
-    pub(super) fn new(pid: i32, name: &str) -> Self {
+    fn new(pid: i32, name: &str) -> Self {
         Self { pid, found_at: Instant::now(), name: name.to_owned() }
     }
 
@@ -48,7 +50,8 @@ impl Member {
 pub fn running(group: Pid, exited: Option<Pid>) -> io::Result<Vec<Member>> {
     #[cfg(target_os = "linux")]
     if !super::is_portable() {
-        return super::linux::procfs::members(group, exited);
+        let found = super::linux::procfs::members(group, exited)?;
+        return Ok(found.iter().map(|(pid, name)| Member::new(*pid, name)).collect());
     }
     match test_kill_process_group(group) {
         Err(Errno::SRCH) => return Ok(Vec::new()),
@@ -60,13 +63,6 @@ pub fn running(group: Pid, exited: Option<Pid>) -> io::Result<Vec<Member>> {
     // A listing is not atomic: it can miss both a process that exits and the child that it forked.
     let members = list(group)?;
     if members.is_empty() { list(group) } else { Ok(members) }
-}
-
-/// The process group of a process, or `None` if the process is gone.
-pub(super) fn group_of(pid: i32) -> Option<i32> {
-    // The wrapper in rustix requires a positive result, but kernel threads are in group 0.
-    // SAFETY: `getpgid` takes and returns plain integers and accesses no memory of this process.
-    Some(unsafe { libc::getpgid(pid) }).filter(|group| *group != -1)
 }
 
 fn list(group: Pid) -> io::Result<Vec<Member>> {

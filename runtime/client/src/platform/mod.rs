@@ -11,6 +11,7 @@ mod kill_timer;
 #[cfg(target_os = "linux")]
 mod linux;
 pub mod members;
+mod posix;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use dtask_core::time::Instant;
 pub use children::{open_shared_pipe, own_program, share_pipe};
 pub use exit::ExitWatch;
 pub use kill_timer::KillTimer;
+use posix::{LEASE_CLOCK, instant};
 
 /// The environment variable and value that select the portable implementation on Linux.
 pub const SWITCH: (&str, &str) = ("DTASK_PLATFORM", "portable");
@@ -41,16 +43,6 @@ pub fn is_portable() -> bool {
     !cfg!(target_os = "linux") || *SELECTED
 }
 
-/// A monotonic clock that all processes share and that advances while the machine sleeps.
-#[cfg(target_os = "linux")]
-const LEASE_CLOCK: libc::clockid_t = libc::CLOCK_BOOTTIME;
-/// On macOS this is `mach_continuous_time`. The clock of `std::time::Instant` stops during sleep.
-#[cfg(target_vendor = "apple")]
-const LEASE_CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC_RAW;
-/// POSIX does not specify whether this clock advances during sleep.
-#[cfg(not(any(target_os = "linux", target_vendor = "apple")))]
-const LEASE_CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
-
 /// Reads the monotonic clock that measures leases.
 pub fn lease_clock() -> Instant {
     #[cfg(target_os = "linux")]
@@ -63,10 +55,6 @@ pub fn lease_clock() -> Instant {
         unsafe { (libc::clock_gettime(LEASE_CLOCK, time.as_mut_ptr()), time.assume_init()) };
     assert_eq!(result, 0, "cannot read the monotonic clock: {}", io::Error::last_os_error());
     instant(time.tv_sec as u64, time.tv_nsec as u64)
-}
-
-const fn instant(seconds: u64, nanos: u64) -> Instant {
-    Instant::from_micros(seconds.saturating_mul(1_000_000) + nanos / 1_000)
 }
 
 /// The machine's host name, if it has one.

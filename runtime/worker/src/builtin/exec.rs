@@ -1,4 +1,4 @@
-//! The type `exec`: a command line that the caller sends as payload.
+//! The handler for the task type `exec`, whose payload is a command line.
 
 use dtask_client::api::exec::{EXAMPLE, parse};
 use dtask_core::frame::Assignment;
@@ -10,7 +10,6 @@ use super::process::{Launch, Processes, Stdout};
 use super::secrets::{Mask, Secrets};
 use crate::runner::{Begun, Events, Runner};
 
-/// Runs what the payload names.
 #[derive(Debug)]
 pub(super) struct ExecRunner {
     processes: Processes,
@@ -27,7 +26,7 @@ impl Runner for ExecRunner {
     fn begin(&self, assignment: Box<Assignment>, events: Events) -> Begun {
         let payload = match parse(&assignment.payload) {
             Ok(payload) => payload,
-            // Another attempt would meet it again.
+            // Not retryable, because every attempt gets the same payload.
             Err(wrong) => {
                 events.unused();
                 let text = format!("invalid payload for an exec task: {wrong}; expected {EXAMPLE}");
@@ -57,7 +56,8 @@ impl Runner for ExecRunner {
             stdout: Stdout::Logged,
             upstreams: assignment.upstreams,
             saved: assignment.saved,
-            // A later run was asked for by someone who does not read.
+            // `dtask run` reads only the first run. Later ones come from a retry or trigger,
+            // without a reader.
             attached: payload.attached && assignment.run == RunNumber(1),
             grace: self.processes.grace,
             watchdog: self.processes.watchdog.clone(),

@@ -1,5 +1,6 @@
-//! The three files of a command (docs/guides/handlers.md): what it is told, and what it reports. They lie
-//! in a private folder that lasts as long as the attempt; that of a plain task stays empty.
+//! The private temporary directory of a command's attempt (docs/guides/handlers.md). It has the
+//! files with the results of dependencies and the checkpoint, and the report file that the command
+//! writes.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
@@ -20,35 +21,37 @@ use tokio::sync::watch;
 use super::secrets::Mask;
 use crate::runner::Log;
 
-/// The file of what there is not.
+/// The path that a command gets for a file without content.
 const NOTHING: &str = "/dev/null";
-/// How often a running command's report is read: several times a heartbeat.
+/// How often the report file of a running command is read: several times per heartbeat.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How much of it is read before others have their turn.
+/// How much of the report file is read before yielding to other tasks.
 const READ_BYTES: u64 = 64 << 10;
-/// Of what was added to a report since the last look, what comes before this much is passed over.
+/// If more than this was appended since the last read, the older part is skipped.
 const UNREAD_BYTES_MAX: u64 = 16 << 20;
-/// What is kept of one line: far more than may be saved.
+/// The maximum length of a report line, which is far above the limit for a checkpoint.
 const LINE_BYTES_MAX: usize = 1 << 20;
-/// How lines are written.
+/// Example lines for error messages.
 const EXAMPLE: &str = r#"{"progress":40,"note":"…"}, {"save":…} or {"again_after":"30s"}"#;
 
-/// The folder of one attempt. Dropped, it is removed.
+/// The temporary directory of one attempt. Dropping it removes the directory.
 #[derive(Debug)]
 pub(super) struct Folder {
-    /// `None` where no folder can be made: a command that needs none runs all the same.
+    /// `None` if it could not be created. A command without input files still runs.
     path: Option<PathBuf>,
 }
 
 impl Folder {
-    /// Makes one whose path begins with `stem`; returns it with the variables that name its files.
+    /// Creates a directory whose path starts with `stem`. Also returns the environment variables
+    /// that name its files.
     pub(super) fn make(
         stem: &Path,
         upstreams: &[u8],
         saved: &[u8],
     ) -> io::Result<(Self, Vec<(String, OsString)>)> {
         static WARNED: Once = Once::new();
-        // Others write to the same directory, and must not guess the name.
+        // Other users can write to the parent directory, so they must not be able to guess the
+        // name.
         let path = stem.with_extension(uuid::Uuid::new_v4().simple().to_string());
         let folder = match DirBuilder::new().mode(0o700).create(&path) {
             Ok(()) => Self { path: Some(path) },
@@ -76,7 +79,7 @@ impl Folder {
         Ok((folder, env))
     }
 
-    /// Passes on what the command reports until it is `over`; returns the wait that it asked for.
+    /// Forwards the command's reports until `over` changes. Returns the delay of a requested rerun.
     pub(super) async fn listen(
         &self,
         log: &Log,
@@ -86,7 +89,8 @@ impl Folder {
         let mut lines = Lines::default();
         loop {
             let is_over = tokio::time::timeout(LOOK_EVERY, over.changed()).await.is_ok();
-            // Most commands never make the file. One that makes a pipe of it must block nobody.
+            // Most commands never create the file. If one makes it a FIFO, opening it must not
+            // block.
             let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
             if let Ok(file) = rustix::fs::open(self.file("report"), flags, Mode::empty()) {
                 lines.read(&file.into(), log, mask).await;
@@ -111,13 +115,15 @@ impl Drop for Folder {
     }
 }
 
-/// What the paths of one worker's folders begin with. Absolute, since commands run elsewhere.
+/// Generates the path prefix for the directories of one worker. It is absolute, because commands
+/// may have another working directory.
 pub(super) fn fresh_stem() -> PathBuf {
-    let stem = std::env::temp_dir().join(format!("dtask-{:x}", crate::random_instance().0));
+    let stem =
+        std::env::temp_dir().join(format!("dtask-{:x}", uuid::Uuid::new_v4().as_u64_pair().0));
     std::path::absolute(&stem).unwrap_or(stem)
 }
 
-/// Removes the folders that a dead worker has left.
+/// Removes the directories that a dead worker has left behind.
 pub(super) fn sweep(stem: &Path) {
     let Some(Ok(entries)) = stem.parent().map(fs::read_dir) else { return };
     for path in entries.flatten().map(|entry| entry.path()) {
@@ -127,13 +133,13 @@ pub(super) fn sweep(stem: &Path) {
     }
 }
 
-/// A report, as far as it was read.
+/// The state of reading a report file.
 #[derive(Default)]
 struct Lines {
     offset: u64,
-    /// The line whose end has not come.
+    /// The last line, which is still incomplete.
     line: Vec<u8>,
-    /// The latest; a note alone keeps it.
+    /// The last reported progress, which a line with only a note keeps.
     percent: u32,
     again_after: Option<Duration>,
 }
@@ -151,7 +157,7 @@ struct Line<'a> {
 impl Lines {
     async fn read(&mut self, file: &File, log: &Log, mask: &Mask) {
         let end = file.metadata().map_or(0, |about| about.len());
-        // A file can be made as large as one likes in no time, and would be read for hours.
+        // A command can create a huge sparse file instantly, which would take hours to read.
         self.offset = self.offset.max(end.saturating_sub(UNREAD_BYTES_MAX));
         while self.offset < end {
             let mut data = vec![0; (end - self.offset).min(READ_BYTES) as usize];
@@ -172,7 +178,7 @@ impl Lines {
     async fn end_line(&mut self, log: &Log, mask: &Mask) {
         let line = std::mem::take(&mut self.line);
         if line.len() >= LINE_BYTES_MAX {
-            // Only a save is so long. It is too large, which fails the attempt.
+            // Only a checkpoint can be this long. It exceeds the limit, which fails the attempt.
             log.save(mask.all(line.into())).await;
         } else if !line.trim_ascii().is_empty()
             && let Err(wrong) = self.obey(&line, log, mask).await
@@ -203,6 +209,7 @@ impl Lines {
     }
 }
 
+/// Deserializes `null` as `Some`, because it is a valid checkpoint.
 fn even_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
     Deserialize::deserialize(from).map(Some)
 }
@@ -212,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sweep_takes_the_folders_of_one_worker() {
+    fn sweep_removes_only_the_directories_of_one_worker() {
         let shared = tempfile::tempdir().expect("a directory");
         let stems = ["dtask-1", "dtask-12"].map(|name| shared.path().join(name));
         let folders = stems.each_ref().map(|stem| Folder::make(stem, b"", b"7").expect("made").0);
@@ -221,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_command_that_is_given_something_needs_a_folder() {
+    fn only_a_command_with_input_files_needs_a_directory() {
         let stem = Path::new("/dev/null/dtask-1");
         let (_, env) = Folder::make(stem, b"", b"").expect("it goes without");
         assert!(env.iter().all(|(_, file)| file == NOTHING), "{env:?}");

@@ -1,4 +1,4 @@
-//! A process group of our own making, from the first process's start until the last one's end.
+//! The process group of a command, from the start of its first process until all of it has exited.
 //!
 //! The first process's exit is seen before it is reaped. Until then its id, which is also the
 //! group's, cannot be reused, so a signal never reaches an unrelated process.
@@ -15,21 +15,20 @@ use tokio::process::{Child, Command};
 
 use super::watchdog::Watchdog;
 
-/// A running process group. Dropped, all of it is killed.
+/// A running process group. Dropping it kills all of its processes.
 #[derive(Debug)]
 pub(super) struct Group {
     child: Child,
     pid: Pid,
     exit: ExitWatch,
-    /// The first process is reaped: the number is not ours any more.
+    /// The first process has been reaped, so the id may belong to another process.
     over: bool,
-    /// Knows the group too.
     watchdog: Option<Arc<Watchdog>>,
 }
 
 impl Group {
-    /// Starts a command as the first process of a new group. With a watchdog it is one that names
-    /// itself to it ([`Watchdog::launcher`]).
+    /// Starts a command as the first process of a new group. With a watchdog, the command must come
+    /// from [`Watchdog::launcher`].
     pub(super) fn spawn(
         command: &mut Command,
         watchdog: Option<Arc<Watchdog>>,
@@ -45,7 +44,7 @@ impl Group {
         match ExitWatch::new(pid) {
             Ok(exit) => Ok(Self { child, pid, exit, over: false, watchdog }),
             Err(error) => {
-                // Not yet reaped, so the number is still its.
+                // The process has not been reaped, so its id is still valid.
                 let _ = process::kill_process_group(pid, process::Signal::KILL);
                 if let Some(watchdog) = &watchdog {
                     watchdog.forget(pid);
@@ -55,30 +54,26 @@ impl Group {
         }
     }
 
-    /// The first process, for its pipes.
     pub(super) const fn child(&mut self) -> &mut Child {
         &mut self.child
     }
 
-    /// Sends a signal to every process of the group.
     pub(super) fn signal(&self, signal: Signal) {
         let signal = match signal {
             Signal::Term => process::Signal::TERM,
             Signal::Kill => process::Signal::KILL,
         };
         if !self.over {
-            // ESRCH: all have ended already.
+            // The error ESRCH means that all processes have exited.
             let _ = process::kill_process_group(self.pid, signal);
         }
     }
 
-    /// Waits until the first process has exited. It is not reaped by that. Safe to drop and call
-    /// again.
+    /// Waits until the first process has exited, without reaping it. This is cancel safe.
     pub(super) async fn exited(&mut self) -> io::Result<()> {
         self.exit.exited().await
     }
 
-    /// The process group id.
     pub(super) const fn id(&self) -> Pid {
         self.pid
     }
@@ -95,7 +90,7 @@ impl Group {
         self.child.wait().await
     }
 
-    /// After [`Group::reap`]: why the command was never executed, if it was not.
+    /// After [`Group::reap`]: the error, if the launcher could not execute the command.
     pub(super) fn failure(&self) -> Option<io::Error> {
         self.watchdog.as_ref()?.failure(self.pid)
     }

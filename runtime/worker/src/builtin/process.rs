@@ -1,5 +1,5 @@
-//! Handlers that are processes: started in a group of their own with a clean environment, read
-//! until they end, and killed whole.
+//! Runs a handler as a process group with a clean environment, captures its output, and converts
+//! its exit status into the attempt's result.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ffi::OsString;
@@ -30,32 +30,30 @@ use super::watchdog::Watchdog;
 use crate::Grace;
 use crate::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
 
-/// How much is read from a pipe at a time.
 const READ_BYTES: usize = 16 << 10;
-/// The same while someone reads along: a whole pipe.
+/// The read size while a client is attached, which is the capacity of a pipe.
 const READ_ATTACHED_BYTES: usize = 64 << 10;
-/// After the group is gone, how long a pipe may stay silent: only a process that left the group can
-/// hold it open then, and nobody waits for that.
+/// How long a pipe may stay open after the group has exited. Only a process that left the group can
+/// keep it open then, and the worker does not wait for that process.
 const PIPE_GRACE: Duration = Duration::from_secs(2);
-/// And how much is still read of it: as much as a pipe can hold that was written before.
+/// How much is read from a pipe after the group has exited: the most that a pipe can buffer.
 const PIPE_BYTES_MAX: usize = 1 << 20;
-/// `EX_TEMPFAIL`: how a command ends that has asked to be run again.
+/// `EX_TEMPFAIL`, the exit code of a command that requests a later attempt.
 const NOT_NOW: i32 = 75;
 
-/// A command that the operator gave for a type.
+/// Runs the shell command of a `--handler TYPE=COMMAND` option.
 #[derive(Debug)]
 pub(super) struct CommandRunner {
     command: String,
     processes: Processes,
 }
 
-/// What all processes of a worker share.
+/// The settings that all commands of a worker share.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Processes {
-    /// Variables of the worker's own environment that they get, read once.
+    /// The base environment, which is read once when the handler is registered.
     pub(super) env: BTreeMap<String, OsString>,
     pub(super) grace: Grace,
-    /// Kills them when the worker cannot.
     pub(super) watchdog: Option<Arc<Watchdog>>,
 }
 
@@ -89,9 +87,9 @@ impl Runner for CommandRunner {
 
 /// A process to start. Not `Debug`, because its environment can contain secrets.
 pub(super) struct Launch {
-    /// Not empty.
+    /// The program and its arguments. It is not empty.
     pub(super) argv: Vec<String>,
-    /// All of its environment.
+    /// The complete environment, since nothing is inherited.
     pub(super) env: BTreeMap<String, OsString>,
     /// Hides the secrets in `env` from everything that the process reports.
     pub(super) mask: Mask,
@@ -100,49 +98,49 @@ pub(super) struct Launch {
     pub(super) upstreams: Bytes,
     pub(super) saved: Bytes,
     pub(super) stdout: Stdout,
-    /// A reader takes its output, and it waits when that one does.
+    /// A client reads the output live, and a slow reader slows the process.
     pub(super) attached: bool,
     pub(super) grace: Grace,
     pub(super) watchdog: Option<Arc<Watchdog>>,
 }
 
-/// What becomes of stdout.
+/// How a command's stdout is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stdout {
-    /// It is the result and no part of the log (`--handler`).
+    /// It is the result, and is not logged (`--handler`).
     Result,
-    /// It is part of the log, and its tail is the result (`exec`).
+    /// It is logged, and its tail is the result (`exec`).
     Logged,
 }
 
-/// Passes signals on to a running process group, and says how much it may write.
+/// Passes signals and the output limit to the task that supervises a process group.
 #[derive(Debug)]
 pub(super) struct ProcessControl {
     signals: mpsc::UnboundedSender<Signal>,
     allowed: watch::Sender<u64>,
 }
 
-/// What both pipes of a process go through.
+/// Copies stdout and stderr of a process to the attempt's log, with masking and flow control.
 struct Flow<'a> {
     /// Set when a pipe is abandoned before its end, because a process outside the group holds it open.
     is_cut_off: &'a AtomicBool,
     log: &'a Log,
     mask: &'a Mask,
-    /// How much may be written altogether.
+    /// The limit for `written`, which rises as an attached client reads.
     allowed: watch::Receiver<u64>,
-    /// How much was.
+    /// The total size of the output that has been logged.
     written: AtomicU64,
-    /// The process group is gone.
+    /// Becomes true when the process group has exited.
     over: watch::Receiver<bool>,
     read_bytes: usize,
 }
 
 impl Control for ProcessControl {
     fn signal(&mut self, signal: Signal) {
-        // At most two a life. An error means that it has ended meanwhile.
+        // There are at most 2 signals per attempt. An error means that the attempt has finished.
         let _ = self.signals.send(signal);
         if signal == Signal::Kill {
-            // Nobody is waited for any more.
+            // A killed process no longer waits for an attached reader.
             self.allow(u64::MAX);
         }
     }
@@ -153,7 +151,7 @@ impl Control for ProcessControl {
 }
 
 impl Launch {
-    /// Starts it in a task of its own. When the control is dropped, everything is killed.
+    /// Starts the process in a new tokio task. Dropping the returned control kills the group.
     pub(super) fn spawn(self, events: Events) -> ProcessControl {
         let (signals, asked) = mpsc::unbounded_channel();
         let (allowed, room) =
@@ -215,7 +213,7 @@ impl Launch {
             let err = flow.read(stderr, Some(Pipe::Stderr), |data| stderr_tail.push(data));
             let report =
                 async { again_after = folder.listen(flow.log, flow.mask, flow.over.clone()).await };
-            // What the command has left behind may hold stdin for ever.
+            // A process that the command left behind may keep stdin open forever.
             let mut over = flow.over.clone();
             let stdin = async {
                 tokio::select! {
@@ -318,13 +316,14 @@ async fn supervise(
 
 async fn feed(pipe: Option<ChildStdin>, data: Bytes) {
     if let Some(mut pipe) = pipe {
-        // A process that does not read to the end has had enough.
+        // A process may exit without reading all of its input.
         let _ = pipe.write_all(&data).await;
     }
 }
 
 impl Flow<'_> {
-    /// Reads a pipe to its end.
+    /// Reads a pipe to its end, and passes the masked data to `keep`. It is also logged if `shown`
+    /// is set.
     async fn read(
         &self,
         pipe: Option<impl AsyncRead + Unpin>,
@@ -336,7 +335,8 @@ impl Flow<'_> {
         let (mut left, mut grace) = (PIPE_BYTES_MAX, PIPE_GRACE);
         let (mut buffer, mut held) = (BytesMut::new(), Bytes::new());
         loop {
-            // What is left of a block is used up first: small writes do not cost a block each.
+            // The rest of an allocation is used first, so that small writes do not cost one
+            // allocation each.
             if buffer.capacity() < self.read_bytes / 4 {
                 buffer.reserve(self.read_bytes);
             }
@@ -370,12 +370,12 @@ impl Flow<'_> {
         self.write(shown, rest).await;
     }
 
-    /// Logs what was read once there is room for it.
+    /// Logs output once flow control allows it.
     async fn write(&self, pipe: Option<Pipe>, data: Bytes) {
         let Some(pipe) = pipe.filter(|_| !data.is_empty()) else { return };
         let written = self.written.load(Ordering::Relaxed);
         if *self.allowed.borrow() <= written {
-            // An error means that the attempt is over.
+            // An error means that the attempt has finished.
             let _ = self.allowed.clone().wait_for(|allowed| *allowed > written).await;
         }
         self.written.fetch_add(weight(data.len()), Ordering::Relaxed);
@@ -383,7 +383,7 @@ impl Flow<'_> {
     }
 }
 
-/// What is kept of stdout, within the bounds of a result.
+/// The part of stdout that becomes the result, within the size limit.
 struct Kept {
     which: Stdout,
     data: VecDeque<u8>,
@@ -397,7 +397,7 @@ impl Kept {
     fn push(&mut self, data: &[u8]) {
         match self.which {
             Stdout::Result => {
-                // One byte above the bound says that it was passed (P7.8).
+                // One extra byte shows that the limit was exceeded (P7.8).
                 let room = limits::RESULT_BYTES_MAX + 1 - self.data.len();
                 self.data.extend(&data[..data.len().min(room)]);
             }
@@ -410,7 +410,8 @@ impl Kept {
     }
 }
 
-/// JSON as it is; other text as a JSON string without its last line break; other bytes as they are.
+/// Converts output to a result. JSON and binary data stay as they are, and other text becomes a
+/// JSON string without its final newline.
 pub(super) fn result_of(data: Vec<u8>) -> Bytes {
     if data.is_empty() || data.len() > limits::RESULT_BYTES_MAX {
         return data.into();
@@ -427,8 +428,8 @@ pub(super) fn result_of(data: Vec<u8>) -> Bytes {
     }
 }
 
-/// How an exit reads: 0 succeeds, anything else may be retried; which codes are final is the
-/// task's to say, and the leader knows (`no_retry_exit`).
+/// Converts an exit status to the attempt's outcome. Every failure is marked retryable, because the
+/// leader applies the task's `no_retry_exit`.
 fn ending(status: ExitStatus, output: Bytes, again_after: Option<Duration>) -> Ending {
     let again_after = again_after.filter(|_| status.code() == Some(NOT_NOW));
     let (code, error) = match (status.code(), status.signal()) {
@@ -452,7 +453,8 @@ fn ending(status: ExitStatus, output: Bytes, again_after: Option<Duration>) -> E
     }
 }
 
-/// A program that cannot be started has a shell's exit code; another worker may have it.
+/// The outcome of a program that cannot be started, with a shell's exit code. It is retryable,
+/// because another worker may have the program.
 fn not_started(program: &str, cwd: Option<&str>, error: &io::Error) -> Ending {
     let exit_code = match error.kind() {
         io::ErrorKind::NotFound => Some(127),

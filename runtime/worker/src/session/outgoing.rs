@@ -10,7 +10,8 @@ use std::task::{Context, Poll, Waker};
 use dtask_core::frame::{Report, WorkerFrame};
 use dtask_core::id::SessionId;
 
-/// A worker sends one or two frames per turn. When this many wait, the connection is stuck.
+/// A worker sends 1 or 2 frames per event-loop iteration. If this many wait, the connection is
+/// stuck.
 const FRAMES_MAX: usize = 1_024;
 /// The bytes of reports in one frame, unless one report is larger: 2 seconds at 1 Mbit/s.
 const REPORT_BYTES_MAX: usize = 256 << 10;
@@ -19,7 +20,7 @@ const BACKLOG_BYTES: usize = 64 << 10;
 
 type Addressed = (Option<SessionId>, WorkerFrame);
 
-/// The queue. Clones share it.
+/// The queue of frames between the event loop and the connection's task. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outgoing(Arc<Mutex<Queue>>);
 
@@ -57,7 +58,6 @@ impl Outgoing {
         queue.wake();
     }
 
-    /// Takes the next frame.
     pub(super) fn poll_next(&self, context: &Context<'_>) -> Poll<Option<Addressed>> {
         let mut queue = self.lock();
         let Some((session, mut frame)) = queue.frames.pop_front() else {

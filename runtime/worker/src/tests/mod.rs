@@ -1,4 +1,4 @@
-//! The worker's shell with real processes and a real connection.
+//! Tests the worker with real processes and real connections.
 
 mod leftovers;
 mod processes;

@@ -1,4 +1,5 @@
-//! What processes get, what is read of them, and that nothing of them stays.
+//! Command and function handlers: their input, their captured output, and that no process outlives
+//! its attempt.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,15 +14,15 @@ use super::*;
 use crate::handlers::Handlers;
 use crate::runner::{Begun, Control, Events};
 
-/// An attempt under test.
+/// A running attempt, and the events that it has reported.
 pub(super) struct Attempt {
     inbox: mpsc::Receiver<Input>,
     control: Option<Box<dyn Control>>,
     ending: Option<Ending>,
     log: Vec<u8>,
-    /// What of it went to stderr.
+    /// The part of `log` that came from stderr.
     stderr: Vec<u8>,
-    /// Progress and saves.
+    /// Progress reports and checkpoints, as text.
     said: Vec<String>,
 }
 
@@ -50,14 +51,13 @@ impl Attempt {
         self.control.as_mut().expect("it runs").signal(signal);
     }
 
-    /// Waits until the log holds `text`.
     pub(super) async fn logged(&mut self, text: &str) {
         while !String::from_utf8_lossy(&self.log).contains(text) {
             assert!(self.next().await, "the log {:?} lacks {text}", self.log);
         }
     }
 
-    /// Takes one event in; false at the end.
+    /// Records the next event. Returns false if it is the attempt's end.
     async fn next(&mut self) -> bool {
         let input = tokio::time::timeout(Duration::from_secs(30), self.inbox.recv()).await;
         match input.expect("an event within 30 s").expect("an end before silence") {
@@ -125,7 +125,7 @@ pub(super) async fn appears(path: &Path) -> String {
 }
 
 #[tokio::test]
-async fn a_handler_gets_the_payload_on_stdin_and_its_stdout_is_the_result() {
+async fn handler_gets_the_payload_on_stdin_and_its_stdout_is_the_result() {
     let (ending, log) = Attempt::command("cat; echo noted >&2", r#"{"n": 1}"#).end().await;
     assert!(ending.succeeded);
     assert_eq!((text(&ending.output), ending.exit_code), (r#"{"n": 1}"#, Some(0)));
@@ -140,7 +140,7 @@ async fn a_result_that_is_not_json_becomes_a_json_string() {
     assert_eq!(&ending.output[..], [0xff], "bytes that are no text stay as they are");
 }
 
-/// What `dtask run` makes of a script.
+/// Starts a script as `dtask run` would, in the run with this number.
 fn attached(script: &str, run: u32) -> Attempt {
     let payload = serde_json::json!({ "argv": ["sh", "-c", script], "attached": true });
     let handlers = Handlers::new().exec().expect("the first handler");
@@ -149,13 +149,13 @@ fn attached(script: &str, run: u32) -> Attempt {
 }
 
 #[tokio::test]
-async fn an_attached_command_writes_as_much_as_there_is_room_for() {
+async fn attached_command_blocks_at_its_output_limit() {
     let script = "echo begun >&2; head -c 20000000 /dev/zero; echo done >&2";
     let mut attempt = attached(script, 1);
     while attempt.log.len() as u64 <= ATTACHED_HELD_MAX * 9 / 10 {
         assert!(attempt.next().await, "it waits for room");
     }
-    // What is on its way still comes, then nothing.
+    // Output that is in flight still arrives, and then the command blocks.
     while let Ok(more) = tokio::time::timeout(Duration::from_millis(300), attempt.next()).await {
         assert!(more, "it waits for room");
     }
@@ -168,7 +168,7 @@ async fn an_attached_command_writes_as_much_as_there_is_room_for() {
 }
 
 #[tokio::test]
-async fn a_later_run_of_an_attached_command_waits_for_nobody() {
+async fn later_run_of_an_attached_command_needs_no_reader() {
     let (ending, log) = attached("head -c 20000000 /dev/zero", 2).end().await;
     assert!(ending.succeeded);
     assert_eq!(log.len(), 20_000_000);
@@ -229,7 +229,7 @@ async fn a_program_that_does_not_exist_fails_as_in_a_shell() {
 }
 
 #[tokio::test]
-async fn a_malformed_exec_payload_fails_for_good() {
+async fn malformed_exec_payload_is_not_retried() {
     let (ending, _) = Attempt::exec(r#"{"argv":"ls"}"#).end().await;
     assert!(!ending.succeeded && !ending.retryable);
     assert!(ending.error.contains("expected {\"argv\""), "{}", ending.error);
@@ -237,7 +237,7 @@ async fn a_malformed_exec_payload_fails_for_good() {
 
 #[tokio::test]
 async fn the_environment_is_clean_and_names_the_task() {
-    // Set by cargo for this test: it stands for whatever a worker's own environment holds.
+    // Cargo sets this variable, which stands for any variable of the worker's own environment.
     assert!(std::env::var_os("CARGO_MANIFEST_DIR").is_some());
     let (_, log) = Attempt::exec(r#"{"argv":["env"]}"#).end().await;
     let names: Vec<&str> = log.lines().filter_map(|line| Some(line.split_once('=')?.0)).collect();
@@ -262,7 +262,7 @@ async fn the_environment_is_clean_and_names_the_task() {
 }
 
 #[tokio::test]
-async fn variables_are_passed_on_when_the_operator_says_so() {
+async fn pass_env_forwards_worker_variables() {
     let handlers = Handlers::new().pass_env(["CARGO_MANIFEST_DIR".into()]).exec();
     let handlers = handlers.expect("the first handler");
     let attempt = Attempt::begin(&handlers, assignment(5, "exec", r#"{"argv":["env"]}"#));
@@ -271,7 +271,7 @@ async fn variables_are_passed_on_when_the_operator_says_so() {
 }
 
 #[tokio::test]
-async fn a_term_reaches_grandchildren() {
+async fn sigterm_reaches_grandchildren() {
     let folder = tempfile::tempdir().expect("a directory");
     let pid = folder.path().join("pid");
     let shell = format!("sleep 300 & echo $! > {}; echo ready; wait", pid.display());
@@ -322,8 +322,8 @@ async fn a_process_that_left_the_group_with_the_pipe_does_not_hang_the_attempt()
 }
 
 #[tokio::test]
-async fn nor_does_one_that_goes_on_printing() {
-    // It ends with its pipe.
+async fn escaped_process_that_keeps_printing_does_not_hang_the_attempt() {
+    // The escaped process exits when its pipe is closed.
     let shell = "setsid sh -c 'for n in $(seq 600); do echo x; sleep 0.1; done' & sleep 0.3";
     let begin = Instant::now();
     assert!(Attempt::exec(script(shell)).end().await.0.succeeded);
@@ -331,7 +331,7 @@ async fn nor_does_one_that_goes_on_printing() {
 }
 
 #[tokio::test]
-async fn everything_is_killed_when_the_worker_goes() {
+async fn dropping_the_control_kills_the_group() {
     let folder = tempfile::tempdir().expect("a directory");
     let pid = folder.path().join("pid");
     let shell = format!("sleep 300 & echo $! > {}; echo ready; wait", pid.display());
@@ -342,7 +342,7 @@ async fn everything_is_killed_when_the_worker_goes() {
 }
 
 #[tokio::test]
-async fn an_oversize_result_is_kept_to_one_byte_above_the_bound() {
+async fn oversized_result_is_cut_to_1_byte_above_the_limit() {
     let count = 3 * limits::RESULT_BYTES_MAX;
     let (ending, _) = Attempt::command(&format!("head -c {count} /dev/zero"), "").end().await;
     assert!(ending.succeeded, "the machine makes a failure of it");
@@ -356,7 +356,7 @@ async fn a_process_that_does_not_read_its_stdin_does_not_hang() {
 }
 
 #[tokio::test]
-async fn a_function_is_told_to_stop_and_dropped_when_it_does_not() {
+async fn function_is_cancelled_and_then_dropped() {
     let handlers = Handlers::new().function("job", async |mut task| {
         task.log("working").await;
         task.stopped().await;
@@ -388,13 +388,13 @@ async fn a_function_that_panics_is_reported() {
 }
 
 #[tokio::test]
-async fn an_unknown_type_is_told_apart() {
+async fn unknown_type_fails_the_attempt() {
     let (ending, _) = Attempt::begin(&Handlers::new(), assignment(5, "nope", "")).end().await;
     assert!(ending.error.contains("has no handler for task type \"nope\""));
 }
 
 #[test]
-fn a_handler_is_written_type_equals_command() {
+fn handler_option_must_be_type_equals_command() {
     for spec in ["resize", "=x", "resize=", " = "] {
         assert!(Handlers::new().command(spec).is_err(), "{spec}");
     }
@@ -404,7 +404,7 @@ fn a_handler_is_written_type_equals_command() {
 }
 
 #[tokio::test]
-async fn a_command_finds_its_step_upstreams_and_saved_data_in_a_private_folder_that_goes() {
+async fn command_gets_its_input_files_in_a_private_temporary_directory() {
     let shell = r#"echo $DTASK_TASK_STEP; cat "$DTASK_TASK_UPSTREAMS" "$DTASK_TASK_SAVED"
         stat -c ' %a %n' "$(dirname "$DTASK_TASK_REPORT")""#;
     let plain = assignment(5, "exec", script(shell));
@@ -440,7 +440,7 @@ async fn a_report_is_read_while_the_command_runs_and_to_its_end() {
 }
 
 #[tokio::test]
-async fn the_wish_to_be_run_again_counts_with_exit_code_75_alone() {
+async fn rerun_request_counts_only_with_exit_code_75() {
     for (code, wait) in [(75, Some(Duration::from_secs(30))), (1, None), (0, None)] {
         let shell = format!(r#"echo '{{"again_after":"30s"}}' >> $DTASK_TASK_REPORT; exit {code}"#);
         assert_eq!(Attempt::command(&shell, "").end().await.0.again_after, wait, "{code}");

@@ -1,4 +1,4 @@
-//! The type `http` against servers on this machine.
+//! The `http` handler against local test servers.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use super::*;
 use crate::{Handlers, Requests};
 
 #[tokio::test]
-async fn a_request_is_json_names_its_attempt_and_is_signed() {
+async fn request_has_a_json_body_attempt_headers_and_a_signature() {
     let host = server().await;
     let payload = json!({"url": format!("{host}/echo"), "method": "POST", "body": {"a": 1}});
     let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
@@ -42,7 +42,7 @@ async fn a_request_is_json_names_its_attempt_and_is_signed() {
 }
 
 #[tokio::test]
-async fn a_body_is_what_the_payload_says_with_upstreams_if_it_asks() {
+async fn body_follows_the_payload_and_can_include_upstreams() {
     let host = server().await;
     for (mut payload, sent) in [
         (json!({}), "GET "),
@@ -64,7 +64,7 @@ async fn a_body_is_what_the_payload_says_with_upstreams_if_it_asks() {
 }
 
 #[tokio::test]
-async fn a_client_error_fails_for_good_unless_it_says_later() {
+async fn only_transient_client_errors_are_retried() {
     let host = server().await;
     for (status, retryable) in
         [(400, false), (404, false), (408, true), (425, true), (429, true), (503, true)]
@@ -81,7 +81,7 @@ async fn a_client_error_fails_for_good_unless_it_says_later() {
 }
 
 #[tokio::test]
-async fn a_redirect_is_judged_anew_and_takes_no_password_to_another_host() {
+async fn redirect_is_checked_again_and_drops_headers_for_another_host() {
     let (host, other) = (server().await, server().await);
     let sent = |status: u16, target: &str| {
         let url = format!("{host}/status/{status}?{target}/echo");
@@ -114,7 +114,7 @@ async fn a_stopped_request_closes_its_connection() {
 }
 
 #[tokio::test]
-async fn an_endless_answer_is_read_until_it_is_too_large() {
+async fn endless_response_is_read_only_up_to_the_limit() {
     let (listener, host) = listen("http").await;
     let attempt = begin(to(&[&host]), request(&json!({"url": host})));
     let (mut stream, _) = listener.accept().await.expect("it connects");
@@ -126,7 +126,7 @@ async fn an_endless_answer_is_read_until_it_is_too_large() {
 }
 
 #[tokio::test]
-async fn https_needs_a_believed_certificate_of_that_host() {
+async fn https_needs_a_trusted_certificate_for_the_host() {
     for (name, version, fits) in [
         ("127.0.0.1", &version::TLS13, true),
         ("127.0.0.1", &version::TLS12, true),
@@ -153,7 +153,8 @@ async fn https_needs_a_believed_certificate_of_that_host() {
     }
 }
 
-/// `/echo` answers with what it got; `/status/N?LOCATION` with that status.
+/// Starts a server. `/echo` returns the request as JSON, and `/status/N?LOCATION` returns that
+/// status.
 pub(super) async fn server() -> String {
     let echo = async |method: Method, headers: HeaderMap, body: String| {
         let mut got = json!({"request": format!("{method} {body}")});

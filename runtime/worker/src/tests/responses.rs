@@ -1,4 +1,4 @@
-//! How the `http` handler judges a response: retries, incomplete bodies and redirects.
+//! How the `http` handler evaluates a response: retries, incomplete bodies and redirects.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A worker against a server that speaks the leader's half of the protocol by hand.
+//! A worker against a scripted server that plays the leader's side of the protocol.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::*;
 use crate::{Drained, Grace, Handlers, WorkConfig, WorkError, run};
 
-/// A session as the leader sees it.
+/// The leader's end of a worker session.
 struct Session {
     incoming: Streaming<WorkerToLeader>,
     outgoing: mpsc::Sender<Result<LeaderToWorker, Status>>,
@@ -56,7 +56,7 @@ impl Session {
         }
     }
 
-    /// The next reports, whatever else is said before.
+    /// Returns the next reports, skipping any other frames.
     async fn reports(&mut self) -> Vec<Report> {
         loop {
             if let (_, WorkerFrame::Reports(list)) = self.hear().await {
@@ -85,7 +85,7 @@ impl Session {
         self.say(LeaderFrame::Acknowledged(ranges)).await;
     }
 
-    /// Renews whatever is asked until the stream ends.
+    /// Renews every lease in each heartbeat until the stream ends.
     async fn renew_until_end(mut self) {
         while let Ok(Some(message)) = self.incoming.message().await {
             let frame = decode_worker_frame(message).expect("a legal frame").1;
@@ -96,7 +96,7 @@ impl Session {
     }
 }
 
-/// A server; sessions come out of the channel.
+/// Starts a server that sends each new session to the returned channel.
 async fn server() -> (SocketAddr, mpsc::Receiver<Session>, JoinHandle<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
@@ -140,7 +140,7 @@ async fn next(sessions: &mut mpsc::Receiver<Session>) -> Session {
 }
 
 #[tokio::test]
-async fn attempts_travel_from_open_to_acknowledgement_and_a_drained_worker_ends() {
+async fn attempt_is_run_and_acknowledged_and_the_worker_drains() {
     let (address, mut sessions, _server) = server().await;
     let (worker, stop) = work(&[address], Handlers::new().exec().expect("the first"));
     let mut session = next(&mut sessions).await;
@@ -178,7 +178,7 @@ async fn a_result_survives_a_broken_connection() {
 }
 
 #[tokio::test]
-async fn a_follower_sends_the_worker_to_the_leader() {
+async fn follower_redirects_the_worker_to_the_leader() {
     let (follower, mut at_follower, _one) = server().await;
     let (leader, mut at_leader, _two) = server().await;
     let handlers = Handlers::new().noop("noop").expect("the first");
@@ -191,7 +191,7 @@ async fn a_follower_sends_the_worker_to_the_leader() {
 }
 
 #[tokio::test]
-async fn a_cancelled_process_is_stopped_and_its_output_was_watched() {
+async fn cancelled_process_is_stopped_after_streaming_output() {
     let (address, mut sessions, _server) = server().await;
     let (_worker, _stop) = work(&[address], Handlers::new().exec().expect("the first"));
     let mut session = next(&mut sessions).await;
@@ -240,7 +240,7 @@ async fn a_full_frame_of_large_payloads_passes() {
     let mut session = next(&mut sessions).await;
     session.hello().await;
     session.welcome(vec![]).await;
-    // Above tonic's own limit of 4 MiB (P1.3).
+    // The frame exceeds tonic's default limit of 4 MiB (P1.3).
     let payload = Bytes::from(vec![b'x'; dtask_core::limits::PAYLOAD_BYTES_MAX]);
     let list = (1..=12).map(|token| assignment(token, "noop", payload.clone())).collect();
     session.say(LeaderFrame::Open(list)).await;
@@ -248,7 +248,7 @@ async fn a_full_frame_of_large_payloads_passes() {
 }
 
 #[tokio::test]
-async fn a_refusal_for_good_is_an_error() {
+async fn permanent_rejection_is_an_error() {
     let (address, mut sessions, _server) = server().await;
     let handlers = Handlers::new().noop("noop").expect("the first");
     let (worker, _stop) = work(&[address], handlers);
@@ -269,7 +269,7 @@ async fn kill_grace_that_does_not_fit_the_lease_is_refused() {
 }
 
 #[tokio::test]
-async fn a_worker_with_nothing_to_run_is_told_so() {
+async fn worker_without_handlers_is_refused() {
     let (address, _sessions, _server) = server().await;
     let (worker, _stop) = work(&[address], Handlers::new());
     let error = worker.await.expect("no panic").expect_err("no handler");

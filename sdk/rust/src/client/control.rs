@@ -8,7 +8,7 @@ use dtask_proto::v1;
 use serde::Serialize;
 
 use crate::options::Missed;
-use crate::{Client, Error, TaskInfo, task};
+use crate::{Client, Error, TaskInfo, json};
 
 impl Client {
     /// Starts a run now, without changing the task's schedule, and returns the task.
@@ -30,7 +30,7 @@ impl Client {
         id: &str,
         payload: &impl Serialize,
     ) -> Result<TaskInfo, Error> {
-        self.send_trigger(id, task::write(payload)?).await
+        self.send_trigger(id, json::write(payload)?).await
     }
 
     /// Repeats a finished run of a task with that run's payload. `None` selects the latest run.
@@ -53,7 +53,7 @@ impl Client {
         run: Option<u32>,
         payload: &impl Serialize,
     ) -> Result<(), Error> {
-        self.repeat_run(id, run, task::write(payload)?, false).await
+        self.repeat_run(id, run, json::write(payload)?, false).await
     }
 
     /// Repeats a finished run of a workflow, including the steps that succeeded.

@@ -47,6 +47,7 @@ impl Client {
     }
 }
 
+/// The state of a log stream, which is reopened after a lost connection.
 struct Reader {
     client: Client,
     /// The request that continues after the last chunk received.

@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use crate::task::parse;
+use crate::json::parse;
 use crate::{Client, Error, StepInfo, TaskInfo, workflow};
 
 /// How long one request waits for a run to finish before it is sent again.

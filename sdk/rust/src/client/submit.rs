@@ -9,21 +9,11 @@ use prost::Message as _;
 use serde::de::DeserializeOwned;
 
 use crate::middleware::{NextSubmit, Submission};
-use crate::{Call, Client, Error, schedule};
+use crate::{Accepted, Call, Client, Error, schedule};
 
 /// Limits of one request of a batch. They leave a margin below the cluster's limits.
 const REQUEST_TASKS_MAX: usize = 5_000;
 const REQUEST_BYTES_MAX: usize = 3 << 20;
-
-/// The cluster's acknowledgement of a submitted task.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Accepted {
-    /// The task's id.
-    pub id: String,
-    /// False if the cluster had already accepted the same task with this id.
-    pub created: bool,
-}
 
 /// A handle to a task that the cluster has accepted, whose result has the type `R`.
 ///

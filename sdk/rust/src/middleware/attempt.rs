@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::task::read;
+use crate::json::read;
 use crate::{Context, Failure};
 
 /// The result of a handler, as JSON.
@@ -98,7 +98,7 @@ impl Handler {
     }
 }
 
-/// One worker middleware.
+/// A type-erased worker middleware.
 #[derive(Clone)]
 pub(crate) struct Layer(Arc<dyn Fn(Context, NextAttempt) -> Outcome + Send + Sync>);
 

@@ -67,7 +67,7 @@ impl NextSubmit {
 
 type Outcome = BoxFuture<'static, Result<Vec<Accepted>, Error>>;
 
-/// One submit middleware.
+/// A type-erased submit middleware.
 #[derive(Clone)]
 pub(crate) struct Layer(Arc<dyn Fn(Submission, NextSubmit) -> Outcome + Send + Sync>);
 

@@ -10,6 +10,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// The shortest time between two reports, an eighth of the silence that ends a connection.
 const REPORT_PERIOD: Duration = Duration::from_millis(250);
 
+/// Counts the bytes in one direction of a connection, in windows of 1 second.
 #[derive(Debug)]
 pub(super) struct Meter {
     window_end: Instant,

@@ -22,7 +22,7 @@ pub(super) const OWN_PROGRAM: &str = "/proc/self/exe";
 /// cannot affect it.
 pub(super) fn boot_time() -> Instant {
     let time = clock_gettime(ClockId::Boottime);
-    super::instant(time.tv_sec as u64, time.tv_nsec as u64)
+    super::posix::instant(time.tv_sec as u64, time.tv_nsec as u64)
 }
 
 /// A path by which this process can open `file` again while it is open.

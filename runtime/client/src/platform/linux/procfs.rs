@@ -6,15 +6,16 @@ use std::io;
 use rustix::io::Errno;
 use rustix::process::Pid;
 
-use crate::platform::members::{Member, group_of};
+use crate::platform::posix::group_of;
 
 /// Maximum number of times that one search lists `/proc`. A repeat is needed only when a process
 /// exits during the previous pass, so the limit matters only on a host that forks constantly.
 const PASSES_MAX: usize = 8;
 
-/// What a process is, relative to the group being searched.
+/// The state of a process, relative to the group being searched.
 enum Status {
-    Running(Member),
+    /// It is running in the group, with this program name.
+    Running(String),
     /// It has exited, and it was or may have been in the group.
     Exited,
     OtherGroup,
@@ -25,8 +26,11 @@ pub(in crate::platform) fn is_running(pid: i32, group: Pid) -> bool {
     matches!(inspect(pid, group), Ok(Status::Running(_)))
 }
 
-/// Implements [`crate::platform::members::running`].
-pub(in crate::platform) fn members(group: Pid, exited: Option<Pid>) -> io::Result<Vec<Member>> {
+/// Implements [`crate::platform::members::running`]. Returns the id and name of each process.
+pub(in crate::platform) fn members(
+    group: Pid,
+    exited: Option<Pid>,
+) -> io::Result<Vec<(i32, String)>> {
     let mut seen: HashSet<i32> = exited.iter().map(|pid| pid.as_raw_nonzero().get()).collect();
     let mut members = Vec::new();
     for _ in 0..PASSES_MAX {
@@ -36,7 +40,7 @@ pub(in crate::platform) fn members(group: Pid, exited: Option<Pid>) -> io::Resul
             let pid = entry?.file_name().to_str().and_then(|name| name.parse::<i32>().ok());
             let Some(pid) = pid.filter(|pid| seen.insert(*pid)) else { continue };
             match inspect(pid, group)? {
-                Status::Running(member) => members.push(member),
+                Status::Running(name) => members.push((pid, name)),
                 Status::Exited => incomplete = true,
                 Status::OtherGroup => {}
             }
@@ -63,7 +67,7 @@ fn inspect(pid: i32, group: Pid) -> io::Result<Status> {
         Err(error) => return Err(error),
     };
     Ok(match name_if_running(&String::from_utf8_lossy(&stat)) {
-        Some(name) => Status::Running(Member::new(pid, name)),
+        Some(name) => Status::Running(name.to_owned()),
         None => Status::Exited,
     })
 }

@@ -5,8 +5,7 @@ use std::{io, mem, ptr};
 
 use dtask_core::time::Instant;
 
-use crate::platform::LEASE_CLOCK;
-use crate::platform::kill_timer::exit_as_killed;
+use crate::platform::posix::{LEASE_CLOCK, exit_as_killed};
 
 /// A POSIX timer on the lease clock. Dropping it deletes the timer.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Where a worker's requests may go.
+//! The URL prefixes to which a worker may send requests (`--allow-http`).
 
 use std::str::FromStr;
 
@@ -6,8 +6,7 @@ use dtask_client::api::http::address;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-/// The beginning of the URLs that the operator allows: scheme, host, port, and whole segments of
-/// the path.
+/// An allowed URL prefix: a scheme, host, port and whole path segments.
 #[derive(Clone, Debug)]
 pub struct UrlPrefix(Url);
 
@@ -35,8 +34,8 @@ impl UrlPrefix {
     }
 }
 
-/// Parsing has resolved plain dots; some servers also take `..%2f` and `..;` for a step up, and behind
-/// a proxy a path may be decoded twice.
+/// Whether a path could escape the prefix. URL parsing has resolved plain `..`, but some servers
+/// also treat `..%2f` and `..;` as the parent, and behind a proxy a path may be decoded twice.
 fn climbs(path: &str) -> bool {
     let path = percent_decode_str(path).decode_utf8_lossy();
     let path: Vec<u8> = percent_decode_str(&path).collect();
@@ -48,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_is_compared_as_a_url_and_not_as_text() {
+    fn prefix_is_compared_as_a_url_and_not_as_text() {
         let prefix: UrlPrefix = "https://a.example/hooks/".parse().expect("well formed");
         for (url, allowed) in [
             ("https://a.example/hooks", true),

@@ -1,4 +1,5 @@
-//! What a request tells of its attempt, and how its receiver knows who has sent it.
+//! The headers that the worker adds to a request: the attempt's metadata, an idempotency key and a
+//! Standard Webhooks signature.
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
 use dtask_client::api::when;
@@ -13,7 +14,7 @@ use crate::builtin::environment::{task_env, trace_headers};
 /// The shortest secret that Standard Webhooks allows.
 const SECRET_BYTES_MIN: usize = 24;
 
-/// Reads secrets, one a line: base64, perhaps behind `whsec_`.
+/// Parses signing secrets, one per line, in base64 and with an optional `whsec_` prefix.
 pub(super) fn secrets(text: &str) -> Result<Vec<hmac::Key>, String> {
     let keys = text.split_whitespace().map(|word| {
         let secret = BASE64_STANDARD.decode(word.strip_prefix("whsec_").unwrap_or(word)).ok()?;
@@ -27,7 +28,6 @@ pub(super) fn secrets(text: &str) -> Result<Vec<hmac::Key>, String> {
     })
 }
 
-/// The worker's own headers for a request with this body.
 pub(super) fn own(assignment: &Assignment, body: &[u8], keys: &[hmac::Key]) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let mut set = |name: &str, value: &[u8]| {
@@ -40,13 +40,13 @@ pub(super) fn own(assignment: &Assignment, body: &[u8], keys: &[hmac::Key]) -> H
         set(&name.replace('_', "-"), value.as_encoded_bytes());
     }
     let Assignment { task_id, run, step, scheduled_for, .. } = assignment;
-    // The moment tells it from an earlier task of the same id.
+    // The fire time distinguishes this task from an earlier one with the same id.
     let (colon, due) = (if step.is_empty() { "" } else { ":" }, scheduled_for.as_micros());
     let once = format!("{task_id}:{run}{colon}{step}@{due}");
     // Not quoted: a change would defeat deduplication of retries across an upgrade (decision 24).
     set("idempotency-key", once.as_bytes());
     if !keys.is_empty() {
-        // Hashed, since a dot in an id would let one signed text be read in two ways.
+        // The key is hashed because a dot in an id would make the signed text ambiguous.
         let hash = digest::digest(&digest::SHA256, once.as_bytes());
         let id = format!("msg_{}", BASE64_URL_SAFE_NO_PAD.encode(&hash.as_ref()[..18]));
         let second = (when::now().as_micros() / 1_000_000).to_string();
@@ -69,7 +69,8 @@ fn signature(keys: &[hmac::Key], id: &str, second: &str, body: &[u8]) -> String 
     each.map(|tag| format!("v1,{tag}")).collect::<Vec<_>>().join(" ")
 }
 
-/// Names may hold anything, headers may not: the rest is percent-encoded.
+/// Percent-encodes `%` and the bytes that are not printable ASCII. Task names may contain them, but
+/// headers may not.
 fn printable(value: &[u8]) -> String {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
     percent_encode(value, ESCAPED).collect()
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_example_of_standard_webhooks_is_signed_as_there() {
+    fn signature_matches_the_standard_webhooks_example() {
         let keys = secrets("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").expect("24 bytes");
         let body = br#"{"test": 2432232314}"#;
         assert_eq!(

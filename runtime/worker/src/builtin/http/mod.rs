@@ -1,7 +1,5 @@
-//! The type `http`: a request that the caller sends as payload (docs/guides/handlers.md).
-//!
-//! `allow` says where it may go, `headers` what the worker adds, `send` carries it. This file
-//! follows redirects and judges the answer.
+//! The handler for the task type `http`, whose payload is a request (docs/guides/handlers.md). This
+//! file follows redirects and converts the response into the attempt's result.
 
 mod allow;
 mod headers;
@@ -36,12 +34,11 @@ use crate::runner::Log;
 use resolve::Call;
 use send::Response;
 
-/// Redirects that one attempt follows.
 const REDIRECTS_MAX: usize = 5;
 /// How long to wait for the body of a failure response, which only goes to the log.
 const ERROR_BODY_WAIT: Duration = Duration::from_secs(2);
 
-/// How a worker makes requests.
+/// The settings of the `http` handler: the allowed URLs, the signing keys and the trusted CAs.
 pub struct Requests {
     allowed: Vec<UrlPrefix>,
     keys: Vec<hmac::Key>,
@@ -49,23 +46,17 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Requests go to these and nowhere else, unsigned.
+    /// Allows unsigned requests to these URL prefixes only.
     pub fn to(allowed: Vec<UrlPrefix>) -> Self {
         Self { allowed, keys: Vec::new(), tls: send::believing(RootCertStore::empty()) }
     }
 
-    /// Signs them with each of these secrets, one a line.
-    ///
-    /// # Errors
-    /// In words: a line is no secret.
+    /// Signs requests with each of these base64 secrets, which are given one per line.
     pub fn signed(self, secrets: &str) -> Result<Self, String> {
         Ok(Self { keys: headers::secrets(secrets)?, ..self })
     }
 
-    /// Believes these authorities (PEM) beside the public ones.
-    ///
-    /// # Errors
-    /// In words: they are no certificates.
+    /// Trusts these CA certificates (PEM) in addition to the public ones.
     pub fn believing(self, authorities: &str) -> Result<Self, String> {
         Ok(Self {
             tls: send::believing(dtask_client::credentials::trust::trusted(authorities)?),
@@ -224,7 +215,7 @@ fn failure(response: &Response, method: &Method, repeat: bool, summary: String) 
         200..=299 if !method.is_safe() => {
             return never_resend(format!("the {method} was accepted and is not sent again"));
         }
-        // These redirects permit a GET of the new URL, which may be a login page that answers 200.
+        // These redirects permit a GET of the new URL, which may be a login page that returns 200.
         301..=303 if !method.is_safe() => {
             return never_resend(format!(
                 "a {method} follows only 307 and 308 redirects, so check the URL and credentials"
@@ -256,7 +247,7 @@ async fn log_error_body(mut response: Response, mask: &Mask, log: &Log, stop: &C
     log.write(body).await;
 }
 
-/// Turns a request into the one that a redirect asks for.
+/// Changes a request into the one that a redirect asks for.
 fn follow(
     call: &mut Payload,
     current: &mut Url,
@@ -266,7 +257,7 @@ fn follow(
     let url = address(Some(current), &location_text(location.as_bytes()))?;
     let kind = call.headers.remove(CONTENT_TYPE);
     if url.origin() != current.origin() {
-        // Any of them may be a password.
+        // Any header may contain a credential.
         call.headers.clear();
     }
     if status == StatusCode::SEE_OTHER && call.method != Method::HEAD {
@@ -288,7 +279,7 @@ fn location_text(location: &[u8]) -> String {
     text
 }
 
-/// Adds a last field to a JSON object, and leaves the others as they were written.
+/// Appends the field `upstreams` to a JSON object, without reformatting the other fields.
 fn with_upstreams(object: &[u8], upstreams: &[u8]) -> Bytes {
     let open = object.strip_suffix(b"}").unwrap_or(object).trim_ascii();
     let comma: &[u8] = if open == b"{" { b"" } else { b"," };

@@ -1,4 +1,5 @@
-//! One request over one connection, which ends with the future: nothing of a stopped attempt goes on.
+//! Sends one HTTP request over its own connection. No background task drives it, so nothing
+//! continues after the attempt is stopped.
 
 use std::error::Error;
 use std::pin::Pin;
@@ -22,17 +23,17 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tower::Service as _;
 use url::{Position, Url};
 
-/// How long a host may take to let somebody in. Its answer may take as long as the task's timeout.
+/// The connect timeout. The response is limited only by the task's timeout.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
 type Broken = Box<dyn Error + Send + Sync>;
 
-/// A connection, encrypted or not.
+/// A connection with or without TLS.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Believes the public authorities, and these.
+/// Creates a TLS connector that trusts the public CAs and these.
 pub(super) fn believing(mut authorities: RootCertStore) -> TlsConnector {
     authorities.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
     let config = ClientConfig::builder_with_provider(Arc::new(ring_provider()))
@@ -100,7 +101,7 @@ pub(super) async fn send(
     headers.extend(call.headers.clone());
     headers.insert(HOST, url.authority().parse()?);
     if !call.method.is_safe() {
-        // Also when it is zero: some servers insist.
+        // Some servers require this header even if the length is zero.
         headers.insert(hyper::header::CONTENT_LENGTH, call.body.len().into());
     }
     let mut request = Request::new(Full::<Bytes>::new(call.body.clone()));

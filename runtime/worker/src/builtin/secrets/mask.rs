@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
 use bytes::Bytes;
 
-/// What replaces a value.
 const REPLACEMENT: &[u8] = b"***";
 /// A shorter part of a value, such as a line with only `}`, is too likely to be ordinary output.
 const PART_BYTES_MIN: usize = 8;

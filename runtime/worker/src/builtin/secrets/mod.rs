@@ -59,12 +59,7 @@ pub enum SecretsError {
     NothingAllowed,
     /// The directory is missing or inaccessible.
     #[error("--secrets-dir: cannot open {}: {error}", path.display())]
-    Directory {
-        /// The value of the option.
-        path: PathBuf,
-        /// The cause.
-        error: io::Error,
-    },
+    Directory { path: PathBuf, error: io::Error },
 }
 
 /// Why an attempt cannot have a secret.

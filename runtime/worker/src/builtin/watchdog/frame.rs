@@ -1,23 +1,31 @@
-//! What goes through the pipes: frames of sixteen bytes, which a pipe never tears (`PIPE_BUF`).
+//! The protocol between the worker, its watchdog and its launchers: their arguments, and frames of
+//! 16 bytes, which a pipe writes atomically (`PIPE_BUF`).
 
 use dtask_core::time::Instant;
 use rustix::process::Pid;
 
-/// Length of every frame.
+/// The first argument of the watchdog process.
+pub(super) const WATCH: &str = "--watch-handlers";
+/// The first argument of a launcher process.
+pub(super) const LAUNCH: &str = "--launch-handler";
+/// The environment variable with the path prefix of the directories to remove after a crash.
+pub(super) const STEM: &str = "DTASK_FOLDERS";
+/// The watchdog's process name.
+pub(super) const NAME: &str = "dtask-watchdog";
 pub(super) const FRAME_BYTES: usize = 16;
 
-/// One word to the watchdog, or of a launcher to the worker.
+/// A message to the watchdog, or from a launcher to the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// Kill everything then, unless told otherwise. The monotonic clock of this machine.
+    /// Sets the time on the monotonic clock at which to kill all groups.
     Until(Instant),
-    /// A process group that must not outlive the deadline.
+    /// Registers a process group, which must not outlive the deadline.
     Watch(Pid),
-    /// A process group that is over.
+    /// Unregisters a process group that has exited.
     Forget(Pid),
-    /// The worker leaves nothing behind.
+    /// The worker has drained, so its exit need not be reported.
     Settled,
-    /// A launcher could not become its handler: errno.
+    /// A launcher could not execute its command, with this errno.
     Failed(Pid, i32),
 }
 
@@ -57,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_back_as_they_were() {
+    fn frames_round_trip() {
         let pid = Pid::from_raw(4_711).expect("not zero");
         for frame in [
             Frame::Until(Instant::from_micros(u64::MAX)),

@@ -1,36 +1,29 @@
-//! Who speaks for a worker that has died: its watchdog, which has just seen the last of its handlers
-//! end. The schedulers then need not wait for its leases.
+//! The settings with which a watchdog reports its worker's death, so that the leader need not wait
+//! for the worker's leases to expire.
 //!
-//! It is a session of the same instance that holds nothing; what the leader still counts as running
-//! there it is sent again, and reports as lost (`dtask_core::worker`, `WorkerConfig::heir`).
+//! The watchdog opens a session as the same instance, without attempts. The leader resends the
+//! attempts that it counts as running there, and the watchdog reports them as lost.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dtask_client::ClientConfig;
-use dtask_client::credentials::access::Access;
 use dtask_core::id::InstanceId;
 
-use crate::{Handlers, WorkConfig, host};
-
-/// Variables by which the watchdog is told, in this order. Arguments would show in `ps`, and who
-/// knows an instance's number can speak for it.
+/// The environment variables for the fields, in order. Arguments would show in `ps`, and the
+/// instance id is enough to impersonate the worker.
 const NAMES: [&str; 5] =
     ["DTASK_NAME", "DTASK_INSTANCE", "DTASK_LEASE_MS", "DTASK_SERVER", "DTASK_ACCESS"];
 
-/// What the heir of a worker must know: the same as [`WorkConfig`] says.
+/// The part of a worker's [`WorkConfig`](crate::WorkConfig) that its watchdog needs to report its
+/// death.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heir {
-    /// The worker's name.
     pub name: String,
-    /// Its instance.
     pub instance: InstanceId,
-    /// How long its leases last.
     pub lease: Duration,
-    /// gRPC `host:port` of the nodes to ask.
     pub servers: Vec<String>,
-    /// The worker's access file.
+    /// The path of the worker's access file.
     pub access: Option<PathBuf>,
 }
 
@@ -47,7 +40,7 @@ impl Heir {
         NAMES.map(|name| (name, values.next().unwrap_or_default()))
     }
 
-    /// The watchdog's own, if its worker named one.
+    /// Reads the settings from the watchdog's environment, if the worker has passed them.
     pub(super) fn of_env() -> Option<Self> {
         let [name, instance, lease, servers, access] = NAMES.map(|name| std::env::var(name).ok());
         Some(Self {
@@ -57,25 +50,5 @@ impl Heir {
             servers: servers?.split(',').map(str::to_owned).collect(),
             access: access.filter(|path| !path.is_empty()).map(PathBuf::from),
         })
-    }
-
-    /// Tells a leader, if one is found within ten seconds.
-    pub(super) async fn speak(self) {
-        let access = self.access.as_ref().and_then(|path| Access::read(path).ok());
-        let client = access.and_then(|access| ClientConfig::default().with_access(&access).ok());
-        let config = WorkConfig {
-            name: self.name,
-            instance: self.instance,
-            servers: self.servers,
-            client: client.unwrap_or_default(),
-            slots: 1,
-            queues: Vec::new(),
-            labels: Vec::new(),
-            drain_timeout: Duration::ZERO,
-            lease: self.lease,
-            handlers: Handlers::new(),
-        };
-        // Unheard, the leases end by themselves.
-        let _heard = host::run(config, true, std::future::pending()).await;
     }
 }

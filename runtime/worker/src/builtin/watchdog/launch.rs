@@ -1,5 +1,5 @@
-//! A handler's first process before it is the handler: it names itself to the watchdog, then
-//! becomes the command. Without a watchdog that hears it, there is no handler.
+//! The launcher: the first process of a command, which registers with the watchdog and then
+//! executes the command. If it cannot register, the command does not run.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write as _};
@@ -11,11 +11,11 @@ use rustix::process::{getpid, getppid};
 
 use super::frame::Frame;
 
-/// Like a shell that finds no such program; the worker reads the reason from its pipe.
+/// The exit code of a shell that cannot find a program. The worker reads the cause from its pipe.
 const NOT_STARTED: u8 = 127;
 
-/// `words`: the worker's pid, the watchdog's pipe, the pipe for failures, how many files the program
-/// may open (empty: as many as this process), program, arguments.
+/// `words` are the worker's pid, the watchdog's pipe, the failure pipe, the limit on open files
+/// (empty to keep it), the program and its arguments.
 pub(super) fn run(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     let (Some(worker), Some(watchdog), Some(failures), Some(files), Some(program)) =
         (words.next(), words.next(), words.next(), words.next(), words.next())
@@ -33,17 +33,17 @@ pub(super) fn run(mut words: impl Iterator<Item = OsString>) -> ExitCode {
         Err(error) => error,
     };
     let failed = Frame::Failed(getpid(), error.raw_os_error().unwrap_or_default());
-    // An error means that the worker is gone: nobody asks.
+    // An error means that the worker is gone.
     let _ = failures.and_then(|mut pipe| pipe.write_all(&failed.bytes()));
     ExitCode::from(NOT_STARTED)
 }
 
-/// Upholds S11: the watchdog has this process in its pipe before anything of the handler runs.
+/// Writes this process's id to the watchdog's pipe before any of the handler runs (S11).
 fn register(worker: &OsStr, watchdog: &OsStr) -> io::Result<()> {
     // SAFETY: the worker shared this pipe for this call alone.
     let mut pipe = unsafe { open_shared_pipe(watchdog) }?;
-    // The parent lives after the pipe was opened, so the pipe was its own, not that of a process
-    // which has taken over its number.
+    // The worker is still the parent after the pipe was opened, so the pipe is not that of another
+    // process that has reused its pid.
     let parent = getppid().map(|pid| pid.to_string());
     if parent.is_none_or(|parent| worker != parent.as_str()) {
         return Err(rustix::io::Errno::SRCH.into());

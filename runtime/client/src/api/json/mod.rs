@@ -1,39 +1,22 @@
-//! Requests as JSON: a body becomes a message, or a fault that names the field and its remedy. What a
-//! query becomes is refused in the same words.
+//! Parses JSON request bodies into messages, and formats API errors as JSON.
+
+pub(super) mod decode;
 
 use std::collections::BTreeMap;
 
-use dtask_core::spec::typos::edits;
 use dtask_proto::v1;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
-use tonic::Code;
 
-use super::{Fault, Reason, fields};
+use self::decode::fault;
+pub use self::decode::{nearest, read, wrong};
+use super::{Fault, fields};
 
-/// Reads a JSON body.
-///
-/// # Errors
-/// Malformed JSON with its place, an unknown key with the nearest known one, a wrong value with
-/// its path.
-pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Fault> {
-    let mut from = serde_json::Deserializer::from_slice(body);
-    let value = serde_path_to_error::deserialize(&mut from).map_err(|error| {
-        let path = error.path().to_string();
-        fault(&path, error.inner())
-    })?;
-    from.end().map_err(|error| fault(".", &error))?;
-    Ok(value)
-}
-
-/// Fields of a task for which an empty text stands for "none was given" in the schema.
+/// The task fields for which protobuf cannot tell an empty string from an absent one.
 const WORDS: [&str; 5] = ["type", "queue", "cron_expr", "timezone", "owner"];
 
-/// Reads a task. An empty word is most likely a template's variable that was not set, and would pass
-/// for one that was left out: a nightly job would run at once.
-///
-/// # Errors
-/// As [`read`].
+/// Parses a task. An empty string in [`WORDS`] is an error: it is probably an unset template
+/// variable, and treating it as absent would make a nightly task run at once.
 pub fn read_task(body: &[u8]) -> Result<v1::TaskSpec, Fault> {
     let task = read(body)?;
     let fields: BTreeMap<String, &RawValue> = read_raw(body)?;
@@ -53,31 +36,26 @@ fn read_raw(body: &[u8]) -> Result<BTreeMap<String, &RawValue>, Fault> {
     serde_json::from_slice(body).map_err(|error| fault(".", &error))
 }
 
-/// Reads the fields of a task that a body changes, and the names of those that are null or empty in it:
-/// they go back to their defaults.
-///
-/// # Errors
-/// As [`read`].
+/// Parses the body of a task update. Also returns the names of the fields that are null or empty,
+/// which are reset to their defaults.
 pub fn read_changes(body: &[u8]) -> Result<(v1::TaskSpec, Vec<String>), Fault> {
     let (given, mut reset) = apart(body)?;
     let task = read_task(&given)?;
-    // A message cannot tell an empty list from one that is left out.
+    // A message cannot tell an empty list from an absent one.
     let told = fields::given(&task)?;
     let named = read_raw(&given)?.into_keys();
     reset.extend(named.filter(|name| name != "payload" && !told.contains_key(name)));
     Ok((task, reset))
 }
 
-/// Reads what a body gives, and the names of its fields that are null: a message alone cannot tell them
-/// from those that it leaves out.
-///
-/// # Errors
-/// As [`read`].
+/// Parses a body, and also returns the names of its null fields, which a message cannot tell from
+/// absent ones.
 pub fn read_partly<T: DeserializeOwned>(body: &[u8]) -> Result<(T, Vec<String>), Fault> {
     let (given, reset) = apart(body)?;
     Ok((read(&given)?, reset))
 }
 
+/// Splits a JSON object into an object without its null fields, and the names of those fields.
 fn apart(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), Fault> {
     let fields: BTreeMap<String, Box<RawValue>> = read(body)?;
     let (reset, given): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -85,90 +63,6 @@ fn apart(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), Fault> {
     let given = serde_json::to_vec(&given)
         .map_err(|error| Fault::internal(format!("cannot process the request body: {error}")))?;
     Ok((given, reset.into_keys().collect()))
-}
-
-fn fault(path: &str, error: &serde_json::Error) -> Fault {
-    let text = error.to_string();
-    if !error.is_data() {
-        let detail = format!("the request body is not valid JSON: {text}");
-        return Fault::new(Code::InvalidArgument, Reason::JsonInvalid, detail);
-    }
-    let place = format!(" at line {} column {}", error.line(), error.column());
-    wrong(path, text.strip_suffix(&place).unwrap_or(&text))
-}
-
-/// What is wrong with a message: serde's path to the place, and its sentence.
-pub fn wrong(path: &str, detail: &str) -> Fault {
-    let Some((key, known)) = unknown_key(detail) else {
-        let field = if path == "." { "body" } else { path };
-        let (detail, hint) =
-            wrong_kind(detail).unwrap_or_else(|| (detail.to_owned(), String::new()));
-        return Fault::invalid(field, detail, hint);
-    };
-    let parent = path.rsplit_once('.').map_or("", |(parent, _)| parent);
-    let field = match (parent, key) {
-        ("", "") => "body".to_owned(),
-        ("", key) => key.to_owned(),
-        (parent, "") => parent.to_owned(),
-        (parent, key) => format!("{parent}.{key}"),
-    };
-    let hint = match nearest(key, &known) {
-        Some(near) => format!("did you mean `{near}`?"),
-        None => format!("valid fields are {}", known.join(", ")),
-    };
-    let detail = if key.is_empty() { "empty field name" } else { "unknown field" };
-    Fault::invalid(&field, detail, hint)
-}
-
-/// serde's sentence about a value of another kind than belongs there, in words for people, and what to
-/// write instead.
-fn wrong_kind(detail: &str) -> Option<(String, String)> {
-    let kinds = ["invalid type: ", "invalid value: "];
-    let (found, expected) =
-        kinds.iter().find_map(|kind| detail.strip_prefix(kind))?.rsplit_once(", expected ")?;
-    // ``integer `5```.
-    let value = found.split('`').nth(1);
-    let (expected, hint) = match (expected, value) {
-        ("a string", Some(value)) => ("a string", format!("write \"{value}\"")),
-        ("a string", None) if found == "null" => ("a string", "omit this field".to_owned()),
-        ("u32" | "u64", _) => ("a non-negative integer", String::new()),
-        ("i32" | "i64", _) => ("an integer", String::new()),
-        ("a boolean", _) => ("true or false", String::new()),
-        ("a sequence", _) => ("a list", String::new()),
-        (expected, _) if expected.starts_with("struct ") => ("an object", String::new()),
-        (expected, _) => (expected, String::new()),
-    };
-    // A file that is no task at all may be a secret, and what is said of it may stand in the log of a pipeline.
-    let found =
-        if expected == "an object" && found.starts_with("string ") { "a string" } else { found };
-    Some((format!("expected {expected}, but found {found}"), hint))
-}
-
-/// serde's sentence about an unknown key, taken apart: the key, and the keys that it knows.
-fn unknown_key(detail: &str) -> Option<(&str, Vec<&str>)> {
-    let rest = detail.strip_prefix("unknown field `")?;
-    // The key may hold anything, a quote too; what follows it is serde's.
-    let ends = ["`, expected ", "`, there are no fields"];
-    let (key, rest) = ends.iter().find_map(|end| rest.rsplit_once(end))?;
-    let known = rest.split('`').skip(1).step_by(2).collect();
-    Some((key, known))
-}
-
-/// The known word that a wrong one was probably meant to be.
-pub fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
-    // No known word is near a longer one, and a caller's may have megabytes.
-    let word = word[..word.floor_char_boundary(100)].to_ascii_lowercase().replace('-', "_");
-    known
-        .iter()
-        .map(|near| (edits(&word, near), *near))
-        .filter(|(distance, near)| *distance <= 1 + near.len() / 4 || related(&word, near))
-        .min_by_key(|(distance, _)| *distance)
-        .map(|(_, near)| near)
-}
-
-/// `retries` and `max_retries`, `cron` and `cron_expr`.
-fn related(word: &str, near: &str) -> bool {
-    word.len() >= 4 && (near.contains(word) || word.contains(near) && near.len() >= 4)
 }
 
 /// An error as `application/problem+json` (RFC 9457).
@@ -186,7 +80,7 @@ pub fn problem(fault: &Fault, request_id: &str) -> serde_json::Value {
     })
 }
 
-/// `ID_CONFLICT` as `Id conflict`.
+/// Converts a reason such as `ID_CONFLICT` into a title such as `Id conflict`.
 fn title(reason: &str) -> String {
     let words = reason.to_ascii_lowercase().replace('_', " ");
     let mut chars = words.chars();
@@ -206,27 +100,27 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_is_named_with_its_place_and_the_nearest_known_one() {
+    fn unknown_key_is_reported_with_its_path_and_a_suggestion() {
         let error = refused(r#"{"tasks":[{"type":"exec"},{"type":"exec","max_retry":3}]}"#);
         assert_eq!(error.errors[0].field, "tasks[1].max_retry");
         assert_eq!(error.errors[0].hint, "did you mean `max_retries`?");
     }
 
     #[test]
-    fn a_key_at_the_top_is_named_without_a_place() {
+    fn top_level_key_is_reported_without_a_path() {
         let error = refused(r#"{"task":[]}"#);
         assert_eq!(error.errors[0].field, "task");
         assert_eq!(error.errors[0].hint, "did you mean `tasks`?");
     }
 
     #[test]
-    fn a_key_that_is_like_none_lists_the_known_ones() {
+    fn key_without_a_near_match_lists_the_valid_ones() {
         let error = refused(r#"{"zzz":[]}"#);
         assert_eq!(error.errors[0].hint, "valid fields are tasks, request_id, retry");
     }
 
     #[test]
-    fn a_key_with_a_quote_or_without_a_letter_is_named() {
+    fn quoted_and_empty_keys_are_reported() {
         let error = refused(r#"{"`v`":1}"#);
         assert_eq!(error.errors[0].field, "`v`");
         assert_eq!(error.errors[0].hint, "valid fields are tasks, request_id, retry");
@@ -238,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_value_is_named_with_its_path() {
+    fn invalid_value_is_reported_with_its_path() {
         let error = refused(r#"{"tasks":[{"every":"soon"}]}"#);
         assert_eq!(error.errors[0].field, "tasks[0].every");
         assert!(error.errors[0].detail.contains("`soon` is not a duration"), "{error:?}");
     }
 
     #[test]
-    fn a_value_of_another_kind_is_told_what_belongs_there() {
+    fn wrong_type_names_the_expected_one() {
         for (task, field, detail, hint) in [
             (r#"{"id":5}"#, "id", "expected a string, but found integer `5`", r#"write "5""#),
             (r#"{"name":null}"#, "name", "expected a string, but found null", "omit this field"),
@@ -274,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_json_says_where() {
+    fn malformed_json_reports_its_position() {
         let error = refused("{\"tasks\": [}");
         assert_eq!(error.reason, "JSON_INVALID");
         assert!(error.detail.contains("line 1 column 12"), "{}", error.detail);
@@ -289,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_tells_what_is_null_or_empty_from_what_is_left_out() {
+    fn update_resets_null_and_empty_fields_but_not_absent_ones() {
         let body = br#"{"queue":null,"payload":{"f":1.50},"priority":7,"name":null}"#;
         let (spec, reset) = read_changes(body).expect("valid");
         assert_eq!(reset, ["name", "queue"]);

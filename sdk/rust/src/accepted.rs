@@ -1,0 +1,11 @@
+//! The reply to a submit, which both results and batch errors contain.
+
+/// The cluster's acknowledgement of a submitted task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Accepted {
+    /// The task's id.
+    pub id: String,
+    /// False if the cluster had already accepted the same task with this id.
+    pub created: bool,
+}
