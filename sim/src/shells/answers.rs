@@ -1,5 +1,4 @@
-//! Judges what a node's machine answers, as it leaves: S4, S7, S9 for acknowledged submits, S17's
-//! promise, S19, S27.
+//! Checks a node's replies as they leave its state machine: S4, S7, S8, S9, S17, S19 and S27.
 
 use dtask_core::ask::{Rejection, Reply, Request};
 use dtask_core::state::view::TaskStatus;
@@ -10,7 +9,7 @@ use super::seen;
 use crate::check::{Verdict, answers, hold};
 
 impl Books {
-    /// The machine of the node at `place` answers what was asked at `asked_at`.
+    /// Checks the reply of the node at `place` to a request that arrived at `asked_at`.
     pub(super) fn answered(
         &mut self,
         place: usize,

@@ -1,5 +1,5 @@
-//! A client's question over any surface: the command line's client (which finds a node that
-//! answers), a gRPC stub of one node, an HTTP route of one node.
+//! Sends a client's request through one of three interfaces: the CLI's client, which retries on
+//! other nodes, a gRPC stub of one node, or the HTTP API of one node.
 
 use dtask_client::api::Fault;
 use dtask_client::{ClientConfig, ClusterClient, Error, SendError};
@@ -12,50 +12,40 @@ use serde::de::DeserializeOwned;
 use super::cluster::Cluster;
 use super::{cluster, http, seen};
 
-/// What is asked.
+/// A request of a simulated client. The strings are task ids.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Question {
-    /// Accept one task.
     Submit(Box<v1::TaskSpec>),
-    /// Accept many.
     Batch(Vec<v1::TaskSpec>),
-    /// One task.
     Look(String),
-    /// Until it has ended, or for this many milliseconds.
+    /// Waits until the task has finished, for at most this many milliseconds.
     Wait(String, i64),
-    /// End it.
     Cancel(String),
-    /// Run it now.
     Trigger(String),
-    /// Remove it, also while it runs.
+    /// Deletes a task. With `true`, it also cancels a running one.
     Delete(String, bool),
-    /// A page of tasks.
     List,
-    /// The attempts of a task.
     Executions(String),
 }
 
-/// What is answered.
+/// The reply to a `ClientRequest`, in the same form for every interface.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// Each task of a submit: its id and whether this call made it, or the reason against it.
+    /// For each submitted task, its id and whether this request created it, or the error reason.
     Accepted(Vec<Result<(String, bool), String>>),
-    /// A task.
     Task(Box<v1::Task>),
-    /// A wait: whether it has ended.
+    /// Whether the task has finished, and the task.
     Waited(bool, Box<v1::Task>),
-    /// A page.
     Tasks(Vec<v1::Task>),
-    /// Attempts.
     Executions(Vec<v1::Execution>),
-    /// The closed list's reason, or a transport's.
+    /// The request failed, with an API error reason or a transport error.
     Refused(String),
 }
 
-/// What a call that was cut off says.
+/// The reason of a request whose connection failed or timed out.
 pub const CUT: &str = "CUT";
 
-/// Asks over a surface drawn at random.
+/// Sends a request to a random node through a random interface.
 pub async fn ask(cluster: &Cluster, rng: &mut Rng, question: &Question) -> Answer {
     let place = rng.below(cluster.draw.nodes as u64) as usize;
     let (answer, surface) = match rng.below(3) {
@@ -79,7 +69,7 @@ pub async fn ask(cluster: &Cluster, rng: &mut Rng, question: &Question) -> Answe
     answer
 }
 
-/// Asks as the command line does, any node but `place` first.
+/// Sends a request with the CLI's client, starting at the node `place`.
 pub async fn by_cli(cluster: &Cluster, place: usize, question: &Question) -> Answer {
     let mut servers: Vec<String> =
         cluster.draw.node_places().map(|node| cluster::grpc(node).to_string()).collect();
@@ -93,7 +83,7 @@ pub async fn by_cli(cluster: &Cluster, place: usize, question: &Question) -> Ans
         Question::Cancel(_) | Question::Trigger(_) | Question::Delete(..) => Repeat::Once,
     };
     let asked = client.call(std::time::Duration::ZERO, repeat, async |services| {
-        // The machine reads refusals from the status; whatever it lets pass is an answer.
+        // The client derives its retries from the status.
         stub(services.tasks, question, services.again).await.map(tonic::Response::new)
     });
     match asked.await {
@@ -112,7 +102,6 @@ pub async fn by_cli(cluster: &Cluster, place: usize, question: &Question) -> Ans
     }
 }
 
-/// Asks one node over gRPC.
 pub async fn by_stub(place: usize, question: &Question) -> Answer {
     let channel = match ClientConfig::default().connect(&cluster::grpc(place).to_string()).await {
         Ok(channel) => channel,
@@ -218,7 +207,7 @@ async fn by_http(place: usize, question: &Question) -> Answer {
     read.unwrap_or_else(|error| Answer::Refused(format!("INTERNAL {error}")))
 }
 
-/// A task as people write it: what it does not say is left out.
+/// Serializes a task as a user would, without its empty strings.
 fn spec_json(spec: &v1::TaskSpec) -> Option<String> {
     let mut fields: serde_json::Map<String, serde_json::Value> =
         serde_json::from_str(&json(spec)?).ok()?;
@@ -234,7 +223,7 @@ fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_json::Error> {
     serde_json::from_slice(body)
 }
 
-/// Whether a submit that was refused so is repeated with the same id.
+/// Whether a submit that failed with this reason is repeated with the same id.
 pub fn may_try_again(reason: &str) -> bool {
     [CUT, "OUTCOME_UNKNOWN", "NO_LEADER", "UNAVAILABLE", "QUEUE_FULL"].contains(&reason)
 }

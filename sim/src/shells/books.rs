@@ -1,5 +1,5 @@
-//! Where what happens meets the checkers: what each node's machine asks for, what its disk has
-//! synced, each handler's start, each transaction, each restart. One set of books a run.
+//! The monitor of one simulation run. It records each node's effects and disk syncs, and each
+//! handler start, transaction and restart, and passes them to the invariant checkers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,91 +26,82 @@ use crate::check::{Verdict, Violation};
 use crate::world::history::HistoryDb;
 use crate::world::trace::{Line, Trace};
 
-/// After a pause a worker's own clock has had this long to stop its handlers.
+/// How long a worker that was paused has to stop its handlers after it resumes.
 const THAW_MICROS: u64 = 2_000_000;
 
-/// A handle on the books: cheap to clone.
+/// A shared handle to the run's `Monitor`.
 #[derive(Clone)]
 pub struct Witness(Arc<Mutex<Books>>);
 
-/// One node, across its lives.
+/// The monitor's record of one node, across restarts.
 #[derive(Debug, Default)]
 pub struct NodeBooks {
-    /// Rises with each start.
+    /// The number of times that the node has started.
     pub life: u32,
-    /// The process runs.
     pub up: bool,
-    /// What its disk holds for certain.
+    /// The data that is certain to be on its disk.
     pub image: Image,
-    /// The entries that it wrote.
+    /// The log entries that it has written.
     pub said: Said,
-    /// The last applied index that it told of.
+    /// The last applied index that it has reported.
     pub applied: u64,
-    /// It leads, by its own word, since then.
+    /// When it reported becoming leader, unless it has stepped down since.
     pub leads_since: Option<u64>,
-    /// The audit of its state, once asked for.
+    /// The result of auditing its state, once that has been requested.
     pub audit: Option<Result<(), String>>,
 }
 
-/// One worker process, across its lives.
+/// The monitor's record of one worker, across restarts.
 #[derive(Debug, Default)]
 pub struct WorkerBooks {
-    /// Rises with each start.
+    /// The number of times that the worker has started.
     pub life: u32,
-    /// The process runs.
     pub up: bool,
-    /// It is frozen.
     pub paused: bool,
-    /// When it was last thawed.
+    /// When it last resumed after a pause.
     pub thawed_at: Option<u64>,
 }
 
-/// The books.
+/// Everything that the checkers know about a simulation run.
 pub struct Books {
-    /// What was drawn.
     pub draw: Arc<Draw>,
-    /// The first violation.
+    /// The first violation of an invariant.
     pub failure: Option<Violation>,
-    /// The running hash and the last lines.
+    /// The running hash of all events, and the most recent ones.
     pub trace: Trace,
-    /// What was met.
     pub seen: Seen,
-    /// Nodes.
     pub nodes: Vec<NodeBooks>,
-    /// Workers.
     pub workers: Vec<WorkerBooks>,
-    /// Which worker an instance is a life of.
+    /// The index of the worker that each instance belongs to.
     pub instances: BTreeMap<InstanceId, usize>,
-    /// The committed log.
+    /// The committed Raft log.
     pub chain: Chain,
-    /// What clients were promised.
+    /// The submits that the cluster has acknowledged.
     pub promises: Promises,
-    /// What handlers did.
+    /// The running handlers and their side effects.
     pub outside: Outside,
-    /// The history database.
     pub history: HistoryDb,
-    /// Faults are over.
+    /// Fault injection has ended.
     pub healed: bool,
-    /// States are to be audited.
+    /// Each node's state is to be audited at its next step.
     pub audit: bool,
-    /// A leader was seen after the healing: fresh tasks must run until this moment.
+    /// The deadline for the fresh tasks of the liveness phase, set once a leader exists.
     pub fresh_until: Option<u64>,
-    /// Fresh tasks that have.
+    /// The number of fresh tasks that have succeeded.
     pub fresh_done: usize,
-    /// Clients are to read what they were promised; then they have.
+    /// Tells the clients to read back the acknowledged tasks.
     pub read_back: bool,
-    /// Clients have read it.
+    /// The clients have finished reading back.
     pub read: bool,
-    /// The last node that led.
+    /// The node that was leader most recently.
     leader: Option<usize>,
     wire: Wire,
 }
 
-/// Questions under way at one life of a node, and when each was asked.
+/// The requests in flight at one node since its start, with their arrival times.
 pub type Asked = BTreeMap<Ticket, (Request, u64)>;
 
 impl Witness {
-    /// Empty books.
     pub fn new(draw: Arc<Draw>, verbose: bool) -> Self {
         let mut trace = Trace::default();
         trace.verbose = verbose;
@@ -138,26 +129,26 @@ impl Witness {
         Self(Arc::new(Mutex::new(books)))
     }
 
-    /// The books, to write in.
     pub fn books(&self) -> MutexGuard<'_, Books> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Books {
-    /// Writes an event down: nodes from 1, workers from 101, clients from 201, the operator 0.
+    /// Adds an event to the trace. `who` counts nodes from 1, workers from 101 and clients from
+    /// 201. Fault injection is 0.
     pub fn note(&mut self, who: u32, kind: &'static str, numbers: [u64; 3]) {
         self.trace.push(Line { at: at(), who, kind, numbers });
     }
 
-    /// Keeps the first violation.
+    /// Records a verdict, keeping only the first violation.
     pub fn judge(&mut self, verdict: Verdict) {
         if let Err(violation) = verdict {
             self.failure.get_or_insert(violation);
         }
     }
 
-    /// A step of the node at `place`: everything that it asks for, before it reaches anyone.
+    /// Checks the effects of one step of the node at `place`, before its host performs them.
     pub fn stepped(
         &mut self,
         place: usize,
@@ -254,9 +245,9 @@ impl Books {
             Note::HistoryRefused { text } => {
                 return Err(Violation::new("S18", format!("node {}: {text}", place + 1)));
             }
-            // Nothing damages a state here.
+            // This simulator never corrupts a state, so a node must not report that.
             Note::Diverged { index } => {
-                let what = format!("node {} takes its state at {index} for wrong", place + 1);
+                let what = format!("node {} reports a diverged state at {index}", place + 1);
                 return Err(Violation::new("S6", what));
             }
             Note::Fenced { .. } => self.seen.hit(seen::STALE_REPORT),
@@ -321,7 +312,7 @@ impl Books {
         Ok(())
     }
 
-    /// A node starts from what its disk holds.
+    /// Records the start of a node, and checks the log that it has recovered (S25).
     pub fn node_starts(&mut self, place: usize, recovered: &Recovered) {
         if let Some((_, voters)) = &recovered.formed {
             self.chain.formed(voters);
@@ -337,7 +328,6 @@ impl Books {
         self.note(place as u32 + 1, "starts", [u64::from(life), 0, 0]);
     }
 
-    /// A node's process is gone.
     pub fn node_ends(&mut self, place: usize, why: &'static str) {
         let node = &mut self.nodes[place];
         node.up = false;
@@ -345,12 +335,13 @@ impl Books {
         self.note(place as u32 + 1, why, [0, 0, 0]);
     }
 
-    /// Who leads, by its own word.
+    /// Returns a running node that considers itself leader.
     pub fn leads(&self) -> Option<usize> {
         self.nodes.iter().position(|node| node.up && node.leads_since.is_some())
     }
 
-    /// Judges the start of a handler: P7.2 (agreed before the worker hears of it), S11, S17.
+    /// Checks the start of a handler: its attempt must be committed (P7.2), and S11 and S17 must
+    /// hold.
     pub fn handler_starts(&mut self, instance: InstanceId, assignment: &Assignment) {
         let verdict = self.start(instance, assignment);
         self.judge(verdict);

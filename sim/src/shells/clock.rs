@@ -1,4 +1,4 @@
-//! Clocks of scheduler nodes: madsim's one time, seen by each with an offset and a rate of its own.
+//! The simulated clocks. Each node sees madsim's time with its own offset and drift.
 
 use dtask_client::clock::Clock;
 use dtask_core::rng::Rng;
@@ -12,12 +12,13 @@ pub fn at() -> u64 {
     u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// True wall time.
+/// The true wall-clock time, without any node's skew.
 pub fn wall(draw: &Draw) -> Timestamp {
     Timestamp::from_micros(draw.epoch + at() as i64)
 }
 
-/// One machine's clocks.
+/// The clocks of one node. `offset` is in microseconds, and `ppm` is the drift in parts per
+/// million.
 #[derive(Clone, Copy, Debug)]
 pub struct Skewed {
     epoch: i64,
@@ -26,7 +27,6 @@ pub struct Skewed {
 }
 
 impl Skewed {
-    /// The clocks of the machine at `place`.
     pub fn of(draw: &Draw, place: usize) -> Self {
         let mut rng = Rng::new(draw.seed).fork(&format!("clock {place}"));
         let mut signed = |most: u64| rng.below(2 * most + 1) as i64 - most as i64;
@@ -39,7 +39,7 @@ impl Clock for Skewed {
         let at = at() as i64;
         let drifted = at + at * self.ppm / 1_000_000;
         Now {
-            // Zero is nobody's "never": a start above it keeps subtractions away from it.
+            // Starting at 1 second keeps subtractions from reaching zero.
             mono: Instant::from_micros(1_000_000 + drifted as u64),
             wall: Timestamp::from_micros(self.epoch + drifted + self.offset),
         }

@@ -1,4 +1,8 @@
-//! Who is where: madsim's nodes, their addresses, and how they are killed and started again.
+//! The simulated machines and their addresses, and the operations that kill, pause and restart
+//! them.
+//!
+//! A *place* is the index of a machine: first the nodes, then the workers, then the clients.
+//! Methods for workers count from the first worker.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,38 +20,34 @@ use super::relay::Streams;
 use super::run::Sabotage;
 use super::{scheduler, seen, worker};
 
-/// What every part of a run shares.
+/// The machines of a simulation run, and the state that its parts share.
 pub struct Cluster {
-    /// What was drawn.
     pub draw: Arc<Draw>,
-    /// The books.
     pub witness: Witness,
-    /// Breaks the shells for a canary.
+    /// The bug that this run plants in the runtime, if any.
     pub sabotage: Sabotage,
-    /// Disks by node.
+    /// The disk of each node.
     pub platters: Vec<Platters>,
-    /// The database.
     pub database: Database,
-    /// Open connections.
+    /// The open gRPC connections, which faults can cut.
     pub streams: Streams,
-    /// Asks a node, or after them a worker, to stop in order; remade at each start.
+    /// The shutdown signal of each node and worker, by place. Each start replaces it.
     pub stops: Mutex<Vec<watch::Sender<bool>>>,
-    /// madsim's nodes: schedulers, workers, the clients.
+    /// The madsim node of each place.
     pub machines: Mutex<Vec<Machine>>,
     handle: Handle,
 }
 
-/// Where a node's callers reach its gRPC.
+/// The gRPC address that clients, workers and peers use, at which the relay listens.
 pub fn grpc(place: usize) -> SocketAddr {
     SocketAddr::new(address(0, place), 7171)
 }
 
-/// Where its own server listens, behind the relay.
+/// The address of a node's own gRPC server, behind the relay.
 pub fn inner(place: usize) -> SocketAddr {
     SocketAddr::new(address(0, place), 7172)
 }
 
-/// Where its HTTP listens.
 pub fn http(place: usize) -> SocketAddr {
     SocketAddr::new(address(0, place), 7180)
 }
@@ -57,7 +57,7 @@ fn address(net: u8, place: usize) -> IpAddr {
 }
 
 impl Cluster {
-    /// Makes every machine; schedulers and the load's workers start at once.
+    /// Creates all machines. The nodes and the regular workers start immediately.
     pub fn start(witness: Witness, draw: Arc<Draw>, sabotage: Sabotage) -> Arc<Self> {
         let handle = Handle::current();
         let base = handle.create_node().name("database").ip(address(3, 0)).build();
@@ -102,7 +102,7 @@ impl Cluster {
         self.machines.lock().unwrap_or_else(PoisonError::into_inner).push(node.id());
     }
 
-    /// Makes the machine of the clients.
+    /// Creates the machine on which all clients run.
     pub fn client_machine<F: Future<Output = ()> + 'static>(
         &self,
         life: impl Fn() -> F + Send + Sync + 'static,
@@ -111,24 +111,23 @@ impl Cluster {
         self.made(node.init(life).build());
     }
 
-    /// madsim's node of a place: schedulers, then workers, then the clients.
     pub fn machine(&self, place: usize) -> Machine {
         self.machines.lock().unwrap_or_else(PoisonError::into_inner)[place]
     }
 
-    /// How to be asked to stop, in a new life of a place.
+    /// Creates the shutdown signal for a process that is starting at `place`.
     pub fn stopping(&self, place: usize) -> watch::Receiver<bool> {
         let (stop, stopping) = watch::channel(false);
         self.stops.lock().unwrap_or_else(PoisonError::into_inner)[place] = stop;
         stopping
     }
 
-    /// Asks the process at a place to stop.
+    /// Asks the process at `place` to shut down gracefully.
     pub fn stop(&self, place: usize) {
         self.stops.lock().unwrap_or_else(PoisonError::into_inner)[place].send_replace(true);
     }
 
-    /// Kills a scheduler that runs; with `power` its machine loses what was not synced.
+    /// Kills a running node. With `power`, its disk may also lose unsynced writes.
     pub fn kill_node(&self, place: usize, power: bool, rng: &mut Rng) {
         if !self.witness.books().nodes[place].up {
             return;
@@ -144,18 +143,18 @@ impl Cluster {
         books.node_ends(place, "is killed");
     }
 
-    /// Starts a scheduler that is down.
+    /// Restarts a node if it is down.
     pub fn start_node(&self, place: usize, rng: &mut Rng) {
         if self.witness.books().nodes[place].up {
             return;
         }
-        // What an ended life left under way, and its sockets.
+        // This removes the tasks and sockets that the previous process has left behind.
         self.handle.kill(self.machine(place));
         self.platters[place].crash(false, rng);
         self.handle.restart(self.machine(place));
     }
 
-    /// Kills a worker that runs, with its handlers.
+    /// Kills a running worker and its handlers.
     pub fn kill_worker(&self, place: usize) {
         if !self.witness.books().workers[place].up {
             return;
@@ -170,7 +169,7 @@ impl Cluster {
         books.note(101 + place as u32, "vanishes", [0, 0, 0]);
     }
 
-    /// Starts a worker that is down.
+    /// Restarts a worker if it is down.
     pub fn start_worker(&self, place: usize) {
         if self.witness.books().workers[place].up {
             return;
@@ -180,7 +179,7 @@ impl Cluster {
         self.handle.restart(machine);
     }
 
-    /// Freezes the process of a place; `false` thaws it.
+    /// Pauses or resumes the process at `place`.
     pub fn pause(&self, place: usize, paused: bool) {
         match paused {
             true => self.handle.pause(self.machine(place)),
@@ -188,7 +187,7 @@ impl Cluster {
         }
     }
 
-    /// Freezes or thaws a worker.
+    /// Pauses or resumes a worker, and records that in the monitor.
     pub fn pause_worker(&self, place: usize, paused: bool) {
         {
             let mut books = self.witness.books();
@@ -207,7 +206,6 @@ impl Cluster {
         self.pause(self.draw.nodes + place, paused);
     }
 
-    /// The address of a place, as streams name it.
     pub fn ip(&self, place: usize) -> IpAddr {
         match place.checked_sub(self.draw.nodes) {
             None => address(0, place),
@@ -216,7 +214,7 @@ impl Cluster {
         }
     }
 
-    /// Ends every process, so that nothing is left when the run ends.
+    /// Kills every process at the end of the run.
     pub fn end(&self) {
         for machine in self.machines.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             self.handle.resume(*machine);

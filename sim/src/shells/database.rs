@@ -1,5 +1,6 @@
-//! The history database as the runtime's history task uses it: on a machine of its own, so that a
-//! transaction ends although its sender has died; slow, away, failing, silent about a COMMIT.
+//! The simulated history database. It runs on its own machine, so a transaction completes even if
+//! its node has died. It can be slow, be unavailable, fail, or lose the acknowledgement of a
+//! COMMIT.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -20,10 +21,10 @@ use crate::check::Violation;
 use crate::check::history::s18_rows_are_committed;
 use crate::world::config::{around, log_uniform};
 
-/// The epoch that the first opener draws.
+/// The epoch that the database gets when it is first opened.
 const EPOCH: u64 = 77;
 
-/// The database's machine. Clones share it.
+/// A handle to the simulated database, whose rows the monitor keeps. Clones share it.
 #[derive(Clone)]
 pub struct Database {
     witness: Witness,
@@ -34,7 +35,6 @@ pub struct Database {
 }
 
 impl Database {
-    /// An empty database.
     pub fn new(
         witness: Witness,
         machine: NodeHandle,
@@ -45,12 +45,10 @@ impl Database {
         Self { witness, machine, draw, sabotage, rng: Arc::new(Mutex::new(rng)) }
     }
 
-    /// One connection of a leader.
     pub fn writer(&self) -> SimWriter {
         SimWriter { database: self.clone() }
     }
 
-    /// The books, where its rows are.
     pub const fn witness(&self) -> &Witness {
         &self.witness
     }
@@ -60,7 +58,7 @@ impl Database {
         rng.chance(permille, 1_000) && !self.witness.books().healed
     }
 
-    /// How long a statement takes.
+    /// Draws the duration of a statement.
     fn long(&self) -> Duration {
         let slow = self.chance(self.draw.slow_permille);
         let mut rng = self.rng.lock().unwrap_or_else(PoisonError::into_inner);
@@ -72,7 +70,7 @@ impl Database {
         })
     }
 
-    /// Waits as long as a statement takes; an error when the database is away.
+    /// Waits for the duration of a statement, and fails if the database is unavailable.
     pub async fn reach(&self) -> Result<(), String> {
         tokio::time::sleep(self.long()).await;
         let mut books = self.witness.books();
@@ -83,7 +81,7 @@ impl Database {
         Ok(())
     }
 
-    /// A transaction, on the database's machine.
+    /// Applies a batch in one transaction. This runs on the database's machine.
     fn commit(&self, batch: &HistoryBatch) -> Result<u64, WriteError> {
         let away = |why: &str| Err(WriteError::Away(why.to_owned()));
         if self.chance(self.draw.fail_permille) {
@@ -109,7 +107,7 @@ impl Database {
     }
 }
 
-/// A leader's connection.
+/// A leader's connection to the simulated database.
 pub struct SimWriter {
     database: Database,
 }
@@ -135,7 +133,7 @@ impl Writer for SimWriter {
                 Ok(()) => database.commit(&batch),
                 Err(why) => Err(WriteError::Away(why)),
             };
-            // A sender that has died does not learn of it.
+            // The node may have died in the meantime.
             drop(told.send(result));
         });
         if self.database.sabotage == Sabotage::StoredBeforeCommit {

@@ -1,7 +1,8 @@
-//! A node's disk behind the runtime's trait: the World's disk, written by a log task with group
-//! commit, whose syncs take time, may take seconds, and may fail, and by a task for snapshot files.
-//! A kill performs any prefix of what was under way; a power loss drops any subset of what was not
-//! synced.
+//! A node's simulated disk. One task writes the log with group commit, and another writes
+//! snapshots. A sync takes time and can be slow or fail.
+//!
+//! A kill completes any prefix of the operations in flight, and a power loss drops any subset of
+//! the unsynced sectors.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -27,19 +28,19 @@ use crate::world::config::{around, log_uniform};
 use crate::world::disk::Disk as Sectors;
 use crate::world::store::{finish_ops, perform, perform_some, snapshot_name};
 
-/// The group that every node serves.
+/// The id of the only Raft group.
 const GROUP: GroupId = GroupId(1);
 
-/// One machine's disk, across the lives of its node. Clones share it.
+/// The content of one machine's disk, which survives restarts. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Platters(Arc<Mutex<Content>>);
 
 #[derive(Debug, Default)]
 struct Content {
     sectors: Sectors,
-    /// What the log task is about to perform.
+    /// The operations that the log task has in flight.
     under_way: Vec<DiskOp>,
-    /// The snapshot file whose sync and rename are under way.
+    /// The index of the snapshot whose sync and rename are in flight.
     finishing: Option<u64>,
 }
 
@@ -48,7 +49,8 @@ impl Platters {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The process has died; with `power` the machine has too. Returns how many sectors are lost.
+    /// Simulates the death of the process, and with `power` also a power loss. Returns the number
+    /// of lost sectors.
     pub fn crash(&self, power: bool, rng: &mut Rng) -> usize {
         let Content { sectors, under_way, finishing } = &mut *self.lock();
         perform_some(sectors, &mem::take(under_way), rng);
@@ -84,20 +86,19 @@ impl Platters {
     }
 }
 
-/// What opening gives.
+/// A disk that a starting node has opened.
 pub struct Opened {
-    /// Where the node's effects go.
     pub disk: SimDisk,
-    /// The newest durable `Persist`; closes when the disk fails.
+    /// The number of the newest durable `Persist`. The channel closes if the disk fails.
     pub durable: watch::Receiver<u64>,
-    /// What log and snapshot hold.
     pub recovered: Recovered,
 }
 
-/// Opens the log of the node at `place`, or makes it.
+/// Opens or creates the log of the node at `place`, and starts its disk tasks.
 ///
 /// # Errors
-/// S25: what the disk holds is not a log.
+///
+/// The log cannot be recovered, which violates S25.
 pub fn open(
     platters: &Platters,
     place: usize,
@@ -170,7 +171,7 @@ struct LogTask {
 }
 
 impl LogTask {
-    /// One write and one sync for everything that waits (P4.5).
+    /// Writes and syncs all waiting records together (P4.5).
     async fn run(mut self) {
         while let Some(first) = self.jobs.recv().await {
             let mut group = vec![first];
@@ -215,8 +216,8 @@ impl LogTask {
         fails && !self.witness.books().healed
     }
 
-    /// S26: after a failed fsync nothing is acknowledged in that life; the closed durable number
-    /// tells the host. The kernel has forgotten that the sectors were dirty.
+    /// Fails an fsync, after which the kernel treats the sectors as clean. The process must then
+    /// acknowledge nothing more (S26), and learns that from the closed `durable` channel.
     fn s26_failed_sync_is_death(mut self, ops: &[DiskOp]) {
         let sectors = &mut self.platters.lock().sectors;
         for op in ops {
@@ -232,7 +233,7 @@ impl LogTask {
     }
 }
 
-/// What is asked of snapshot files.
+/// An operation on a snapshot file.
 enum FileJob {
     Write { index: u64, data: Bytes },
     Finish { index: u64 },
@@ -249,7 +250,7 @@ struct FileTask {
 }
 
 impl FileTask {
-    /// One thing after the other, each at the disk's pace.
+    /// Performs the operations in order, at the disk's speed.
     async fn run(mut self) {
         let mut bytes = 0;
         while let Some(job) = self.jobs.recv().await {
@@ -288,7 +289,7 @@ impl FileTask {
     }
 }
 
-/// Where one life's disk effects go.
+/// The `Disk` of one node process, which passes its work to the log and snapshot tasks.
 pub struct SimDisk {
     platters: Platters,
     log: mpsc::UnboundedSender<Persist>,
@@ -297,12 +298,12 @@ pub struct SimDisk {
 
 impl Disk for SimDisk {
     fn persist(&mut self, persist: Persist) {
-        // A log task that is gone has said why; the host stops.
+        // If the log task has ended, it has closed `durable`, and the host is stopping.
         drop(self.log.send(persist));
     }
 
     fn snapshot_write(&mut self, index: u64, data: Bytes) {
-        // A task that is gone has heard that the node is.
+        // The snapshot task ends only after the node has.
         drop(self.files.send(FileJob::Write { index, data }));
     }
 

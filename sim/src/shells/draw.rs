@@ -1,142 +1,116 @@
-//! What a seed draws before its first event: the cluster's size, fault classes with even odds and
-//! their intensities, tiny bounds, the load.
+//! The parameters that a seed determines before its run: the cluster's size, the load, small limits
+//! and fault rates. Each class of fault is enabled in half of the runs.
 
 use dtask_core::rng::Rng;
 
 use crate::check::calendar::{AUTUMN, SPRING};
 use crate::world::config::{log_uniform, maybe, weights};
 
-/// Everything that is drawn. Times are in microseconds; a mean of zero means never.
+/// The parameters of one run. Times are in microseconds. A field named `*_every` is the mean
+/// interval of a fault, where 0 means never, and `*_max` is an upper limit.
 #[derive(Clone, Debug)]
 pub struct Draw {
-    /// The seed.
     pub seed: u64,
-    /// Voters.
+    /// The number of nodes, all of which vote.
     pub nodes: usize,
-    /// Workers of the load; two more start with the liveness phase.
+    /// The number of regular workers. 2 more start in the liveness phase.
     pub workers: usize,
-    /// Slots of a worker, at most.
     pub slots_max: u64,
-    /// Length of the safety phase.
+    /// The length of the safety phase, in which faults are injected.
     pub safety: u64,
-    /// Wall time at the beginning, since 1970.
+    /// The wall-clock time at the start, since the Unix epoch.
     pub epoch: i64,
-    /// The network.
     pub net: NetDraw,
-    /// Scheduler processes.
     pub process: ProcessDraw,
-    /// Their disks.
     pub disk: DiskDraw,
-    /// Worker processes.
     pub worker: WorkerDraw,
-    /// The database.
     pub history: HistoryDraw,
-    /// The clients.
     pub load: LoadDraw,
-    /// Wall clocks differ by up to this.
+    /// The maximum offset of a node's wall clock.
     pub skew: u64,
-    /// Clocks run fast or slow by up to this many millionths.
+    /// The maximum drift of a node's clocks, in parts per million.
     pub drift_ppm: u64,
-    /// A log below this is not worth a snapshot.
+    /// The minimum size of a log for which a node takes a snapshot.
     pub snapshot_log_bytes: u64,
-    /// The length of a segment.
+    /// The size of a log segment.
     pub segment_bytes: u64,
 }
 
-/// The network.
+/// The latency and the faults of the network. A clogged link delays all of its traffic.
 #[derive(Clone, Debug)]
 pub struct NetDraw {
-    /// The longest way of a message.
     pub latency_max: u64,
-    /// Messages lost and sent again; connections refused.
+    /// The rate of packets that are lost and resent, and of refused connections.
     pub loss_permille: u64,
-    /// Mean time between clogged links.
     pub clog_every: u64,
-    /// The longest clog.
     pub clog_max: u64,
-    /// Mean time between cuts of one open stream.
+    /// The mean interval at which one open stream is cut.
     pub cut_every: u64,
 }
 
-/// Scheduler processes.
+/// The faults of the nodes' processes.
 #[derive(Clone, Debug)]
 pub struct ProcessDraw {
-    /// Mean time between kills.
     pub kill_every: u64,
-    /// The longest time that a node stays down.
     pub down_max: u64,
-    /// Half of the kills are power losses.
+    /// If set, half of the kills are power losses.
     pub power: bool,
-    /// Mean time between orderly stops.
+    /// The mean interval of graceful shutdowns.
     pub stop_every: u64,
-    /// Mean time between pauses.
     pub pause_every: u64,
-    /// The longest pause.
     pub pause_max: u64,
 }
 
-/// Disks.
+/// The latency and the faults of the nodes' disks.
 #[derive(Clone, Debug)]
 pub struct DiskDraw {
-    /// Usual length of a sync.
+    /// The typical duration of a sync.
     pub sync: u64,
-    /// Syncs of seconds, in ten thousand.
+    /// The rate of syncs that take up to 4 seconds.
     pub slow_per_10k: u64,
-    /// Syncs that fail, in ten thousand.
     pub fail_per_10k: u64,
 }
 
-/// Worker processes.
+/// The faults of workers, and the behavior of their handlers.
 #[derive(Clone, Debug)]
 pub struct WorkerDraw {
-    /// Mean time between deaths.
     pub kill_every: u64,
-    /// Mean time between drains.
     pub drain_every: u64,
-    /// Mean time between pauses.
     pub pause_every: u64,
-    /// The longest pause.
     pub pause_max: u64,
-    /// Handlers that fail.
     pub fail_permille: u64,
-    /// Handlers that never end by themselves.
+    /// The rate of handlers that run until they are stopped.
     pub hang_permille: u64,
-    /// Handlers run for at most this long.
     pub handler_max: u64,
 }
 
-/// The database.
+/// The latency and the faults of the history database.
 #[derive(Clone, Debug)]
 pub struct HistoryDraw {
-    /// Usual length of a transaction.
+    /// The typical duration of a transaction.
     pub commit: u64,
-    /// Mean time between outages.
     pub outage_every: u64,
-    /// The longest outage.
     pub outage_max: u64,
-    /// Transactions that take seconds.
+    /// The rate of statements that take up to 8 seconds.
     pub slow_permille: u64,
-    /// Transactions that fail.
     pub fail_permille: u64,
-    /// COMMITs that happen and are not acknowledged.
+    /// The rate of COMMITs that succeed but are not acknowledged.
     pub ack_lost_permille: u64,
 }
 
-/// The clients.
+/// The load that the clients generate.
 #[derive(Clone, Debug)]
 pub struct LoadDraw {
-    /// How many.
     pub clients: usize,
-    /// Mean time between a client's operations.
+    /// The mean time between two requests of a client.
     pub think: u64,
-    /// See [`super::load`].
+    /// The relative frequency of each kind of request in [`super::load`].
     pub weights: [u64; 12],
-    /// Payloads up to this many bytes.
+    /// The maximum payload size in bytes.
     pub payload_max: u64,
 }
 
 impl Draw {
-    /// Draws everything.
     pub fn of(seed: u64) -> Self {
         let rng = &mut Rng::new(seed).fork("shells");
         Self {
@@ -191,12 +165,11 @@ impl Draw {
         }
     }
 
-    /// Places of scheduler nodes.
     pub fn node_places(&self) -> std::ops::Range<usize> {
         0..self.nodes
     }
 
-    /// All workers, the two of the liveness phase last.
+    /// The number of workers, including the 2 of the liveness phase.
     pub const fn workers_in_all(&self) -> usize {
         self.workers + 2
     }

@@ -1,5 +1,5 @@
-//! Judges what clients are told, after every shell between the machine and them: S7, S8, S9, S13,
-//! S18 and S19 at the edge.
+//! Checks the replies that clients receive after they have passed through the whole runtime: S7,
+//! S8, S9, S13 and S19.
 
 use std::collections::BTreeMap;
 
@@ -13,26 +13,27 @@ use super::seen;
 use crate::check::ledger::Kind;
 use crate::check::{Verdict, Violation, hold};
 
-/// What clients were told so far.
+/// Checks each reply against the committed log and against the replies that clients received
+/// earlier.
 #[derive(Debug, Default)]
 pub struct Edge {
-    /// Ids whose acceptance a client heard, and when first.
+    /// When each task id was first acknowledged.
     accepted: BTreeMap<String, u64>,
-    /// Ids that some call was told to have created.
+    /// How many replies have claimed to create each id.
     created: BTreeMap<String, u64>,
-    /// Creations whose deletion a client heard of once it was done, and when first.
+    /// When a client first saw the deletion of a finished task, by id and incarnation.
     deleted: BTreeMap<(String, u64), u64>,
-    /// How one-shots ended, by id and incarnation, and when a client first heard of it.
+    /// The final status of each one-off task and when a client first saw it, by id and incarnation.
     ended: BTreeMap<(String, u64), (i32, u64)>,
 }
 
 impl Edge {
-    /// Ids whose acceptance was heard.
+    /// Returns the ids of all acknowledged tasks.
     pub fn accepted(&self) -> impl Iterator<Item = &String> {
         self.accepted.keys()
     }
 
-    /// A client that asked at `asked_at` is told this.
+    /// Checks the reply to a request that was sent at `asked_at`.
     pub fn told(
         &mut self,
         books: &mut Books,
@@ -113,7 +114,7 @@ impl Edge {
             if *created {
                 let times = self.created.entry(id.clone()).or_default();
                 *times += 1;
-                // Each deletion frees the id for one more.
+                // Each deletion allows the id to be created once more.
                 let lives = books.chain.ledger().records().filter(|(_, record)| {
                     *record.id == **id && !matches!(record.kind, Kind::Run { .. })
                 });
@@ -124,7 +125,7 @@ impl Edge {
         Ok(())
     }
 
-    /// `asked_at` is set for answers that may not be older than their question.
+    /// Checks a task in a reply. `asked_at` is set if the reply must be linearizable.
     fn task(&mut self, books: &Books, task: &v1::Task, asked_at: Option<u64>) -> Verdict {
         let found = books.chain.ledger().record(task.incarnation);
         let Some(record) = found else {
@@ -159,8 +160,8 @@ impl Edge {
         Ok(())
     }
 
-    /// A fault of ours is never an answer; what was acknowledged and not deleted is never missed,
-    /// also while history is away (P8.6).
+    /// Checks an error. Internal and validation errors never occur, and an acknowledged task is
+    /// found unless it was deleted, even while the history database is unavailable (P8.6).
     fn refused(
         &mut self,
         books: &mut Books,
@@ -180,7 +181,7 @@ impl Edge {
         };
         let heard = self.accepted.get(id).is_some_and(|at| *at < asked_at);
         if heard && reason == "NOT_FOUND" {
-            // Perhaps an earlier task of the id: another one may have it by now.
+            // The deleted task may be an earlier one with this id.
             let mut records = books.chain.ledger().records();
             let deleted = records.any(|(_, record)| *record.id == **id && record.deleted);
             hold!("S19", deleted, "{id} was acknowledged, is not deleted, and is not found");

@@ -1,4 +1,4 @@
-//! One HTTP request over simulated sockets: a connection each, closed after the answer.
+//! Sends an HTTP request over simulated sockets, with one connection per request.
 
 use std::net::SocketAddr;
 
@@ -8,10 +8,11 @@ use hyper::Request;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-/// Asks, and reads the whole answer.
+/// Returns the status and the body of the response.
 ///
 /// # Errors
-/// The connection was refused or broke: what was done is not known.
+///
+/// The connection failed, so the outcome is unknown.
 pub async fn ask(
     server: SocketAddr,
     method: &str,

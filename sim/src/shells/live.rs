@@ -1,5 +1,6 @@
-//! A run: the safety phase under faults, then the healing, after which the cluster must lead (L1),
-//! run fresh tasks (L2), end what was due (L3), empty its history lag (L4) and agree (L5, S6).
+//! The phases of a run. The safety phase injects faults. After they end, the cluster must elect a
+//! leader (L1), run fresh tasks (L2), finish due work (L3), write all history (L4) and converge
+//! (L5, S6).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,24 +20,26 @@ use super::{operator, specs};
 use crate::check::history::s18_history_is_exact;
 use crate::check::{Verdict, Violation, hold};
 
-/// L1: as the World's, and the longest pause of madsim's own resending.
+/// The limit for L1, in microseconds like the others. It covers the longest retransmission delay of
+/// madsim.
 const LEAD: u64 = 30_000_000;
-/// L2.
+/// The time limit for L2.
 const FRESH: u64 = 40_000_000;
-/// How many fresh tasks L2 demands.
+/// The number of fresh tasks that L2 requires.
 const FRESH_TASKS: usize = 10;
-/// L4 and L5.
+/// The time limit for L4 and L5.
 const LAG: u64 = 90_000_000;
-/// L3: leases, timeouts and all retries, twice over because replicated time may run at half speed.
+/// The time limit for L3: leases, timeouts and all retries, doubled because replicated time may run
+/// at half speed.
 const DUE: u64 = 400_000_000;
-/// How often the phases look.
+/// How often conditions are polled.
 const LOOK: Duration = Duration::from_millis(100);
-/// Looks for a moment at which history lags by nothing, once all goals are reached.
+/// How many polls to wait for an empty history backlog after all goals are reached.
 const LAG_LOOKS: u32 = 200;
-/// Acknowledged tasks that are read at the end.
+/// The number of acknowledged tasks that are read back at the end.
 const READ_BACK: usize = 30;
 
-/// Runs both phases, or until an invariant fails; returns the simulated time.
+/// Runs both phases, or stops at the first violation. Returns the simulated time.
 pub async fn run(witness: Witness, draw: Arc<Draw>, sabotage: Sabotage) -> u64 {
     let cluster = Cluster::start(witness.clone(), draw.clone(), sabotage);
     let own = cluster.clone();
@@ -53,12 +56,12 @@ pub async fn run(witness: Witness, draw: Arc<Draw>, sabotage: Sabotage) -> u64 {
     }
     let ended = at();
     cluster.end();
-    // What is killed is dropped at its next turn, inside the simulation.
+    // Killed tasks are dropped at their next poll, which must happen inside the simulation.
     tokio::time::sleep(LOOK).await;
     ended
 }
 
-/// The life of the clients' machine: the load, then fresh tasks, then a look back.
+/// The main task of the clients' machine: generates load, submits the fresh tasks and reads back.
 async fn clients(cluster: Arc<Cluster>) {
     let told = Told::default();
     let witness = cluster.witness.clone();
@@ -81,7 +84,7 @@ async fn clients(cluster: Arc<Cluster>) {
         tokio::time::sleep(LOOK).await;
     }
     read_back(&cluster, &told).await;
-    // A node with nothing to do takes no step, and so is not audited.
+    // An idle node takes no step, and so would not be audited.
     for place in cluster.draw.node_places() {
         ask::by_stub(place, &Question::Look("fresh-0".to_owned())).await;
     }
@@ -137,7 +140,7 @@ async fn converge(cluster: &Arc<Cluster>) -> Verdict {
     end(&witness.books())
 }
 
-/// Waits until it holds; an error at `latest`, or when an invariant has failed.
+/// Waits until `holds` is true. Fails after the time `latest`, or after any violation.
 async fn until(witness: &Witness, latest: u64, holds: impl Fn(&Books) -> bool) -> Result<(), ()> {
     loop {
         {
@@ -153,7 +156,7 @@ async fn until(witness: &Witness, latest: u64, holds: impl Fn(&Books) -> bool) -
     }
 }
 
-/// L2: a fresh task is accepted, runs and is seen to succeed.
+/// Checks L2: a fresh task is accepted, runs and is reported as successful.
 async fn fresh(cluster: &Arc<Cluster>, told: &Told, number: usize, latest: u64) -> Verdict {
     let mut rng = Rng::new(cluster.draw.seed).fork(&format!("fresh {number}"));
     let spec = specs::fresh(number);
@@ -181,7 +184,7 @@ async fn fresh(cluster: &Arc<Cluster>, told: &Told, number: usize, latest: u64) 
     }
 }
 
-/// S7 and S19 at the edge: what clients heard accepted can be read over every surface.
+/// Checks S7 and S19 by reading acknowledged tasks through random interfaces.
 async fn read_back(cluster: &Arc<Cluster>, told: &Told) {
     let mut rng = Rng::new(cluster.draw.seed).fork("read back");
     let ids: Vec<String> = {
@@ -193,7 +196,7 @@ async fn read_back(cluster: &Arc<Cluster>, told: &Told) {
     }
 }
 
-/// What must hold at the very end: S7, S10, S18, and S6 in full.
+/// The checks at the end of a run: S6, S7, S10 and S18.
 fn end(books: &Books) -> Verdict {
     let (ledger, state) = (books.chain.ledger(), books.chain.state());
     books.promises.s7_nothing_acknowledged_is_lost(

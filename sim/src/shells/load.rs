@@ -1,4 +1,4 @@
-//! The clients of the safety phase: what they ask, and how often they repeat it elsewhere.
+//! The clients of the safety phase, which send random requests and repeat failed submits.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,14 +15,14 @@ use super::edge::Edge;
 use super::specs::{self, When};
 use crate::world::config::{around, log_uniform};
 
-/// A client that is not answered within this asks elsewhere.
+/// A request without a reply after this long counts as cut off.
 const PATIENCE: Duration = Duration::from_secs(12);
-/// Tries of a submit before its client forgets it.
+/// The number of tries after which a client gives up on a submit.
 const TRIES_MAX: u32 = 8;
-/// Tasks that a client remembers for later questions.
+/// The number of tasks that a client remembers for later requests.
 const KNOWN_MAX: usize = 100;
 
-/// What all clients were told.
+/// The reply checker that all clients share.
 pub type Told = Arc<Mutex<Edge>>;
 
 struct Client {
@@ -34,7 +34,7 @@ struct Client {
     made: u64,
 }
 
-/// A client's life: until the healing.
+/// Runs one client until the faults end.
 pub async fn client(cluster: Arc<Cluster>, told: Told, who: usize) {
     let rng = Rng::new(cluster.draw.seed).fork(&format!("client {who}"));
     let mut client = Client { cluster, told, who, rng, known: Vec::new(), made: 0 };
@@ -47,7 +47,7 @@ pub async fn client(cluster: Arc<Cluster>, told: Told, who: usize) {
     }
 }
 
-/// Asks once and judges the answer.
+/// Sends a request once, and checks its reply.
 pub async fn once(
     cluster: &Arc<Cluster>,
     told: &Told,
@@ -63,7 +63,7 @@ pub async fn once(
     answer
 }
 
-/// Judges an answer as its client hears it.
+/// Checks a reply and adds it to the trace.
 pub fn judge(
     cluster: &Arc<Cluster>,
     told: &Told,
@@ -80,7 +80,7 @@ pub fn judge(
     books.judge(verdict);
 }
 
-/// S8's first half: what is submitted is written down before it leaves.
+/// Records the submitted tasks before they are sent, so that S8 can tell which tasks may exist.
 pub fn invoked(cluster: &Cluster, question: &Question) {
     let specs = match question {
         Question::Submit(spec) => std::slice::from_ref(&**spec),
@@ -113,7 +113,7 @@ impl Client {
         books.healed || books.failure.is_some()
     }
 
-    /// Asks; a submit whose fate is not known is repeated with the same id.
+    /// Sends a request. A submit with a retryable error is repeated with the same id.
     async fn put(&mut self, question: Question) {
         for _ in 0..TRIES_MAX {
             let (cluster, told) = (self.cluster.clone(), self.told.clone());

@@ -1,13 +1,10 @@
-//! The shells as a cluster: the runtime's own host loops, peer streams, worker sessions, gRPC
-//! services and HTTP routes over madsim's executor and network. Authentication and connection
-//! limits are compiled out.
+//! Simulates a cluster that runs the production runtime (event loops, peer streams, worker
+//! sessions, gRPC and HTTP) on madsim's executor and network. Authentication and connection limits
+//! are compiled out.
 //!
-//! What a shell gets from outside is ours: disks that lose what was not synced ([`disk`]), a
-//! history database that disappoints ([`database`]), clocks that disagree ([`clock`]), handlers by
-//! script ([`worker`]), connections that can be cut ([`relay`]). Everything that leaves a node's
-//! machine passes [`observed`] and meets the World's checkers in [`books`]; what clients are told
-//! meets them again in [`edge`]. A run is a function of its seed: each has a thread of its own,
-//! and madsim orders everything in it.
+//! Disks, the history database, clocks, handlers and connections are simulated and can fail. Every
+//! effect of a node and every reply to a client is checked against the invariants. A run depends
+//! only on its seed.
 
 pub mod answers;
 pub mod ask;

@@ -1,5 +1,5 @@
-//! A node's machine with a witness: the host drives it as it drives any, and everything that the
-//! machine asks for is judged before the host performs it.
+//! Wraps a node's state machine, so that the monitor checks each effect before the host performs
+//! it.
 
 use dtask_core::effect::Effect;
 use dtask_core::machine::{Deadline, Machine, Outbox};
@@ -9,7 +9,7 @@ use dtask_core::time::Now;
 use super::books::{Asked, Witness};
 use super::clock::at;
 
-/// A node and its witness.
+/// A `Node` that reports each of its steps to the monitor.
 pub struct Observed {
     node: Node,
     place: usize,
@@ -19,7 +19,6 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// One life of the node at `place`.
     pub fn new(node: Node, place: usize, witness: Witness) -> Self {
         Self { node, place, witness, asked: Asked::new(), own: Outbox::new() }
     }

@@ -1,5 +1,5 @@
-//! The faults of the safety phase: each class is a task of its own that strikes at drawn moments
-//! until the healing.
+//! Injects the faults of the safety phase. Each class of fault has a task that injects it at random
+//! times, until [`heal`] is called.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use super::cluster::Cluster;
 use super::seen;
 use crate::world::config::{around, log_uniform};
 
-/// What a link that lets nothing pass does to its streams after this long: each end's probes fail.
+/// After a link has been clogged this long, its streams fail as they would on a keep-alive timeout.
 const PROBES: Duration = Duration::from_secs(4);
 
-/// Starts every class that was drawn.
+/// Starts a task for each class of fault that the seed has enabled.
 pub fn begin(cluster: &Arc<Cluster>) {
     let draw = cluster.draw.clone();
     if draw.net.loss_permille > 0 {
@@ -35,7 +35,7 @@ pub fn begin(cluster: &Arc<Cluster>) {
     each(cluster, "revive", 1_500_000, revive);
 }
 
-/// Runs `strike` about every `mean` microseconds; zero is never.
+/// Calls `strike` at random intervals with a mean of `mean` microseconds. A mean of 0 disables it.
 fn each<F>(
     cluster: &Arc<Cluster>,
     label: &str,
@@ -76,7 +76,7 @@ async fn stop_node(cluster: Arc<Cluster>, mut rng: Rng) {
     cluster.stop(place);
 }
 
-/// What ended by itself (a stop, a failed disk) comes back.
+/// Restarts the processes that have exited, for example after a shutdown or a disk failure.
 async fn revive(cluster: Arc<Cluster>, mut rng: Rng) {
     for place in cluster.draw.node_places() {
         cluster.start_node(place, &mut rng);
@@ -100,7 +100,7 @@ async fn pause_node(cluster: Arc<Cluster>, mut rng: Rng) {
     cluster.witness.books().note(place as u32 + 1, "resumes", [0, 0, 0]);
 }
 
-/// A link between any two of schedulers, workers and the clients.
+/// Clogs the link between a node and any other machine, in one or both directions.
 async fn clog(cluster: Arc<Cluster>, mut rng: Rng) {
     let places = (cluster.draw.nodes + cluster.draw.workers_in_all() + 1) as u64;
     let one = rng.below(cluster.draw.nodes as u64) as usize;
@@ -157,7 +157,7 @@ async fn pause_worker(cluster: Arc<Cluster>, mut rng: Rng) {
     let place = rng.below(cluster.draw.workers as u64) as usize;
     let long = log_uniform(&mut rng, 100_000, cluster.draw.worker.pause_max);
     cluster.pause_worker(place, true);
-    // Past the healing a frozen worker is thawed by it.
+    // The pause ends early when the faults end.
     let until = at() + long;
     while at() < until && !cluster.witness.books().healed {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -172,8 +172,7 @@ async fn outage(cluster: Arc<Cluster>, mut rng: Rng) {
     books.note(0, "database goes away", [long, 0, 0]);
 }
 
-/// Ends every fault: links, loss, pauses, outages; what is down starts.
-/// Who sees to that goes on until it is aborted.
+/// Ends all faults. Returns a task that keeps restarting stopped processes until it is aborted.
 pub fn heal(cluster: &Arc<Cluster>) -> JoinHandle<()> {
     let net = NetSim::current();
     net.update_config(|config| config.packet_loss_rate = 0.0);
@@ -200,7 +199,8 @@ pub fn heal(cluster: &Arc<Cluster>) -> JoinHandle<()> {
     tokio::spawn(keep_up(cluster.clone()))
 }
 
-/// Starts what is down, and what a stop or a drain that was asked for before the healing ends.
+/// Restarts processes that are down, including those that finish an earlier shutdown or drain only
+/// later.
 async fn keep_up(cluster: Arc<Cluster>) {
     let mut rng = Rng::new(cluster.draw.seed).fork("heal");
     loop {

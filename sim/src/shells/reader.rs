@@ -1,4 +1,4 @@
-//! Reads of the history database, as the runtime's trait asks for them.
+//! Implements the history queries on the simulated database.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use super::database::Database;
 use crate::world::history::HistoryDb;
 
-/// How often a wait for the cursor looks.
+/// How often a wait for the history cursor polls it.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// A node's reader.
+/// A node's read connection to the simulated database.
 #[derive(Clone)]
 pub struct SimReader(pub Database);
 
@@ -173,7 +173,7 @@ impl HistoryRead for SimReader {
         })
     }
 
-    /// Nobody asks here: the sums are tested on the databases that keep them.
+    /// The simulator never requests statistics. They are tested on the real databases.
     fn hours(&self, _: HourQuery) -> Rows<'_, Vec<HourRow>> {
         async { Err(HistoryAway("it keeps no sums".to_owned())) }.boxed()
     }
@@ -223,7 +223,7 @@ impl HistoryRead for SimReader {
     }
 }
 
-/// The first rows of those that stand oldest first.
+/// Returns one page of `rows`, which are ordered from oldest to newest.
 fn first<'db, R: Clone + 'db>(
     rows: impl Iterator<Item = &'db R>,
     newest_first: bool,

@@ -1,8 +1,8 @@
-//! What stands before a node's gRPC port: it hands each connection on to the node's own server,
-//! and can cut any of them in the middle. It lives and dies with the node's process.
+//! A proxy in front of a node's gRPC server that can cut any connection. It runs in the node's
+//! process.
 //!
-//! It also keeps a quirk of madsim-tonic out of the way: that server takes in one connection after
-//! the other and waits for each one's first message, so that one slow caller would stop all.
+//! It also works around madsim-tonic's server, which waits for the first message of each connection
+//! before it accepts the next, so that one slow client would block all others.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -20,10 +20,10 @@ use super::books::Witness;
 use super::run::Sabotage;
 use super::seen;
 
-/// A message under way, of any kind.
+/// A message of any type on a madsim connection.
 type Payload = Box<dyn std::any::Any + Send + Sync>;
 
-/// Every connection that is open. Clones share them.
+/// The open connections of all relays. Clones share them.
 #[derive(Clone, Default)]
 pub struct Streams(Arc<Mutex<Open>>);
 
@@ -33,7 +33,7 @@ struct Open {
     streams: BTreeMap<u64, Stream>,
 }
 
-/// One connection, which carries one call.
+/// An open connection, which carries one gRPC call.
 struct Stream {
     from: SocketAddr,
     to: SocketAddr,
@@ -41,7 +41,7 @@ struct Stream {
     cut: Arc<Notify>,
 }
 
-/// Ends a connection's entry with its connection.
+/// Removes a connection from the list when it is dropped.
 struct Entry {
     streams: Streams,
     number: u64,
@@ -60,7 +60,7 @@ impl Streams {
         Entry { streams: self.clone(), number }
     }
 
-    /// Cuts one open connection, drawn at random.
+    /// Cuts one open connection, chosen at random.
     pub fn cut_one(&self, witness: &Witness, rng: &mut Rng) {
         let open = self.lock();
         let place = rng.below(open.streams.len() as u64) as usize;
@@ -71,7 +71,7 @@ impl Streams {
         stream.cut.notify_one();
     }
 
-    /// Cuts what goes between two machines, in either direction.
+    /// Cuts all connections between two machines.
     pub fn cut_between(&self, one: IpAddr, other: IpAddr) {
         for stream in self.lock().streams.values() {
             let ends = (stream.from.ip(), stream.to.ip());
@@ -100,7 +100,7 @@ impl Drop for Entry {
     }
 }
 
-/// Accepts at `public` for the server at `inner` until dropped.
+/// Accepts connections at `public` and relays them to `inner`.
 pub async fn serve(
     public: SocketAddr,
     inner: SocketAddr,
@@ -113,7 +113,7 @@ pub async fn serve(
         let streams = streams.clone();
         tokio::spawn(async move {
             let ends = (from, public, inner);
-            // A connection that ends before its first message was a greeting.
+            // A connection that closes before its first message was only madsim-tonic's handshake.
             drop(carry(ends, sender, receiver, &streams, sabotage).await);
         });
     }
@@ -147,7 +147,7 @@ async fn carry(
     Ok(())
 }
 
-/// Hands messages on until either end closes; what ends here ends there.
+/// Forwards the messages that `passes` accepts, until either end closes.
 async fn pump(mut from: Receiver, to: Sender, passes: impl Fn(&Payload) -> bool) {
     loop {
         let message = tokio::select! {

@@ -1,4 +1,4 @@
-//! One seed, on a thread of its own, and its report.
+//! Runs the simulation for one seed and builds its report.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,45 +11,42 @@ use super::live;
 use super::seen::Seen;
 use crate::check::Violation;
 
-/// A break of a shell, for the canaries: a build that lies must be caught.
+/// A bug that is planted in the simulated runtime, to show that the checkers catch it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sabotage {
-    /// None.
     #[default]
     Honest,
-    /// The host says `Persisted` before the sync has happened.
+    /// The log reports a write as durable before it is synced.
     PersistedBeforeSync,
-    /// Sessions lose every report of a worker.
+    /// The relay drops every result that a worker sends.
     SessionDropsResults,
-    /// The history task says that a transaction is stored before it has begun.
+    /// The history writer reports a batch as stored before its transaction starts.
     StoredBeforeCommit,
 }
 
-/// How a seed ended.
+/// The result of running one seed.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The seed.
     pub seed: u64,
     /// The violated invariant, if any.
     pub failure: Option<Violation>,
-    /// Hash of the whole trace.
+    /// The hash of the whole trace.
     pub hash: u64,
-    /// Events in it.
+    /// The number of events in the trace.
     pub events: u64,
     /// Simulated time, in microseconds.
     pub simulated: u64,
-    /// Submits acknowledged.
+    /// The number of acknowledged submits.
     pub acknowledged: usize,
-    /// What was met.
     pub seen: Seen,
-    /// Everything that a reader needs to repeat a failure.
+    /// The end of the trace, the parameters and the command that reproduces the run.
     pub report: String,
 }
 
-/// Beyond the liveness phase's own bounds something hangs.
+/// A run that exceeds this simulated time is stuck.
 const TIME_MAX: Duration = Duration::from_secs(1_000);
 
-/// Runs a seed. Each has a fresh thread: the seed also decides how its hash maps are keyed.
+/// Runs a seed on a new thread, because the seed also determines the thread's hash map keys.
 pub fn run_seed(seed: u64, sabotage: Sabotage, verbose: bool) -> Outcome {
     let draw = Arc::new(Draw::of(seed));
     let witness = Witness::new(draw.clone(), verbose);

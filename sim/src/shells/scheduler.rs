@@ -1,5 +1,4 @@
-//! One life of a scheduler process: its disk is opened, its relay bound, and the runtime's own life
-//! of a node runs until it ends.
+//! One simulated node process: opens the disk, starts the relay and runs the production node.
 
 use std::sync::Arc;
 
@@ -19,7 +18,7 @@ use super::reader::SimReader;
 use super::{cluster, disk, relay, seen};
 use crate::check::Violation;
 
-/// Lives until it is stopped, halts, or its disk fails.
+/// Runs the node at `place` until it shuts down, halts or its disk fails.
 pub async fn life(cluster: Arc<Cluster>, place: usize) {
     let witness = cluster.witness.clone();
     let number = witness.books().nodes[place].life;
