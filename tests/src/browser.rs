@@ -1,4 +1,4 @@
-//! A real browser, by the protocol that all of them speak (WebDriver): Chromium without a window.
+//! Drives headless Chromium through WebDriver.
 
 use std::fmt::Write as _;
 use std::process::{Child, Command, Stdio};
@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(40);
 const HEIGHT: u32 = 900;
 
-/// A browser with one tab, ended when dropped.
+/// A browser with one tab. Dropping it closes the browser.
 #[derive(Debug)]
 pub struct Browser {
     driver: Child,
@@ -23,7 +23,7 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// A fresh profile, in a time zone of its own.
+    /// Starts a browser with a fresh profile in the time zone `zone`.
     pub fn start(zone: &str) -> Result<Self> {
         let port = free_port()?;
         let driver = Command::new("chromedriver")
@@ -38,12 +38,12 @@ impl Browser {
             .build()
             .into();
         let mut browser = Self { driver, agent, session: format!("http://127.0.0.1:{port}") };
-        // Without a sandbox of its own it starts for root, too; /dev/shm is small in containers.
+        // Chromium runs as root only without its sandbox, and /dev/shm is small in containers.
         let words = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"];
         let wanted = json!({"capabilities": {"alwaysMatch": {
             "goog:chromeOptions": {"args": words},
             "goog:loggingPrefs": {"browser": "ALL"},
-            // A closed cluster shows a certificate of its own.
+            // A secured cluster uses its own CA.
             "acceptInsecureCerts": true,
         }}});
         let session = within("a session", || browser.call("session", &wanted).ok())?;
@@ -53,7 +53,7 @@ impl Browser {
         Ok(browser)
     }
 
-    /// As wide as that, in `light` or `dark`.
+    /// Sets the viewport width and the colour scheme, `light` or `dark`.
     pub fn look(&self, width: u32, theme: &str) -> Result<()> {
         let size =
             json!({"width": width, "height": HEIGHT, "deviceScaleFactor": 1, "mobile": false});
@@ -94,18 +94,18 @@ impl Browser {
         })
     }
 
-    /// What a script returns.
+    /// Runs a script and returns its result.
     pub fn run(&self, script: &str) -> Result<Value> {
         self.call("execute/sync", &json!({"script": script, "args": []}))
     }
 
-    /// A text that a script returns.
+    /// Runs a script that returns a string.
     pub fn text(&self, script: &str) -> Result<String> {
         Ok(self.run(script)?.as_str().context(script.to_owned())?.to_owned())
     }
 
-    /// Clicks the first thing that a selector finds and that says `text`, as a person would: where it
-    /// stands, and only if nothing covers it.
+    /// Clicks the first element that matches `selector` and whose text starts with `text`. Like a
+    /// real click, it fails while another element covers it.
     pub fn click(&self, selector: &str, text: &str) -> Result<()> {
         let script = format!(
             "return [...document.querySelectorAll({})].find((it) => (it.innerText ?? it.textContent).trim().startsWith({}))",
@@ -130,15 +130,14 @@ impl Browser {
         self.call("actions", &source).map(|_| ())
     }
 
-    /// What the browser has complained about since the last time: errors of scripts, refused by a
-    /// policy, missing files.
+    /// The browser's log since the last call: script errors, policy violations and missing files.
     pub fn complaints(&self) -> Result<Vec<String>> {
         let entries = self.call("se/log", &json!({"type": "browser"}))?;
         let entries = entries.as_array().context("no log")?.iter();
         Ok(entries.filter_map(|entry| entry["message"].as_str().map(str::to_owned)).collect())
     }
 
-    /// The page from its top on, as `png` or `webp`.
+    /// Takes a screenshot from the top of the page, as `png` or `webp`.
     pub fn picture(&self, width: u32, height_max: u32, format: &str) -> Result<Vec<u8>> {
         let height = self.run("return document.documentElement.scrollHeight")?;
         let height = height.as_u64().context("no height")?.min(height_max.into());
@@ -149,7 +148,7 @@ impl Browser {
         Ok(base64::engine::general_purpose::STANDARD.decode(data)?)
     }
 
-    /// A command of Chromium's own protocol.
+    /// Sends a Chrome DevTools Protocol command.
     pub fn devtools(&self, command: &str, parameters: &Value) -> Result<Value> {
         self.call("goog/cdp/execute", &json!({"cmd": command, "params": parameters}))
     }
@@ -165,14 +164,14 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // The driver ends the browser with the session; one that is gone has ended it.
+        // Ending the session closes the browser. If the driver is gone, so is the browser.
         let _ = self.agent.delete(&self.session).call();
         let _ = self.driver.kill();
         let _ = self.driver.wait();
     }
 }
 
-/// Tries until something is there.
+/// Polls until `there` returns a value, or times out.
 fn within<T>(what: &str, mut there: impl FnMut() -> Option<T>) -> Result<T> {
     let begin = Instant::now();
     loop {

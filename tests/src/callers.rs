@@ -1,5 +1,5 @@
-//! The matrix's load: callers at every node that submit one by one, in batches, for later, on a
-//! calendar, that cancel and repeat themselves, and a book of what they asked for and were told.
+//! The workload of the fault matrix. Clients on every node submit single, batched, delayed and
+//! recurring tasks, cancel some and retry failed calls. Every request and reply is recorded.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,49 +21,47 @@ use tonic::{Code, Status};
 
 use crate::load::clients;
 
-/// How long a caller repeats one call before it is wrong that nobody answers.
+/// How long a client retries one call before the case fails.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// An acknowledgement.
+/// A successful reply to a submit.
 #[derive(Clone, Debug)]
 pub struct Told {
-    /// What was answered.
     pub accepted: SubmitTaskResponse,
-    /// From the first try to the answer.
+    /// The time from the first try to the reply.
     pub took: Duration,
 }
 
-/// What callers asked for and were told.
+/// The record of the workload's requests and replies.
 #[derive(Clone, Debug, Default)]
 pub struct Entries {
-    /// Ids and payloads, before the first try.
+    /// The id and payload of each submit, recorded before its first try.
     pub asked: Vec<(String, Vec<u8>)>,
-    /// Acknowledged submits, repeats too, in the order of the answers.
+    /// Acknowledged submits in reply order, including repeats.
     pub told: Vec<Told>,
-    /// Tasks that were said to be cancelled, and when (monotonic nanoseconds).
+    /// Tasks whose cancellation was acknowledged, with the time in monotonic nanoseconds.
     pub cancelled: Vec<(String, u64)>,
-    /// Tasks that are due long after the end.
+    /// Tasks that are due long after the test ends.
     pub lasting: BTreeSet<String>,
-    /// Calls, repeats too.
+    /// The number of calls, including retries.
     pub calls: u64,
-    /// Calls that were refused or not answered, and were made again.
+    /// The number of calls that failed and were retried.
     pub repeated: u64,
-    /// What no call may be answered.
+    /// Replies that no call should get.
     pub wrong: Vec<String>,
 }
 
-/// A glance at the book.
+/// The workload's counts so far.
 #[derive(Clone, Copy, Debug)]
 pub struct SoFar {
-    /// Acknowledged submits.
     pub acknowledged: usize,
-    /// Calls that were refused or not answered, and were made again.
+    /// The number of calls that failed and were retried.
     pub refused: u64,
 }
 
 type Book = Arc<Mutex<Entries>>;
 
-/// Callers at work.
+/// A running workload of concurrent clients.
 #[derive(Debug)]
 pub struct Load {
     servers: Vec<String>,
@@ -73,7 +71,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Begins; `servers` are the gRPC URLs of all nodes.
+    /// Starts the clients. `servers` are the gRPC URLs of all nodes.
     pub fn start(runtime: &Handle, servers: &[String]) -> Result<Self> {
         let mut load = Self {
             servers: servers.to_vec(),
@@ -94,7 +92,7 @@ impl Load {
         Ok(load)
     }
 
-    /// Submits `name-0`, `name-1`, … beside the rest, all with this payload.
+    /// Also submits `name-0`, `name-1`, … with this payload, in the background.
     pub fn more(&mut self, runtime: &Handle, name: &str, count: u32, payload: &str) -> Result<()> {
         let (name, payload) = (name.to_owned(), payload.to_owned());
         let caller = self.caller(runtime, 1)?;
@@ -113,8 +111,8 @@ impl Load {
         Ok(())
     }
 
-    /// Submits `queue-0`, `queue-1`, … to a queue of that name, each with a payload of so many bytes
-    /// that no database makes smaller, and waits until they are accepted.
+    /// Submits `queue-0`, `queue-1`, … to `queue` with incompressible payloads of about `bytes`,
+    /// and waits until they are accepted.
     pub fn heavy(&mut self, runtime: &Handle, queue: &str, count: u32, bytes: usize) -> Result<()> {
         let mut caller = self.caller(runtime, 0)?;
         runtime.block_on(async {
@@ -127,7 +125,7 @@ impl Load {
         Ok(())
     }
 
-    /// Cancels one of the lasting tasks: it lasts no longer.
+    /// Cancels a task that [`Self::submit_far_future`] created.
     pub fn cancel(&mut self, runtime: &Handle, id: &str) -> Result<()> {
         let mut caller = self.caller(runtime, 0)?;
         caller.book().lasting.remove(id);
@@ -135,7 +133,6 @@ impl Load {
         Ok(())
     }
 
-    /// What is in the book so far.
     pub fn so_far(&self) -> SoFar {
         let book = self.book.lock().unwrap_or_else(PoisonError::into_inner);
         SoFar { acknowledged: book.told.len(), refused: book.repeated }
@@ -147,7 +144,7 @@ impl Load {
         Ok(Caller { clients, next: first, book: self.book.clone(), stop: self.stop.clone() })
     }
 
-    /// Lets each caller end what it has begun, and yields the book.
+    /// Stops the clients after their current calls, and returns the record.
     pub fn finish(self, runtime: &Handle) -> Result<Entries> {
         self.stop.store(true, Ordering::Relaxed);
         for caller in self.callers {
@@ -166,7 +163,7 @@ struct Caller {
 }
 
 impl Caller {
-    /// Many short tasks, some of them longer, some that fail once.
+    /// Submits single tasks: mostly short ones, some longer, and some that fail once.
     async fn singles(mut self, name: &str) {
         let mut number = 0_u32;
         while !self.stopped() {
@@ -179,7 +176,7 @@ impl Caller {
             let spec = spec(format!("{name}-{number}"), payload);
             self.submit(&spec).await;
             if number.is_multiple_of(10) {
-                // S9: the same again, at another node.
+                // S9: repeat the submit on another node.
                 self.submit(&spec).await;
             }
             pause(20).await;
@@ -205,7 +202,7 @@ impl Caller {
         }
     }
 
-    /// `--in`.
+    /// Submits tasks that are due in 1 to 2.5 seconds.
     async fn delayed(mut self) {
         let mut number = 0;
         while !self.stopped() {
@@ -216,7 +213,7 @@ impl Caller {
         }
     }
 
-    /// What waits is cancelled before its time; what runs is cancelled at work.
+    /// Cancels tasks both while they wait and while they run.
     async fn cancels(mut self) {
         let mut number = 0;
         while !self.stopped() {
@@ -234,7 +231,7 @@ impl Caller {
         }
     }
 
-    /// A cron expression and a period, cancelled at the end.
+    /// Submits a cron and an interval schedule, and cancels them at the end.
     async fn calendar(mut self) {
         let overlap = Overlap::Allow.into();
         let cron =
@@ -253,7 +250,7 @@ impl Caller {
         self.stop.load(Ordering::Relaxed) || self.hopeless()
     }
 
-    /// A call got a wrong answer or none: the case has failed, and nobody waits any longer.
+    /// Whether a call has got a wrong reply or timed out, so that the case has failed.
     fn hopeless(&self) -> bool {
         !self.book().wrong.is_empty()
     }
@@ -346,7 +343,7 @@ impl Caller {
                     }
                     return;
                 }
-                // It had ended before.
+                // The task had already finished.
                 Err(status) if status.code() == Code::FailedPrecondition => return,
                 Err(status) => {
                     if !self.goes_on(id, begin, &status).await {
@@ -357,7 +354,7 @@ impl Caller {
         }
     }
 
-    /// Whether a call is made again; writes down what it may not be answered.
+    /// Whether to retry a failed call. Records an error that must not occur.
     async fn goes_on(&mut self, id: &str, begin: Instant, status: &Status) -> bool {
         let never = matches!(
             status.code(),
@@ -389,7 +386,7 @@ fn spec(id: String, payload: &str) -> TaskSpec {
     }
 }
 
-/// Words without a meaning or a pattern.
+/// Random text that does not compress well.
 fn noise(seed: u64, bytes: usize) -> String {
     let mut rng = Rng::new(seed);
     let mut text: String = (0..=bytes / 17).map(|_| format!("{:016x} ", rng.next_u64())).collect();
@@ -406,7 +403,7 @@ fn wall_us() -> i64 {
     i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
 }
 
-/// CLOCK_MONOTONIC, as handlers write it down.
+/// Reads CLOCK_MONOTONIC, the clock that handlers record.
 pub fn monotonic_ns() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);
     u64::try_from(now.tv_sec * 1_000_000_000 + now.tv_nsec).unwrap_or(0)

@@ -1,4 +1,5 @@
-//! Real processes of the release build in a directory of their own: schedulers, workers, calls.
+//! Runs a cluster of real scheduler and worker processes from the release build, in a temporary
+//! directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -39,24 +40,23 @@ struct Worker {
     lives: u32,
 }
 
-/// Where a process runs and what it is told beside the usual.
+/// Where a process runs, and its additional options.
 #[derive(Clone, Debug)]
 pub struct Place {
-    /// The address of the machine, or of the namespace.
+    /// The IP address of the machine or network namespace.
     pub host: String,
     /// The network namespace, if it is not the test's own.
     pub namespace: Option<String>,
-    /// Further environment.
     pub environment: Vec<(String, String)>,
     /// The data directory of a node, if it is not `node<ID>` in the cluster's folder.
     pub data: Option<PathBuf>,
-    /// By which addresses a node reaches others, where these are not their own.
+    /// The addresses through which the node reaches its peers, if they are behind proxies.
     pub peers: BTreeMap<usize, String>,
-    /// The gRPC address that a node tells clients and workers, if it is not its own.
+    /// The gRPC address that the node advertises, if it differs from its own.
     pub advertise: Option<String>,
-    /// Further options.
+    /// Additional command-line arguments.
     pub words: Vec<String>,
-    /// What a shell does before it becomes the program, such as `ulimit`.
+    /// A shell command to run in the process before it starts, such as `ulimit`.
     pub before: Option<String>,
 }
 
@@ -88,7 +88,6 @@ impl Cluster {
         Ok(Self { folder, nodes, workers: Vec::new(), history })
     }
 
-    /// Where everything lies.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -98,27 +97,24 @@ impl Cluster {
         self.folder().join("history.db")
     }
 
-    /// Another history database than SQLite in the folder.
+    /// Uses this history database instead of the SQLite file.
     pub fn keep_history_in(&mut self, url: String) {
         self.history = url;
     }
 
-    /// How many nodes the cluster has.
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Whether it has none.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
 
-    /// The nodes' numbers.
     pub fn ids(&self) -> std::ops::RangeInclusive<usize> {
         1..=self.len()
     }
 
-    /// Where node `id` runs: for changes before it starts.
+    /// The options of node `id`, which can be changed before it starts.
     pub fn place(&mut self, id: usize) -> &mut Place {
         &mut self.nodes[id - 1].place
     }
@@ -149,7 +145,7 @@ impl Cluster {
         self.nodes[id - 1].http
     }
 
-    /// What `--server` wants: every node.
+    /// The value of `--server`, which lists every node.
     pub fn servers(&self) -> String {
         self.ids().map(|id| self.front(id)).collect::<Vec<_>>().join(",")
     }
@@ -167,13 +163,13 @@ impl Cluster {
         self.run(id, command)
     }
 
-    /// Starts node `id` as one of these.
+    /// Starts node `id` with only these peers.
     pub fn start_of(&mut self, id: usize, peers: &[usize]) -> Result<()> {
         let command = self.serve(id, id, peers);
         self.run(id, command)
     }
 
-    /// Starts node `id` on an empty directory, to join the cluster of these.
+    /// Starts node `id` on an empty directory, to join the cluster at `others`.
     pub fn start_joining(&mut self, id: usize, others: &str) -> Result<()> {
         let node = &self.nodes[id - 1];
         let http = format!("{}:{}", node.place.host, node.http);
@@ -194,8 +190,8 @@ impl Cluster {
         self.run(id, command)
     }
 
-    /// `dtask serve` for node `id` on the directory of node `of`, its only peer if that is another one; not
-    /// started.
+    /// Builds the `dtask serve` command for node `id` on the directory of node `of`, which is also
+    /// its only peer if the two differ.
     pub fn serve_alone(&self, id: usize, of: usize) -> Command {
         if id == of { self.serve(id, of, &[id]) } else { self.serve(id, of, &[id, of]) }
     }
@@ -239,12 +235,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts every node.
     pub fn start_all(&mut self) -> Result<()> {
         self.ids().try_for_each(|id| self.start(id))
     }
 
-    /// Starts a worker whose type `effect` marks its effects in `effects.txt`.
+    /// Starts a worker whose `effect` handler records its executions in `effects.txt`.
     pub fn start_worker(&mut self, name: &str, slots: usize) -> Result<()> {
         self.start_worker_at(name, slots, Place::default())
     }
@@ -269,7 +264,7 @@ impl Cluster {
             .arg(format!("effect={}", binary("dtask-effect").display()))
             .args(&worker.place.words)
             .env("EFFECTS", effects)
-            // The shortest: a test need not wait long for what a lost machine ran.
+            // The shortest lease, so that lost attempts are retried soon.
             .env("DTASK_LEASE", "15s")
             .envs(worker.place.environment.iter().cloned());
         let log = folder.join(format!("{}.{}.log", worker.name, worker.lives));
@@ -278,54 +273,51 @@ impl Cluster {
         Ok(())
     }
 
-    /// Where effects are marked.
+    /// The file in which handlers record their executions.
     pub fn effects(&self) -> PathBuf {
         self.folder().join("effects.txt")
     }
 
-    /// kill -9, and reaps.
+    /// Kills node `id` with SIGKILL and waits for it.
     pub fn kill(&mut self, id: usize) -> Result<()> {
         end(&mut self.nodes[id - 1].child)
     }
 
-    /// kill -9 to a worker, and reaps.
+    /// Kills a worker with SIGKILL and waits for it.
     pub fn kill_worker(&mut self, number: usize) -> Result<()> {
         end(&mut self.workers[number - 1].child)
     }
 
-    /// kill -9 to everything.
+    /// Kills every process with SIGKILL.
     pub fn kill_all(&mut self) {
         let nodes = self.nodes.iter_mut().map(|node| &mut node.child);
         for child in nodes.chain(self.workers.iter_mut().map(|worker| &mut worker.child)) {
-            // A process that cannot be killed has ended.
+            // A process that cannot be killed has already exited.
             let _ = end(child);
         }
     }
 
-    /// Leaves the folder for people to look at, and says where it is.
+    /// Keeps the directory for inspection, and returns its path.
     pub fn keep(&mut self) -> &Path {
         self.folder.disable_cleanup(true);
         self.folder.path()
     }
 
-    /// The process of node `id`.
     pub fn pid(&self, id: usize) -> Result<Pid> {
         let child = self.nodes[id - 1].child.as_ref().context("the node does not run")?;
         Ok(Pid::from_child(child))
     }
 
-    /// A signal to node `id`.
     pub fn signal(&self, id: usize, signal: Signal) -> Result<()> {
         Ok(kill_process(self.pid(id)?, signal)?)
     }
 
-    /// A signal to worker `number`.
     pub fn signal_worker(&self, number: usize, signal: Signal) -> Result<()> {
         let child = self.workers[number - 1].child.as_ref().context("the worker does not run")?;
         Ok(kill_process(Pid::from_child(child), signal)?)
     }
 
-    /// The most memory that any living process has held, in bytes.
+    /// The highest peak resident memory of any running process, in bytes.
     pub fn memory_peak(&self) -> Result<u64> {
         let nodes = self.nodes.iter().filter_map(|node| node.child.as_ref());
         let workers = self.workers.iter().filter_map(|worker| worker.child.as_ref());
@@ -339,7 +331,7 @@ impl Cluster {
         peaks.into_iter().max().context("nothing runs")
     }
 
-    /// Waits until node `id` has ended by itself.
+    /// Waits until node `id` exits by itself.
     pub fn ended(&mut self, id: usize, within: Duration) -> Result<ExitStatus> {
         let deadline = Instant::now() + within;
         loop {
@@ -353,13 +345,12 @@ impl Cluster {
         }
     }
 
-    /// Whether node `id` runs.
     pub fn is_up(&mut self, id: usize) -> bool {
         let child = self.nodes[id - 1].child.as_mut();
         child.is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
-    /// SIGTERM to every process, then waits: how long the whole took.
+    /// Sends SIGTERM to every process, and returns how long they took to exit.
     pub fn stop(&mut self) -> Result<Duration> {
         let begin = Instant::now();
         let workers = self.workers.iter_mut().filter_map(|worker| worker.child.take());
@@ -393,7 +384,7 @@ impl Cluster {
         Ok(agent.get(&url).call()?.body_mut().read_json()?)
     }
 
-    /// The id of the leader, as the living node with the highest term knows it.
+    /// Waits for a leader, as reported by the running node with the highest term.
     pub fn leader(&self) -> Result<usize> {
         self.until("a leader is known", Duration::from_secs(30), |cluster| {
             let up = cluster.ids().filter(|id| cluster.nodes[id - 1].child.is_some());
@@ -410,7 +401,7 @@ impl Cluster {
         self.ids().find(|id| *id != leader).context("the cluster has one node")
     }
 
-    /// L5: every node has applied the same index with the same digest.
+    /// L5: waits until every node has applied the same index with the same digest.
     pub fn converged(&self) -> Result<Value> {
         self.until("all nodes converge", Duration::from_secs(60), |cluster| {
             let Ok(views) = cluster.views() else { return Ok(None) };
@@ -418,7 +409,7 @@ impl Cluster {
         })
     }
 
-    /// What each node says of the cluster.
+    /// Each node's reply to `GET /v1/cluster`.
     pub fn views(&self) -> Result<Vec<Value>> {
         self.ids().map(|id| self.http(id, "/v1/cluster")).collect()
     }
@@ -442,7 +433,7 @@ impl Cluster {
         }
     }
 
-    /// The whole log of node `id`, all lives.
+    /// The logs of all starts of node `id`.
     pub fn log_of(&self, id: usize) -> String {
         (0..self.nodes[id - 1].lives)
             .map(|life| self.folder().join(format!("node{id}.{life}.log")))
@@ -450,7 +441,7 @@ impl Cluster {
             .collect()
     }
 
-    /// The log of the newest life of node `id`.
+    /// The log of the latest start of node `id`.
     pub fn log_of_life(&self, id: usize) -> String {
         let life = self.nodes[id - 1].lives.saturating_sub(1);
         let path = self.folder().join(format!("node{id}.{life}.log"));
@@ -474,7 +465,7 @@ impl Cluster {
     }
 }
 
-/// Whether all nodes say the same and history lags by nothing.
+/// Whether all nodes have the same state and the history backlog is empty.
 pub fn agreed(views: &[Value]) -> bool {
     let Some(first) = views.first() else { return false };
     let equal = |view: &Value| {

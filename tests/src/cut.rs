@@ -1,5 +1,5 @@
-//! A proxy before a PostgreSQL server that loses the answer to a COMMIT, or the COMMIT itself: what
-//! a client then knows of its transaction is nothing.
+//! A PostgreSQL proxy that drops a COMMIT or its response, so that the client cannot know the
+//! outcome of its transaction.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -11,15 +11,14 @@ use anyhow::Result;
 /// Where the next COMMIT's connection is cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// Nowhere.
     Never,
-    /// Before the server hears of it.
+    /// Before the server receives the COMMIT.
     BeforeCommit,
-    /// When the server has committed and answers.
+    /// After the server has committed, before the client gets the response.
     BeforeAnswer,
 }
 
-/// The proxy. Its threads end with the process.
+/// The proxy that cuts connections at a COMMIT. Its threads run until the process exits.
 #[derive(Debug)]
 pub struct Cutter {
     port: u16,
@@ -33,10 +32,7 @@ struct Plan {
 }
 
 impl Cutter {
-    /// Listens on a port of its own and leads to `server` on this machine.
-    ///
-    /// # Errors
-    /// No port is free.
+    /// Listens on a free port and forwards to the local port `server`.
     pub fn before(server: u16) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let port = listener.local_addr()?.port();
@@ -47,7 +43,7 @@ impl Cutter {
                 let plan = shared.clone();
                 std::thread::spawn(move || {
                     if let Ok(server) = TcpStream::connect(("127.0.0.1", server)) {
-                        // An end that is gone ends the other.
+                        // When one side closes, close the other.
                         let _ = relay(&client, &server, &plan);
                         let _ = client.shutdown(Shutdown::Both);
                         let _ = server.shutdown(Shutdown::Both);
@@ -58,12 +54,11 @@ impl Cutter {
         Ok(Self { port, plan })
     }
 
-    /// Where it listens.
     pub const fn port(&self) -> u16 {
         self.port
     }
 
-    /// What becomes of the next COMMIT.
+    /// Sets where the next COMMIT is cut.
     pub fn next(&self, cut: Cut) {
         self.plan.next.store(cut as u8, Ordering::SeqCst);
     }
@@ -75,7 +70,7 @@ impl Cutter {
 }
 
 impl Plan {
-    /// What becomes of this COMMIT; the plan is used up.
+    /// Returns the cut for this COMMIT, and resets it.
     fn take(&self) -> Cut {
         match self.next.swap(Cut::Never as u8, Ordering::SeqCst) {
             1 => Cut::BeforeCommit,
@@ -85,8 +80,8 @@ impl Plan {
     }
 }
 
-/// Passes bytes on in both directions until one end is gone or a COMMIT is cut. COMMIT is a simple
-/// query (`Q`, length, text, NUL) that a driver sends as one piece when nothing else is due.
+/// Forwards bytes in both directions until one side closes or a COMMIT is cut. COMMIT is a simple
+/// query (`Q`, length, text, NUL), which the driver sends in one write.
 fn relay(client: &TcpStream, server: &TcpStream, plan: &Plan) -> std::io::Result<()> {
     let muted = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -98,7 +93,7 @@ fn relay(client: &TcpStream, server: &TcpStream, plan: &Plan) -> std::io::Result
         if asked.is_err() {
             client.shutdown(Shutdown::Both)?;
         }
-        // The server ends the connection, and with it the other thread.
+        // The server then closes the connection, which ends the other thread.
         server.shutdown(if asked.is_err() { Shutdown::Both } else { Shutdown::Write })?;
         asked
     })
@@ -133,7 +128,7 @@ fn questions(
     }
 }
 
-/// Ends before the first answer that comes when it is muted.
+/// Forwards responses, and stops at the first one after `muted` is set.
 fn answers(
     mut server: &TcpStream,
     mut client: &TcpStream,

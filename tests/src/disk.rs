@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use tempfile::TempDir;
 
-/// What a mount is called, before the number of the test's process.
+/// The prefix of a mount's name. The test's process id follows it.
 const SOURCE: &str = "dtask-test-";
 
 /// Room for a log's first segment (4 MiB) and several others (64 MiB).
@@ -23,10 +23,8 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts one with room for a node's log on a folder of its own.
-    ///
-    /// # Errors
-    /// The machine does not allow it.
+    /// Mounts a tmpfs that is large enough for a node's log. Fails if the machine does not allow
+    /// mounts.
     pub fn mount() -> Result<Self> {
         sweep();
         let folder = tempfile::tempdir()?;
@@ -37,12 +35,11 @@ impl SmallDisk {
         Ok(Self { folder })
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Nothing fits any more: a log can fill its first segment, and not begin another.
+    /// Fills the file system, so that a log can finish its first segment but not create another.
     pub fn fill(&self) -> Result<()> {
         self.resize(SMALL_MIB)?;
         let (mut ballast, block) = (File::create(self.ballast())?, vec![b'x'; 1 << 16]);
@@ -55,7 +52,7 @@ impl SmallDisk {
         }
     }
 
-    /// As it was mounted.
+    /// Undoes [`Self::fill`].
     pub fn free(&self) -> Result<()> {
         std::fs::remove_file(self.ballast())?;
         self.resize(ROOMY_MIB)
@@ -73,7 +70,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: a process that was just killed may still have a file open.
+        // Unmount lazily, because a process that was just killed may still have a file open.
         let _ = run(Command::new("umount").arg("--lazy").arg(self.path()));
     }
 }

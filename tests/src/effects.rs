@@ -1,22 +1,20 @@
-//! The history of effects that handlers left outside of DTask, and what must hold of it.
+//! Reads the executions that test handlers record outside DTask, and checks that none overlap.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 
-/// One attempt as the outside saw it.
+/// One attempt, as its handler recorded it. Times are monotonic nanoseconds.
 #[derive(Clone, Debug)]
 pub struct Effect {
     /// The fencing token that the handler was given.
     pub token: u64,
-    /// Which run of the task.
     pub run: u32,
-    /// Monotonic nanoseconds.
     pub start: u64,
-    /// Its newest sign of life, monotonic nanoseconds: a handler at work gives one every 100 ms.
+    /// The time of the handler's latest line. A running handler writes one every 100 ms.
     pub seen: u64,
-    /// Monotonic nanoseconds; `None` while it works, or when it was killed.
+    /// `None` while the handler runs, or if it was killed.
     pub end: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! What a node answers over HTTP, refusals too.
+//! HTTP requests to a node of a test cluster. Error statuses are returned, not raised.
 
 use std::time::Duration;
 
@@ -7,14 +7,13 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 
-/// An answer of whatever status.
+/// An HTTP response with any status.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// Its status.
     pub status: u16,
-    /// Its JSON; null when it is none.
+    /// The JSON body, or null if the body is not JSON.
     pub body: Value,
-    /// It says when to come again.
+    /// The response has a `Retry-After` header.
     pub again: bool,
     /// Its `ETag`; empty when it has none.
     pub tag: String,
@@ -38,7 +37,7 @@ pub fn post(cluster: &Cluster, id: usize, path: &str, body: &Value) -> Result<An
     read(agent().post(url(cluster, id, path)).send_json(body)?)
 }
 
-/// `PATCH path` at node `id`, written on the answer with this `ETag`.
+/// `PATCH path` at node `id`, with `tag` in `If-Match`.
 pub fn patch(cluster: &Cluster, id: usize, path: &str, tag: &str, body: &Value) -> Result<Answer> {
     read(agent().patch(url(cluster, id, path)).header("if-match", tag).send_json(body)?)
 }

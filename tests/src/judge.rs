@@ -1,5 +1,6 @@
-//! The verdict on a case: the nodes' logs are replayed by the World's own checkers, and what
-//! callers were told, what handlers did and what the database shows is held against them.
+//! Checks the outcome of a fault-injection case. The simulator's checkers replay the nodes' logs,
+//! and the result is compared with the clients' replies, the handlers' records and the history
+//! database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -25,33 +26,27 @@ use crate::callers::Entries;
 use crate::effects::Effects;
 use crate::rows::Rows;
 
-/// Everything that was seen of a case.
+/// Everything that was recorded during one case.
 #[derive(Debug)]
 pub struct Evidence<'a> {
-    /// What callers asked for and were told.
+    /// The clients' requests and replies.
     pub entries: &'a Entries,
-    /// What handlers did.
     pub effects: &'a Effects,
-    /// What the database shows.
     pub rows: &'a Rows,
     /// Changes that the database held and has lost: it was restored from an older dump.
     pub undone: &'a Undone,
-    /// What each node said of the cluster at the end.
+    /// Each node's final cluster status.
     pub views: &'a [Value],
-    /// What each node's disk holds.
     pub disks: Vec<Recovered>,
 }
 
 impl Evidence<'_> {
-    /// Shows that the verdict on this evidence could have been another: what is missing, doubled,
-    /// out of order or different in a copy of it is noticed.
-    ///
-    /// # Errors
-    /// Which forgery passed.
+    /// Tests the checkers: they must detect missing, duplicated and altered data in copies of this
+    /// evidence. The error names a forgery that passed.
     pub fn is_noticed_when_forged(&self) -> Result<()> {
         let disks = || self.disks.clone();
         let mut rows = self.rows.clone();
-        // The newest lies behind every gap.
+        // The newest attempt is after every gap.
         rows.attempts.sort_by_key(|(token, _)| *token);
         let last = rows.attempts.pop().context("an execution")?;
         forged("a row that is missing", Evidence { rows: &rows, disks: disks(), ..*self })?;
@@ -83,8 +78,8 @@ impl Evidence<'_> {
         forged("a log that differs from the others", Evidence { disks: other, ..*self })
     }
 
-    /// Where history has gaps: one that is longer or not named, or a task that has not ended and
-    /// was not written again.
+    /// If history has gaps, forges one that is too long, one that is unrecorded, and an unfinished
+    /// task that was not rewritten.
     fn a_forged_gap_is_noticed(&self) -> Result<()> {
         let Some(last) = self.rows.gaps.len().checked_sub(1) else { return Ok(()) };
         let disks = || self.disks.clone();
@@ -100,10 +95,7 @@ impl Evidence<'_> {
         forged("a waiting task without a row", evidence)
     }
 
-    /// Judges all of it.
-    ///
-    /// # Errors
-    /// The first broken invariant, with its id.
+    /// Runs all checks, and returns the first violated invariant with its id.
     pub fn judge(&self) -> Result<()> {
         ensure!(self.entries.wrong.is_empty(), "S7: {}", self.entries.wrong.join("; "));
         let mut promises = Promises::default();
@@ -116,8 +108,8 @@ impl Evidence<'_> {
         self.what_the_database_shows(&chain)
     }
 
-    /// S5, S6, S8, S9, S11–S16: every node's log is the same log, its replay keeps the rules, and
-    /// each node's digest is the replay's.
+    /// S5, S6, S8, S9, S11–S16: all nodes have the same log, its replay keeps the invariants, and
+    /// each node's digest matches the replay.
     fn replay(&self, promises: &Promises) -> Result<Chain> {
         let mut chain = Chain::new();
         let formed = self.disks.iter().find_map(|disk| disk.formed.as_ref());
@@ -144,7 +136,7 @@ impl Evidence<'_> {
         Ok(chain)
     }
 
-    /// S7 and S9: what was acknowledged is in the log, and has ended.
+    /// S7 and S9: every acknowledged task is in the log and has finished.
     fn what_callers_were_told(&self, chain: &Chain, promises: &mut Promises) -> Result<()> {
         let ledger = chain.ledger();
         for (at, told) in self.entries.told.iter().enumerate() {
@@ -175,8 +167,8 @@ impl Evidence<'_> {
             .map_err(|violation| anyhow!("{violation}"))
     }
 
-    /// S8, S11 and S17 outside: no handler without an attempt, never two of one run, none after an
-    /// acknowledged cancel; and what is said to have succeeded has had its effect.
+    /// S8, S11 and S17: every handler had an attempt, no two of one run overlapped, none started
+    /// after an acknowledged cancel, and every success ran to its end.
     fn what_handlers_did(&self, chain: &Chain) -> Result<()> {
         let ledger = chain.ledger();
         let mut outside = Outside::default();
@@ -216,7 +208,7 @@ impl Evidence<'_> {
         Ok(())
     }
 
-    /// What happened outside, in the order of CLOCK_MONOTONIC; at equal times an end comes first.
+    /// Handler and cancel events in CLOCK_MONOTONIC order. At equal times an end comes first.
     fn happenings(&self) -> Vec<(u64, Happening<'_>)> {
         let mut all = Vec::new();
         for (task, effect) in
@@ -225,7 +217,7 @@ impl Evidence<'_> {
             let (token, run) = (Token(effect.token), effect.run);
             let to_its_end = effect.end.is_some();
             all.push((effect.start, Happening::Started { task, run, token, to_its_end }));
-            // Killed before its first sign of life: it ended after it began.
+            // A handler that was killed before its first `live` line still ended after it began.
             let seen = effect.seen.max(effect.start + 1);
             all.push((seen, Happening::Ended { task, run, token }));
         }
@@ -235,13 +227,13 @@ impl Evidence<'_> {
         all
     }
 
-    /// What the gaps that the database names excuse.
+    /// The rows that may be missing because of the gaps that the database records.
     fn excuses<'c>(&self, chain: &'c Chain) -> Excuses<'c> {
         Excuses::new(self.rows.gaps.iter().copied(), chain.departed(), chain.state())
     }
 
-    /// S18: one closed row for each attempt of the log, one row for each task, one for each fire
-    /// time that was taken; and each gap is of what was lost, which alone may be missing.
+    /// S18: the database has one row for each attempt, task and fire time of the log. Rows may be
+    /// missing only within a gap, and each gap covers only changes that were really lost.
     fn what_the_database_shows(&self, chain: &Chain) -> Result<()> {
         let (ledger, rows) = (chain.ledger(), self.rows);
         let changes = chain.changes();
@@ -322,7 +314,7 @@ fn assignment(task: &str, run: u32, token: Token) -> Assignment {
     }
 }
 
-/// What the data directory of a stopped node holds, read as the node itself would.
+/// Reads the data directory of a stopped node, as the node's recovery would.
 pub fn disk(folder: &Path, node: usize) -> Result<Recovered> {
     let (mut segments, mut others) = (BTreeMap::new(), Vec::new());
     for entry in std::fs::read_dir(folder)? {

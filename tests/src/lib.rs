@@ -1,4 +1,5 @@
-//! What the tests of this crate share: where the workspace is and how to read it.
+//! Shared support for the integration tests: real clusters, workloads, fault injection, checkers
+//! and access to the workspace's files.
 
 #[cfg(not(madsim))]
 pub mod browser;
@@ -40,7 +41,6 @@ pub mod story;
 
 use std::path::{Path, PathBuf};
 
-/// The workspace's root.
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ lies in the workspace")
 }
@@ -65,7 +65,7 @@ pub fn files(folder: &str, suffix: &str) -> Vec<PathBuf> {
     found
 }
 
-/// A file's text and its path below the root.
+/// Returns a file's path relative to the workspace root, and its text.
 pub fn text(path: &Path) -> (String, String) {
     let name = path.strip_prefix(root()).unwrap_or(path).display().to_string();
     let text = std::fs::read_to_string(path)

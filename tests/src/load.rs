@@ -1,5 +1,5 @@
-//! Callers that submit, repeat with the same id until they are answered, and remember what they
-//! were told.
+//! A simple workload: clients that submit tasks and retry with the same id until each is
+//! acknowledged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,10 +10,9 @@ use dtask_proto::v1::task_service_client::TaskServiceClient;
 use dtask_proto::v1::{SubmitTaskRequest, TaskSpec};
 use tonic::transport::{Channel, Endpoint};
 
-/// What one caller was told of one task.
+/// One acknowledged submit, with its latency and number of tries.
 #[derive(Clone, Debug)]
 pub struct Submitted {
-    /// The task's id.
     pub id: String,
     /// From the first try to the acknowledgement.
     pub took: Duration,
@@ -29,7 +28,7 @@ pub fn clients(servers: &[String]) -> Result<Vec<TaskServiceClient<Channel>>> {
             let endpoint = Endpoint::from_shared(server.clone())?
                 .connect_timeout(Duration::from_secs(1))
                 .timeout(Duration::from_secs(5))
-                // A half-open connection is noticed.
+                // Keep-alive detects half-open connections.
                 .http2_keep_alive_interval(Duration::from_secs(1))
                 .keep_alive_timeout(Duration::from_secs(2));
             Ok(TaskServiceClient::new(endpoint.connect_lazy()))

@@ -1,5 +1,5 @@
-//! What commands write down about themselves: a book that DTask does not keep, with fire times and
-//! payloads. [`crate::effects`] has the shorter one, of handlers that tell no more than their tokens.
+//! Shell commands that record their own attempts outside DTask, with fire times and a payload
+//! label. [`crate::effects`] is the simpler record that has fencing tokens instead.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,44 +7,36 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
 
-/// One attempt, as its command saw it. Moments are microseconds of the wall clock.
+/// One attempt, as its command recorded it. Times are wall-clock microseconds.
 #[derive(Clone, Debug)]
 pub struct Note {
-    /// The task's id.
     pub task: String,
-    /// Which run of the task.
     pub run: u32,
-    /// Which attempt of the run.
     pub attempt: u32,
-    /// Its fire time, or when it was asked for.
+    /// The run's fire time, or the time at which it was requested.
     pub fire: i64,
-    /// A word of its payload.
+    /// The label that identifies the payload.
     pub word: String,
-    /// When it began.
     pub start: i64,
-    /// `None` while it works, or when it was killed.
+    /// `None` while the command runs, or if it was killed.
     pub end: Option<i64>,
 }
 
-/// A line of shell that does `work` and writes down before and after it who it is. `word` tells one
-/// payload from another.
+/// A shell script that runs `work` and records its start and end. `word` labels the payload.
 pub fn command(word: &str, work: &str) -> String {
     let run = "$DTASK_TASK_ID $DTASK_TASK_RUN $DTASK_TASK_ATTEMPT $DTASK_TASK_SCHEDULED_FOR";
     let note = format!("echo \"$1 {run} {word} $(date +%s%6N)\" >> \"$EFFECTS\"");
     format!("note() {{ {note}; }}; note start; {work}; note end")
 }
 
-/// Reads the book, in the order of tasks, runs and attempts.
-///
-/// # Errors
-/// It cannot be read; or an attempt was begun twice, which must never be.
+/// Reads the records, sorted by task, run and attempt. Fails if an attempt started twice.
 pub fn read(path: &Path) -> Result<Vec<Note>> {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
         Err(error) => return Err(error.into()),
     };
-    // A line that is just being written has no end yet.
+    // The last line may be incomplete.
     let (whole, _) = text.rsplit_once('\n').unwrap_or_default();
     let mut notes = BTreeMap::<(String, u32, u32), Note>::new();
     for line in whole.lines() {
@@ -67,13 +59,13 @@ pub fn read(path: &Path) -> Result<Vec<Note>> {
     Ok(notes.into_values().collect())
 }
 
-/// How many of them were at work at the same time, at most.
+/// The highest number of these attempts that ran at the same time.
 pub fn most_at_once<'a>(notes: impl IntoIterator<Item = &'a Note>) -> i32 {
     let mut steps = Vec::new();
     for note in notes {
         steps.extend([(note.start, 1), (note.end.unwrap_or(i64::MAX), -1)]);
     }
-    // At the same moment an end comes first: it has made room.
+    // At equal times an end sorts first, because it frees the slot.
     steps.sort_unstable();
     let at_work = steps.iter().scan(0, |at_work, (_, step)| {
         *at_work += step;
@@ -87,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_at_work_are_counted() {
+    fn concurrent_attempts_are_counted() {
         let note = |(start, end)| {
             let (task, word) = (String::new(), String::new());
             Note { task, run: 1, attempt: 1, fire: 0, word, start, end }

@@ -1,8 +1,8 @@
-//! A real PostgreSQL server in a directory of its own, on a loopback port: started, stopped in
-//! each of its ways, killed, frozen, dumped and restored by a test.
+//! Runs a real PostgreSQL server in a temporary directory on a loopback port. A test can stop,
+//! kill, freeze, dump and restore it.
 //!
-//! The server refuses to run as root, so root starts it as another user. A shell stands between
-//! the test and the server and stops it when the test's process is gone, however it ended.
+//! The server refuses to run as root, so root starts it as another user. A supervising shell stops
+//! it when the test's process exits for any reason.
 
 mod pooler;
 mod variants;
@@ -23,24 +23,23 @@ use rustix::process::{Pid, Signal, kill_process};
 pub use self::pooler::PgBouncer;
 use crate::process::{alive, parent, run, run_for_bytes};
 
-/// The server's one user, who owns everything in it.
+/// The server's only user.
 const USER: &str = "dtask";
-/// Odd enough to be found wherever it leaks, with a character that a URL must escape.
+/// Distinctive enough to detect in any output, and with a character that a URL must escape.
 pub const PASSWORD: &str = "s3cret/word";
 /// The password as a URL writes it.
 const PASSWORD_IN_URL: &str = "s3cret%2Fword";
 
-/// A database that is restored and not yet in its place.
+/// The name of a restored database until it replaces the original.
 pub const RESTORED: &str = "being_restored";
-/// What the database was whose place a restored one has taken.
+/// The name given to the original database when a restored one replaces it.
 pub const UNDONE: &str = "undone";
 
 /// How long the server may take to start, to stop, or to recover.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Starts what its arguments say, prints its process id, and ends with it. When standard input
-/// ends, which it does with the process that holds the other end, it stops the server and removes
-/// the files that nobody else will.
+/// The supervising shell. It starts its arguments, prints their process id and waits. When its
+/// standard input closes, the test is gone, so it stops the server and removes its files.
 const GUARDIAN: &str = r#"
 trap '' INT
 exec 3<&0
@@ -55,14 +54,14 @@ kill $watcher
 if [ -e "$FOLDER/orphaned" ]; then rm -rf "$FOLDER"; fi
 "#;
 
-/// How a server is told to stop.
+/// PostgreSQL's shutdown modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// It waits for its clients to leave.
+    /// Waits for the clients to disconnect.
     Smart,
-    /// It ends its clients' transactions and writes everything down.
+    /// Aborts the clients' transactions and writes a checkpoint.
     Fast,
-    /// It recovers at its next start.
+    /// Exits at once, and recovers at the next start.
     Immediate,
 }
 
@@ -83,18 +82,13 @@ struct Running {
 }
 
 impl Postgres {
-    /// Makes an empty server, starts it and waits until it answers.
-    ///
-    /// # Errors
-    /// PostgreSQL is not installed (the message says what to install), or does not start.
+    /// Starts an empty server and waits until it responds. If PostgreSQL is missing, the error says
+    /// what to install.
     pub fn start() -> Result<Self> {
         Self::start_with(&[])
     }
 
-    /// As [`Postgres::start`], with settings (`name=value`) of the server.
-    ///
-    /// # Errors
-    /// As [`Postgres::start`].
+    /// Like [`Postgres::start`], with additional settings (`name=value`).
     pub fn start_with(options: &[&str]) -> Result<Self> {
         let mut server = Self::new(options)?;
         server.begin()?;
@@ -117,11 +111,8 @@ impl Postgres {
         self.psql("postgres", "CREATE DATABASE dtask").map(drop)
     }
 
-    /// The server that the tests of this process share, each with a database of its own, started
-    /// by the first of them. It ends with the process.
-    ///
-    /// # Errors
-    /// As [`Postgres::start`], told to every test.
+    /// A server shared by all tests of this process, each with its own database. The first call
+    /// starts it.
     pub fn shared() -> Result<&'static Self> {
         static SHARED: OnceLock<Result<Postgres, String>> = OnceLock::new();
         let start = || Self::start().map_err(|error| format!("{error:#}"));
@@ -145,10 +136,7 @@ impl Postgres {
         run(init).map(drop)
     }
 
-    /// Starts a server that was stopped or killed, on the same files and port.
-    ///
-    /// # Errors
-    /// It does not start.
+    /// Restarts a stopped or killed server with the same files and port.
     pub fn start_again(&mut self) -> Result<()> {
         ensure!(self.running.is_none(), "it runs");
         let mut words = vec![self.bin.join("postgres").display().to_string()];
@@ -189,10 +177,7 @@ impl Postgres {
         }
     }
 
-    /// Stops the server and waits until it is gone.
-    ///
-    /// # Errors
-    /// It does not run, or does not stop.
+    /// Stops the server and waits until it has exited.
     pub fn stop(&mut self, mode: Stop) -> Result<()> {
         let running = self.running.as_mut().context("it does not run")?;
         let signal = match mode {
@@ -204,17 +189,14 @@ impl Postgres {
         self.until_it_is_gone()
     }
 
-    /// kill -9 of the server and of all its processes, and waits until they are gone.
-    ///
-    /// # Errors
-    /// It does not run.
+    /// Kills the server and all its processes with SIGKILL, and waits until they are gone.
     pub fn kill(&mut self) -> Result<()> {
         let running = self.running.as_ref().context("it does not run")?;
         // Stopped first, so that it cannot start another process meanwhile.
         kill_process(running.server, Signal::STOP)?;
         let all = self.processes()?;
         for pid in &all {
-            // One that ended by itself is gone as well.
+            // The process may already have exited.
             let _ = kill_process(*pid, Signal::KILL);
         }
         self.until_it_is_gone()?;
@@ -242,19 +224,12 @@ impl Postgres {
         }
     }
 
-    /// Stops the server and its processes in their tracks (SIGSTOP): connections stay open and
-    /// nothing is answered.
-    ///
-    /// # Errors
-    /// It does not run.
+    /// Pauses all server processes with SIGSTOP. Connections stay open but get no response.
     pub fn freeze(&self) -> Result<()> {
         self.signal_all(Signal::STOP)
     }
 
-    /// Lets a frozen server go on.
-    ///
-    /// # Errors
-    /// It does not run.
+    /// Resumes a frozen server.
     pub fn thaw(&self) -> Result<()> {
         self.signal_all(Signal::CONT)
     }
@@ -284,10 +259,7 @@ impl Postgres {
         Ok(all)
     }
 
-    /// CPU time that the server and its living processes have used.
-    ///
-    /// # Errors
-    /// It does not run.
+    /// The CPU time that the server and its processes have used.
     pub fn cpu(&self) -> Result<Duration> {
         let ticks_per_s = rustix::param::clock_ticks_per_second();
         let mut ticks = 0;
@@ -317,24 +289,18 @@ impl Postgres {
         self.url_of("dtask", self.port)
     }
 
-    /// The URL of a database at another port, as of a proxy that leads here.
+    /// The URL of a database through another port, such as a proxy's.
     pub fn url_of(&self, database: &str, port: u16) -> String {
         format!("postgres://{USER}:{PASSWORD_IN_URL}@127.0.0.1:{port}/{database}")
     }
 
-    /// Makes a further empty database and returns its URL.
-    ///
-    /// # Errors
-    /// The server does not answer, or has it already.
+    /// Creates an empty database and returns its URL.
     pub fn create_database(&self, name: &str) -> Result<String> {
         self.psql("postgres", &format!("CREATE DATABASE {name}"))?;
         Ok(self.url_of(name, self.port))
     }
 
-    /// Runs SQL in a database; the rows, one a line, columns separated by `|`.
-    ///
-    /// # Errors
-    /// What psql says.
+    /// Runs SQL in a database. Returns one row per line, with columns separated by `|`.
     pub fn psql(&self, database: &str, sql: &str) -> Result<String> {
         let mut psql = self.client("psql")?;
         psql.args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align"]);
@@ -342,10 +308,7 @@ impl Postgres {
         Ok(run(psql)?.trim_end().to_owned())
     }
 
-    /// Writes a database to a file, in PostgreSQL's own archive format.
-    ///
-    /// # Errors
-    /// What pg_dump says.
+    /// Dumps a database to a file in PostgreSQL's custom archive format.
     pub fn dump(&self, database: &str, file: &Path) -> Result<()> {
         let mut dump = self.client("pg_dump")?;
         dump.args(["--format", "custom", "--dbname", database]);
@@ -353,21 +316,13 @@ impl Postgres {
         Ok(())
     }
 
-    /// Replaces a database by what [`Postgres::dump`] wrote: clients are thrown out, as an
-    /// operator would.
-    ///
-    /// # Errors
-    /// What psql or pg_restore says.
+    /// Replaces a database with a dump from [`Postgres::dump`], and disconnects its clients.
     pub fn restore(&self, database: &str, file: &Path) -> Result<()> {
         self.restore_beside(file)?;
         self.put_in_place(database)
     }
 
-    /// Makes the database [`RESTORED`] of what [`Postgres::dump`] wrote. Nobody claims it half
-    /// restored: it has another name until it is whole.
-    ///
-    /// # Errors
-    /// What psql or pg_restore says.
+    /// Restores a dump as the database [`RESTORED`], so that no node uses it before it is complete.
     pub fn restore_beside(&self, file: &Path) -> Result<()> {
         self.psql("postgres", &format!("CREATE DATABASE {RESTORED}"))?;
         let mut restore = self.client("pg_restore")?;
@@ -376,11 +331,8 @@ impl Postgres {
         run(restore).map(drop)
     }
 
-    /// Throws out the clients of a database, calls it [`UNDONE`], and puts [`RESTORED`] in its
-    /// place.
-    ///
-    /// # Errors
-    /// What psql says.
+    /// Disconnects a database's clients, renames it to [`UNDONE`] and gives its name to
+    /// [`RESTORED`].
     pub fn put_in_place(&self, database: &str) -> Result<()> {
         let steps = [
             format!("ALTER DATABASE {database} ALLOW_CONNECTIONS false"),
@@ -433,7 +385,7 @@ impl Drop for Postgres {
     }
 }
 
-/// Where the newest installed server's programs lie.
+/// The directory with the binaries of the newest installed server.
 fn programs() -> Result<PathBuf> {
     let packaged = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut packaged: Vec<_> = packaged.map(|entry| entry.path().join("bin")).collect();
@@ -450,7 +402,7 @@ fn programs() -> Result<PathBuf> {
     )
 }
 
-/// Whom root starts the server as: `postgres` where there is one, else `nobody`.
+/// The user and group that run the server if the test is root: `postgres`, or else `nobody`.
 fn other_user() -> Result<Option<(u32, u32)>> {
     if !rustix::process::geteuid().is_root() {
         return Ok(None);

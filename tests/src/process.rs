@@ -1,4 +1,4 @@
-//! One process of the release build: its binary, its start, its port.
+//! Helpers that find the release binaries, start processes and allocate ports.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -11,8 +11,8 @@ use rustix::process::Pid;
 
 use crate::root;
 
-/// Ports for nodes lie below those that the kernel gives to outgoing connections, or such a
-/// connection could take a node's port between two of its lives.
+/// Node ports are below the ephemeral range. Otherwise an outgoing connection could take one while
+/// its node restarts.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
 /// The program under test, as `cargo xtask test build` left it.
@@ -20,17 +20,17 @@ pub fn dtask() -> Command {
     Command::new(binary("dtask"))
 }
 
-/// How a command to these schedulers ends, and all that it prints.
+/// Runs a `dtask` command against `servers`, and returns its exit status and all its output.
 pub fn say(servers: &str, words: &[&str]) -> Result<(i32, String)> {
     let output = dtask().args(["--server", servers]).args(words).output()?;
     let text = [output.stdout, output.stderr].concat();
     Ok((output.status.code().unwrap_or(-1), String::from_utf8(text)?))
 }
 
-/// The same, perhaps in a network namespace.
+/// Like [`dtask`], but optionally inside a network namespace.
 pub fn dtask_in(namespace: Option<&str>) -> Command {
     let Some(name) = namespace else { return dtask() };
-    // `ip netns exec` becomes the program: signals reach it.
+    // `ip netns exec` replaces itself with the program, so signals reach it.
     let mut command = Command::new("ip");
     command.args(["netns", "exec", name]).arg(binary("dtask"));
     command
@@ -47,7 +47,7 @@ pub fn binary(name: &str) -> PathBuf {
     path
 }
 
-/// The same command behind a line of shell in the same process.
+/// Wraps `command` so that the shell command `line` runs first in the same process.
 pub(crate) fn after(line: &str, command: &Command) -> Command {
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("{line} && exec \"$0\" \"$@\"")]).arg(command.get_program());
@@ -83,23 +83,23 @@ pub fn free_port() -> Result<u16> {
     anyhow::bail!("no free port between {} and {}", PORTS.start, PORTS.end)
 }
 
-/// The parent in a line of /proc/PID/stat: the second word behind the name in parentheses.
+/// The parent's id from /proc/PID/stat: the second field after the name in parentheses.
 pub(crate) fn parent(stat: &str) -> Option<i32> {
     stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// Whether a process is there and not only its exit status.
+/// Whether a process exists and is not a zombie.
 pub(crate) fn alive(pid: Pid) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
     stat.is_ok_and(|stat| !stat.rsplit_once(')').is_some_and(|(_, rest)| rest.starts_with(" Z")))
 }
 
-/// What a program wrote, which must end well.
+/// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn run(command: Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&run_for_bytes(command)?).into_owned())
 }
 
-/// The same, as it came.
+/// Like [`run`], but returns the raw bytes.
 pub(crate) fn run_for_bytes(mut command: Command) -> Result<Vec<u8>> {
     let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
     let program = Path::new(command.get_program()).display();

@@ -1,5 +1,5 @@
-//! A TCP proxy of the test's own, whose connections can be made slow, narrow, silent in one or both
-//! directions, or be reset in mid-stream.
+//! A TCP proxy that injects faults: latency, low bandwidth, loss, stalls in either direction, and
+//! resets.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,21 +14,19 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Bytes that are moved at once.
+/// The most bytes that one read forwards.
 const CHUNK: usize = 16 << 10;
-/// Chunks between the two ends of a direction: what a long line holds.
+/// The most chunks in transit in one direction.
 const CHUNKS_MAX: usize = 256;
 
-/// Which way bytes go.
+/// The direction of traffic on a proxied connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// From who connected.
     There,
-    /// To who connected.
     Back,
 }
 
-/// What one direction suffers.
+/// The faults that apply to one direction.
 #[derive(Debug, Default)]
 struct Faults {
     delay_us: AtomicU64,
@@ -50,9 +48,9 @@ pub struct Proxy {
 struct Lines {
     there: Faults,
     back: Faults,
-    /// Rises when every open connection is to be reset.
+    /// Incremented to reset every open connection.
     resets: watch::Sender<u64>,
-    /// Rises when the far ends alone are to be reset: who connected is not told.
+    /// Incremented to reset only the server side of every connection, without telling the client.
     halves: watch::Sender<u64>,
     open: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -82,7 +80,6 @@ impl Proxy {
         Ok(Self { address, lines, listener })
     }
 
-    /// Where it listens.
     pub fn address(&self) -> &str {
         &self.address
     }
@@ -102,37 +99,37 @@ impl Proxy {
         }
     }
 
-    /// This many chunks in a thousand are lost and come by TCP's own repeat, 200 ms later; what
-    /// follows them waits, as on a real line.
+    /// Delays `permille` of the chunks by 200 ms, like a TCP retransmission. Later chunks wait
+    /// behind them.
     pub fn lose(&self, permille: u64) {
         for way in [Way::There, Way::Back] {
             self.faults(way).loss_permille.store(permille, Ordering::Relaxed);
         }
     }
 
-    /// No more than this in each direction; 0 is no bound.
+    /// Limits the bandwidth in each direction. Zero means no limit.
     pub fn narrow(&self, bytes_per_s: u64) {
         for way in [Way::There, Way::Back] {
             self.faults(way).bytes_per_s.store(bytes_per_s, Ordering::Relaxed);
         }
     }
 
-    /// Nothing passes one way until told otherwise; connections stay.
+    /// Stalls or resumes one direction. Connections stay open.
     pub fn silence(&self, way: Way, silent: bool) {
         self.faults(way).silent.store(silent, Ordering::Relaxed);
     }
 
-    /// Resets every connection at both ends, wherever its bytes are.
+    /// Resets both sides of every connection, and drops the bytes in transit.
     pub fn reset(&self) {
         self.lines.resets.send_modify(|count| *count += 1);
     }
 
-    /// Resets the far ends; who connected is left with an open connection to nobody.
+    /// Resets the server side of every connection, which leaves the client's side half-open.
     pub fn halve(&self) {
         self.lines.halves.send_modify(|count| *count += 1);
     }
 
-    /// As if nothing had happened, for connections that are left and new ones.
+    /// Removes all faults from open and future connections.
     pub fn heal(&self) {
         self.delay(Duration::ZERO, Duration::ZERO);
         self.lose(0);
@@ -150,7 +147,7 @@ impl Drop for Proxy {
     }
 }
 
-/// One connection, until an end closes it or it is reset.
+/// Proxies one connection until a side closes it or it is reset.
 async fn line(near: TcpStream, target: String, lines: Arc<Lines>) {
     let (mut resets, mut halves) = (lines.resets.subscribe(), lines.halves.subscribe());
     let Ok(far) = TcpStream::connect(&target).await else { return };
@@ -177,12 +174,12 @@ async fn line(near: TcpStream, target: String, lines: Arc<Lines>) {
     forget(&far_read);
 }
 
-/// Closing this connection sends a reset and drops what is under way.
+/// Makes closing this socket send a reset and drop unsent data.
 fn forget(end: &OwnedReadHalf) {
     let _ = end.as_ref().set_zero_linger();
 }
 
-/// Moves bytes one way until the reading end is closed or the writing one refuses.
+/// Forwards one direction until its source closes or a write fails.
 async fn pump(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf, faults: &Faults) {
     let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
     let mut chance = Chance(0x9e37_79b9_7f4a_7c15 ^ u64::from(std::process::id()));
@@ -232,7 +229,7 @@ impl Faults {
     }
 }
 
-/// xorshift: enough to scatter delays.
+/// A xorshift generator, which is enough for jitter.
 struct Chance(u64);
 
 impl Chance {

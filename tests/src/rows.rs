@@ -1,4 +1,4 @@
-//! The history database as its tables show it to anyone.
+//! Reads the tables of the history database directly with SQL.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,18 @@ use dtask_core::state::view::TaskStatus;
 use dtask_sim::check::history::TaskLine;
 use sqlx::Row as _;
 
-/// What the tables say.
+/// The contents of the history tables that the checkers need.
 #[derive(Clone, Debug, Default)]
 pub struct Rows {
     /// The last change stored.
     pub through: u64,
-    /// By id: which creation, and its line. The table keeps the newest creation of an id.
+    /// The serial and status of each task, by id. The table keeps only the newest task with an id.
     pub tasks: BTreeMap<String, (u64, TaskLine)>,
-    /// One entry a row.
+    /// The fencing token and outcome of each execution row.
     pub attempts: Vec<(Token, Option<AttemptOutcome>)>,
-    /// Task and fire time of each run of a recurring task, one entry a row.
+    /// The task and fire time of each row in `runs`.
     pub runs: Vec<(String, i64)>,
-    /// The first and the last change of each gap that the database owns up to.
+    /// The first and last change of each recorded gap.
     pub gaps: Vec<(u64, u64)>,
 }
 
@@ -32,7 +32,7 @@ const RUNS_OF_POSTGRES: &str =
     "SELECT task_id, (extract(epoch FROM scheduled_for) * 1000000)::bigint FROM runs";
 const GAPS: &str = "SELECT first, last FROM dtask_gaps";
 
-/// Reads every row: both databases are asked alike, and only sqlx's types differ.
+/// Reads every row. This is a macro because sqlx has different types for the two databases.
 macro_rules! read_all {
     ($pool:expr, $runs:expr) => {{
         let mut rows = Rows::default();

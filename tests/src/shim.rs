@@ -1,5 +1,5 @@
-//! The library that is laid over libc in a process under test (tests/shim/faults.c): syncs that
-//! fail or take long, and a wall clock that is wrong.
+//! Controls the `LD_PRELOAD` library (tests/shim/faults.c) that injects failing syncs, slow syncs
+//! and a wrong wall clock into a process.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -11,13 +11,13 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::root;
 
-/// The library, built.
+/// The compiled fault-injection library.
 #[derive(Clone, Debug)]
 pub struct Shim {
     library: PathBuf,
 }
 
-/// What one process is to suffer.
+/// The control file through which a test sets and counts the faults of one process.
 #[derive(Debug)]
 pub struct Faults {
     library: PathBuf,
@@ -27,10 +27,7 @@ pub struct Faults {
 }
 
 impl Shim {
-    /// Compiles the library into `folder`.
-    ///
-    /// # Errors
-    /// There is no C compiler.
+    /// Compiles the library into `folder`. Fails if there is no C compiler.
     pub fn build(folder: &Path) -> Result<Self> {
         let library = folder.join("faults.so");
         let output = Command::new("cc")
@@ -44,7 +41,7 @@ impl Shim {
         Ok(Self { library })
     }
 
-    /// Faults for one process, whose syncs are watched below `folder`; none yet.
+    /// Creates the control file for one process, whose syncs below `folder` are affected.
     pub fn faults(&self, control: PathBuf, folder: PathBuf) -> Result<Faults> {
         let file =
             File::options().create(true).truncate(true).read(true).write(true).open(&control)?;
@@ -54,7 +51,7 @@ impl Shim {
 }
 
 impl Faults {
-    /// What the process's environment needs.
+    /// The environment variables that load the library into the process.
     pub fn environment(&self) -> Vec<(String, String)> {
         let words = [
             ("LD_PRELOAD", &self.library),

@@ -1,8 +1,7 @@
-//! Network namespaces of the test's own, one a process, joined by a bridge: links that can be cut,
-//! and routes that can be removed in one direction.
+//! Network namespaces on one bridge, one for each process. A test can cut a link, or block a route
+//! in one direction.
 //!
-//! Everything is named after the test's process, so that a later run can remove what a killed one
-//! left behind.
+//! All names contain the test's process id, so that a later run can clean up after a killed one.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,10 +20,7 @@ pub struct Spaces {
 }
 
 impl Spaces {
-    /// Makes `count` namespaces, numbered from 1.
-    ///
-    /// # Errors
-    /// The machine does not allow it.
+    /// Creates `count` namespaces, numbered from 1. Fails if the machine does not allow it.
     pub fn new(count: usize) -> Result<Self> {
         sweep();
         let (pid, number) = (std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
@@ -67,17 +63,17 @@ impl Spaces {
         format!("{}v{place}", self.bridge)
     }
 
-    /// Pulls the cable of a namespace.
+    /// Takes a namespace's link down.
     pub fn cut(&self, place: usize) -> Result<()> {
         ip(&["link", "set", &self.cable(place), "down"])
     }
 
-    /// Puts it in again.
+    /// Brings a namespace's link up again.
     pub fn join(&self, place: usize) -> Result<()> {
         ip(&["link", "set", &self.cable(place), "up"])
     }
 
-    /// Nothing that `from` sends reaches `to`; the other direction stays.
+    /// Drops everything that `from` sends to `to`. The other direction is unaffected.
     pub fn silence(&self, from: usize, to: usize) -> Result<()> {
         let to = format!("{}/32", self.address(to));
         ip(&["-n", self.name(from), "route", "add", "blackhole", &to])

@@ -1,6 +1,5 @@
-//! A day in the life of a cluster, in half a minute: schedules that run well, that fail, that come
-//! late or are skipped, a flood in a queue, and people who paused something and said why. For the web
-//! UI's tests.
+//! Fills a cluster with sample data for the web UI's tests, in about 30 seconds: schedules that
+//! succeed, fail or skip, a flooded queue, a workflow, and pauses with notes.
 
 use std::time::Duration;
 
@@ -10,10 +9,10 @@ use serde_json::{Value, json};
 use crate::cluster::Cluster;
 use crate::http;
 
-/// Names that try to be more than a name.
+/// A task name with HTML injection and a right-to-left override.
 pub const HOSTILE: &str = "<img src=x onerror=\"window.hacked=1\"> \u{202e}gpj.exe";
 
-/// A schedule, how often it is run by hand, and the line that it runs.
+/// A sample schedule, with the number of runs to trigger and its shell command.
 struct Schedule {
     id: &'static str,
     name: &'static str,
@@ -24,7 +23,7 @@ struct Schedule {
     line: &'static str,
 }
 
-/// Runs take longer and shorter, by their number.
+/// A shell command whose duration varies with the run number.
 const WORK: &str = "echo \"run $DTASK_TASK_RUN begins\"; sleep 0.$((DTASK_TASK_RUN * 7 % 5 + 1))";
 
 const SCHEDULES: &[Schedule] = &[
@@ -83,7 +82,7 @@ const SCHEDULES: &[Schedule] = &[
         runs: 9,
         line: "",
     },
-    // Longer than its period: what falls due meanwhile is skipped.
+    // This runs longer than its interval, so some fire times are skipped.
     Schedule {
         id: "slow-sync",
         name: "",
@@ -106,13 +105,13 @@ const INTRUDER: Schedule = Schedule {
            echo '<img src=x onerror=\"window.hacked=1\">' >&2; exit 1",
 };
 
-/// How often, and how far apart, a cluster without a leader is asked.
+/// How many times a request is tried while the cluster has no leader.
 const TRIES: u32 = 100;
 const AGAIN: Duration = Duration::from_millis(200);
-/// Tasks of a type that nobody runs.
+/// The number of tasks of a type that no worker handles.
 const FLOOD: usize = 400;
 
-/// Tells the whole story to a cluster with a worker that runs commands.
+/// Creates all the sample data. The cluster needs a worker that runs commands.
 pub fn tell(cluster: &Cluster) -> Result<()> {
     run(cluster, SCHEDULES)?;
     let flood: Vec<Value> = (0..FLOOD)
@@ -133,7 +132,7 @@ pub fn tell(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Adds a schedule whose name and output try to be more than texts.
+/// Adds a schedule whose name and output contain HTML and terminal escape sequences.
 pub fn intrude(cluster: &Cluster) -> Result<()> {
     run(cluster, &[INTRUDER])
 }
@@ -142,7 +141,7 @@ fn run(cluster: &Cluster, schedules: &[Schedule]) -> Result<()> {
     for schedule in schedules {
         submit(cluster, schedule)?;
     }
-    // Every schedule's next run begins when the one before has ended: a strip of runs, not a pile.
+    // Each run is triggered after the previous one has finished, so that they do not overlap.
     let most = schedules.iter().map(|schedule| schedule.runs).max().unwrap_or(0);
     for round in 0..most {
         for schedule in schedules.iter().filter(|schedule| round < schedule.runs) {
@@ -169,7 +168,7 @@ fn submit(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     post(cluster, "/v1/tasks", &task)
 }
 
-/// Steps of which one fails, so that one is skipped and one cleans up.
+/// A workflow in which one step fails, one is skipped and one cleans up.
 fn sales() -> Value {
     let step = |name: &str, after: &[&str], line: &str| {
         let payload = json!({"argv": ["sh", "-c", line]});
@@ -190,14 +189,14 @@ fn sales() -> Value {
     })
 }
 
-/// A task that runs a line of shell once, and is not retried.
+/// A task that runs a shell command once, without retries.
 pub fn exec(id: &str, line: &str) -> Value {
     let payload = json!({"argv": ["sh", "-c", line]});
     json!({"id": id, "type": "exec", "payload": payload, "max_retries": 0})
 }
 
-/// A POST that must succeed. On a busy machine a cluster may change its leader meanwhile; that something is then
-/// done twice does this story no harm.
+/// Sends a POST that must succeed, and retries it across leader changes. A duplicate is harmless
+/// here.
 pub fn post(cluster: &Cluster, path: &str, body: &Value) -> Result<()> {
     for _ in 0..TRIES {
         let answer = http::post(cluster, 1, path, body)?;

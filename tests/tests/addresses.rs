@@ -1,6 +1,5 @@
-//! Addresses that lead nowhere, or elsewhere: a frozen node among several, the wrong port, wrong
-//! `--peer` lists, an id that is in use. Each is said within seconds, with the address and what was
-//! found there.
+//! Tests of wrong or dead addresses: a frozen node, the wrong port, mismatched `--peer` lists and a
+//! duplicate id. Each must be reported within seconds, with the address and what was found there.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -14,7 +13,7 @@ use dtask_tests::cluster::{Cluster, dtask};
 use dtask_tests::process::{free_port, spawn};
 use rustix::process::Signal;
 
-/// Processes with options of their own, killed when dropped.
+/// Processes with arbitrary options, which are killed when this is dropped.
 struct Stage {
     folder: tempfile::TempDir,
     running: Vec<Child>,
@@ -36,7 +35,7 @@ impl Stage {
         Ok(())
     }
 
-    /// A scheduler node `id` that listens on `port`, with these others in its list.
+    /// Starts scheduler node `id` on `port`, with `peers` as its `--peer` list.
     fn node(&mut self, name: &str, id: u64, port: u16, peers: &[(u64, u16)]) -> Result<()> {
         let mut words =
             ["serve", "--id", &id.to_string(), "--data", name].map(String::from).to_vec();
@@ -47,7 +46,7 @@ impl Stage {
         self.start(name, &words)
     }
 
-    /// Waits until a process has said all of these words in one line.
+    /// Waits until a process has logged a line that contains all `words`.
     fn says(&self, name: &str, words: &[&str]) -> Result<()> {
         let begun = Instant::now();
         let deadline = begun + Duration::from_secs(30);
@@ -76,7 +75,7 @@ fn at(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
-/// What `dtask cluster status` shows of the node at this port.
+/// The output of `dtask cluster status` for the node on this port.
 fn status(port: u16) -> Result<String> {
     let output = dtask().args(["cluster", "status", "--server", &at(port)]).output()?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -86,10 +85,11 @@ fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// How long a command waited for a frozen node before there was anything better.
+/// The timeout of one try. A command must move on to another node sooner.
 const ONE_TRY: Duration = Duration::from_secs(10);
 
-/// Accepts and says nothing, like a frozen process; counts who came.
+/// Starts a listener that accepts connections and never responds, like a frozen process. Returns
+/// its port and a connection counter.
 fn mute() -> Result<(u16, Arc<AtomicUsize>)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let (port, came) = (listener.local_addr()?.port(), Arc::new(AtomicUsize::new(0)));
@@ -105,7 +105,7 @@ fn mute() -> Result<(u16, Arc<AtomicUsize>)> {
 }
 
 #[test]
-fn a_node_that_does_not_answer_is_passed_over_and_then_asked_last() -> Result<()> {
+fn unresponsive_node_is_skipped_and_then_tried_last() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.start_all()?;
     cluster.leader()?;
@@ -143,14 +143,14 @@ fn a_frozen_follower_costs_no_command_ten_seconds() -> Result<()> {
             .output()?;
         println!("{words:?} took {:?}", begin.elapsed());
         ensure!(begin.elapsed() < ONE_TRY, "{words:?} took {:?}", begin.elapsed());
-        // A cluster with a silent node is degraded, and says so.
+        // A cluster with an unreachable node reports that it is degraded.
         ensure!(matches!(output.status.code(), Some(0 | 4)), "{words:?}: {}", said(&output));
     }
     Ok(())
 }
 
 #[test]
-fn whoever_comes_to_the_wrong_port_is_told_the_right_one() -> Result<()> {
+fn wrong_port_error_names_the_right_port() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.start_all()?;
     cluster.leader()?;
@@ -174,7 +174,7 @@ fn whoever_comes_to_the_wrong_port_is_told_the_right_one() -> Result<()> {
 }
 
 #[test]
-fn a_worker_that_reaches_nobody_says_whom_it_asked_and_what_it_found() -> Result<()> {
+fn disconnected_worker_logs_each_address_and_error() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.start_all()?;
     cluster.leader()?;
@@ -214,9 +214,9 @@ fn an_id_that_is_in_use_is_named_with_its_addresses() -> Result<()> {
     let mut stage = Stage::new()?;
     stage.node("one", 1, one, &peers)?;
     stage.node("two", 2, two, &peers)?;
-    // Copied from the second machine, with its --id.
+    // The configuration was copied from the second machine, including its --id.
     stage.node("three", 2, three, &peers)?;
-    // Told of the id, with both addresses, whoever says it: the second node has done nothing wrong.
+    // Every node reports the duplicate id with both addresses, so the second node is not blamed.
     let line = format!(
         "node 3 at {}: found node 2, which should be at {}; give each node a unique --id",
         at(three),
@@ -235,7 +235,7 @@ fn an_id_that_a_formed_cluster_has_already_is_refused() -> Result<()> {
     let mut stage = Stage::new()?;
     stage.node("one", 1, one, &[(1, one), (2, two)])?;
     stage.node("two", 2, two, &[(1, one), (2, two)])?;
-    // Node 1 is the one that is asked: it must have heard that the cluster is there.
+    // The newcomer contacts node 1, which must already know that the cluster is formed.
     stage.says("one", &["term=", "became "])?;
     stage.node("other", 2, other, &[(1, one), (2, other)])?;
     let known = "node 2 is registered with a different data directory";
@@ -243,7 +243,7 @@ fn an_id_that_a_formed_cluster_has_already_is_refused() -> Result<()> {
 }
 
 #[test]
-fn a_trouble_that_has_healed_is_shown_no_more() -> Result<()> {
+fn resolved_peer_problem_is_no_longer_shown() -> Result<()> {
     let (one, two) = (free_port()?, free_port()?);
     let peers = [(1, one), (2, two)];
     let mut stage = Stage::new()?;
@@ -266,17 +266,17 @@ fn the_address_of_another_cluster_is_told_apart() -> Result<()> {
     let mut stage = Stage::new()?;
     stage.node("other", 1, other, &[(1, other)])?;
     stage.says("other", &["became leader"])?;
-    // A new node whose list leads into a cluster that has a node 1.
+    // A new node 1 whose peer belongs to a cluster that already has a node 1.
     stage.node("one", 1, one, &[(1, one), (2, other)])?;
     stage.says("one", &["node 1 is registered with a different data directory"])
 }
 
 #[test]
-fn a_call_is_not_passed_on_to_another_cluster() -> Result<()> {
+fn request_is_not_forwarded_to_another_cluster() -> Result<()> {
     let mut production = Cluster::new(1)?;
     production.start_all()?;
     production.leader()?;
-    // The options of production were copied, and one was not mended.
+    // The options were copied from production, and one was not changed.
     let mut staging = Cluster::new(2)?;
     for id in staging.ids() {
         staging.place(id).words = vec!["--advertise-grpc".to_owned(), production.address(1)];

@@ -1,5 +1,5 @@
-//! A team keeps its schedules in git: files are applied, applied again, changed at noon, broken, and
-//! written anew from what the cluster has.
+//! Tests of `dtask apply` and `dtask export` with schedule files that are reapplied, changed,
+//! invalid or pruned.
 
 use std::fs;
 
@@ -20,7 +20,8 @@ const MAIL: &str = r#"[
   {"id": "sweep", "cron_expr": "*/10 * * * *", "type": "exec", "payload": {"argv": ["true"]}}
 ]"#;
 
-/// Runs a command in the folder of the schedules, demands this exit code, and tells what it said.
+/// Runs a command in the cluster's directory, checks its exit status, and returns stdout and
+/// stderr.
 fn run(cluster: &Cluster, words: &str, code: i32) -> Result<(String, String)> {
     let output = dtask()
         .args(words.split(' '))
@@ -38,7 +39,7 @@ fn task(cluster: &Cluster, id: &str) -> Result<Value> {
 }
 
 #[test]
-fn files_are_the_truth() -> Result<()> {
+fn apply_makes_the_cluster_match_the_files() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.start_all()?;
     cluster.leader()?;
@@ -56,7 +57,7 @@ fn files_are_the_truth() -> Result<()> {
     ensure!(out == "= 3 unchanged\n", "{out}");
     ensure!(task(&cluster, "nightly")?["revision"] == 1, "to say the same again is no change");
 
-    // At noon.
+    // Change a schedule.
     write("nightly.yaml", &NIGHTLY.replace("0 2", "0 3"))?;
     let change = "~ nightly: cron_expr \"0 2 * * *\" -> \"0 3 * * *\"\n= 2 unchanged\n";
     let (out, _) = run(&cluster, "apply -f schedules --dry-run", 0)?;
@@ -69,7 +70,7 @@ fn files_are_the_truth() -> Result<()> {
     ensure!(nightly["cron_expr"] == "0 3 * * *" && nightly["revision"] == 2, "{nightly}");
     run(&cluster, "apply -f schedules --dry-run --exit-code", 0)?;
 
-    // One broken file: nothing of the good ones is sent.
+    // With one invalid file, nothing is applied.
     write("broken.yaml", "id: broken\ntype: exec\nprioritty: 3\n")?;
     write("nightly.yaml", &NIGHTLY.replace("0 2", "0 4"))?;
     let (_, error) = run(&cluster, "apply -f schedules", 2)?;
@@ -78,7 +79,7 @@ fn files_are_the_truth() -> Result<()> {
     ensure!(task(&cluster, "nightly")?["cron_expr"] == "0 3 * * *", "a file was broken");
     fs::remove_file(schedules.join("broken.yaml"))?;
 
-    // One that somebody has ended is told, and keeps no other from being applied.
+    // A cancelled schedule is reported, and does not block the others.
     run(&cluster, "task cancel mail", 0)?;
     let (out, error) = run(&cluster, "apply -f schedules", 1)?;
     ensure!(out.contains("! mail: the schedule has ended") && out.contains("~ nightly"), "{out}");
@@ -87,7 +88,7 @@ fn files_are_the_truth() -> Result<()> {
     let (out, _) = run(&cluster, "apply -f schedules", 0)?;
     ensure!(out == "+ mail\n= 2 unchanged\n", "{out}");
 
-    // What is the owner's, and was never in a file, is no file's to remove.
+    // Pruning keeps a task of the same owner that never came from a file.
     run(&cluster, "submit --id invoice --owner reports --in 1h x", 0)?;
     run(&cluster, "apply -f schedules --owner reports", 0)?;
     fs::remove_file(schedules.join("nightly.yaml"))?;
@@ -98,7 +99,7 @@ fn files_are_the_truth() -> Result<()> {
 }
 
 #[test]
-fn what_is_exported_is_found_unchanged() -> Result<()> {
+fn exported_tasks_apply_as_unchanged() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.start_all()?;
     cluster.start_worker("w1", 2)?;
@@ -127,7 +128,7 @@ fn what_is_exported_is_found_unchanged() -> Result<()> {
     ensure!(out == format!("= {} unchanged\n", submits.len()), "{out}");
     ensure!(run(&cluster, "export", 0)?.0 == text, "the same tasks are the same text");
 
-    // What runs once is left alone from its beginning.
+    // A one-off task is not changed once it has started.
     let once = cluster.folder().join("once.yaml");
     let migrate = "id: migrate\ntype: exec\npayload: {argv: [\"true\"]}\n";
     fs::write(&once, migrate)?;

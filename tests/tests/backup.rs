@@ -1,4 +1,5 @@
-//! All machines burn down, and a file brings the cluster back: by the words of docs/operations/backup-restore.md.
+//! Tests of backup, restore and recovery after the loss of nodes, following
+//! docs/operations/backup-restore.md.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use dtask_tests::effects::{self, never_two_at_once};
 use dtask_tests::postgres::Postgres;
 use dtask_tests::process::say;
 
-/// Waits until so many runs of a task have ended.
+/// Waits until `runs` runs of a task have finished.
 fn until_ran(cluster: &Cluster, task: &str, runs: usize) -> Result<()> {
     cluster.until(&format!("{task} has run"), Duration::from_secs(30), |cluster| {
         let effects = effects::read(&cluster.effects())?;
@@ -31,7 +32,7 @@ fn refused(cluster: &Cluster, words: &[&str], why: &str) -> Result<()> {
 }
 
 #[test]
-fn a_cluster_comes_back_from_a_file() -> Result<()> {
+fn cluster_is_restored_from_a_backup() -> Result<()> {
     let mut cluster = Cluster::new(3)?;
     cluster.start_all()?;
     cluster.start_worker("w1", 8)?;
@@ -87,8 +88,8 @@ fn a_cluster_comes_back_from_a_file() -> Result<()> {
     never_two_at_once(&effects::read(&cluster.effects())?)
 }
 
-/// P14.4, P14.7: all disks are gone, an older backup and the database are there; and then the old machines
-/// turn up again.
+/// P14.4, P14.7: all disks are lost, and an older backup is restored with the current database. The
+/// old nodes then come back.
 #[test]
 fn history_brings_back_what_the_backup_lacks() -> Result<()> {
     let postgres = Postgres::start()?;
@@ -105,7 +106,7 @@ fn history_brings_back_what_the_backup_lacks() -> Result<()> {
     let restore = ["cluster", "restore", &file, "--data", &data, "--history", &url];
     refused(&new, &restore, "uses this database is still running")?;
     old.kill_all();
-    // Whoever can write to the database has no more say than a caller.
+    // Rows from the database are validated like client requests.
     postgres.psql("survivor", "UPDATE tasks SET priority = 77 WHERE id = 'accepted'")?;
     refused(&new, &restore, "task accepted")?;
     postgres.psql("survivor", "UPDATE tasks SET priority = 5 WHERE id = 'accepted'")?;
@@ -114,7 +115,7 @@ fn history_brings_back_what_the_backup_lacks() -> Result<()> {
 
     new.start_all()?;
     new.start_worker("w2", 8)?;
-    // A submit that comes again is answered, and not run.
+    // A repeated submit is recognized and does not run again.
     line(&new, "submit effect --id passing --payload 3")?;
     line(&new, "cluster resume")?;
     until_ran(&new, "accepted", 1)?;
@@ -143,14 +144,15 @@ fn history_brings_back_what_the_backup_lacks() -> Result<()> {
     Ok(())
 }
 
-/// Tasks that nobody runs: more than a restore reads by one question.
+/// The number of idle tasks: more than a restore reads in one query.
 const MANY: usize = 5_000;
 
 fn line(cluster: &Cluster, line: &str) -> Result<String> {
     ok(cluster, &line.split(' ').collect::<Vec<_>>())
 }
 
-/// Each task is named after what it is when the day ends; history has all of it.
+/// Takes a backup and then changes the tasks. Each is named after its final state, which history
+/// has.
 fn a_day_with_a_backup(cluster: &mut Cluster, file: &str) -> Result<()> {
     for id in ["ended", "cancelled", "deleted", "resting", "tick --every 1s"] {
         line(cluster, &format!("submit effect --payload 3 --id {id}"))?;
@@ -176,9 +178,9 @@ fn a_day_with_a_backup(cluster: &mut Cluster, file: &str) -> Result<()> {
     cluster.converged().map(drop)
 }
 
-/// P14.6: the node that is left was behind, and history knows what it has missed.
+/// P14.6: the surviving node was behind, and history supplies what it missed.
 #[test]
-fn the_last_node_begins_again() -> Result<()> {
+fn cluster_is_recovered_from_its_last_node() -> Result<()> {
     let mut cluster = Cluster::new(3)?;
     cluster.start_all()?;
     line(&cluster, "submit effect --id known --payload 3")?;

@@ -1,7 +1,6 @@
-//! The web page in a real browser, over three real nodes: the questions that people come with, each with
-//! its clicks; texts of tasks that try to be more; every page judged by axe-core. After each story the
-//! browser must have had nothing to complain about: no script that broke, nothing that the page's own
-//! policy forbids, no missing file.
+//! Tests of the web UI in a real browser against 3 real nodes: common operator tasks, hostile task
+//! text, and accessibility by axe-core. After each scenario the browser's log must have no script
+//! error, policy violation or missing file.
 
 #[path = "browser/anybody.rs"]
 mod anybody;
@@ -22,7 +21,7 @@ use serde_json::{Value, json};
 
 const WIDE: u32 = 1280;
 const NARROW: u32 = 390;
-/// One of each kind.
+/// One page of each kind.
 const PAGES: [&str; 16] = [
     "/",
     "/tasks?recurring=true&order_by=next_run_at",
@@ -42,7 +41,7 @@ const PAGES: [&str; 16] = [
     "/new",
 ];
 
-/// Three nodes and a worker with a day behind them, and a browser across the ocean.
+/// A cluster of 3 nodes with sample data, and a browser in another time zone.
 struct Office {
     cluster: Cluster,
     browser: Browser,
@@ -80,7 +79,7 @@ impl Office {
 
     fn quiet(&self, after: &str) -> Result<()> {
         let complaints = self.browser.complaints()?;
-        // An expression that is half typed is refused, and the form says so.
+        // A partly typed cron expression is refused, and the form shows that.
         let ours = |it: &&String| !(it.contains("/v1/cron") && it.contains("status of 400"));
         let complaints: Vec<&String> = complaints.iter().filter(ours).collect();
         ensure!(complaints.is_empty(), "after {after} the browser complains: {complaints:#?}");
@@ -92,9 +91,10 @@ impl Office {
     }
 }
 
-/// One cluster and one browser for all stories: their start costs more than they do.
+/// All scenarios share one cluster and one browser, which take longer to start than the scenarios
+/// take to run.
 #[test]
-fn people_find_and_change_things() -> Result<()> {
+fn web_ui_scenarios() -> Result<()> {
     let office = Office::open()?;
     for (name, story) in [
         ("how soon data stands there", how_soon as fn(&Office) -> Result<()>),
@@ -127,8 +127,8 @@ fn people_find_and_change_things() -> Result<()> {
     Ok(())
 }
 
-/// From the address to the first answers on the screen. The times are told and not judged:
-/// docs/internals/profiling.md has the goal for a quiet machine.
+/// Measures how soon a page shows data. The times are printed but not checked, and
+/// docs/internals/profiling.md has the target for an idle machine.
 fn how_soon(office: &Office) -> Result<()> {
     const MOMENTS: [&str; 3] = ["data", "first-contentful-paint", "whole"];
     let moment = |name: &str| {
@@ -142,7 +142,7 @@ fn how_soon(office: &Office) -> Result<()> {
             .map((it) => it.name).join(' ')";
     for page in ["/", "/tasks/nightly-report"] {
         let mut times = MOMENTS.map(|_| Vec::<f64>::new());
-        // A browser that has just started is busy with itself for the first few.
+        // The first few loads are slow while the browser is still starting.
         for _ in 0..21 {
             office.go(page)?;
             // Nothing is painted before there is data.
@@ -162,7 +162,7 @@ fn how_soon(office: &Office) -> Result<()> {
     Ok(())
 }
 
-/// No click to what fails, one to its log.
+/// Failures are on the first page, and their log is one click away.
 fn what_fails(office: &Office) -> Result<()> {
     office.go("/")?;
     office.shows("nightly-report")?;
@@ -178,7 +178,7 @@ fn what_fails(office: &Office) -> Result<()> {
     office.quiet("the way to a log")
 }
 
-/// One click each.
+/// Past executions and upcoming fire times are each one click away.
 fn before_and_after(office: &Office) -> Result<()> {
     office.go("/")?;
     office.browser.click(".menu a", "Executions")?;
@@ -194,7 +194,7 @@ fn before_and_after(office: &Office) -> Result<()> {
     office.quiet("the night and the day")
 }
 
-/// A key, an id, Enter.
+/// Searching for a task's id shows why it is not running.
 fn why_not(office: &Office) -> Result<()> {
     let mut train = story::exec("train", "true");
     train["require"] = json!({"gpu": "a100"});
@@ -208,7 +208,7 @@ fn why_not(office: &Office) -> Result<()> {
     office.browser.click(".stands a", "train")?;
     office.shows("gpu=a100")?;
     office.shows("View workers")?;
-    // Only the leader knows why, and lists tell it at each node.
+    // Only the leader knows the reason, but every node's list shows it.
     for node in office.cluster.ids() {
         let port = office.cluster.http_port(node);
         office.browser.open(&format!("http://127.0.0.1:{port}/tasks?status=ready"))?;
@@ -217,7 +217,7 @@ fn why_not(office: &Office) -> Result<()> {
     office.quiet("a wait")
 }
 
-/// What comes after the question was asked is left alone.
+/// A bulk action skips tasks that were created after its dialog opened.
 fn all_of_these(office: &Office) -> Result<()> {
     let submit = |id: &str| {
         let task = json!({"id": id, "type": "fax", "queue": "fax"});
@@ -237,7 +237,7 @@ fn all_of_these(office: &Office) -> Result<()> {
     office.quiet("many at once")
 }
 
-/// One click from the graph to the log of the step that failed; neither an edit nor a copy loses anything.
+/// A failed step's log is one click from the graph. Editing or copying a workflow loses no field.
 fn steps(office: &Office) -> Result<()> {
     office.go("/tasks/sales")?;
     office.shows("an upstream step did not succeed")?;
@@ -306,7 +306,7 @@ fn pause(office: &Office) -> Result<()> {
         .browser
         .until("its clock", "return !document.body.innerText.includes('Paused since')")?;
     ensure!(office.task("backup")?["paused"].is_null(), "it is still paused");
-    // What cannot be taken back asks first, and Escape leaves it.
+    // An irreversible action asks for confirmation, and Escape cancels it.
     office.browser.click("button", "Delete")?;
     office.browser.until("a dialog", "return !!document.querySelector('dialog[open]')")?;
     office.browser.press("\u{e00c}")?;
@@ -350,12 +350,12 @@ fn edit(office: &Office) -> Result<()> {
     office.browser.until("its page", "return location.pathname === '/tasks/import-orders'")?;
     let task = office.task("import-orders")?;
     ensure!(task["cron_expr"] == "*/20 * * * *" && task["revision"] == 2, "{task}");
-    // That one was refused is in the browser's log, too.
+    // The refused update also appears in the browser's log.
     ensure!(office.browser.complaints()?.iter().any(|it| it.contains("status of 400")));
     Ok(())
 }
 
-/// An id, Enter; a page by two letters; a row; all without a mouse.
+/// Search, page shortcuts and row navigation work without a mouse.
 fn keyboard(office: &Office) -> Result<()> {
     office.go("/")?;
     office.browser.press("/rates\u{e007}")?;
@@ -377,7 +377,7 @@ fn keyboard(office: &Office) -> Result<()> {
     office.quiet("keys alone")
 }
 
-/// What stands below a page, run by a shell, ends well; what stands in a dialog does what its button does.
+/// The command shown below each page succeeds, and the one in a dialog does the same as its button.
 fn command(office: &Office) -> Result<()> {
     let folder = binary("dtask").parent().context("a folder")?.to_owned();
     let path = format!("{}:{}", folder.display(), std::env::var("PATH")?);
@@ -394,7 +394,7 @@ fn command(office: &Office) -> Result<()> {
         if line.is_empty() {
             continue;
         }
-        // There are troubles.
+        // The overview's command exits with status 4, because there are troubles.
         shell(&line, if page == "/" { 4 } else { 0 })?;
     }
     for (id, button) in [("by-dtask", "Copy"), ("by-curl", "Copy as curl")] {
@@ -412,7 +412,7 @@ fn command(office: &Office) -> Result<()> {
     office.quiet("all pages")
 }
 
-/// The whole cluster rests, and goes on without what it has missed.
+/// A paused cluster can be resumed while skipping the missed fire times.
 fn all_rest(office: &Office) -> Result<()> {
     story::post(&office.cluster, "/v1/cluster/pause", &json!({}))?;
     std::thread::sleep(Duration::from_secs(4));
@@ -427,7 +427,7 @@ fn all_rest(office: &Office) -> Result<()> {
     office.quiet("a pause of everything")
 }
 
-/// A browser has six connections to a host: unless hidden tabs let their logs go, the seventh hangs.
+/// A browser opens only 6 connections per host, so hidden tabs must close their log streams.
 fn twelve_tabs(office: &Office) -> Result<()> {
     office.go("/")?;
     for _ in 0..12 {
@@ -440,7 +440,7 @@ fn twelve_tabs(office: &Office) -> Result<()> {
     office.quiet("twelve tabs")
 }
 
-/// What is in memory is still shown, and the page says that it is not all.
+/// Without the database, tasks in memory are still listed, with a notice.
 fn database_away(office: &Office) -> Result<()> {
     let mut database = Postgres::start()?;
     let mut cluster = Cluster::new(1)?;
@@ -456,7 +456,7 @@ fn database_away(office: &Office) -> Result<()> {
     office.quiet("a list without its database")
 }
 
-/// Last, since the cluster has two nodes afterwards.
+/// This runs last, because it leaves only 2 nodes.
 fn leader_dies(office: &Office) -> Result<()> {
     let leader = office.cluster.leader()?;
     let other = office.cluster.ids().find(|id| *id != leader).context("another node")?;
@@ -468,7 +468,7 @@ fn leader_dies(office: &Office) -> Result<()> {
     let before = office.browser.run(lines)?.as_u64().context("a number")?;
     std::thread::sleep(Duration::from_secs(1));
     office.browser.until("further lines", &format!("{lines} > {}", before + 4))?;
-    // While nobody leads, questions are refused.
+    // Requests fail while there is no leader.
     let complaints = office.browser.complaints()?;
     let ours: Vec<_> = complaints.iter().filter(|it| !it.contains("Failed to load")).collect();
     ensure!(ours.is_empty(), "after the leader's death the browser complains: {ours:#?}");

@@ -1,6 +1,6 @@
-//! Clients in other languages, written from the .proto files alone, against a cluster of real
-//! processes: Python submits, waits, lists and works as a worker, and asks for health and by
-//! reflection; JavaScript submits and waits.
+//! Tests that the .proto files are enough to write a client. Against a real cluster, Python
+//! submits, waits, lists, acts as a worker, and uses health checks and reflection. JavaScript
+//! submits and waits.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::{Cluster, dtask};
 use dtask_tests::root;
 
-/// Runs a command to its end and shows what it said.
+/// Runs a command that must succeed, and prints its output.
 fn runs(command: &mut Command) -> Result<()> {
     let line = format!("{command:?}");
     let output = command.output().with_context(|| format!("cannot start {line}"))?;
@@ -24,7 +24,7 @@ fn cluster() -> Result<Cluster> {
     let mut cluster = Cluster::new(3)?;
     cluster.start_all()?;
     cluster.start_worker("rust", 4)?;
-    // Our own client waits for a leader; from then on every node answers.
+    // The CLI waits for a leader. After that, every node can serve requests.
     let mut first = dtask();
     runs(first.args(["run", "--server", &cluster.servers(), "--", "true"]))?;
     for node in 1..=cluster.len() {
@@ -38,7 +38,7 @@ fn address(cluster: &Cluster, node: usize) -> String {
     cluster.grpc(node).replace("http://", "")
 }
 
-/// Where stubs and packages lie between runs: fetched once.
+/// The directory that caches generated stubs and packages between runs.
 fn kept(language: &str) -> Result<std::path::PathBuf> {
     let folder = root().join("target/clients").join(language);
     std::fs::create_dir_all(&folder)?;
@@ -55,7 +55,7 @@ fn python_client_and_worker_need_nothing_but_the_proto_files() -> Result<()> {
     let proto = root().join("proto");
     runs(Command::new("sh").arg(sources.join("generate.sh")).arg(proto).arg(&folder))?;
     let cluster = cluster()?;
-    // One of these leads; the others forward writes, and tell the worker where to go.
+    // One node leads. The others forward writes and redirect the worker.
     for node in 1..=3 {
         runs(
             Command::new(folder.join("venv/bin/python"))

@@ -1,5 +1,5 @@
-//! Callers that take connections and say nothing, or half of something: a node with few open files
-//! goes on with its log, its worker and everybody who has something to say.
+//! Tests of connection limits. Clients open many connections and send nothing or partial requests,
+//! and a node with few file descriptors must keep serving its log, its worker and other clients.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -12,14 +12,14 @@ use dtask_tests::cluster::{Cluster, dtask};
 use tonic::codegen::tokio_stream;
 use tonic::transport::Endpoint;
 
-/// Files of the node: half of what the crowd takes.
+/// The node's file descriptor limit: half the number of idle connections.
 const FILES: usize = 300;
-/// Connections of each kind.
+/// The number of idle connections of each kind.
 const EACH: usize = 150;
-/// An HTTP/2 connection that is well begun: preface, and settings that say nothing.
+/// A valid start of an HTTP/2 connection: the preface and an empty SETTINGS frame.
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// A node behind `ulimit`, and a worker.
+/// Starts a node under `ulimit`, and a worker.
 fn start(limit: &str) -> Result<Cluster> {
     let mut cluster = Cluster::new(1)?;
     let place = cluster.place(1);
@@ -31,7 +31,7 @@ fn start(limit: &str) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Connections that stay open without ever being of use.
+/// Opens connections that never complete a request.
 fn crowd(cluster: &Cluster, ports: (u16, u16)) -> Result<Vec<TcpStream>> {
     let (grpc, http) = ports;
     let head = "POST /v1/tasks HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n";
@@ -50,7 +50,7 @@ fn crowd(cluster: &Cluster, ports: (u16, u16)) -> Result<Vec<TcpStream>> {
     Ok(crowd)
 }
 
-/// A caller is answered, the log takes what it says, and the worker runs it.
+/// Checks that a submit is accepted and that the worker runs a task.
 fn works(cluster: &Cluster) -> Result<()> {
     let server = cluster.address(1);
     let payload = cluster.folder().join("payload");
@@ -66,7 +66,7 @@ fn works(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// How many the node has sent away.
+/// The number of connections that the node has closed.
 fn sent_away(crowd: &mut [TcpStream]) -> Result<usize> {
     let mut count = 0;
     for stream in crowd {
@@ -83,7 +83,7 @@ fn sent_away(crowd: &mut [TcpStream]) -> Result<usize> {
     Ok(count)
 }
 
-/// The log has begun anew behind a snapshot, for which it needs files.
+/// Waits for a snapshot, which needs new file descriptors.
 fn takes_a_snapshot(cluster: &Cluster) -> Result<()> {
     cluster.until("a snapshot is in place", Duration::from_secs(30), |cluster| {
         works(cluster)?;
@@ -93,7 +93,7 @@ fn takes_a_snapshot(cluster: &Cluster) -> Result<()> {
 }
 
 #[test]
-fn crowd_of_silent_callers_takes_nothing_from_the_others() -> Result<()> {
+fn idle_connections_do_not_starve_other_clients() -> Result<()> {
     for limit in ["-Sn", "-n"] {
         let mut cluster = start(limit)?;
         let ports = (cluster.grpc_port(1), cluster.http_port(1));
@@ -112,7 +112,7 @@ fn crowd_of_silent_callers_takes_nothing_from_the_others() -> Result<()> {
 }
 
 #[test]
-fn a_head_that_never_ends_loses_its_connection() -> Result<()> {
+fn incomplete_headers_time_out() -> Result<()> {
     let cluster = start("-n")?;
     let halves = [
         (cluster.http_port(1), &b"GET /v1/tasks HTTP/1.1\r\nHost: local"[..]),
@@ -133,7 +133,7 @@ fn a_head_that_never_ends_loses_its_connection() -> Result<()> {
 }
 
 #[test]
-fn requests_weigh_only_so_much_together() -> Result<()> {
+fn request_bodies_share_a_memory_limit() -> Result<()> {
     let cluster = start("-n")?;
     let mebibytes = |count: usize| vec![b' '; count << 20];
     let send = |count: usize| -> Result<TcpStream> {
@@ -142,12 +142,12 @@ fn requests_weigh_only_so_much_together() -> Result<()> {
         let head = "POST /v1/tasks HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
                     Content-Type: application/json\r\nContent-Length: 16000000\r\n\r\n";
         stream.write_all(head.as_bytes())?;
-        // One that is refused is not read to its end.
+        // The node does not read a refused request to its end.
         let _ = stream.write_all(&mebibytes(count));
         Ok(stream)
     };
     let held: Vec<_> = (0..4).map(|_| send(15)).collect::<Result<_>>()?;
-    // Those are taken in before the next one comes: loopback or not, they are read in any order.
+    // The held requests may be read in any order, so retry until they have all been charged.
     let refusal = cluster.until("one is too much", Duration::from_secs(30), |_| {
         let mut stream = send(15)?;
         let mut answer = Vec::new();
@@ -156,15 +156,16 @@ fn requests_weigh_only_so_much_together() -> Result<()> {
         Ok(answer.starts_with("http/1.1 429").then_some(answer))
     })?;
     ensure!(refusal.contains("retry-after: 1"), "{refusal}");
-    // Small ones still fit beside what is held.
+    // Small requests still fit beside the held ones.
     works(&cluster)?;
     drop(held);
     Ok(())
 }
 
-/// Schedules and wrong tasks are checked one at a time, and he is never to keep the turn.
+/// Schedules and invalid tasks are validated one batch at a time. A client that never reads must
+/// not hold that permit.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_loader_who_never_reads_keeps_nobody_waiting() -> Result<()> {
+async fn client_that_never_reads_blocks_no_submit() -> Result<()> {
     let cluster = start("-n")?;
     let server = cluster.address(1);
     let endpoint = Endpoint::from_shared(format!("http://{server}"))?;

@@ -1,5 +1,5 @@
-//! What a team does to a nightly job, by every door: another time, a pause with a reason, a job that
-//! two people change at once, and a leader that dies while somebody changes it.
+//! Tests of everyday changes to tasks through the CLI, HTTP and gRPC: updates, pauses, concurrent
+//! edits, queue limits and edits during leader changes.
 
 #[path = "daily/steps.rs"]
 mod steps;
@@ -57,7 +57,7 @@ const NIGHTLY: [&str; 9] = [
 ];
 
 #[test]
-fn a_nightly_job_gets_another_time_and_a_rest() -> Result<()> {
+fn schedule_is_updated_paused_and_resumed() -> Result<()> {
     let cluster = cluster(3)?;
     ok(&cluster, &NIGHTLY)?;
     let before = task(&cluster, "nightly")?;
@@ -70,7 +70,7 @@ fn a_nightly_job_gets_another_time_and_a_rest() -> Result<()> {
     ensure!(after["next_run_at"] != before["next_run_at"] && after["revision"] == 2, "{after}");
     ensure!(after["payload"] == before["payload"], "{after}");
 
-    // Whoever submits it anew with another spec hears how it is changed.
+    // A submit with the same id and another spec is refused with a hint to use `task update`.
     let taken = say(&cluster, &[&NIGHTLY[..8], &["false"]].concat())?;
     let said = String::from_utf8_lossy(&taken.stderr).into_owned();
     ensure!(taken.status.code() == Some(4) && said.contains("dtask task update"), "{said}");
@@ -78,7 +78,7 @@ fn a_nightly_job_gets_another_time_and_a_rest() -> Result<()> {
     ok(&cluster, &["task", "pause", "nightly", "--note", "stocktaking"])?;
     let listed = ok(&cluster, &["task", "list"])?;
     ensure!(listed.contains("paused") && listed.contains("stocktaking"), "{listed}");
-    // Who asks for a run gets one all the same.
+    // A paused task can still be triggered.
     ok(&cluster, &["task", "trigger", "nightly"])?;
     ok(&cluster, &["task", "wait", "nightly"])?;
     let on = ok(&cluster, &["task", "resume", "nightly", "--missed", "run"])?;
@@ -86,12 +86,12 @@ fn a_nightly_job_gets_another_time_and_a_rest() -> Result<()> {
     Ok(())
 }
 
-/// Runs of a task that fires each second, once it went on after a pause of some fire times.
+/// Pauses a schedule that fires every second, resumes it, and returns the pause time and the runs.
 fn after_a_pause(cluster: &Cluster, id: &str, missed: &str) -> Result<(Value, Vec<Value>)> {
     ok(cluster, &["submit", "--id", id, "--every", "1s", "--overlap", "allow", "--", "true"])?;
     ok(cluster, &["task", "pause", id])?;
     let since = task(cluster, id)?["paused"]["since"].clone();
-    // Nothing tells of what does not happen; three fire times pass.
+    // There is no event to wait for, so sleep through 3 fire times.
     std::thread::sleep(Duration::from_secs(3));
     ok(cluster, &["task", "resume", id, "--missed", missed])?;
     let runs = cluster.until("it fires again", PATIENCE, |cluster| {
@@ -105,7 +105,7 @@ fn after_a_pause(cluster: &Cluster, id: &str, missed: &str) -> Result<(Value, Ve
 }
 
 #[test]
-fn fire_times_of_a_pause_are_skipped_with_a_word_or_run() -> Result<()> {
+fn fire_times_missed_in_a_pause_are_skipped_or_run() -> Result<()> {
     let cluster = cluster(1)?;
     let by_pause = |run: &&Value| run["reason"].as_str().is_some_and(|why| why.contains("paused"));
     let (_, skipped) = after_a_pause(&cluster, "skips", "skip")?;
@@ -120,7 +120,7 @@ fn fire_times_of_a_pause_are_skipped_with_a_word_or_run() -> Result<()> {
 }
 
 #[test]
-fn of_two_who_edit_at_once_the_slower_is_told() -> Result<()> {
+fn concurrent_update_with_a_stale_revision_is_refused() -> Result<()> {
     let cluster = cluster(3)?;
     ok(&cluster, &NIGHTLY)?;
     let path = "/v1/tasks/nightly";
@@ -137,7 +137,7 @@ fn of_two_who_edit_at_once_the_slower_is_told() -> Result<()> {
     ensure!(put.status == 200 && put.body["priority"] == 5, "{put:?}");
     ensure!(put.body["cron_expr"].is_null() && put.body["every"] == "24h", "{put:?}");
 
-    // The same by gRPC, at a node that does not lead.
+    // The same over gRPC, on a follower.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let follower = cluster.grpc(cluster.follower()?);
     runtime.block_on(async {
@@ -159,9 +159,9 @@ fn of_two_who_edit_at_once_the_slower_is_told() -> Result<()> {
     })
 }
 
-/// An edit whose answer is lost is sent again, and counts once.
+/// An update whose reply is lost is sent again, and applied once.
 #[test]
-fn edits_go_on_while_leaders_die() -> Result<()> {
+fn updates_survive_leader_kills() -> Result<()> {
     let mut cluster = cluster(3)?;
     ok(&cluster, &NIGHTLY)?;
     let servers = cluster.servers();
@@ -195,11 +195,11 @@ fn edits_go_on_while_leaders_die() -> Result<()> {
     Ok(())
 }
 
-/// A database that allows one connection: four free slots, and one run after the other.
+/// With a concurrency limit of 1, runs do not overlap although 4 slots are free.
 #[test]
-fn a_queue_with_a_limit_runs_no_more_at_once() -> Result<()> {
+fn queue_concurrency_limit_is_enforced() -> Result<()> {
     let cluster = cluster(3)?;
-    // The worker may still be on its way.
+    // Wait until the worker has connected.
     ok(&cluster, &["run", "--", "true"])?;
     ok(&cluster, &["queue", "limit", "reports", "--concurrency", "1"])?;
     let ids = ["a", "b", "c", "d"];
@@ -225,13 +225,13 @@ fn a_queue_with_a_limit_runs_no_more_at_once() -> Result<()> {
 }
 
 #[test]
-fn shells_complete_what_the_cluster_knows() -> Result<()> {
+fn shell_completion_lists_cluster_names() -> Result<()> {
     let cluster = cluster(1)?;
     ok(&cluster, &[&["submit", "--queue", "mail"], &NIGHTLY[1..]].concat())?;
     for (line, names) in
         [("task get nig", "nightly\n"), ("queue pause ", "mail\n"), ("worker drain ", "w\n")]
     {
-        // There is an answer soon, or none: then one presses Tab again.
+        // Completion gives up quickly on a slow cluster, so retry as a user would.
         cluster.until(line, PATIENCE, |cluster| {
             let mut tab = dtask();
             let shown = tab.env("DTASK_SERVER", cluster.servers()).args(["__complete", line]);

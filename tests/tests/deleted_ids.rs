@@ -1,5 +1,5 @@
-//! A deleted id is free at once: who deletes a nightly backup and submits it again, the same or
-//! mended, has a nightly backup; and no answer tells of a task that is not there.
+//! Tests that a deleted task's id can be reused immediately, with the same or another spec, and
+//! that no reply claims a task that does not exist.
 
 use std::process::Output;
 
@@ -28,7 +28,7 @@ fn nightly(cluster: &Cluster, id: &str, command: &str) -> Result<()> {
     Ok(())
 }
 
-/// The task's creation and payload, once it is read and listed as waiting for the next night.
+/// Checks that the task is waiting and listed once, and returns its creation time and payload.
 fn waits(cluster: &Cluster, id: &str) -> Result<(Value, Value)> {
     let task = get(cluster, 1, &format!("/v1/tasks/{id}"))?;
     ensure!(task.status == 200, "{id} was accepted and is not there: {task:?}");
@@ -49,7 +49,7 @@ fn story(history: Option<&str>) -> Result<()> {
     cluster.start_all()?;
     cluster.leader()?;
 
-    // The command line: the same once more, then a mended one.
+    // Through the CLI: the same spec again, then a changed one.
     nightly(&cluster, "backup", "dump")?;
     let first = waits(&cluster, "backup")?;
     ok(&cluster, &["task", "delete", "backup"])?;
@@ -60,7 +60,7 @@ fn story(history: Option<&str>) -> Result<()> {
     nightly(&cluster, "backup", "dump --all")?;
     ensure!(waits(&cluster, "backup")?.1 != first.1);
 
-    // HTTP, where the status tells a new task from one that was there.
+    // Through HTTP, where the status distinguishes a new task from a repeat.
     let task = json!({"id": "report", "type": "x", "every": "24h", "payload": 1});
     let mended = json!({"id": "report", "type": "x", "every": "24h", "payload": 2});
     ensure!(post(&cluster, 1, "/v1/tasks", &task)?.status == 201);
@@ -77,17 +77,17 @@ fn story(history: Option<&str>) -> Result<()> {
 }
 
 #[test]
-fn who_deletes_and_submits_again_has_a_task() -> Result<()> {
+fn deleted_id_can_be_reused() -> Result<()> {
     story(None)
 }
 
 #[test]
-fn who_deletes_and_submits_again_has_a_task_without_history_too() -> Result<()> {
+fn deleted_id_can_be_reused_without_history() -> Result<()> {
     story(Some("none"))
 }
 
 #[test]
-fn who_submits_what_has_ended_is_told_that_nothing_runs() -> Result<()> {
+fn resubmit_of_a_finished_task_says_that_nothing_runs() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.start_all()?;
     cluster.start_worker("w", 1)?;

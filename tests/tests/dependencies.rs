@@ -1,5 +1,5 @@
-//! Licences and bans of every crate in the lock file, from `cargo metadata`: the part of deny.toml
-//! that needs no further tool.
+//! Checks the licence and source of every crate in the lock file with `cargo metadata`. This is the
+//! part of deny.toml that needs no extra tool.
 
 use std::process::Command;
 
@@ -24,7 +24,7 @@ const ALLOWED: &[&str] = &[
     "Zlib",
 ];
 
-/// Crates that must not enter, with the reason.
+/// Banned crates, each with the reason.
 const BANNED: &[(&str, &str)] = &[
     ("openssl", "TLS is rustls with ring"),
     ("aws-lc-rs", "needs cmake on some targets; ring is the provider"),

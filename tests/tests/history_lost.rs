@@ -1,6 +1,6 @@
-//! The history database is lost, on real nodes: its file is deleted, it is dropped, a node is given
-//! another one. History goes on in an empty one that names what it lacks; everything accepted runs
-//! once; and who looks is told what is wrong and what to do.
+//! Tests the loss of the history database on real nodes: it is deleted, dropped or replaced.
+//! History continues in an empty database that records the gap, every accepted task runs once, and
+//! the status commands report the problem with its remedy.
 #![cfg(not(madsim))]
 
 use std::path::Path;
@@ -15,7 +15,7 @@ use dtask_tests::postgres::Postgres;
 use dtask_tests::rows::{self, Rows};
 use tokio::runtime::Runtime;
 
-/// What is noticed within seconds, on a machine that is busy.
+/// The timeout for something that normally takes seconds.
 const SOON: Duration = Duration::from_secs(30);
 
 fn run(cluster: &Cluster, words: &[&str]) -> Result<Output> {
@@ -24,7 +24,7 @@ fn run(cluster: &Cluster, words: &[&str]) -> Result<Output> {
     Ok(command.output()?)
 }
 
-/// Runs a task to its end.
+/// Submits a task and waits until it has succeeded.
 fn runs(cluster: &Cluster, id: &str) -> Result<()> {
     let output = run(cluster, &["submit", "--id", id, "--wait", "--payload", "1", "effect"])?;
     ensure!(output.status.success(), "{id} does not run: {output:?}\n{}", cluster.logs());
@@ -37,7 +37,7 @@ fn waits(cluster: &Cluster, id: &str) -> Result<()> {
     Ok(())
 }
 
-/// Every row, once the database holds what `ready` looks for.
+/// Waits until the database satisfies `ready`, and returns all its rows.
 fn rows(cluster: &Cluster, url: &str, ready: impl Fn(&Rows) -> bool) -> Result<Rows> {
     let runtime = Runtime::new()?;
     cluster.until("history holds it", SOON, |_| {
@@ -45,7 +45,8 @@ fn rows(cluster: &Cluster, url: &str, ready: impl Fn(&Rows) -> bool) -> Result<R
     })
 }
 
-/// The empty database has one gap from the first change on, all that lived, and what came since.
+/// Checks that the new database has one gap from the first change, all live tasks and all later
+/// changes.
 fn goes_on(cluster: &Cluster, url: &str, tasks: &[&str]) -> Result<()> {
     runs(cluster, "after")?;
     cluster.converged()?;
@@ -60,7 +61,7 @@ fn goes_on(cluster: &Cluster, url: &str, tasks: &[&str]) -> Result<()> {
     }
     let status = run(cluster, &["cluster", "status"])?;
     ensure!(status.status.success(), "the cluster is not well: {status:?}");
-    // What was lost is gone, and said to be; on every node, whatever it had open.
+    // Every node reports the lost task as not found, whichever database it had open.
     for node in cluster.ids() {
         for (id, expected) in [("after", 200), ("waits", 200), ("before", 404)] {
             cluster.until(&format!("{id} is {expected} at node {node}"), SOON, |cluster| {
@@ -91,7 +92,7 @@ fn a_deleted_sqlite_file_is_noticed_while_nothing_happens_and_history_goes_on_in
 -> Result<()> {
     let cluster = three_nodes(None)?;
     let file = cluster.history();
-    // Its log and its index stay, as they do when somebody deletes what he knows by name.
+    // The WAL and shared-memory files stay, as when an operator deletes only the main file.
     std::fs::remove_file(&file)?;
     cluster.until("the leader notices", SOON, |cluster| {
         Ok(cluster.logs().contains("was deleted or replaced").then_some(()))
@@ -105,7 +106,7 @@ fn a_dropped_postgresql_database_is_replaced_by_an_empty_one() -> Result<()> {
     let server = Postgres::start()?;
     let cluster = three_nodes(Some(server.url()))?;
     server.psql("postgres", "DROP DATABASE dtask WITH (FORCE)")?;
-    // What is accepted meanwhile waits, and is not in the gap.
+    // Changes accepted meanwhile wait in the backlog, and are not part of the gap.
     waits(&cluster, "meanwhile")?;
     let output = run(&cluster, &["task", "cancel", "meanwhile"])?;
     ensure!(output.status.success(), "it is not cancelled: {output:?}");
@@ -113,7 +114,7 @@ fn a_dropped_postgresql_database_is_replaced_by_an_empty_one() -> Result<()> {
     goes_on(&cluster, &server.url(), &["after", "meanwhile", "waits"])
 }
 
-/// A node alone leads at once, and with whatever it is given.
+/// Restarts the single node with another history database.
 fn restart_with(cluster: &mut Cluster, file: &Path) -> Result<()> {
     cluster.kill(1)?;
     cluster.keep_history_in(format!("sqlite:{}", file.display()));
@@ -132,7 +133,7 @@ fn an_earlier_database_is_refused_with_the_remedy_and_told_by_status_and_readine
     restart_with(&mut cluster, &second)?;
     runs(&cluster, "second")?;
     cluster.converged()?;
-    // As if this node alone had not been told of the move.
+    // As if only this node had missed the change of database.
     restart_with(&mut cluster, &first)?;
     runs(&cluster, "third")?;
     let status = cluster.until("status says that history is behind", SOON, |cluster| {
@@ -143,14 +144,14 @@ fn an_earlier_database_is_refused_with_the_remedy_and_told_by_status_and_readine
     let remedy =
         said.split("run this in it: ").nth(1).with_context(|| format!("no remedy: {said}"))?;
     let statement = remedy.split(['\n', ';']).next().unwrap_or_default().trim().to_owned();
-    // It serves: nobody takes it out of service for that.
+    // The node still serves requests, so it stays ready.
     let ready = http::text(&cluster, 1, "/readyz")?;
     ensure!(ready.starts_with("ready\nhistory is "), "readiness is {ready:?}");
     let metrics = http::text(&cluster, 1, "/metrics")?;
     let age = metrics.lines().find_map(|line| line.strip_prefix("dtask_history_lag_seconds "));
     let age: f64 = age.context("no age among the metrics")?.parse()?;
     ensure!(age > 9.0, "the age is {age}");
-    // The operator wants that one after all, and does what he was told.
+    // The operator chooses the first database after all, and runs the suggested statement.
     let runtime = Runtime::new()?;
     runtime.block_on(rows::execute(&format!("sqlite:{}", first.display()), &statement))?;
     let url = format!("sqlite:{}", first.display());

@@ -1,6 +1,6 @@
-//! Three real nodes whose history is a real PostgreSQL, which is stopped, killed in COMMIT, frozen,
-//! locked, restored from an older dump: nothing is lost, nothing doubled, no run waits for it, and
-//! what cannot be read is away (503), never missing (404).
+//! Tests 3 real nodes whose PostgreSQL is stopped, killed during COMMIT, frozen, locked or restored
+//! from an older dump. No row is lost or duplicated, no run waits for the database, and an
+//! unreadable task gets 503 instead of 404.
 #![cfg(not(madsim))]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,16 +19,16 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-/// No start may be later than the one before it by this, while callers submit without a pause and
-/// the database is away: far below any timeout of the database, far above a busy machine's own.
+/// The longest allowed pause between handler starts while the database is down. It is far below
+/// every database timeout, and far above the pauses of a busy machine.
 const START_GAP_MAX: Duration = Duration::from_secs(3);
 
-/// The matrix tells the stories at length.
+/// Whether to run the long variants of the tests.
 fn long() -> bool {
     std::env::var_os("DTASK_LONG").is_some()
 }
 
-/// A server, a cluster that keeps its history there, and callers that submit without a pause.
+/// A PostgreSQL server, a cluster that stores its history there, and a continuous workload.
 struct Field {
     server: Postgres,
     cluster: Cluster,
@@ -61,8 +61,8 @@ impl Field {
         self.load = Some(self.runtime.spawn(load));
     }
 
-    /// Ends the load and waits until everything has run and history holds it; what callers were
-    /// told, and what handlers did.
+    /// Stops the workload and waits until all tasks have run and are stored. Returns the
+    /// acknowledged submits and the handlers' records.
     fn settle(&mut self) -> Result<(Vec<Submitted>, effects::Effects)> {
         self.stop.store(true, Ordering::Relaxed);
         let load = self.load.take().context("it was started")?;
@@ -78,8 +78,8 @@ impl Field {
         Ok((told, effects))
     }
 
-    /// S18: one closed row for each attempt that handlers saw and none beside, and every task
-    /// that callers were told of succeeded.
+    /// S18: each attempt that a handler saw has exactly one finished row, there are no other rows,
+    /// and every acknowledged task succeeded.
     fn nothing_lost_nothing_doubled(&mut self) -> Result<()> {
         let (told, effects) = self.settle()?;
         let closed = self.executions()?;
@@ -127,7 +127,7 @@ impl Field {
         Ok(self.server.psql("dtask", sql)?.lines().map(str::to_owned).collect())
     }
 
-    /// Submits one task that is known to have left memory, because history has it.
+    /// Runs one task, and waits until it is stored and has left memory.
     fn finished(&self, id: &str) -> Result<()> {
         let servers = self.cluster.servers();
         let words = ["submit", "--server", &servers, "--id", id, "--wait", "--payload", "1"];
@@ -138,12 +138,12 @@ impl Field {
                 format!("SELECT count(*) FROM tasks WHERE id = '{id}' AND status = 'succeeded'");
             Ok((self.server.psql("dtask", &sql)? == "1").then_some(()))
         })?;
-        // Stored is told to the log, and then it leaves memory.
+        // The task leaves memory only after `HistoryStored` is committed.
         std::thread::sleep(Duration::from_millis(500));
         Ok(())
     }
 
-    /// The longest time without a start between two moments.
+    /// The longest interval without a handler start between two times.
     fn longest_gap(&self, (from, to): (u64, u64)) -> Result<Duration> {
         let starts = effects::starts(&effects::read(&self.cluster.effects())?);
         let inside = starts.into_iter().filter(|start| (from..to).contains(start));
@@ -152,7 +152,7 @@ impl Field {
         Ok(Duration::from_nanos(gap))
     }
 
-    /// No run waits for the database: handlers start as before, from `down` until now.
+    /// Checks that handlers kept starting from `down` until now.
     fn runs_go_on(&self, what: &str, down: u64) -> Result<()> {
         let gap = self.longest_gap((down, monotonic_ns()))?;
         println!("{what}: longest time without a start {gap:?}");
@@ -164,8 +164,8 @@ impl Field {
         http::get(&self.cluster, node, path)
     }
 
-    /// P8.6: with the database away, what is not in memory is unavailable on every node, whether
-    /// it ever was a task or not.
+    /// P8.6: while the database is down, every node returns 503 for an id that is not in memory,
+    /// whether or not the task ever existed.
     fn reads_are_unavailable(&self, finished: &str) -> Result<()> {
         let paths = [
             format!("/v1/tasks/{finished}"),
@@ -173,7 +173,7 @@ impl Field {
             "/v1/tasks/nobody".to_owned(),
             "/v1/tasks/nobody/status".to_owned(),
         ];
-        // At once, since each waits for as long as the database may take.
+        // In parallel, because each request waits for the database timeout.
         std::thread::scope(|scope| {
             let mut asking = Vec::new();
             for node in self.cluster.ids() {
@@ -238,7 +238,7 @@ fn while_postgresql_is_stopped_runs_go_on_and_its_history_outlives_the_leader() 
     let (begin, down) = (Instant::now(), monotonic_ns());
     field.reads_are_unavailable("before")?;
     println!("reads of a stopped database are refused within {:?}", begin.elapsed());
-    // What waits for history is in the log, not in the leader: it dies in the middle.
+    // The backlog is replicated, so it must survive the death of the leader.
     let half = if long() { Duration::from_secs(90) } else { Duration::ZERO };
     std::thread::sleep(half);
     let leader = field.cluster.leader()?;
@@ -259,7 +259,7 @@ fn while_postgresql_is_stopped_runs_go_on_and_its_history_outlives_the_leader() 
 
 #[test]
 fn a_backend_killed_in_commit_loses_and_doubles_nothing() -> Result<()> {
-    // COMMIT takes a tenth of a second before it is on disk.
+    // Each COMMIT takes 100 ms to reach the disk.
     let mut field = Field::new(&["commit_delay=100000", "commit_siblings=0"])?;
     field.load();
     let down = monotonic_ns();
@@ -282,7 +282,7 @@ fn a_backend_killed_in_commit_loses_and_doubles_nothing() -> Result<()> {
     field.nothing_lost_nothing_doubled()
 }
 
-/// COMMIT is on disk and waits for a standby that does not exist; or waits for none.
+/// Makes each COMMIT wait, once it is on disk, for a standby that does not exist, or undoes that.
 fn commit_waits_for_a_standby(field: &Field, waits: bool) -> Result<()> {
     let sql = if waits {
         "ALTER SYSTEM SET synchronous_standby_names = 'nobody'"
@@ -296,7 +296,8 @@ fn commit_waits_for_a_standby(field: &Field, waits: bool) -> Result<()> {
     Ok(())
 }
 
-/// kill -9 of the first process that `sql` finds. The server ends all others and recovers.
+/// Kills the first backend that `sql` finds with SIGKILL. The server then restarts all others and
+/// recovers.
 fn kill_one(field: &Field, sql: &str) -> Result<()> {
     field.cluster.until("a COMMIT is under way", Duration::from_secs(30), |_| {
         let Ok(found) = field.server.psql("postgres", sql) else { return Ok(None) };
@@ -314,7 +315,7 @@ fn while_postgresql_is_frozen_or_locked_runs_go_on() -> Result<()> {
     field.finished("before")?;
     field.load();
     std::thread::sleep(Duration::from_secs(1));
-    // It answers nothing and closes nothing.
+    // The server neither responds nor closes connections.
     field.server.freeze()?;
     let (begin, down) = (Instant::now(), monotonic_ns());
     field.reads_are_unavailable("before")?;
@@ -324,7 +325,7 @@ fn while_postgresql_is_frozen_or_locked_runs_go_on() -> Result<()> {
     field.runs_go_on("PostgreSQL frozen", down)?;
     field.server.thaw()?;
     field.reads_are_back("before")?;
-    // Somebody else's statement holds the table for seconds.
+    // Another client locks the table for 4 seconds.
     let down = monotonic_ns();
     let lock = "BEGIN; LOCK TABLE tasks IN ACCESS EXCLUSIVE MODE; SELECT pg_sleep(4); COMMIT";
     field.server.psql("dtask", lock)?;
@@ -343,7 +344,7 @@ fn after_an_older_dump_is_restored_the_gap_is_named_and_current_tasks_are_writte
     let through = "SELECT through FROM dtask_cursor";
     let old: u64 = field.server.psql("dtask", through)?.parse()?;
     field.server.dump("dtask", &dump)?;
-    // After the dump: one that ends, and one that waits.
+    // After the dump, one task finishes and one keeps waiting.
     let servers = field.cluster.servers();
     let words = ["submit", "--server", &servers, "--id", "waits", "--in", "1h", "effect"];
     ensure!(dtask().args(words).output()?.status.success(), "submit failed");
@@ -351,7 +352,7 @@ fn after_an_older_dump_is_restored_the_gap_is_named_and_current_tasks_are_writte
     field.cluster.converged()?;
     let new: u64 = field.server.psql("dtask", through)?.parse()?;
     field.server.restore("dtask", &dump)?;
-    // The next change meets the older cursor.
+    // The next batch finds the older cursor.
     let words = ["submit", "--server", &servers, "--id", "after", "--wait", "effect"];
     ensure!(dtask().args(words).output()?.status.success(), "submit failed");
     field.cluster.converged()?;
@@ -361,7 +362,7 @@ fn after_an_older_dump_is_restored_the_gap_is_named_and_current_tasks_are_writte
     for (id, there) in [("kept", true), ("waits", true), ("after", true), ("undone", false)] {
         ensure!(ids.contains(id) == there, "{id} in tasks is not {there}: {ids:?}");
     }
-    // What is in neither memory nor history is gone, and said to be.
+    // A task that is in neither memory nor history is reported as not found.
     let status = field.get(1, "/v1/tasks/undone")?.status;
     ensure!(status == 404, "what the restore has undone is {status}");
     let leader = field.cluster.leader()?;
@@ -381,14 +382,14 @@ fn the_database_of_another_cluster_is_refused_and_left_alone() -> Result<()> {
     stranger.start_all()?;
     stranger.start_worker("w9", 2)?;
     stranger.leader()?;
-    // It runs what it accepts, and says what is wrong.
+    // The other cluster still runs its tasks, and logs the problem.
     let servers = stranger.servers();
     let words = ["submit", "--server", &servers, "--id", "theirs", "--wait", "effect"];
     ensure!(dtask().args(words).output()?.status.success(), "the other cluster does not run");
     stranger.until("it says whose database that is", Duration::from_secs(10), |cluster| {
         Ok(cluster.logs().contains("the history database belongs to cluster").then_some(()))
     })?;
-    // And does not take the other's tasks for its own.
+    // It does not serve the first cluster's tasks.
     let Answer { status, body, .. } = http::get(&stranger, 1, "/v1/tasks/ours")?;
     let said = body["detail"].as_str().unwrap_or_default();
     let refused = status == 503 && said.contains("belongs to a different cluster");

@@ -127,7 +127,7 @@ fn exit_codes_are_listed() {
     same(codes.collect(), column(&section("errors", "CLI exit codes"), 0));
 }
 
-/// The library puts a prefix before what is registered, and behind it what it counts or measures.
+/// The metrics library adds a prefix and a unit suffix to each registered name.
 #[test]
 fn metrics_are_listed() {
     let source = sources();
@@ -181,7 +181,7 @@ fn schema(name: &str) -> String {
     text(&root().join(format!("proto/dtask/v1/{name}.proto"))).1
 }
 
-/// The runtime's sources, one behind the other: what callers name is read and written there.
+/// The concatenated sources of the runtime crates, which define the public names.
 fn sources() -> String {
     ["runtime/client", "runtime/worker", "runtime/server/src", "runtime/cli"]
         .iter()

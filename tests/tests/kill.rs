@@ -1,4 +1,5 @@
-//! kill -9 on real processes: what was acknowledged is run, once at a time, and history agrees.
+//! Tests with SIGKILL on real processes: every acknowledged task runs, attempts never overlap, and
+//! history matches.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -59,7 +60,7 @@ fn an_acknowledged_task_survives_leaders_killed_in_a_loop() -> Result<()> {
     Ok(())
 }
 
-/// S7: every acknowledged task ends, and well.
+/// S7: every acknowledged task runs to its end.
 fn wait_until_all_ran(cluster: &Cluster, told: &[Submitted]) -> Result<()> {
     let done = cluster.until("every acknowledged task has run", Duration::from_secs(60), |c| {
         let effects = effects::read(&c.effects())?;
@@ -76,8 +77,8 @@ fn wait_until_all_ran(cluster: &Cluster, told: &[Submitted]) -> Result<()> {
     done
 }
 
-/// S18 at lag zero: one closed row for each attempt that the outside saw, and every task's row
-/// says that it succeeded.
+/// S18 with an empty backlog: each attempt that a handler saw has one finished row, and every
+/// task's row says that it succeeded.
 async fn history_agrees(
     cluster: &Cluster,
     told: &[Submitted],
@@ -117,8 +118,8 @@ fn print_gaps(kills: &[u64], starts: &[u64], told: &[Submitted]) {
         .iter()
         .filter_map(|kill| {
             let after = starts.partition_point(|start| start < kill);
-            // Attempts that were already on their way start just after the kill: the gap is the
-            // longest pause that begins within a second of it.
+            // Attempts in flight still start just after the kill, so the gap is the longest pause
+            // that begins within 1 second of it.
             let near = &starts[after.saturating_sub(1)..];
             near.windows(2)
                 .take_while(|pair| pair[0] < kill + 1_000_000_000)

@@ -1,5 +1,5 @@
-//! Machines come and go on real processes: lost ones are replaced by the commands that docs/operations/membership.md
-//! names, while callers submit and workers run.
+//! Tests of membership changes on real processes under load, with the commands from
+//! docs/operations/membership.md.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +13,7 @@ use dtask_tests::load;
 use dtask_tests::process::say;
 use serde_json::Value;
 
-/// Waits until these nodes vote, and nobody else is there.
+/// Waits until exactly these nodes are members, and all of them vote.
 fn until_voting(cluster: &Cluster, ids: &[u64]) -> Result<()> {
     let what = format!("nodes {ids:?} vote");
     cluster.until(&what, Duration::from_secs(30), |cluster| {
@@ -30,9 +30,9 @@ fn until_voting(cluster: &Cluster, ids: &[u64]) -> Result<()> {
     })
 }
 
-/// Each machine in turn loses its disk, comes back by the same unit file, and is another node from then on.
+/// Each machine in turn loses its disk, restarts with the same options and rejoins under a new id.
 #[test]
-fn every_machine_is_replaced_while_a_team_works() -> Result<()> {
+fn every_machine_is_replaced_under_load() -> Result<()> {
     let mut cluster = Cluster::new(3)?;
     cluster.start_all()?;
     cluster.start_worker("w1", 8)?;
@@ -77,7 +77,8 @@ fn every_machine_is_replaced_while_a_team_works() -> Result<()> {
     Ok(())
 }
 
-/// A fourth machine joins a closed cluster by what `cluster add` prints, and the leader leaves.
+/// A fourth machine joins a secured cluster with the options that `cluster add` prints, and the
+/// leader is removed.
 #[test]
 fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
     let mut cluster = Cluster::new(4)?;
@@ -97,7 +98,7 @@ fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
     let status = |cluster: &Cluster| -> Result<Value> {
         let words = ["--cluster-key", &key, "-o", "json", "cluster", "status"];
         let output = dtask().args(["--server", &cluster.servers()]).args(words).output()?;
-        // Nothing is said before there is a leader.
+        // The command prints nothing until there is a leader.
         Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
     };
     let leader = cluster.until("it learns", Duration::from_secs(20), |cluster| {
@@ -106,7 +107,7 @@ fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
         let learns = view["nodes"].as_array().is_some_and(|nodes| nodes.iter().any(role));
         Ok(view["leader"].as_u64().filter(|_| learns))
     })?;
-    // All seats are taken, until one leaves.
+    // The learner is promoted only when a voter's seat is free.
     let words = ["--cluster-key", &key, "cluster", "remove", &leader.to_string()];
     let (code, said) = say(&cluster.servers(), &words)?;
     ensure!(code == 0, "{said}\n{}", cluster.logs());
@@ -118,7 +119,7 @@ fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
         let votes = |node: &Value| node["id"] == 4 && node["role"] != "learner";
         Ok(view["nodes"].as_array().filter(|nodes| nodes.iter().any(votes)).map(|_| ()))
     })?;
-    // Of three, two must live; and one that has just died is not taken for living.
+    // A removal must leave a live quorum, and a node that has just died does not count as alive.
     let other = (1..=3).find(|id| *id != leader as usize).context("three nodes")?;
     cluster.kill(other)?;
     let (code, said) = say(&cluster.servers(), &["--cluster-key", &key, "cluster", "remove", "4"])?;

@@ -16,10 +16,10 @@ use dtask_tests::shim::Shim;
 use dtask_tests::spaces::Spaces;
 
 const MACHINES: [&str; 4] = ["one", "two", "three", "work"];
-/// The folders that differ from machine to machine; the home is where commands are typed.
+/// The directories that each machine has its own copy of, besides its home directory.
 const OWN: [(&str, &str); 2] = [("etc", "/etc/dtask"), ("var", "/var/lib/dtask")];
 
-/// Copies from one machine's folders to another's.
+/// A stand-in for `scp` that copies between the machines' directories.
 const SCP: &str = r#"#!/bin/sh
 shift
 for last; do :; done
@@ -31,10 +31,11 @@ esac
 while [ $# -gt 1 ]; do cp -p "$1" "$to/" || exit 1; shift; done
 "#;
 
+/// The simulated machines on which the manual's commands run.
 struct Team {
     folder: tempfile::TempDir,
     spaces: Spaces,
-    /// What was exported on each machine.
+    /// The environment variables exported on each machine.
     variables: BTreeMap<String, Vec<(String, String)>>,
     running: Vec<(String, Child)>,
 }
@@ -58,7 +59,7 @@ impl Team {
         Ok(Self { folder, spaces, variables: BTreeMap::new(), running: Vec::new() })
     }
 
-    /// The page's addresses are those of this team's network.
+    /// Rewrites the page's IP addresses to those of the test's network.
     fn here(&self, text: &str) -> String {
         let own = self.spaces.address(1);
         text.replace("10.0.0.", own.strip_suffix('1').unwrap_or(&own))
@@ -68,7 +69,7 @@ impl Team {
         self.folder.path().join(machine).join(folder)
     }
 
-    /// A line as it runs on a machine: in its network, with its folders.
+    /// Builds the command that runs `line` in a machine's network and directories.
     fn command(&self, machine: &str, line: &str) -> Result<Command> {
         let place = MACHINES.iter().position(|name| *name == machine).context("a machine")? + 1;
         let mounts = OWN.map(|(own, place)| {
@@ -103,7 +104,7 @@ impl Team {
             return Ok(());
         }
         if line.starts_with("rm ") {
-            // The machine is dead: its process ends with it.
+            // The page removes a dead machine's data, so its process must be gone too.
             let at = self.running.iter().position(|(name, _)| name == machine);
             let (_, mut dead) = self.running.remove(at.context("it was started")?);
             dead.kill()?;
@@ -125,7 +126,7 @@ impl Drop for Team {
             let _over = child.wait();
         }
         for (_, place) in OWN {
-            // Only one that is empty, as this test leaves it.
+            // This removes the directory only if it is empty.
             let _kept = std::fs::remove_dir(place);
         }
     }
@@ -154,7 +155,7 @@ fn every_line_of_operating_runs_where_its_prompt_says() -> Result<()> {
     }
     println!("{typed} lines took {} s", begun.elapsed().as_secs());
     ensure!(typed > 20, "the pages have only {typed} commands");
-    // The machine that took the place of the dead one votes.
+    // The replacement machine becomes a voter.
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let status = team.command("one", "dtask cluster doctor")?.output()?;
@@ -167,7 +168,7 @@ fn every_line_of_operating_runs_where_its_prompt_says() -> Result<()> {
     }
 }
 
-/// Waits until the doctor says all of this, and ends with the code that goes with it.
+/// Waits until `cluster doctor` prints all these texts and exits with the matching status.
 fn doctor_says(cluster: &Cluster, all: &[&str]) -> Result<()> {
     let mut last = String::new();
     let said = cluster.until(&format!("{all:?}"), Duration::from_secs(60), |cluster| {
@@ -182,7 +183,7 @@ fn doctor_says(cluster: &Cluster, all: &[&str]) -> Result<()> {
 const WELL: &str = "no problems found";
 
 #[test]
-fn doctor_names_what_lasts_and_nothing_once_it_is_mended() -> Result<()> {
+fn doctor_reports_problems_until_they_are_fixed() -> Result<()> {
     let mut cluster = Cluster::new(3)?;
     let shim = Shim::build(cluster.folder())?;
     let faults = shim.faults(cluster.folder().join("faults"), cluster.data(3))?;
@@ -190,13 +191,13 @@ fn doctor_names_what_lasts_and_nothing_once_it_is_mended() -> Result<()> {
     cluster.start_all()?;
     doctor_says(&cluster, &[WELL])?;
 
-    // All at once: none hides another.
+    // Several problems at once, none of which may hide another.
     faults.shift_clock(-3_600)?;
     doctor_says(&cluster, &["the clock of node 3", "NTP"])?;
     let dead = cluster.follower()?;
     cluster.kill(dead)?;
     std::fs::remove_file(cluster.history())?;
-    // Nobody makes another database in its place.
+    // A directory in the file's place keeps the node from creating a new database.
     while std::fs::create_dir(cluster.history()).is_err() {
         std::fs::remove_file(cluster.history())?;
     }

@@ -1,4 +1,5 @@
-//! What a command prints, through a worker, a leader and `dtask run`: whole at any size.
+//! Tests that a command's output passes completely through a worker, the leader and `dtask run`, at
+//! any size.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -8,9 +9,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::{Cluster, dtask};
 
-/// Far more than all that any process may hold on the way.
+/// The output size: far more than any process may buffer.
 const BYTES: usize = 200 << 20;
-/// What a process may have held at its peak: its own needs, and the windows of one reader.
+/// The allowed peak memory of a process: its baseline plus the flow-control windows of one reader.
 const MEMORY_MAX: u64 = 150 << 20;
 
 fn cluster_of(nodes: usize) -> Result<Cluster> {
@@ -21,7 +22,7 @@ fn cluster_of(nodes: usize) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Bytes of every value, which repeat only after longer than any buffer is.
+/// Writes a file of pseudo-random bytes, and returns its path and content.
 fn noise(folder: &Path) -> Result<(PathBuf, Vec<u8>)> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut bytes = Vec::with_capacity(BYTES);
@@ -36,7 +37,8 @@ fn noise(folder: &Path) -> Result<(PathBuf, Vec<u8>)> {
     Ok((path, bytes))
 }
 
-/// `dtask run` of a command that prints the file, and a line on stderr before and behind it.
+/// Starts `dtask run` with a command that prints the file, and a line on stderr before and after
+/// it.
 fn run(cluster: &Cluster, id: &str, file: &Path) -> Result<Child> {
     let script = format!("echo begun >&2; cat {}; echo done >&2", file.display());
     let child = dtask()
@@ -47,7 +49,7 @@ fn run(cluster: &Cluster, id: &str, file: &Path) -> Result<Child> {
     Ok(child)
 }
 
-/// The rest of what `dtask run` prints, which must be `expected`.
+/// Checks that the remaining output of `dtask run` is `expected`.
 fn ends_with(mut child: Child, expected: &[u8]) -> Result<()> {
     let mut got = Vec::with_capacity(expected.len());
     child.stdout.take().context("a pipe")?.read_to_end(&mut got)?;
@@ -102,7 +104,7 @@ fn a_command_s_output_is_whole_through_a_slow_reader() -> Result<()> {
     let mut begin = vec![0; 1 << 20];
     child.stdout.as_mut().context("a pipe")?.read_exact(&mut begin)?;
     ensure!(begin == expected[..begin.len()], "it does not begin as the file does");
-    // Nobody reads on for a while, and nobody else waits for that.
+    // While this reader stalls, other tasks are not delayed.
     for n in 0..10 {
         let other = dtask()
             .args(["run", "--server", &cluster.servers(), "--", "echo", &n.to_string()])
@@ -135,7 +137,7 @@ fn a_command_s_output_is_whole_when_the_leader_is_killed() -> Result<()> {
 }
 
 #[test]
-fn a_kept_log_says_what_it_cut() -> Result<()> {
+fn stored_log_reports_its_truncation() -> Result<()> {
     let cluster = cluster_of(1)?;
     let server = ["--server", &cluster.servers()];
     let submitted = dtask()
@@ -152,7 +154,7 @@ fn a_kept_log_says_what_it_cut() -> Result<()> {
     ensure!(said == format!("note: {missing} bytes of output were not retained\n"), "{said}");
     let piece: serde_json::Value = serde_json::from_slice(&read("json")?.stdout)?;
     ensure!(piece["missing"] == missing && piece["offset"] == missing, "{piece}");
-    // Whoever asks the node itself is told in the text.
+    // The HTTP response reports the missing bytes in its text.
     let page = format!("http://127.0.0.1:{}/v1/tasks/long/logs", cluster.http_port(1));
     let page = ureq::get(&page).call()?.body_mut().read_to_string()?;
     let first = format!("[{missing} bytes before this were not kept]\nxxx");
@@ -175,13 +177,13 @@ fn a_command_whose_reader_is_killed_goes_on() -> Result<()> {
 }
 
 #[test]
-fn whoever_waits_is_not_told_that_nothing_was_done() -> Result<()> {
+fn interrupted_wait_reports_that_the_task_was_accepted() -> Result<()> {
     let mut cluster = cluster_of(1)?;
     let mut child = dtask()
         .args(["submit", "unserved", "--server", &cluster.servers(), "--id", "pay", "--wait"])
         .stderr(Stdio::piped())
         .spawn()?;
-    // It says why the task waits, once that is accepted.
+    // The first byte of the wait reason shows that the task was accepted.
     child.stderr.as_mut().context("a pipe")?.read_exact(&mut [0])?;
     cluster.kill_all();
     let ended = child.wait_with_output()?;

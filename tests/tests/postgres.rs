@@ -1,4 +1,4 @@
-//! The PostgreSQL server that other tests rely on does what it is told.
+//! Tests of the PostgreSQL fixture that other tests rely on.
 #![cfg(not(madsim))]
 
 use std::time::{Duration, Instant};

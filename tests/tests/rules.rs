@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use dtask_tests::{files, root, text};
 
-/// Where the code is.
+/// The directories whose code may cite ids.
 const FOLDERS: &[&str] = &["core", "runtime", "sim", "proto", "tests", "xtask", "fuzz/targets"];
 
 #[test]
@@ -72,13 +72,13 @@ fn ids(of: &str) -> impl Iterator<Item = &str> {
         .filter(|word| is_rule(word) || is_invariant(word))
 }
 
-/// A letter, a theme's number, a point, the rule's number.
+/// Whether `word` is a rule id: `P`, a section number, a dot and a rule number.
 fn is_rule(word: &str) -> bool {
     let numbers = word.strip_prefix('P').and_then(|rest| rest.split_once('.'));
     numbers.is_some_and(|(theme, rule)| is_number(theme) && is_number(rule))
 }
 
-/// A letter for safety, liveness or a bound, and a number.
+/// Whether `word` is an invariant id: `S` (safety), `L` (liveness) or `B` (bound), and a number.
 fn is_invariant(word: &str) -> bool {
     word.strip_prefix(['S', 'L', 'B']).is_some_and(is_number)
 }

@@ -1,4 +1,5 @@
-//! What a service manager sees of a scheduler: its exit code says whether to start it again.
+//! Tests of a scheduler as a service: its exit status tells whether a restart may help, its metrics
+//! work without history, and its binary is small.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ fn leads(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// Without a database nothing is stored, and what ran is counted all the same.
+/// Without a history database, finished runs are still counted in the metrics.
 #[test]
 fn metrics_count_what_ran_without_history_too() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
@@ -60,7 +61,7 @@ fn metrics_count_what_ran_without_history_too() -> Result<()> {
     Ok(())
 }
 
-/// docs/reference/performance.md has the time that it takes to build.
+/// docs/reference/performance.md gives the build time.
 #[test]
 fn the_program_is_small() -> Result<()> {
     let bytes = dtask_tests::cluster::binary("dtask").metadata()?.len();
@@ -77,9 +78,9 @@ fn exit_code_says_whether_a_restart_may_help() -> Result<()> {
     cluster.start_alone(1)?;
     leads(&cluster)?;
 
-    // A failed disk: nothing is lost, the next life goes on.
+    // A failed disk: nothing is lost, so a restart helps.
     faults.fail_sync(1)?;
-    // Answered or not: it was the sync that counted.
+    // The submit only has to cause a sync, so its result does not matter.
     let _ = dtask().args(["submit", "--server", &cluster.address(1), "x"]).output()?;
     let status = cluster.ended(1, Duration::from_secs(20))?;
     ensure!(status.code() == Some(1), "a failed disk: {status}\n{}", cluster.logs());
@@ -87,7 +88,7 @@ fn exit_code_says_whether_a_restart_may_help() -> Result<()> {
     leads(&cluster)?;
     cluster.kill(1)?;
 
-    // The directory of another node: only a person can say which of the two is meant.
+    // The directory of another node: an operator must decide, so a restart does not help.
     let status = cluster.serve_alone(2, 1).output()?.status;
     ensure!(status.code() == Some(4), "another node's directory: {status}");
 

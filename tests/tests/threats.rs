@@ -1,4 +1,4 @@
-//! What somebody who should not can reach, tried against real processes.
+//! Tests that a web page cannot use a browser to send requests to a local `dtask dev`.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -34,7 +34,7 @@ impl Dev {
         Ok(dev)
     }
 
-    /// A command that must succeed; the command line itself waits for a leader.
+    /// Runs a command that must succeed. The CLI itself waits for a leader.
     fn call(&self, words: &[&str]) -> Result<String> {
         let server = format!("127.0.0.1:{}", self.grpc);
         let output = dtask().args(["--server", &server]).args(words).output()?;
@@ -46,13 +46,13 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // One that cannot be killed has ended.
+        // A process that cannot be killed has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Sends a request as it stands and reads until the connection ends: status and body.
+/// Sends a raw HTTP request, and returns the response's status and JSON body.
 fn say(port: u16, request: &str) -> Result<(u16, Value)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
@@ -65,9 +65,9 @@ fn say(port: u16, request: &str) -> Result<(u16, Value)> {
     Ok((status, serde_json::from_str(body).unwrap_or(Value::Null)))
 }
 
-/// A page that is open in a browser on a developer's machine has the browser send these.
+/// Any page that is open on a developer's machine can make the browser send these requests.
 #[test]
-fn a_web_page_runs_nothing() -> Result<()> {
+fn cross_site_requests_are_refused() -> Result<()> {
     let dev = Dev::start(&["--http-name", "dtask.example"])?;
     let post = |host: &str, headers: &str, word: &str| {
         let task = format!(r#"{{"type":"exec","payload":{{"argv":["echo","{word}"]}}}}"#);
@@ -80,12 +80,12 @@ fn a_web_page_runs_nothing() -> Result<()> {
     let own = format!("127.0.0.1:{}", dev.http);
     let json = "Content-Type: application/json\r\n";
     for (host, headers, status, remedy) in [
-        // A form, or `fetch` without asking first.
+        // A form, or `fetch` without a CORS preflight.
         (&*own, "Content-Type: text/plain\r\n".to_owned(), 415, "application/json"),
         (&*own, String::new(), 415, "application/json"),
         (&*own, format!("Origin: https://evil.example\r\n{json}"), 403, "not a browser"),
         (&*own, format!("Sec-Fetch-Site: cross-site\r\n{json}"), 403, "not a browser"),
-        // Its own name, which leads here since the page was loaded.
+        // DNS rebinding: the page's own host name now resolves to this machine.
         ("evil.example", format!("Origin: http://evil.example\r\n{json}"), 403, "--http-name"),
     ] {
         let (got, answer) = say(dev.http, &post(host, &headers, "owned"))?;
@@ -93,8 +93,7 @@ fn a_web_page_runs_nothing() -> Result<()> {
         let hint = answer["errors"][0]["hint"].as_str().unwrap_or_default();
         ensure!(hint.contains(remedy), "{host} {headers:?}: no remedy in {answer}");
     }
-    // A call in a single frame, as the gRPC port takes it by HTTP/2. Browsers speak that only under
-    // TLS; by HTTP/1 it reaches nobody.
+    // A gRPC call sent over HTTP/1.1 must reach nothing. Browsers use HTTP/2 only with TLS.
     let field = |number: u8, text: &str| {
         let length = u8::try_from(text.len()).expect("short texts");
         format!("{}{}{text}", char::from(number << 3 | 2), char::from(length))

@@ -1,11 +1,12 @@
-//! What keeps the house in order and a machine can see.
+//! Checks the source tree's conventions: no leftover markers, file length, module comments, names,
+//! and references to documents.
 
 use dtask_tests::{files, root, text};
 
 const FOLDERS: &[&str] =
     &["core", "runtime", "sim", "proto", "sdk/rust", "tests", "xtask", "fuzz/targets"];
 
-/// Longer files hide a second thing.
+/// A longer file usually has more than one job.
 const LINES_MAX: usize = 500;
 
 #[test]
@@ -26,7 +27,7 @@ fn nothing_is_left_over() {
 }
 
 #[test]
-fn files_say_one_thing() {
+fn no_file_is_too_long() {
     let long: Vec<_> = sources()
         .into_iter()
         .map(|(name, source)| (source.lines().count(), name))
@@ -36,7 +37,7 @@ fn files_say_one_thing() {
 }
 
 #[test]
-fn every_file_says_what_it_is() {
+fn every_file_has_a_module_comment() {
     let silent: Vec<_> = sources()
         .into_iter()
         .filter(|(name, _)| !name.ends_with("/build.rs"))

@@ -1,5 +1,5 @@
-//! P7.4 with real processes: a worker that is killed or frozen leaves no handler running beyond its
-//! lease, and another worker's attempt has a higher token.
+//! P7.4 with real processes: a killed or frozen worker leaves no handler running beyond its lease,
+//! and the next attempt has a higher fencing token.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 /// The shortest lease, for tests that wait until it ends.
 const SHORTEST: &str = "15s";
 
-/// A node without workers, and workers that the test starts. Dropped, all end.
+/// A node and the workers that a test starts. Dropping it kills them all.
 struct Stage {
     folder: tempfile::TempDir,
     server: String,
@@ -21,7 +21,8 @@ struct Stage {
     workers: Vec<Child>,
 }
 
-/// One line of the handler below: its first process, its grandchild, its token.
+/// The line that a handler records at its start: its process id, its child's, and its fencing
+/// token.
 #[derive(Debug)]
 struct Started {
     first: String,
@@ -53,7 +54,7 @@ impl Stage {
             .expect("the binary starts")
     }
 
-    /// The only scheduler is away for a while.
+    /// Stops the only scheduler for `span`, and restarts it.
     fn without_scheduler(&mut self, span: Duration) {
         self.node.kill().expect("it runs");
         self.node.wait().expect("it was started here");
@@ -79,8 +80,8 @@ impl Stage {
         }
     }
 
-    /// A worker whose type `sleep` starts a grandchild that sleeps, says so, and waits until that has
-    /// ended or its own time is over: the payload says after how many seconds.
+    /// Starts a worker whose `sleep` handler spawns a sleeping child, records both process ids and
+    /// waits. The payload is the number of seconds to sleep.
     fn worker(&mut self, name: &str, lease: &str) -> Pid {
         let handler = format!(
             "sleep=read long; sleep ${{long:-600}} & echo $$ $! $DTASK_TASK_FENCING_TOKEN >> {}; wait",
@@ -185,7 +186,7 @@ fn a_job_outlives_the_absence_of_all_schedulers() {
     stage.worker("w1", "90s");
     stage.dtask(&["submit", "sleep", "--payload", "18", "--id", "long"]);
     stage.started(1, Duration::from_secs(30));
-    // A lease of 15 s would end it after 9 s.
+    // With a 15 s lease, the handler would be stopped after 9 s.
     stage.without_scheduler(Duration::from_secs(14));
     until("it has succeeded", Duration::from_secs(60), || {
         let shown = stage.dtask(&["task", "get", "long", "-o", "json"]);
@@ -203,7 +204,7 @@ fn handlers_of_a_frozen_worker_die_within_the_fence_and_the_next_attempt_has_a_h
     let first = stage.started(1, Duration::from_secs(30));
     stage.worker("w2", SHORTEST);
     kill_process(frozen, Signal::STOP).expect("it runs");
-    // 13 s from the sending of the last answered heartbeat, which was before the freeze.
+    // The deadline is 13 s after the last acknowledged heartbeat, which was sent before the freeze.
     let took = dead_within(&first, Duration::from_millis(13_500));
     println!("dead {took:?} after the freeze");
     let second = stage.started(2, Duration::from_secs(30));
@@ -212,7 +213,7 @@ fn handlers_of_a_frozen_worker_die_within_the_fence_and_the_next_attempt_has_a_h
     let log = fs::read_to_string(stage.folder.path().join("node.log")).expect("it was made");
     let line = log.lines().find(|line| line.contains("lease expired because")).unwrap_or_default();
     assert!(line.contains("long") && line.contains("w1"), "it names task and worker: {log}");
-    // What the first one reports when it wakes changes nothing.
+    // The first worker's report after it resumes changes nothing.
     kill_process(frozen, Signal::CONT).expect("it is stopped");
     let begin = Instant::now();
     while begin.elapsed() < Duration::from_secs(4) {
@@ -232,7 +233,7 @@ fn a_drained_worker_leaves_no_watchdog() {
     // The portable implementation names the watchdog only in its first argument.
     let is_portable = std::env::var_os("DTASK_PLATFORM").is_some_and(|it| it == "portable");
     assert_eq!(comm.trim_end(), if is_portable { "dtask" } else { "dtask-watchdog" });
-    // What this test inherited itself, every process that it starts has too.
+    // Ignore the descriptors that every child inherits from this test.
     let inherited = open_files("self");
     let mut files = open_files(&watchdog);
     files.retain(|file| !inherited.contains(file) && file != Path::new("/dev/null"));
@@ -252,12 +253,12 @@ fn a_killed_watchdog_is_replaced_and_knows_what_runs() {
     let first = watchdog_of(worker).expect("it watches the handler");
     let pid = Pid::from_raw(first.parse().expect("a number")).expect("not zero");
     kill_process(pid, Signal::KILL).expect("it runs");
-    // The next answered heartbeat moves the deadline, and finds nobody.
+    // The worker notices at the next renewal, when it moves the deadline.
     until("another watchdog", Duration::from_secs(10), || {
         watchdog_of(worker).filter(|found| *found != first)
     });
     assert!(is_alive(&started.grandchild), "the handler has nothing to do with it");
-    // A handler starts under the new one only once that has heard of the older handlers.
+    // A new handler starts only after the new watchdog knows the older ones.
     stage.dtask(&["submit", "sleep", "--id", "longer"]);
     let second = stage.started(2, Duration::from_secs(10));
     kill_process(worker, Signal::KILL).expect("it runs");
@@ -273,7 +274,7 @@ fn open_files(pid: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The child of `worker` that watches.
+/// The process id of the worker's watchdog.
 fn watchdog_of(worker: Pid) -> Option<String> {
     let parent = format!(" {} ", worker.as_raw_nonzero());
     let all =

@@ -1,9 +1,8 @@
-//! A team's week: a schedule that changes at noon, a customer who floods a queue, a holiday, a database
-//! that takes five connections, days that are run again, and a deployment on Friday. In each of them the
-//! leader is killed, and comes back.
+//! End-to-end scenarios from a team's week: schedule updates, a flooded queue, a holiday, a
+//! concurrency limit, a backfill and a deployment. The leader is killed and restarted in each.
 //!
-//! The commands write down themselves what they are and when they run. That is judged, and what DTask
-//! says is held against it.
+//! The commands record their own attempts. The tests check those records and compare DTask's
+//! replies with them.
 
 #[path = "week/friday.rs"]
 mod friday;
@@ -39,14 +38,14 @@ fn cluster() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// kill -9; what was the leader comes back as one of the others.
+/// Kills the leader with SIGKILL and restarts it.
 fn the_leader_dies(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.leader()?;
     cluster.kill(leader)?;
     cluster.start(leader)
 }
 
-/// What `dtask` prints. `words` are parted at their spaces, `rest` is taken as it stands.
+/// Runs `dtask` and returns its output. `words` is split at spaces, and `rest` is passed unchanged.
 fn tell(cluster: &Cluster, words: &str, rest: &[&str]) -> Result<String> {
     let output = dtask()
         .args(["--server", &cluster.servers()])
@@ -60,7 +59,7 @@ fn tell(cluster: &Cluster, words: &str, rest: &[&str]) -> Result<String> {
     Ok(out.into_owned())
 }
 
-/// The answer of whichever node has one: a cluster whose leader has died has none for a moment.
+/// Retries a request on all nodes until one replies with a status other than 503.
 fn anyone(cluster: &Cluster, ask: impl Fn(usize) -> Result<Answer>) -> Result<Answer> {
     cluster.until("a node answers", PATIENCE, |cluster| {
         Ok(cluster.ids().filter_map(|id| ask(id).ok()).find(|answer| answer.status != 503))
@@ -77,7 +76,7 @@ fn rows(cluster: &Cluster, path: &str, name: &str) -> Result<Vec<Value>> {
     look(cluster, path)?[name].as_array().cloned().with_context(|| format!("{path} has no {name}"))
 }
 
-/// Waits until what the commands wrote down is enough.
+/// Waits until the commands' records satisfy `enough`.
 fn until(cluster: &Cluster, what: &str, enough: impl Fn(&[Note]) -> bool) -> Result<Vec<Note>> {
     cluster.until(what, PATIENCE, |cluster| {
         let book = notes::read(&cluster.effects())?;
@@ -90,7 +89,7 @@ fn now() -> i64 {
     i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
 }
 
-/// The full seconds behind `from`, up to `to`.
+/// The whole seconds after `from`, up to `to`, in microseconds.
 fn seconds(from: i64, to: i64) -> impl Iterator<Item = i64> {
     (from / SECOND + 1..=to / SECOND).map(|second| second * SECOND)
 }
@@ -104,19 +103,19 @@ fn by_fire_time<'a>(book: impl IntoIterator<Item = &'a Note>) -> BTreeMap<i64, V
     fired
 }
 
-/// What somebody told a schedule: it counts from some moment between the question and the answer.
+/// One version of a schedule. It took effect at some time between the request and its reply.
 struct Told {
     asked: i64,
     answered: i64,
-    /// How many seconds lie between two fire times.
+    /// The seconds between two fire times.
     every: i64,
-    /// What its runs write down.
+    /// The label that this version's runs record.
     word: &'static str,
 }
 
 impl Told {
-    /// The first attempt of each run fails, and the second one follows after a second: whatever comes,
-    /// it comes while a run is under way.
+    /// Applies a version through `say`. Each run fails once and is retried after 1 second, so that
+    /// updates arrive during a run.
     fn by(every: i64, word: &'static str, say: impl FnOnce(&str) -> Result<()>) -> Result<Self> {
         let asked = now();
         say(&format!("{}; [ $DTASK_TASK_ATTEMPT -gt 1 ]", command(word, "true")))?;
@@ -128,17 +127,17 @@ impl Told {
     }
 }
 
-/// What may have counted at some moment from `from` to `to`.
+/// The versions that may have been in effect between `from` and `to`.
 fn counting(told: &[Told], from: i64, to: i64) -> &[Told] {
     let first = told.iter().rposition(|it| it.answered < from).unwrap_or(0);
     let last = told.iter().rposition(|it| it.asked <= to).unwrap_or(0);
     &told[first..=last.max(first)]
 }
 
-/// By the command line another rule and another command; then by HTTP while nobody leads, where the slower
-/// of two is refused; then by gRPC.
+/// Updates the schedule through the CLI, then through HTTP during a failover, where a stale update
+/// is refused, and then through gRPC.
 #[test]
-fn a_schedule_that_changes_at_noon_loses_no_fire_time() -> Result<()> {
+fn schedule_updates_lose_no_fire_time() -> Result<()> {
     const PRICES: &str = "/v1/tasks/prices";
     let mut cluster = cluster()?;
     let runs = |cluster: &Cluster, word: &str| {
@@ -196,7 +195,7 @@ fn each_fire_time_ran_once_as_told(cluster: &Cluster, told: &[Told]) -> Result<(
         };
         let asked_for = counting(told, *at, *at).iter().any(|it| it.fires_at(*at));
         ensure!(asked_for, "nobody asked for fire time {at}: {first:?}");
-        // Whoever has begun goes on with the payload that he began with.
+        // A run that has started keeps its payload for every attempt.
         let may = counting(told, *at, first.start).iter().any(|it| it.word == first.word);
         ensure!(may && first.word == second.word, "a wrong payload: {attempts:?}");
     }
@@ -221,7 +220,7 @@ fn update_by_grpc(cluster: &Cluster, id: &str, payload: &Value) -> Result<()> {
     by_grpc(cluster, async |client| client.update_task(edit.clone()).await).map(drop)
 }
 
-/// The answer of whichever node has one.
+/// Retries a gRPC call on all nodes until one replies.
 fn by_grpc<T>(
     cluster: &Cluster,
     ask: impl AsyncFn(&mut TaskServiceClient<Channel>) -> Result<Response<T>, Status>,
@@ -233,7 +232,7 @@ fn by_grpc<T>(
             for mut client in clients(&servers)? {
                 match ask(&mut client).await {
                     Ok(answer) => return Ok(Some(answer.into_inner())),
-                    // It has just been started again, or knows no leader yet.
+                    // The node has just restarted, or knows no leader yet.
                     Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown) => {}
                     Err(status) => return Err(status.into()),
                 }
@@ -257,7 +256,7 @@ fn fire_time(run: &Value) -> Result<i64> {
 }
 
 #[test]
-fn a_customer_who_floods_a_queue_keeps_nobody_waiting() -> Result<()> {
+fn per_key_limit_keeps_a_flood_from_starving_others() -> Result<()> {
     const FLOOD: usize = 2_000;
     const OTHERS: usize = 10;
     let mut cluster = cluster()?;
@@ -292,7 +291,7 @@ fn a_customer_who_floods_a_queue_keeps_nobody_waiting() -> Result<()> {
     let limits = import.split_whitespace().skip(2).take(3);
     ensure!(limits.eq(["of", "5", "2"]), "five at once, two of a customer: {listed}");
 
-    // He is told, and takes the rest back. Each of his files was imported or taken back.
+    // Cancel the rest of the flood. Each of its tasks has then either succeeded or been cancelled.
     tell(&cluster, "task cancel --queue import --yes", &[])?;
     cluster.until("nothing is left", PATIENCE, |cluster| {
         let left = rows(cluster, "/v1/tasks?queue=import&status=pending,running", "tasks")?;
@@ -308,7 +307,7 @@ fn a_customer_who_floods_a_queue_keeps_nobody_waiting() -> Result<()> {
 fn nothing_runs_on_a_holiday() -> Result<()> {
     let mut cluster = cluster()?;
     let now = Timestamp::from_microsecond(now())?;
-    // Where the calendar shows another day than UTC's, and midnight is more than an hour away.
+    // A zone whose date differs from UTC's, and where midnight is more than an hour away.
     let far_east = TimeZone::UTC.to_datetime(now).hour() >= 10;
     let zone = if far_east { "Pacific/Kiritimati" } else { "Pacific/Pago_Pago" };
     let today = TimeZone::get(zone)?.to_datetime(now).date();
@@ -330,7 +329,7 @@ fn nothing_runs_on_a_holiday() -> Result<()> {
         serde_json::from_str(&tell(&cluster, "fires till --page-size 1 -o json", &[])?)?;
     ensure!(next["fires"][0]["local"] == opens, "it opens at {opens}: {next}");
 
-    // The shop opens after all.
+    // Remove the holiday again.
     let task = Some(v1::TaskSpec { id: "till".into(), ..v1::TaskSpec::default() });
     let open = v1::UpdateTaskRequest { task, reset: vec!["except".into()], ..Default::default() };
     by_grpc(&cluster, async |client| client.update_task(open.clone()).await)?;
@@ -339,7 +338,7 @@ fn nothing_runs_on_a_holiday() -> Result<()> {
 }
 
 #[test]
-fn a_database_never_has_more_than_its_five_connections() -> Result<()> {
+fn queue_concurrency_limit_holds_across_a_failover() -> Result<()> {
     const QUERIES: usize = 20;
     let mut cluster = cluster()?;
     cluster.start_worker("w2", 8)?;
@@ -365,8 +364,8 @@ fn a_database_never_has_more_than_its_five_connections() -> Result<()> {
 }
 
 #[test]
-fn a_month_is_run_again_beside_the_live_schedule() -> Result<()> {
-    /// One lasts a second here.
+fn backfill_runs_each_fire_time_once_beside_the_live_schedule() -> Result<()> {
+    /// Each second stands for one day.
     const DAYS: i64 = 30;
     let mut cluster = cluster()?;
     let words = "submit --id figures --overlap allow --misfire fire-all --cron";

@@ -1,5 +1,5 @@
-//! What users get wrong: one clear line that names the field and the remedy, the right exit or
-//! status code, nothing lost, no panic.
+//! Tests of user mistakes. Each must give one clear error line with the field and the remedy, and
+//! the right exit or HTTP status, without a panic or lost data.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::{Cluster, dtask};
 use serde_json::Value;
 
-/// Runs a command and demands this exit code and these words in its one error line.
+/// Runs a command, and checks its exit status and that its error contains `words`.
 fn refused(mut command: Command, code: i32, words: &[&str]) -> Result<()> {
     let output = command.output()?;
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -30,7 +30,8 @@ fn words(words: &[&str]) -> Command {
     command
 }
 
-/// Speaks HTTP by hand, so that what is malformed arrives as it is: status, headers and body.
+/// Sends raw HTTP, so that a malformed request arrives unchanged. Returns the status, headers and
+/// body.
 fn raw_http(port: u16, method: &str, path: &str, body: &[u8]) -> Result<(u16, String, Value)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
@@ -40,7 +41,7 @@ fn raw_http(port: u16, method: &str, path: &str, body: &[u8]) -> Result<(u16, St
         body.len()
     );
     stream.write_all(head.as_bytes())?;
-    // A refusal may close the connection before a large body was read: that is its right.
+    // The server may refuse and close the connection before it has read a large body.
     let _ = stream.write_all(body);
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer);
@@ -112,14 +113,14 @@ fn a_running_cluster_refuses_clearly() -> Result<()> {
 }
 
 #[test]
-fn a_node_refuses_what_is_not_its_own() -> Result<()> {
+fn node_refuses_a_foreign_directory_or_a_used_port() -> Result<()> {
     let mut cluster = Cluster::new(2)?;
-    // Each is a cluster of one: they know nothing of each other.
+    // Each node is configured as its own single-node cluster.
     cluster.start_alone(1)?;
     cluster.until("node 1 leads", Duration::from_secs(20), |c| {
         Ok(c.http(1, "/v1/cluster").ok().filter(|v| v["leader"] == 1))
     })?;
-    // Its directory is open, its port is taken.
+    // The node's directory is locked and its port is in use.
     refused(cluster.serve_alone(1, 1), 4, &["node1"])?;
     cluster.kill(1)?;
     // The directory belongs to node 1.

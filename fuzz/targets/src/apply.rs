@@ -1,6 +1,6 @@
-//! Arbitrary entries applied to a state: decodable commands in any order, planned on what is
-//! there, on what was there, or on nothing; and bytes that are no entry. The state stays
-//! consistent, replaying gives the same state, and a snapshot taken meanwhile is the state.
+//! Fuzzes `State::apply` with valid, stale and undecodable entries in any order. The state must
+//! stay consistent, a replay must give the same state, and so must a snapshot plus the later
+//! entries.
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
@@ -12,10 +12,10 @@ use dtask_core::state::{Changes, Command, State};
 use crate::commands::Planner;
 use crate::snapshot::load;
 
-/// Entries of one input.
+/// The most entries that one input produces.
 const ENTRIES_MAX: usize = 40;
 
-/// Applies what the bytes say: of plain tasks, and of such with conditions and steps.
+/// Runs the input twice: with plain tasks, and with tasks that have conditions and steps.
 pub(crate) fn run(data: &[u8]) {
     live(data, Planner::new(true));
     live(data, Planner::new(false));
@@ -32,11 +32,13 @@ fn live(data: &[u8], planner: Planner) {
     life.end();
 }
 
+/// A state under test, with every entry that was applied to it.
 struct Life {
     state: State,
     planner: Planner,
     entries: Vec<(u64, Bytes)>,
-    /// A walk's output so far, and how many entries it holds.
+    /// The snapshot in progress: its bytes so far, and the number of entries applied before it
+    /// began.
     walk: Option<(Vec<u8>, usize)>,
     index: u64,
 }
@@ -66,7 +68,7 @@ impl Life {
             }
             _ => self.planner.entry(u, &self.state)?,
         };
-        // raft's indexes rise; now and then one comes again.
+        // Log indexes rise, but sometimes one is repeated.
         self.index += u64::from(kind & 0x0f != 2);
         self.apply(entry);
         Ok(())
@@ -129,7 +131,7 @@ impl Life {
         assert_eq!(replica.changes(), self.state.changes());
     }
 
-    /// Replay equality.
+    /// Finishes the snapshot, and checks that a replay of all entries gives the same state.
     fn end(mut self) {
         for _ in 0..100 {
             self.go_on(10_000);

@@ -1,6 +1,6 @@
-//! Three nodes whose messages, syncs, crashes, clocks and callers follow the input's bytes, with
-//! the cluster's invariants as the oracle: one leader a term, one history of states, nothing
-//! acknowledged is lost, and when everything heals the cluster takes work again.
+//! Fuzzes a cluster of 3 nodes. The input schedules messages, syncs, crashes, clocks and submits.
+//! Each term must have one leader, replicas must agree, no acknowledged task may be lost, and the
+//! cluster must accept work after it heals.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,12 +15,12 @@ use dtask_core::spec::{Draft, NewTask};
 use crate::host::{Host, Said, clock};
 
 const NODES: usize = 3;
-/// Messages on one link; older ones are lost.
+/// The capacity of one link. Older messages are dropped.
 const LINK_MAX: usize = 64;
-/// Steps of one input.
+/// The most steps that one input runs.
 const STEPS_MAX: usize = 600;
 
-/// Each byte is one step: what happens, and to whom.
+/// Each byte is one step, and selects an event and a node.
 pub(crate) fn run(data: &[u8]) {
     let Some((&first, steps)) = data.split_first() else { return };
     let mut cluster = Cluster::new();
@@ -33,7 +33,7 @@ pub(crate) fn run(data: &[u8]) {
     cluster.end();
 }
 
-/// What nodes say to each other from the first start on, some of each kind.
+/// A sample of the messages that a new cluster exchanges, for use as seeds.
 pub(crate) fn envelopes() -> Vec<Envelope> {
     let mut cluster = Cluster::new();
     let mut said = Vec::new();
@@ -49,14 +49,14 @@ pub(crate) fn envelopes() -> Vec<Envelope> {
 
 struct Cluster {
     hosts: Vec<Host>,
-    /// Of each node, how far its clocks have come.
+    /// The elapsed time on each node's clocks.
     micros: [u64; NODES],
     links: BTreeMap<(usize, usize), VecDeque<Envelope>>,
-    /// S1: who led a term.
+    /// S1: the leader of each term.
     leaders: BTreeMap<u64, NodeId>,
     /// S6: the digest of the state at an index.
     digests: BTreeMap<u64, u128>,
-    /// Of each node's life, the last applied index.
+    /// The last index that each node has applied since it started.
     applied: [u64; NODES],
     asked: BTreeMap<Ticket, String>,
     /// S7: ids that were acknowledged.
@@ -149,9 +149,9 @@ impl Cluster {
         }
         if let Some(node) = self.hosts[who].node() {
             let (index, digest) = (node.state().applied_index(), node.state().digest());
-            assert!(index >= self.applied[who], "node {id} has unlearned");
+            assert!(index >= self.applied[who], "node {id} went back to an earlier index");
             self.applied[who] = index;
-            // Before the cluster is formed a state has no key yet.
+            // A state has no digest key until the cluster is formed.
             if index > 0 {
                 let first = *self.digests.entry(index).or_insert(digest);
                 assert_eq!(first, digest, "S6: node {id} differs at index {index}");
@@ -181,7 +181,7 @@ impl Cluster {
         }
     }
 
-    /// The pieces take the same link as everything else: in order, and lost like it.
+    /// Sends a snapshot. Its chunks share the link with other messages, and can be lost like them.
     fn transfer(&mut self, who: usize, to: NodeId, index: u64, term: u64) {
         let host = &self.hosts[who];
         let (Some(file), Some(node)) = (host.disk.read(&File::Snapshot(index).name()), host.node())
@@ -232,7 +232,7 @@ impl Cluster {
 
     fn submit(&mut self, who: usize) {
         self.next += 1;
-        // Every third id comes again.
+        // Every third id is a repeat.
         let id = format!("t{}", self.next - self.next % 3 / 2);
         let ticket = Ticket(self.next);
         self.asked.insert(ticket, id.clone());
@@ -253,7 +253,7 @@ impl Cluster {
         self.turn(who, vec![Input::Wake]);
     }
 
-    /// Everything works, in rounds of 50 ms.
+    /// Runs `rounds` fault-free rounds of 50 ms each.
     fn heal(&mut self, rounds: usize) {
         for who in 0..NODES {
             self.start(who);
@@ -271,7 +271,7 @@ impl Cluster {
         }
     }
 
-    /// L: after healing somebody leads, takes work, and knows everything that was acknowledged.
+    /// Liveness: after healing, a leader accepts work and has every acknowledged task.
     fn end(&mut self) {
         let fresh = "fresh".to_owned();
         for round in 0..40 {

@@ -1,5 +1,5 @@
-//! Commands from arbitrary bytes: most name records and attempts that exist, some do not, and
-//! numbers and times come from the whole of their range.
+//! Generates log commands from fuzzer bytes. Most name records and attempts that exist, and numbers
+//! and times cover their whole range.
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
@@ -20,15 +20,15 @@ use dtask_core::time::Timestamp;
 
 use crate::conditions;
 
-/// Ids, names, addresses: a few, so that they meet again, and one that is not for an id.
+/// A small pool of ids, names and addresses, so that they collide. The empty one is not a valid id.
 const WORDS: [&str; 6] = ["a", "b", "c", "d", "e", ""];
-/// Commands of one entry.
+/// The most commands in one entry.
 const COMMANDS_MAX: usize = 12;
 
-/// Plans entries.
+/// Generates log entries with mostly increasing timestamps.
 #[derive(Debug)]
 pub(crate) struct Planner {
-    /// The stamp of the entry before.
+    /// The timestamp of the previous entry.
     at: Timestamp,
     /// No task has conditions or steps.
     plain: bool,
@@ -39,7 +39,7 @@ impl Planner {
         Self { at: Timestamp::default(), plain }
     }
 
-    /// An entry of a few commands, planned on `state`.
+    /// Generates an entry of a few commands that refer to `state`.
     pub(crate) fn entry(&mut self, u: &mut Unstructured<'_>, state: &State) -> Result<Bytes> {
         self.at = match u8::arbitrary(u)? {
             0 => Timestamp::from_micros(i64::arbitrary(u)?),
@@ -197,7 +197,7 @@ fn start(u: &mut Unstructured<'_>) -> Result<Start> {
     })
 }
 
-/// Mostly written on the revision that the task has.
+/// An update, usually of the task's current revision.
 fn update<'a>(u: &mut Unstructured<'_>, state: &State, payload: &'a [u8]) -> Result<Update<'a>> {
     let target = record(u, state)?;
     Ok(Update {
@@ -221,7 +221,7 @@ fn onward(u: &mut Unstructured<'_>, state: &State, target: RecordRef) -> Result<
     Ok(Onward { revision: revision(u, state, target)?, next, passed: passed(u, state, target)? })
 }
 
-/// Mostly counted from the fire time that the task waits for.
+/// Missed fire times, usually counted from the task's next fire time.
 fn passed(u: &mut Unstructured<'_>, state: &State, target: RecordRef) -> Result<Passed> {
     let due = match state.due_time(target, Timestamp::MAX) {
         Some(due) if u.ratio(7, 8)? => due,
@@ -250,7 +250,7 @@ fn recurrence(u: &mut Unstructured<'_>) -> Result<Recurrence> {
     })
 }
 
-/// Mostly the next attempt of a run that is ready.
+/// An `Open` command, usually for the next attempt of a ready run.
 fn open(u: &mut Unstructured<'_>, state: &State) -> Result<Command<'static>> {
     let instance = instance(u)?;
     if u.ratio(3, 4)?
@@ -295,7 +295,7 @@ fn close<'a>(u: &mut Unstructured<'_>, state: &State, text: &'a [u8]) -> Result<
     })
 }
 
-/// Mostly the fire time that a schedule waits for.
+/// A `Fire` command, usually for a schedule's next fire time.
 fn fire(u: &mut Unstructured<'_>, state: &State) -> Result<Fire<'static>> {
     let due = state.due_schedules(Timestamp::MAX, 8, |_| true);
     let (target, revision, fire_time) = if due.is_empty() || u.ratio(1, 8)? {
@@ -323,7 +323,7 @@ fn fire(u: &mut Unstructured<'_>, state: &State) -> Result<Fire<'static>> {
     })
 }
 
-/// A record: by an id that lives, by a ready run, by an open attempt, or by numbers.
+/// A record reference: from a live id, a ready run, an open attempt or arbitrary numbers.
 pub(crate) fn record(u: &mut Unstructured<'_>, state: &State) -> Result<RecordRef> {
     let found = match u.int_in_range(0..=5)? {
         0..=2 => state.find(word(u)?),
@@ -371,7 +371,7 @@ fn maybe_instance(u: &mut Unstructured<'_>) -> Result<Option<InstanceId>> {
     if bool::arbitrary(u)? { instance(u).map(Some) } else { Ok(None) }
 }
 
-/// Mostly seconds after 1970, as entries are stamped, and now and then anything.
+/// Usually a few seconds after 1970, like the entries' timestamps, and rarely any value.
 fn time(u: &mut Unstructured<'_>) -> Result<Timestamp> {
     Ok(match u8::arbitrary(u)? {
         255 => Timestamp::from_micros(i64::arbitrary(u)?),

@@ -1,4 +1,5 @@
-//! Conditions and tables of steps from arbitrary bytes, also such as no edge lets through.
+//! Generates task conditions and workflow step tables from fuzzer bytes, including ones that the
+//! API would refuse.
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use dtask_core::state::{Command, State};
 
 use crate::commands::{self, record, word};
 
-/// Of a task.
+/// A task profile that may have steps, dependencies, a broadcast or notifications.
 pub(crate) fn profile(u: &mut Unstructured<'_>) -> Result<Profile> {
     let mut profile = of_step(u)?;
     let mut more = profile.conditions().clone();
@@ -47,7 +48,7 @@ fn end(u: &mut Unstructured<'_>) -> Result<Handed> {
     u.choose(&[Fate::Succeeded, Fate::Failed, Fate::NotNeeded]).map(|fate| Handed::bare(*fate))
 }
 
-/// The payload of a task with steps.
+/// A step table, which is the payload of a workflow.
 pub(crate) fn table(u: &mut Unstructured<'_>) -> Result<Bytes> {
     let mut all: Vec<Step> = Vec::new();
     for name in ["a", "b", "c", "d"].into_iter().take(u.int_in_range(1..=4)?) {
@@ -62,7 +63,7 @@ pub(crate) fn table(u: &mut Unstructured<'_>) -> Result<Bytes> {
     Ok(steps::table(&all).expect("each comes after earlier ones"))
 }
 
-/// A command that only such tasks know, or a plain one with what they add to it.
+/// A workflow command, or a plain command extended with conditions and steps.
 pub(crate) fn command<'a>(
     u: &mut Unstructured<'_>,
     state: &State,

@@ -1,11 +1,11 @@
-//! `dtask.toml` from arbitrary bytes: it is read, or refused with its line and a remedy; what was
-//! read is laid under the command line, which then parses or says which option is wrong.
+//! Fuzzes `dtask.toml`. A file must parse, or be refused with a line number and a remedy. A parsed
+//! file supplies defaults to the command line, which must then parse or name the invalid option.
 
 use std::path::Path;
 
 use dtask_cli::config::{File, known, settings, under};
 
-/// The text of a file.
+/// Treats the input as the text of a configuration file.
 pub(crate) fn run(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let path = Path::new("dtask.toml");

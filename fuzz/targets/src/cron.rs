@@ -1,6 +1,6 @@
-//! What people write about time: a cron expression and a zone, a duration, a moment. Whatever is
-//! taken can be asked for its fire times, and these rise, are whole seconds and do not depend on
-//! where the asking began.
+//! Fuzzes the parsers of cron expressions, time zones, durations and timestamps. An accepted
+//! schedule must give increasing whole-second fire times that do not depend on where the search
+//! starts.
 
 use dtask_core::spec::cron::{Calendar, Expression, explain};
 use dtask_core::spec::schedule::{Clock, Clockwork};
@@ -11,8 +11,8 @@ use dtask_core::time::Timestamp;
 
 use crate::meter;
 
-/// Moments from which schedules are asked: before everything, around changes of clocks, near the
-/// end of what the tables and the calendar know, beyond it.
+/// Start times for the search: the extremes, around daylight saving changes, and near and beyond
+/// the end of the time zone tables.
 const MOMENTS: [i64; 8] = [
     i64::MIN,
     -62_135_596_800_000_000,
@@ -24,14 +24,14 @@ const MOMENTS: [i64; 8] = [
     i64::MAX,
 ];
 
-/// Lines: expression, zone, duration, moment. The first byte chooses the rules for changes of
-/// clocks and the moment to begin at.
+/// The first byte selects the daylight saving policies and the start time. The rest has one line
+/// each for the expression, zone, duration and timestamp.
 pub(crate) fn run(data: &[u8]) {
     let Some((&choice, text)) = data.split_first() else { return };
     let Ok(text) = std::str::from_utf8(text) else { return };
     let mut lines = text.splitn(4, '\n');
     let (expr, zone) = (lines.next().unwrap_or(""), lines.next().unwrap_or("UTC"));
-    // Fields become lists of numbers: at most some thousand years and seconds.
+    // Fields expand to lists of numbers, at most a few thousand for years and seconds.
     meter::bounded(data.len(), 4_096, || calendar(choice, expr, zone));
     duration(lines.next().unwrap_or("1h"));
     moment(lines.next().unwrap_or("2026-03-01T09:00:00Z"), zone);
@@ -70,7 +70,7 @@ fn calendar(choice: u8, expr: &str, zone: &str) {
         assert_eq!(calendar.next_after(middle), Some(at), "asked from {middle}");
         before = at;
     }
-    // The text in its canonical zone is the same rule: so it is kept and read again by leaders.
+    // Leaders store the expression with the canonical zone name, so that must give the same rule.
     let name = zone::canonical_name(calendar.zone());
     let source = calendar.expression().source();
     let rule = Rule::Cron { expr: source.into(), zone: name.into(), gap, fold };

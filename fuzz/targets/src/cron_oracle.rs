@@ -1,5 +1,5 @@
-//! Fire times around any change of clocks of any zone, against a walk over real time, minute by
-//! minute, that looks at the zone's clock and at a calendar and shares nothing with the product.
+//! Compares fire times around any UTC offset change of any zone with an independent oracle, which
+//! steps through real time minute by minute.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use dtask_core::time::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-/// A field: its text and the values that it names.
+/// A cron field's text and the values that it matches.
 struct Field {
     text: String,
     values: Vec<i64>,
@@ -47,14 +47,14 @@ struct Case {
     to: i64,
 }
 
-/// Draws a rule and a window, and compares.
+/// Generates a rule and a time window, and compares its fire times with the oracle's.
 pub(crate) fn run(data: &[u8]) {
     let mut u = Unstructured::new(data);
     let Ok(Some(case)) = case(&mut u) else { return };
     let text = case.text();
     let calendar = match Calendar::parse(&text, &case.name, case.gap, case.fold) {
         Ok(calendar) => calendar,
-        // Such as 30 February.
+        // For example, 30 February.
         Err(error) => {
             assert_eq!(error.detail, "the expression never matches any date", "{text}");
             return;
@@ -106,7 +106,7 @@ fn case(u: &mut Unstructured<'_>) -> Result<Option<Case>> {
         return Ok(None);
     };
     let zone = database.get(&name).expect("it is listed");
-    // From a day of the years 1970 to 2090 on: the next change, or that day itself.
+    // Picks a day from 1970 to 2090, and centres the window on it or on the next offset change.
     let start = u.int_in_range(0..=44_000_i64)? * 86_400;
     let stamp = jiff::Timestamp::from_second(start).expect("in range");
     let change = zone.following(stamp).next().map(|change| change.timestamp().as_second());
@@ -116,7 +116,7 @@ fn case(u: &mut Unstructured<'_>) -> Result<Option<Case>> {
     };
     let middle = middle.div_euclid(60) * 60;
     let (from, to) = (middle - 27 * 3_600, middle + 27 * 3_600);
-    // The walk goes by minutes: offsets of odd seconds, long ago, are not for it.
+    // The oracle steps by minutes, so it skips historical offsets that include seconds.
     let odd = [from, middle, to].iter().any(|at| {
         let stamp = jiff::Timestamp::from_second(*at).expect("in range");
         zone.to_offset(stamp).seconds() % 60 != 0
@@ -193,8 +193,8 @@ impl Case {
             && self.fires_on(civil)
     }
 
-    /// What a human would do with a clock on the wall, a calendar and a pencil. It begins a day
-    /// early and ends a day late, so that a fold at the border is seen whole.
+    /// The oracle: tests every minute against the rule. It scans an extra day on each side, so that
+    /// a repeated hour at the border is seen in full.
     fn walk(&self) -> Vec<i64> {
         let shown = |instant: i64| {
             self.zone.to_datetime(jiff::Timestamp::from_second(instant).expect("in range"))

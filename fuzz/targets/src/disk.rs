@@ -1,16 +1,16 @@
-//! A disk that never loses anything, and the mending of logs whose bytes came from anywhere:
-//! docs/internals/storage.md's places of lengths, checksums and links.
+//! A lossless in-memory disk, and functions that repair the lengths, checksums and chain links of
+//! fuzzed logs. docs/internals/storage.md describes the offsets.
 
 use std::collections::BTreeMap;
 
 use dtask_core::log::{DiskOp, File};
 
-/// Bytes of a segment's header.
+/// The size of a segment header.
 pub(crate) const HEADER: usize = 4_096;
-/// Bytes of a record before its fact.
+/// The size of a record header.
 const HEAD: usize = 80;
 
-/// Files by name; what is done is done.
+/// An in-memory disk on which every operation is durable immediately.
 #[derive(Debug, Default)]
 pub(crate) struct Plain {
     segments: BTreeMap<u64, Vec<u8>>,
@@ -18,22 +18,20 @@ pub(crate) struct Plain {
 }
 
 impl Plain {
-    /// A disk with these segments and other files, empty.
+    /// A disk with these segments, and an empty file for each of `others`.
     pub(crate) fn holding(segments: BTreeMap<u64, Vec<u8>>, others: Vec<File>) -> Self {
         Self { segments, rest: others.into_iter().map(|file| (file, Vec::new())).collect() }
     }
 
-    /// The segments.
     pub(crate) fn segments(&self) -> &BTreeMap<u64, Vec<u8>> {
         &self.segments
     }
 
-    /// The names of everything else.
     pub(crate) fn others(&self) -> Vec<File> {
         self.rest.keys().copied().collect()
     }
 
-    /// Performs operations; one on a file that is not there is a mistake of the log.
+    /// Performs disk operations. Panics if one needs a missing file, which is a bug in the log.
     pub(crate) fn perform(&mut self, ops: &[DiskOp]) {
         for op in ops {
             match op {
@@ -75,7 +73,7 @@ impl Plain {
     }
 }
 
-/// Where a mended chain stands: what the next record or header must continue.
+/// The values that the next record or header must have to continue the checksum chain.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Chain {
     seed: u32,
@@ -86,8 +84,8 @@ pub(crate) struct Chain {
     incarnation: u64,
 }
 
-/// Mends a header's magic, version, number, length and checksum; with `link`, also whose it is
-/// and what it continues.
+/// Repairs a header's magic, version, number, length and checksum. With `link`, also repairs its
+/// owner and its place in the chain.
 pub(crate) fn mend_header(segment: &mut [u8], number: u64, link: bool, chain: &mut Option<Chain>) {
     let len = segment.len() as u64;
     segment[..8].copy_from_slice(b"DTASKLOG");
@@ -116,8 +114,8 @@ pub(crate) fn mend_header(segment: &mut [u8], number: u64, link: bool, chain: &m
     put(segment, 16, &crc.to_le_bytes());
 }
 
-/// Mends the records behind a header: lengths become ones that fit, checksums are computed; with
-/// `link` each continues the one before it.
+/// Repairs the lengths and checksums of a segment's records. With `link`, also chains each record
+/// to the previous one.
 pub(crate) fn mend_records(segment: &mut [u8], link: bool, chain: &mut Option<Chain>) {
     let mut at = HEADER;
     while segment.len() >= at + HEAD {
@@ -132,7 +130,7 @@ pub(crate) fn mend_records(segment: &mut [u8], link: bool, chain: &mut Option<Ch
         if let (true, Some(chain)) = (link, chain.as_mut()) {
             put(record, 8, &chain.seed.to_le_bytes());
             put(record, 16, &chain.group.to_le_bytes());
-            // An opening record begins a life; its kind is 1.
+            // A record of kind 1 marks a new start of the node.
             chain.life = chain.life.wrapping_add(u64::from(record[72] == 1));
             put(record, 24, &chain.life.to_le_bytes());
             put(record, 32, &chain.offset.to_le_bytes());

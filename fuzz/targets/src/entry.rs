@@ -1,5 +1,5 @@
-//! An entry of the replicated log from arbitrary bytes: what can be read is canonical, so writing
-//! it again gives the same bytes.
+//! Fuzzes the codec of log entries. The encoding is canonical, so whatever decodes must encode to
+//! the same bytes.
 
 use dtask_core::spec::codec::{put_profile, read_profile};
 use dtask_core::state::command::codec::{put_command, read_command};
@@ -7,7 +7,7 @@ use dtask_core::state::command::entry::{EntryBuilder, EntryRef};
 
 use crate::meter;
 
-/// A command of six bytes is a value of some two hundred.
+/// The memory allowed per input byte: a 6-byte command decodes to about 200 bytes.
 const FACTOR: usize = 64;
 
 /// Reads the bytes as an entry, as one command and as one profile.
@@ -33,7 +33,7 @@ fn entry(data: &[u8]) {
     let mut whole = true;
     for number in 0..entry.profile_bytes().len() {
         match entry.profile(number as u16) {
-            // One that stands twice is written once.
+            // A duplicate profile would be encoded only once.
             Ok(profile) => whole &= usize::from(again.intern(&profile)) == number,
             Err(_) => whole = false,
         }

@@ -1,5 +1,5 @@
-//! Frames of a worker's session, both ways: a frame that is taken keeps to its bounds and is the
-//! same after a second crossing.
+//! Fuzzes the worker protocol's frames in both directions. An accepted frame must respect its
+//! limits and survive a round trip.
 
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::limits;
@@ -11,10 +11,11 @@ use prost::Message as _;
 
 use crate::meter;
 
-/// An empty report takes two bytes on the wire and some two hundred here, several times over.
+/// The memory allowed per input byte: an empty report is 2 bytes on the wire and about 200 in each
+/// of several copies.
 const FACTOR: usize = 800;
 
-/// The first byte says who speaks; the rest is the message.
+/// The first byte selects the sender, and the rest is the message.
 pub(crate) fn run(data: &[u8]) {
     let Some((first, message)) = data.split_first() else { return };
     meter::bounded(data.len(), FACTOR, || {

@@ -1,6 +1,5 @@
-//! A node and its host for targets that step whole nodes: a disk that may lose what was not
-//! synced, a log thread that works when it is told to, and books of what left the node. The
-//! input's bytes decide when anything happens.
+//! A minimal host for the fuzz targets that step whole nodes. Its disk can lose unsynced writes,
+//! and it syncs only when the target says so.
 
 use std::collections::BTreeMap;
 
@@ -19,24 +18,24 @@ use dtask_sim::world::disk::Disk;
 
 /// Small segments, so that they change often.
 const SEGMENT_BYTES: u64 = 8_192;
-/// A snapshot is worth it soon.
+/// A low threshold, so that snapshots are frequent.
 const SNAPSHOT_LOG_BYTES: u64 = 3_000;
 
-/// What left a node in a turn, beside what its own host does.
+/// The effects of one turn that the host leaves to the fuzz target.
 #[derive(Debug, Default)]
 pub(crate) struct Said {
     pub(crate) envelopes: Vec<Envelope>,
     pub(crate) answers: Vec<(Ticket, Reply)>,
     pub(crate) frames: Vec<(SessionId, LeaderFrame)>,
     pub(crate) closed: Vec<SessionId>,
-    /// A follower is to be sent this snapshot.
+    /// Snapshots to send, each as receiver, index and term.
     pub(crate) transfers: Vec<(NodeId, u64, u64)>,
-    /// It began to lead these terms.
+    /// The terms that the node began to lead.
     pub(crate) leading: Vec<u64>,
     pub(crate) halted: Option<String>,
 }
 
-/// A node, up or down, and its machine.
+/// One node, running or stopped, with its disk.
 pub(crate) struct Host {
     pub(crate) id: NodeId,
     voters: u64,
@@ -45,17 +44,17 @@ pub(crate) struct Host {
     writer: Option<Writer>,
     waiting: Vec<Persist>,
     finishing: Vec<u64>,
-    /// Bytes of snapshots written in this life, and how many of them the node was told of.
+    /// The snapshot bytes written since the start. `told` is how many of them were acknowledged.
     written: u64,
     told: u64,
     lives: u64,
-    /// Whose database it wants open, and what of it is to be answered.
+    /// The pending request to open the history database. `stores` has the unacknowledged batches.
     pub(crate) wants_history: Option<ClusterId>,
     pub(crate) stores: Vec<(u64, u64)>,
 }
 
 impl Host {
-    /// A node of a cluster of `voters`, down, with an empty disk.
+    /// A stopped node with an empty disk, in a cluster of `voters` nodes.
     pub(crate) fn new(id: u64, voters: u64) -> Self {
         Self {
             id: NodeId(id),
@@ -73,10 +72,7 @@ impl Host {
         }
     }
 
-    /// Starts from what the disk holds.
-    ///
-    /// # Errors
-    /// Recovery's own words.
+    /// Starts the node from its disk. Returns the message if recovery fails.
     pub(crate) fn start(&mut self) -> Result<(), String> {
         self.lives += 1;
         (self.written, self.told) = (0, 0);
@@ -129,7 +125,6 @@ impl Host {
         }
     }
 
-    /// The machine, while it is up.
     pub(crate) fn node(&self) -> Option<&Node> {
         self.driver.as_ref().map(Driver::machine)
     }
@@ -184,7 +179,8 @@ impl Host {
         }
     }
 
-    /// The log thread writes and syncs what waits; snapshot files get their names.
+    /// Writes and syncs the pending log records, and finishes snapshot files. Returns the inputs
+    /// that acknowledge them.
     pub(crate) fn sync(&mut self) -> Vec<Input> {
         let mut inputs = Vec::new();
         let group = std::mem::take(&mut self.waiting);
@@ -211,7 +207,7 @@ impl Host {
         inputs
     }
 
-    /// The process dies; with a generator the power goes too, in the middle of a write.
+    /// Kills the process. With `power`, the machine also loses power in the middle of a write.
     pub(crate) fn crash(&mut self, power: Option<&mut Rng>) {
         self.driver = None;
         self.wants_history = None;
@@ -246,7 +242,7 @@ impl Host {
         }
     }
 
-    /// What its database answers, if it is asked anything: everything is stored.
+    /// The responses of a history database that accepts every request.
     pub(crate) fn history(&mut self) -> Vec<Input> {
         let mut inputs = Vec::new();
         if self.wants_history.take().is_some() {
@@ -260,7 +256,7 @@ impl Host {
     }
 }
 
-/// Both clocks, `micros` after a beginning in 2026.
+/// The monotonic and wall clocks at `micros` after the start of 2026.
 pub(crate) fn clock(micros: u64) -> Now {
     Now {
         mono: Instant::from_micros(1_000_000_000 + micros),

@@ -1,5 +1,5 @@
-//! HTTP requests from arbitrary bytes: a JSON body or a query becomes a message, or a refusal that
-//! names the field. What is taken is the same after it was written as JSON and read again.
+//! Fuzzes the parsing of HTTP bodies, queries and idempotency keys. An input must become a message
+//! that survives a JSON round trip, or an error that names the field.
 
 use axum::extract::RawQuery;
 use axum::http::{HeaderMap, HeaderValue};
@@ -15,17 +15,17 @@ use serde::de::DeserializeOwned;
 use crate::meter;
 use crate::requests::{applies, refused, submit};
 
-/// `{},` is a task of a batch: three bytes, some five hundred as a message.
+/// The memory allowed per input byte: `{},` is a task of a batch, and about 500 bytes as a message.
 const FACTOR: usize = 2_000;
 
-/// The first byte says what the rest is.
+/// The first byte selects the type of the rest.
 pub(crate) fn run(data: &[u8]) {
     let Some((&kind, body)) = data.split_first() else { return };
     let taken = meter::bounded(data.len(), FACTOR, || read(kind, body));
     taken.iter().for_each(applies);
 }
 
-/// Reads and converts; returns the tasks that were taken.
+/// Parses and converts the input, and returns the accepted tasks.
 fn read(kind: u8, body: &[u8]) -> Vec<NewTask> {
     match kind % 8 {
         0 | 1 => {
@@ -64,7 +64,8 @@ where
     }
 }
 
-/// What cannot be written (a number that no choice has) is refused, never wrong.
+/// Checks the round trip. A value that cannot be written, such as an unknown enum number, must have
+/// been refused.
 fn same<T>(message: &T)
 where
     T: DeserializeOwned + Serialize + PartialEq + std::fmt::Debug,
@@ -85,7 +86,8 @@ where
     }
 }
 
-/// An `Idempotency-Key`: an id, or a refusal; two keys never give the same id.
+/// Checks that an `Idempotency-Key` gives a valid id or an error, and that two keys never give one
+/// id.
 fn key(bytes: &[u8]) {
     let half = bytes.len() / 2;
     let ids = [&bytes[..half], &bytes[half..]].map(|key| {

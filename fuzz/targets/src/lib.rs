@@ -1,7 +1,6 @@
-//! What the fuzz targets of DTask do with an input. Each is a plain function over bytes, so that
-//! the same body runs under libFuzzer (`fuzz/`, with the nightly) and in the replay of the
-//! committed corpora (`cargo test -p dtask-fuzz`, with the stable compiler). docs/internals/fuzzing.md says
-//! how to run and add one.
+//! The bodies of DTask's fuzz targets. Each is a plain function of bytes, so it runs both under
+//! libFuzzer on nightly Rust and in `cargo test -p dtask-fuzz`, which replays the committed
+//! corpora. docs/internals/fuzzing.md explains how to run and add one.
 
 mod apply;
 mod cluster;
@@ -30,18 +29,17 @@ mod snapshot;
 mod worker;
 mod world;
 
-/// A target: its name on the command line and in `fuzz/corpus`, and what it does with an input.
+/// A fuzz target's name, description and entry point.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
     /// Names the binary, the corpus and the dictionary.
     pub name: &'static str,
-    /// What it hunts.
     pub says: &'static str,
-    /// Panics on a finding.
+    /// Runs one input, and panics if it finds a bug.
     pub run: fn(&[u8]),
 }
 
-/// Every target. Nothing that replays, fuzzes or documents keeps a list of its own.
+/// All fuzz targets. The replay, the fuzzer and the docs all use this one list.
 pub const TARGETS: &[Target] = &[
     Target {
         name: "entry",
@@ -73,10 +71,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "config", says: "dtask.toml under the command line", run: config::run },
 ];
 
-/// Runs the target of that name on an input.
-///
-/// # Panics
-/// On a finding, and when there is no such target.
+/// Runs the named target on one input. Panics if it finds a bug, or if there is no such target.
 pub fn run(name: &str, data: &[u8]) {
     let target = TARGETS.iter().find(|target| target.name == name);
     (target.expect("the target is in the table").run)(data);

@@ -1,6 +1,6 @@
-//! A node's log from arbitrary bytes. Checksums, and where the input says so the links of the
-//! chain, are mended, so that what stands behind them is reached. What recovery takes can be
-//! opened, written to and recovered again.
+//! Fuzzes recovery of the Raft log. Checksums and chain links are optionally repaired, so that the
+//! code behind those checks is reached. A recovered log must open, accept a write and recover
+//! again.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +12,23 @@ use dtask_core::log::{File, Found, LogFact, Owner, Persist, Writer, recover};
 use crate::disk::{HEADER, Plain, mend_header, mend_records};
 use crate::meter;
 
-/// An entry takes 24 bytes in a record, and as a value some eighty in a list that grows.
+/// The memory allowed per input byte: an entry is 24 bytes on disk and about 80 in a growing list.
 const FACTOR: usize = 32;
 
-/// Who opens the directory in every input.
+/// The node that opens the directory in every input.
 pub(crate) fn owner() -> Owner {
     Owner { group: GroupId(1), node: NodeId(2), others: Vec::new() }
 }
 
-/// What is mended, the first segment's number, and the segments.
+/// A fuzzed data directory. `repair` has flags for headers (1), records (2) and chain links (4).
 struct Case {
     mend: u8,
     segments: BTreeMap<u64, Vec<u8>>,
     others: Vec<File>,
 }
 
-/// One byte of marks; a byte for the first segment's number; a snapshot's index; then segments,
-/// each behind its length in 16 bits: header fields, padded to a header, then records.
+/// The input is 1 byte each for the repair flags, the first segment number and a snapshot index.
+/// Segments follow, each with a 16-bit length, its header fields and its records.
 fn read(data: &[u8]) -> Option<Case> {
     let (&[mend, first, snapshot], mut rest) = data.split_first_chunk::<3>()?;
     let mut segments = BTreeMap::new();
@@ -51,7 +51,7 @@ fn read(data: &[u8]) -> Option<Case> {
     Some(Case { mend, segments, others })
 }
 
-/// Recovers, opens, appends, recovers again.
+/// Recovers the log, opens it, appends to it and recovers it again.
 pub(crate) fn run(data: &[u8]) {
     let Some(mut case) = read(data) else { return };
     let mut chain = None;
@@ -82,15 +82,15 @@ fn sound(found: &Found) {
     assert!(recovered.hard_state.commit >= base);
 }
 
-/// A second life sees what the first one saw, a third what the second one wrote.
+/// Checks that a second start sees what the first saw, and a third sees what the second wrote.
 fn go_on(disk: &mut Plain, found: &Found, mended: bool) {
     let first = disk.segments().keys().next().copied();
     let (mut writer, ops) = Writer::open(found, 8_192);
     disk.perform(&ops);
     writer.synced();
     if mended && disk.segments().keys().next().copied() != first {
-        // Recovery believes a header's checksum: what it sums up is what was written before it.
-        // A mended one may sum up anything, and counts once the segments before it are gone.
+        // Recovery trusts a header's summary of the earlier segments. A repaired header may claim
+        // anything, and that takes effect once those segments are removed.
         let _ = recover(&owner(), disk.segments(), &disk.others());
         return;
     }
@@ -121,7 +121,7 @@ fn go_on(disk: &mut Plain, found: &Found, mended: bool) {
     assert_eq!(last.formed, expected.formed);
 }
 
-/// Nothing when a mended number stood at the very end of what can be reached, and has gone on.
+/// Recovers again. Returns `None` if a repaired counter was at its maximum and has now exceeded it.
 fn look(disk: &Plain, mended: bool) -> Option<Found> {
     match recover(&owner(), disk.segments(), &disk.others()) {
         Ok(found) => Some(found.expect("there is a log")),

@@ -1,10 +1,10 @@
-//! How much memory a piece of work takes: an allocator that counts what each thread holds, so
-//! that a decoder that trusts a length from outside is found by the input that shows it.
+//! Measures peak memory per thread with a counting allocator, to find decoders that trust a length
+//! field in their input.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-/// Counts for the thread that allocates; everything else is the system's.
+/// The system allocator, with a byte count for each thread.
 struct Counting;
 
 #[global_allocator]
@@ -13,7 +13,7 @@ static ALLOCATOR: Counting = Counting;
 thread_local! {
     /// Bytes that this thread has allocated and not freed; another thread may free them.
     static HELD: Cell<isize> = const { Cell::new(0) };
-    /// The most that was held since the latest measurement began.
+    /// The highest value of `HELD` since the latest measurement began.
     static PEAK: Cell<isize> = const { Cell::new(0) };
 }
 
@@ -30,34 +30,34 @@ fn count(bytes: isize) {
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
-        // SAFETY: the caller's promise is handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
-        // SAFETY: the caller's promise is handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
         count(-(layout.size() as isize));
-        // SAFETY: the caller's promise is handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.dealloc(place, layout) }
     }
 
     unsafe fn realloc(&self, place: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size as isize - layout.size() as isize);
-        // SAFETY: the caller's promise is handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.realloc(place, layout, size) }
     }
 }
 
-/// Bytes that every decoder may take whatever its input: messages of errors, small tables.
+/// The memory that a decoder may use for any input, such as error messages and small tables.
 const FIXED: usize = 64 << 10;
 
-/// Does some work on `len` bytes from outside and demands that it never held more than `factor`
-/// times as much, and a fixed rest.
+/// Runs `work` on an input of `len` bytes, and asserts that its peak memory is at most `factor`
+/// times that plus a fixed allowance.
 pub fn bounded<T>(len: usize, factor: usize, work: impl FnOnce() -> T) -> T {
     let before = HELD.get();
     PEAK.set(before);
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_held_for_a_moment_counts() {
+    fn temporary_allocations_count_towards_the_peak() {
         assert_eq!(bounded(1_000, 100, || vec![1_u8; 50_000].len()), 50_000);
         let greedy = || bounded(10, 10, || vec![1_u8; 200_000].len());
         assert!(std::panic::catch_unwind(greedy).is_err());

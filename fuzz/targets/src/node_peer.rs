@@ -1,6 +1,5 @@
-//! A node among three that hears arbitrary messages: raft's, introductions, pieces of snapshots,
-//! from members and strangers, with numbers near its own and from anywhere. It may refuse, it
-//! may halt with a reason, it must not panic.
+//! Fuzzes one node of 3 with arbitrary Raft messages, introductions and snapshot chunks from
+//! members and strangers. The node may refuse them or halt with a reason, but must not panic.
 
 use std::time::Duration;
 
@@ -22,10 +21,10 @@ use prost::Message as _;
 use crate::host::{Host, clock};
 use crate::snapshot::walk;
 
-/// Steps of one input.
+/// The most steps that one input runs.
 const STEPS_MAX: usize = 60;
 
-/// Forms a cluster with two peers that exist only here, then lets the bytes speak.
+/// Forms a cluster with 2 simulated peers, then runs the steps that the input selects.
 pub(crate) fn run(data: &[u8]) {
     let mut u = Unstructured::new(data);
     let mut bench = Bench::new();
@@ -81,7 +80,7 @@ impl Bench {
         let before = self.host.node().map_or(0, |node| node.state().applied_index());
         self.host.turn(clock(self.micros), inputs);
         let after = self.host.node().map_or(u64::MAX, |node| node.state().applied_index());
-        assert!(after >= before, "it has unlearned");
+        assert!(after >= before, "the applied index went backwards");
     }
 
     fn sync(&mut self) {
@@ -131,7 +130,7 @@ impl Bench {
         Ok(())
     }
 
-    /// A number near the node's own, or any.
+    /// Usually a number close to `near`, and sometimes zero or any value.
     fn number(u: &mut Unstructured<'_>, near: u64) -> Result<u64> {
         Ok(match u8::arbitrary(u)? {
             0..=3 => u64::arbitrary(u)?,
@@ -140,7 +139,7 @@ impl Bench {
         })
     }
 
-    /// How a peer says that it is: clocks, digests, a slow disk.
+    /// Arbitrary vitals: a clock, digests and an fsync latency.
     fn vitals(&self, u: &mut Unstructured<'_>) -> Result<Vitals> {
         let near = clock(self.micros).wall.as_micros();
         let wall = if bool::arbitrary(u)? { near } else { i64::arbitrary(u)? };
@@ -208,7 +207,7 @@ impl Bench {
         Ok(SnapshotMeta { index, term: Self::number(u, consensus.term())?, members })
     }
 
-    /// A whole snapshot in pieces, sound or not, and the message that announces it.
+    /// Sends a valid or corrupt snapshot in chunks, followed by its Raft message.
     fn snapshot(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
         let meta = self.meta(u)?;
         let mut stream = walk(&mut State::new(IndexKey([7; 16])), 4_096);

@@ -1,4 +1,4 @@
-//! What a peer sends: an envelope that is taken is the same after a second crossing.
+//! Fuzzes the decoding of peer messages. An accepted envelope must survive a round trip.
 
 use dtask_core::wire::peer::{decode_envelope, encode_envelope};
 use dtask_proto::v1;
@@ -6,8 +6,8 @@ use prost::Message as _;
 
 use crate::meter;
 
-/// An empty raft message takes two bytes on the wire and some two hundred here, three times over:
-/// in the list as it grows, as the wire's type and as ours.
+/// The memory allowed per input byte: an empty Raft message is 2 bytes on the wire, and about 200
+/// in each of a growing list, the protobuf type and the domain type.
 const FACTOR: usize = 800;
 
 /// Reads the bytes as a peer's message.

@@ -1,6 +1,5 @@
-//! gRPC requests from arbitrary bytes: each message of the client API crosses to the domain and
-//! back, a spec that is taken keeps to its bounds and is applied as it stands, and a refusal
-//! survives the way over a status.
+//! Fuzzes gRPC requests. Each message must survive a round trip, an accepted task must respect its
+//! limits and apply cleanly, and an error must survive conversion to a status.
 
 use dtask_client::api::Fault;
 use dtask_core::id::IndexKey;
@@ -17,17 +16,18 @@ use prost::Message;
 
 use crate::meter;
 
-/// A task of a batch takes two bytes on the wire and some five hundred as a message.
+/// The memory allowed per input byte: a task of a batch is 2 bytes on the wire and about 500
+/// decoded.
 const FACTOR: usize = 2_000;
 
-/// The first byte names the message; the rest is the message.
+/// The first byte selects the message type, and the rest is the message.
 pub(crate) fn run(data: &[u8]) {
     let Some((&kind, body)) = data.split_first() else { return };
     let taken = meter::bounded(data.len(), FACTOR, || read(kind, body));
     taken.iter().for_each(applies);
 }
 
-/// Decodes and converts; returns the tasks that were taken.
+/// Decodes and converts the input, and returns the accepted tasks.
 fn read(kind: u8, body: &[u8]) -> Vec<NewTask> {
     let mut tasks = Vec::new();
     match kind % 13 {
@@ -66,7 +66,7 @@ where
     then(message);
 }
 
-/// A spec that is taken, or a refusal that names what is wrong.
+/// Converts a spec, and checks the resulting task or error.
 pub(crate) fn submit(task: v1::TaskSpec) -> Option<NewTask> {
     match spec::new_task(task, || "fresh".to_owned()) {
         Ok(task) => {
@@ -106,7 +106,8 @@ fn bounds(task: &NewTask) {
     assert!((1..=limits::DURATION_MS_MAX).contains(&task.profile.run_timeout_ms));
 }
 
-/// As a leader drafts it: the entry is read back, applied, and accepted; a repeat is a repeat.
+/// Drafts the task twice as a leader would, and checks that `apply` creates it once and recognizes
+/// the repeat.
 pub(crate) fn applies(task: &NewTask) {
     let at = Timestamp::from_seconds(1_000);
     let mut drafts = Drafts::new(FIRST);
@@ -147,7 +148,7 @@ pub(crate) fn applies(task: &NewTask) {
     state.audit().expect("consistent");
 }
 
-/// What another node's status says in its details.
+/// Treats the input as the details of a status from another node.
 fn status(body: &[u8]) {
     let details = bytes::Bytes::copy_from_slice(body);
     let status = tonic::Status::with_details(tonic::Code::Unknown, "", details);

@@ -1,6 +1,6 @@
-//! A node restarts from a disk on which a real life was written and then anything happened:
-//! bytes changed, files cut, renamed or gone, checksums mended or not. It starts, or says in
-//! words why not; what it starts with is consistent, and it takes time and a peer's word.
+//! Fuzzes a node's restart from a real data directory that was then damaged: bytes changed, or
+//! files truncated, renamed or removed. The node must report an error, or start with a consistent
+//! state and keep running.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use dtask_sim::world::disk::Disk;
 use crate::disk::{mend_header, mend_records};
 use crate::host::{Host, clock};
 
-/// Lives a little, damages, restarts.
+/// Runs a node for a while, damages its disk and restarts it.
 pub(crate) fn run(data: &[u8]) {
     let mut u = Unstructured::new(data);
     let mut host = Host::new(1, 1);
@@ -27,7 +27,7 @@ pub(crate) fn run(data: &[u8]) {
     }
     host.crash(None);
     if damage(&mut host.disk, &mut u).is_err() {
-        // The input ends: what was done so far counts.
+        // The input has ended. The damage done so far stays.
     }
     if let Err(reason) = host.start() {
         assert!(!reason.is_empty());
@@ -44,7 +44,7 @@ pub(crate) fn run(data: &[u8]) {
     }
 }
 
-/// The disk of a node that lived for some rounds.
+/// The disk of a node after `rounds` rounds of work.
 pub(crate) fn lived(rounds: u64) -> Disk {
     let mut host = Host::new(1, 1);
     let mut time = 0;
@@ -94,7 +94,7 @@ fn damage(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<()> {
             }
             4 => disk.rename(&name, &File::Segment(u64::arbitrary(u)?).name()),
             kind => {
-                // Most of what counts stands early in a file.
+                // The important fields are near the start of a file.
                 let at = if kind < 7 {
                     u.int_in_range(0..=len.min(300))?
                 } else {
@@ -113,7 +113,7 @@ fn damage(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Checksums, and the chain's links, as if the log had been written so.
+/// Repairs the checksums, and with `link` the chain, so that the damage looks like valid data.
 fn mend(disk: &mut Disk, link: bool) {
     let mut segments = BTreeMap::new();
     for name in disk.names() {

@@ -1,6 +1,5 @@
-//! Real bytes to begin with: entries, a log and a snapshot of a node that lived, what nodes and
-//! workers say to each other, requests as callers write them. `dtask-fuzz-seeds` writes them into
-//! a corpus.
+//! Valid inputs from which the fuzzer starts: log entries, logs, snapshots, peer and worker
+//! messages, and requests. `dtask-fuzz-seeds` writes them into a corpus.
 
 use bytes::Bytes;
 use dtask_core::frame::{Assignment, Hello, LeaderFrame, Report, WorkerFrame};
@@ -33,7 +32,6 @@ use crate::{cluster, restart};
 /// A target's name and an input for it.
 type Seed = (&'static str, Vec<u8>);
 
-/// Every seed.
 pub fn seeds() -> Vec<Seed> {
     let mut seeds = entries();
     seeds.extend(logs());
@@ -216,7 +214,7 @@ fn entries() -> Vec<Seed> {
     seeds
 }
 
-/// A log in the layout that the target reads, with its checksums as they are, or mended.
+/// Real logs in the `log` target's input format, with different repair flags.
 fn logs() -> Vec<Seed> {
     let mut seeds = Vec::new();
     for rounds in [0, 1, 3, 12, 30] {
@@ -423,7 +421,7 @@ fn requests() -> Vec<Seed> {
     seeds
 }
 
-/// Targets that draw their case from bytes begin with bytes by chance.
+/// Random bytes, for the targets that generate their case from the input.
 fn chances() -> Vec<Seed> {
     let targets = ["cron_oracle", "apply", "restart", "node_peer", "worker", "sessions", "world"];
     let mut seeds = Vec::new();
@@ -433,7 +431,7 @@ fn chances() -> Vec<Seed> {
             seeds.push((target, (0..len).map(|_| rng.next_u64() as u8).collect()));
         }
     }
-    // Steps of a cluster that mostly works, and one that mostly does not.
+    // One cluster that mostly works, and one that mostly fails.
     let mut rng = Rng::new(7).fork("cluster");
     for len in [30, 120, 400] {
         let mut calm = vec![0];

@@ -1,6 +1,6 @@
-//! A leader that hears arbitrary frames from its workers' sessions, beside callers, clocks and a
-//! database: frames in any order, of instances and tokens that are known or not. Slots bound what
-//! is given to an instance, a token is given to one instance alone, the state stays consistent.
+//! Fuzzes a leader with worker frames in any order, mixed with requests, time and history
+//! responses. No instance may exceed its slots, each fencing token goes to one instance, and the
+//! state stays consistent.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +22,10 @@ use prost::Message as _;
 
 use crate::host::{Host, Said, clock};
 
-/// Steps of one input.
+/// The most steps that one input runs.
 const STEPS_MAX: usize = 120;
 
-/// A cluster of one is led; then the bytes speak.
+/// Starts a single-node cluster, then runs the steps that the input selects.
 pub(crate) fn run(data: &[u8]) {
     let mut u = Unstructured::new(data);
     let mut bench = Bench::new();
@@ -42,9 +42,9 @@ struct Bench {
     host: Host,
     micros: u64,
     next: u64,
-    /// The instance that a session introduced.
+    /// The instance from each session's `Hello`.
     sessions: BTreeMap<SessionId, InstanceId>,
-    /// P7.2: whom a token was given to.
+    /// P7.2: the instance to which each fencing token was sent.
     given: BTreeMap<Token, InstanceId>,
 }
 
@@ -74,7 +74,7 @@ impl Bench {
         self.hear(said);
     }
 
-    /// Everything that waits for the disk or the database goes on.
+    /// Completes all pending disk and database operations.
     fn settle(&mut self) {
         for _ in 0..3 {
             let inputs = self.host.sync();
@@ -161,7 +161,7 @@ impl Bench {
             _ => {
                 let session = SessionId(u.int_in_range(1..=5)?);
                 let frame = self.frame(u)?;
-                // As the shell does: what the decoder does not take ends the session.
+                // The production host also never delivers a frame that the decoder refuses.
                 let wire = encode_worker_frame(Some(session), frame);
                 let Ok((_, frame)) = decode_worker_frame(wire) else { return Ok(()) };
                 if let WorkerFrame::Hello(hello) = &frame {
@@ -174,7 +174,7 @@ impl Bench {
         Ok(())
     }
 
-    /// No instance runs more than the most slots that any of its Hellos may name.
+    /// Checks that no instance runs more attempts than any generated `Hello` has slots.
     fn slots(&self) {
         let mut running: BTreeMap<InstanceId, u32> = BTreeMap::new();
         for open in self.node().state().open_attempts() {
@@ -238,7 +238,7 @@ impl Bench {
                 let message = v1::WorkerToLeader::decode(u.bytes(len)?).ok();
                 let decoded = message.and_then(|message| decode_worker_frame(message).ok());
                 match decoded {
-                    // Its slots would not be bounded by this target's count.
+                    // A decoded `Hello` could declare more slots than the check allows.
                     Some((_, WorkerFrame::Hello(_))) | None => WorkerFrame::Draining,
                     Some((_, frame)) => frame,
                 }
@@ -273,7 +273,7 @@ impl Bench {
         })
     }
 
-    /// Mostly one that is open.
+    /// A fencing token, usually that of an open attempt.
     fn token(&self, u: &mut Unstructured<'_>) -> Result<Token> {
         let open: Vec<Token> =
             self.node().state().open_attempts().take(16).map(|open| open.token).collect();

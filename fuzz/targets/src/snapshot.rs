@@ -1,8 +1,9 @@
-//! A snapshot from arbitrary bytes, cut into pieces anywhere. Its digest is mended, so that the
-//! rows behind it are reached: rows of any content are read or refused, never a panic. What then is
-//! a consistent state walks to a snapshot that gives the same digest, and takes further entries.
-//! Rows that contradict each other under a digest that fits them are no damage but a forgery by a
-//! member, which P5.3 does not claim to find: the audit names what is wrong, and that is all.
+//! Fuzzes the snapshot loader with arbitrary bytes in arbitrary chunks. The digest is repaired so
+//! that the rows are reached, and no row may cause a panic. A consistent result must survive a
+//! round trip and accept further entries.
+//!
+//! Inconsistent rows under a matching digest would be a forgery by a member, which P5.3 does not
+//! claim to detect. For those, the audit only has to report the problem.
 
 use dtask_core::id::{InstanceId, RecordRef, Serial, Slot, Token};
 use dtask_core::member::FIRST;
@@ -14,18 +15,17 @@ use dtask_core::time::Timestamp;
 
 use crate::meter;
 
-/// The head of an item: its kind, its length.
+/// The size of an item's header: its kind and length.
 const ITEM_HEAD: usize = 5;
-/// A row's structures beside its bytes: its page of 256 records above all.
+/// The memory allowed per input byte, mostly for a row's page of 256 records.
 const FACTOR: usize = 3_000;
-/// What a record far up costs whatever the input's length: places of empty pages and a bitmap,
-/// and as much again while they move to a larger place.
+/// The fixed cost of a record with a high slot number: the page table and a bitmap, twice while
+/// they grow.
 const SPARSE: usize = 24 << 20;
-/// A stream may say that many changes wait for history; that many are then kept in memory, so
-/// streams with more are not followed further.
+/// Inputs that claim a larger history backlog are skipped, because all of it is allocated.
 const CHANGES_MAX: u64 = 100_000;
 
-/// The first byte says how the stream is cut; the rest is the stream.
+/// The first byte selects the chunk size, and the rest is the snapshot.
 pub(crate) fn run(data: &[u8]) {
     let Some((&cut, stream)) = data.split_first() else { return };
     let piece = 1 + usize::from(cut) * 3;
@@ -36,7 +36,8 @@ pub(crate) fn run(data: &[u8]) {
             let digest = digest_at(stream);
             let number =
                 |at: usize| u64::from_le_bytes(stream[at..at + 8].try_into().expect("eight bytes"));
-            // Before the digest: the newest change, the stored one, the first ended id.
+            // Before the digest are the newest change, the last stored change and the first
+            // finished id.
             if number(digest - 24) - number(digest - 16) > CHANGES_MAX {
                 return;
             }
@@ -52,13 +53,13 @@ pub(crate) fn run(data: &[u8]) {
     }
 }
 
-/// Where the header, the first item, keeps the digest: at its end.
+/// The offset of the digest, which ends the first item.
 fn digest_at(stream: &[u8]) -> usize {
     let len: [u8; 4] = stream[1..ITEM_HEAD].try_into().expect("a header was read");
     ITEM_HEAD + u32::from_le_bytes(len) as usize - 16
 }
 
-/// Loads a stream in pieces.
+/// Loads a snapshot in chunks of `piece` bytes.
 pub(crate) fn load(stream: &[u8], piece: usize) -> Result<State, SnapshotError> {
     let mut loader = Loader::new();
     for piece in stream.chunks(piece) {
@@ -67,7 +68,7 @@ pub(crate) fn load(stream: &[u8], piece: usize) -> Result<State, SnapshotError> 
     loader.finish()
 }
 
-/// Walks a state to its end.
+/// Encodes a complete snapshot of `state`, in steps of `step` bytes.
 pub(crate) fn walk(state: &mut State, step: usize) -> Vec<u8> {
     state.begin_snapshot();
     let mut stream = Vec::new();

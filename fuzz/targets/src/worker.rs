@@ -1,6 +1,6 @@
-//! A worker that hears arbitrary frames at arbitrary moments, beside handlers that start, write
-//! and end, and connections that break. Its promises hold whatever it hears: a token starts at
-//! most once, slots bound what runs, what is stopped is killed in time, whatever is held is named.
+//! Fuzzes the worker state machine with arbitrary frames, timing, handler events and disconnects.
+//! Each fencing token must start at most once, slots limit the running handlers, stopped handlers
+//! are killed in time, and heartbeats list every held attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,12 +21,12 @@ use prost::Message as _;
 use crate::host::clock;
 
 const SLOTS: u32 = 3;
-/// When the watchdog strikes under the shortest lease.
+/// The watchdog's deadline under the shortest lease.
 const GUARD: Duration = Duration::from_secs(13);
-/// Steps of one input.
+/// The most steps that one input runs.
 const STEPS_MAX: usize = 200;
 
-/// Lets the bytes play leader, network, handlers and clock.
+/// The input plays the leader, the network, the handlers and the clock.
 pub(crate) fn run(data: &[u8]) {
     let mut u = Unstructured::new(data);
     let mut life = Life::new();
@@ -41,14 +41,14 @@ pub(crate) fn run(data: &[u8]) {
 struct Life {
     driver: Driver<Worker>,
     micros: u64,
-    /// The connection that was asked for last, and whether it stands.
+    /// The latest requested connection, and whether it is established.
     connection: Option<(ConnectionId, bool)>,
-    /// Handlers that run, and whether they were killed.
+    /// The running handlers by fencing token, each with whether it was killed.
     running: BTreeMap<u64, bool>,
     started: BTreeSet<u64>,
-    /// Reported and not acknowledged, by the worker's own word.
+    /// The sequence number of the latest heartbeat.
     seq: u64,
-    /// The watchdog was told of a deadline.
+    /// The watchdog has been given a deadline.
     guarded: bool,
     done: bool,
 }
@@ -153,7 +153,7 @@ impl Life {
         }
     }
 
-    /// P7.2: whatever runs is named.
+    /// P7.2: checks that `tokens` lists every running handler.
     fn names(&self, tokens: &[Token]) {
         for token in self.running.keys() {
             assert!(tokens.contains(&Token(*token)), "{token} runs and is not named");
@@ -207,7 +207,8 @@ impl Life {
         Ok(())
     }
 
-    /// A host that wakes in time: what must die is killed at the latest after the fence.
+    /// Wakes the worker on time for a while, and checks that handlers are killed once their lease
+    /// is over.
     fn punctual(&mut self) {
         for _ in 0..400 {
             let before = self.micros;
@@ -296,7 +297,7 @@ impl Life {
         Ok(())
     }
 
-    /// Most of what is held, as a leader would extend it.
+    /// Most of the held fencing tokens, as a leader would extend them.
     fn tokens(&self, u: &mut Unstructured<'_>) -> Result<Vec<Token>> {
         let mut tokens = Vec::new();
         for held in self.driver.machine().tokens() {
@@ -336,7 +337,7 @@ impl Life {
     }
 }
 
-/// Mostly small, so that tokens meet again.
+/// Usually a small fencing token, so that tokens collide.
 fn token(u: &mut Unstructured<'_>) -> Result<Token> {
     Ok(Token(match u8::arbitrary(u)? {
         255 => (1 << 53) - 1,

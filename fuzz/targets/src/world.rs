@@ -1,11 +1,11 @@
-//! A whole World run, short, whose faults, sizes and workload come from the bytes instead of a
-//! seed's draw: combinations that no profile draws, judged by every checker of the World.
+//! Fuzzes the simulator's configuration. Faults, sizes and workload come from the input instead of
+//! a seed, which reaches combinations that no profile draws. All of the simulator's checkers apply.
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use dtask_sim::world::config::{Config, Profile};
 use dtask_sim::world::{Sabotage, World};
 
-/// Runs the World that the bytes describe.
+/// Runs the simulation that the input describes.
 pub(crate) fn run(data: &[u8]) {
     let mut u = Unstructured::new(data);
     let Ok(config) = config(&mut u) else { return };
@@ -23,7 +23,7 @@ fn config(u: &mut Unstructured<'_>) -> Result<Config> {
     config.nodes = *u.choose(&[1, 3, 3, 5])?;
     config.workers = u.int_in_range(0..=3)?;
     config.slots_max = u.int_in_range(1..=4)?;
-    // Short lives: several hundred a minute instead of a few.
+    // Short runs, so that several hundred fit into a minute.
     config.safety_micros = u.int_in_range(1_000_000..=12_000_000)?;
     config.load.clients = u.int_in_range(1..=3)?;
     config.load.think_micros = spread(u, 50_000, 2_000_000)?;
@@ -66,7 +66,7 @@ fn faults(u: &mut Unstructured<'_>, config: &mut Config) -> Result<()> {
     Ok(())
 }
 
-/// A number whose size is spread evenly over the powers of two.
+/// A number from `low` to `high`, distributed evenly on a logarithmic scale.
 fn spread(u: &mut Unstructured<'_>, low: u64, high: u64) -> Result<u64> {
     let byte = u64::from(u8::arbitrary(u)?);
     let doublings = (high / low).ilog2();

@@ -1,6 +1,6 @@
-//! Every committed input of every target, on the stable compiler: corpora as libFuzzer minimised
-//! them, and one file for each finding that was fixed. Nothing is skipped in silence: targets,
-//! their binaries and their corpora are compared with the table.
+//! Replays every committed fuzz input on stable Rust: the minimized corpora and one regression file
+//! for each fixed bug. It also checks that targets, binaries and corpora match, so that none is
+//! skipped.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +10,7 @@ use std::time::Instant;
 use dtask_core::rng::Rng;
 use dtask_fuzz::{TARGETS, Target};
 
-/// The targets that the table has only with the feature `edges`.
+/// The targets that exist only with the feature `edges`.
 const EDGES: [&str; 3] = ["config", "json", "requests"];
 
 fn fuzz() -> PathBuf {
@@ -25,7 +25,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The names of what a directory holds, without their suffix.
+/// The file names in a directory, without their extensions.
 fn names(directory: &Path) -> BTreeSet<String> {
     let stem = |path: &PathBuf| path.file_stem().map(|name| name.to_string_lossy().into_owned());
     files(directory).iter().filter_map(stem).collect()
@@ -33,7 +33,7 @@ fn names(directory: &Path) -> BTreeSet<String> {
 
 #[test]
 fn every_committed_input_passes() {
-    // A thread each: the memory that targets measure is counted by thread.
+    // One thread per target, because memory is measured per thread.
     std::thread::scope(|scope| {
         for target in TARGETS {
             scope.spawn(|| replay(target));
@@ -60,7 +60,7 @@ fn every_target_has_a_binary_and_every_directory_a_target() {
     let mut targets: BTreeSet<String> =
         TARGETS.iter().map(|target| target.name.to_owned()).collect();
     assert_eq!(targets.len(), TARGETS.len(), "names are unique");
-    // Their files stand there whatever this build runs.
+    // Their files exist even if this build does not include them.
     for name in EDGES {
         assert_eq!(targets.insert(name.to_owned()), cfg!(not(feature = "edges")), "{name}");
     }
@@ -78,7 +78,7 @@ fn every_target_has_a_binary_and_every_directory_a_target() {
     }
 }
 
-/// Noise makes long lives, which a minimised corpus lacks.
+/// Random input gives long entry sequences, which a minimized corpus lacks.
 #[test]
 fn entries_made_of_noise_are_applied() {
     let seeds = if std::env::var_os("DTASK_LONG").is_some() { 30_000 } else { 500 };

@@ -1,7 +1,8 @@
-//! A user's handler that leaves its mark: appends `start` and `end` lines with its fencing token
-//! to the file named by `EFFECTS`, in between a `live` line every 100 ms.
+//! A test handler that records its execution. It appends `start` and `end` lines with its fencing
+//! token to the file named by `EFFECTS`, and a `live` line every 100 ms in between.
 //!
-//! Its payload is a number of milliseconds to work, then perhaps a number of attempts that fail.
+//! Its payload is the milliseconds to work, optionally followed by the number of attempts that
+//! fail.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Write as _};
@@ -35,7 +36,7 @@ fn main() -> std::io::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// One line, written at once: `what token task run attempt nanoseconds`.
+/// Appends `what token task run attempt nanoseconds` with a single write.
 fn mark(effects: &mut File, what: &str) -> std::io::Result<()> {
     let now = clock_gettime(ClockId::Monotonic);
     let line = format!(

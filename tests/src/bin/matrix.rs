@@ -1,4 +1,5 @@
-//! `dtask-matrix`: runs the matrix of real faults, or the named cases, and prints one table.
+//! `dtask-matrix`: runs all fault-injection cases, or the named ones, and prints a table of
+//! results.
 
 use std::process::ExitCode;
 

@@ -23,7 +23,7 @@ mod screens {
     use dtask_tests::process::free_port;
     use dtask_tests::root;
 
-    /// Every kind of page, by the name of its picture.
+    /// Each kind of page: the name of its screenshot, and its path.
     const PAGES: &[(&str, &str)] = &[
         ("now", "/"),
         ("tasks", "/tasks"),
@@ -44,9 +44,9 @@ mod screens {
         ("new", "/new"),
         ("missing", "/tasks/nobody"),
     ];
-    /// Longer pages are cut.
+    /// Longer pages are cropped to this height.
     const HEIGHT_MAX: u32 = 2400;
-    /// The picture in README.md, and how much of the first page it has.
+    /// The path, width and height of the screenshot in README.md.
     const PICTURE: (&str, u32, u32) = ("docs/page.webp", 1280, 820);
 
     pub(super) fn write() -> Result<()> {

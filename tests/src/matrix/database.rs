@@ -1,5 +1,5 @@
-//! A PostgreSQL server that is stopped, killed, slow, or loses what becomes of a COMMIT. No run may
-//! wait for it, and nothing may be missing or doubled in it afterwards.
+//! Fault cases for PostgreSQL: stopped, killed, slow, restored, or cut off during a COMMIT. No run
+//! may wait for the database, and afterwards no row may be missing or duplicated.
 
 use std::time::Duration;
 
@@ -143,8 +143,8 @@ fn kill_leader(field: &mut Field) -> Result<()> {
     Ok(())
 }
 
-/// What was lost is exact: the dump's cursor is read before anybody may move it, the lost one's
-/// when nobody may any more.
+/// The loss is measured exactly: the dump's cursor is read before it can move, and the replaced
+/// database's cursor after it can no longer move.
 fn older_dump(field: &mut Field) -> Result<()> {
     const THROUGH: &str = "SELECT through FROM dtask_cursor";
     let (load, runtime) = field.load()?;
@@ -181,16 +181,16 @@ fn gap(field: &mut Field) -> Result<(u64, u64)> {
     Ok((found.0.parse()?, found.1.parse()?))
 }
 
-/// What fills the outbox.
+/// The tasks that fill the history backlog.
 struct Heavy {
-    /// Its bound, in bytes.
+    /// The backlog's limit, in bytes.
     bound: u64,
-    /// What a task's payload weighs.
+    /// The size of each task's payload.
     bytes: usize,
 }
 
-/// Tasks that are accepted while there is room, and run in two waves: the first takes the outbox
-/// past three quarters of its bound, the second past 95 % of it.
+/// Submits tasks while the backlog is small, then runs them in 2 waves. The first takes the backlog
+/// past 75% of its limit, and the second past 95%.
 fn bound(field: &mut Field, Heavy { bound, bytes }: Heavy) -> Result<()> {
     let tasks = |percent: u64| (bound * percent / 100 / bytes as u64) as u32;
     let waves = [("first", tasks(85)), ("second", tasks(40))];
@@ -211,7 +211,7 @@ fn bound(field: &mut Field, Heavy { bound, bytes }: Heavy) -> Result<()> {
     field.rest(1.0);
     server(field)?.start_again()?;
     gap(field)?;
-    // What the bound let wait is written at the disk's speed.
+    // The backlog drains at the speed of the disk.
     field.cluster.until("history catches up", Duration::from_secs(300), |cluster| {
         let lag = cluster.views().ok().and_then(|views| views[0]["history_lag"].as_u64());
         Ok(lag.is_some_and(|lag| lag < 1_000).then_some(()))
@@ -220,8 +220,7 @@ fn bound(field: &mut Field, Heavy { bound, bytes }: Heavy) -> Result<()> {
     Ok(())
 }
 
-/// P9.5: new submits and triggers are refused at every node, and say when to come again; a cancel
-/// is taken.
+/// P9.5: every node refuses submits and triggers with `Retry-After`, but a cancel is accepted.
 fn new_work_is_refused(field: &mut Field) -> Result<()> {
     for id in field.cluster.ids() {
         for (path, body) in [

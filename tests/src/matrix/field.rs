@@ -1,4 +1,4 @@
-//! Where a case takes place: a cluster on its ground, the load, and the end with its verdict.
+//! The test bed of one fault case: it starts the cluster and its workload, and checks the outcome.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -20,19 +20,17 @@ use crate::rows;
 use crate::shim::{Faults, Shim};
 use crate::spaces::Spaces;
 
-/// The load runs this long before the first strike and after the healing.
+/// How long the workload runs before the first fault and after the healing.
 const CALM: Duration = Duration::from_millis(1_500);
-/// After the load everything ends within this: a lease (15 s), its retry, and a slow machine.
+/// How long tasks may take to finish after the workload: a 15 s lease, its retry and a margin.
 const SETTLE_MAX: Duration = Duration::from_secs(90);
-/// The logs stay whole, so that they can be replayed from their first entry.
+/// Disables compaction, so that the logs can be replayed from their first entry.
 const WHOLE_LOG: [&str; 2] = ["--snapshot-log-bytes-min", "4000000000"];
-/// Nodes of a case.
 const NODES: usize = 3;
 
-/// How processes reach each other.
+/// How the processes of a case are connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ground {
-    /// Loopback.
     Plain,
     /// Each node and the first worker in a network namespace of its own.
     Namespaces,
@@ -40,23 +38,21 @@ pub enum Ground {
     Wires,
 }
 
-/// What a case needs.
+/// The environment that a case needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// How processes reach each other.
     pub ground: Ground,
-    /// The library of faults lies over libc in every node.
+    /// Each node preloads the library that injects sync and clock faults.
     pub shim: bool,
     /// Each node keeps its log on a small disk.
     pub small_disks: bool,
     /// History is kept in a PostgreSQL server, behind a proxy that can cut its COMMITs.
     pub postgres: bool,
-    /// Bytes that may wait in memory for history, if not the default.
+    /// The limit of the history backlog, if it is not the default.
     pub history_memory: Option<u64>,
 }
 
 impl Plan {
-    /// A cluster on loopback.
     pub const PLAIN: Self = Self {
         ground: Ground::Plain,
         shim: false,
@@ -64,11 +60,8 @@ impl Plan {
         postgres: false,
         history_memory: None,
     };
-    /// A cluster of namespaces.
     pub const NAMESPACES: Self = Self { ground: Ground::Namespaces, ..Self::PLAIN };
-    /// A cluster behind proxies.
     pub const WIRES: Self = Self { ground: Ground::Wires, ..Self::PLAIN };
-    /// A cluster with its history in PostgreSQL.
     pub const POSTGRES: Self = Self { postgres: true, ..Self::PLAIN };
     /// A cluster whose disks can be full.
     pub const SMALL_DISKS: Self = Self { small_disks: true, ..Self::PLAIN };
@@ -76,30 +69,29 @@ impl Plan {
     pub const SHIM: Self = Self { shim: true, ..Self::PLAIN };
 }
 
-/// A field, or why the machine refuses it.
+/// A prepared test bed, or the reason why this machine cannot provide it.
 #[expect(clippy::large_enum_variant, reason = "one of them exists at a time")]
 pub enum Prepared {
-    /// Ready to begin.
     Ready(Field),
-    /// The machine does not allow it.
     Refused(String),
 }
 
-/// A case's surroundings. Processes end before the ground that they stand on goes.
+/// The cluster, fault injectors and workload of one case. `cluster` is dropped first, so that the
+/// processes exit before their namespaces and disks are removed.
 pub struct Field {
     /// Nodes 1 to 3 and the workers 1 and 2.
     pub cluster: Cluster,
-    /// With [`Ground::Namespaces`]: nodes at 1 to 3, the first worker at 4.
+    /// With [`Topology::Namespaces`]: nodes in 1 to 3, and the first worker in 4.
     pub spaces: Option<Spaces>,
-    /// With [`Ground::Wires`]: (from, to) between nodes, (0, to) before each node.
+    /// With [`Topology::Proxies`]: `(from, to)` between nodes, and `(0, to)` in front of each node.
     pub wires: BTreeMap<(usize, usize), Proxy>,
     /// With `shim`: the faults of nodes 1 to 3.
     pub faults: Vec<Faults>,
     /// With `small_disks`: those of nodes 1 to 3.
     pub disks: Vec<SmallDisk>,
-    /// With `postgres`: the server, and what leads to it.
+    /// With `postgres`: the server and the proxy in front of it.
     pub database: Option<(Postgres, Cutter)>,
-    /// What a restore of the database has undone.
+    /// The changes that a restore of the database has undone.
     pub undone: Undone,
     load: Option<Load>,
     workers: u32,
@@ -108,30 +100,29 @@ pub struct Field {
     history: String,
 }
 
-/// What a case counted.
+/// The measurements of one case.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
-    /// Calls of the load, repeats too.
+    /// The workload's calls, including retries.
     pub calls: u64,
-    /// Acknowledged submits.
     pub acknowledged: usize,
-    /// Handlers that started.
+    /// The number of handlers that started.
     pub effects: usize,
-    /// The longest pause between two starts since the first strike.
+    /// The longest time without a handler start since the first fault.
     pub gap: Duration,
-    /// From the end of the load until everything had ended and was stored.
+    /// The time from the end of the workload until all tasks were finished and stored.
     pub settled: Duration,
 }
 
 impl Field {
-    /// Makes the ground; nothing runs yet.
+    /// Creates the environment without starting any node.
     pub fn prepare(plan: &Plan) -> Result<Prepared> {
         let runtime = Runtime::new()?;
         let mut cluster = Cluster::new(NODES)?;
         let mut history = format!("sqlite:{}", cluster.history().display());
         let mut database = None;
         if plan.postgres {
-            // A COMMIT takes a while, so that one is under way when something happens.
+            // Slow commits make it likely that one is in progress when a fault hits.
             match Postgres::start_with(&["commit_delay=50000", "commit_siblings=0"]) {
                 Ok(server) => {
                     let cutter = Cutter::before(server.port())?;
@@ -205,7 +196,7 @@ impl Field {
         Ok(Prepared::Ready(field))
     }
 
-    /// Starts everything, and the load.
+    /// Starts the nodes, the workers and the workload.
     pub fn begin(&mut self) -> Result<()> {
         self.cluster.start_all()?;
         let namespace = self.spaces.as_ref().map(|spaces| spaces.name(NODES + 1).to_owned());
@@ -226,7 +217,7 @@ impl Field {
         self.cluster.start_worker_at(&format!("w{}", self.workers), 16, place)
     }
 
-    /// A fault strikes now: gaps are looked for from here on.
+    /// Marks the first fault. Pauses between handler starts are measured from here on.
     pub fn strike(&mut self) {
         self.struck.get_or_insert_with(monotonic_ns);
     }
@@ -234,18 +225,17 @@ impl Field {
     /// Submits `name-0`, `name-1`, … beside the rest of the load: each works for `work_ms` and has
     /// a payload of this many bytes.
     pub fn more(&mut self, name: &str, count: u32, work_ms: u32, bytes: usize) -> Result<()> {
-        // The handler reads past spaces.
+        // The handler ignores the padding.
         let payload = format!("{work_ms}{}", " ".repeat(bytes));
         let (load, runtime) = self.load()?;
         load.more(runtime, name, count, &payload)
     }
 
-    /// The load; what runs its calls.
     pub fn load(&mut self) -> Result<(&mut Load, &Handle)> {
         Ok((self.load.as_mut().context("the load runs")?, self.runtime.handle()))
     }
 
-    /// For this long nothing is acknowledged, and callers are told so.
+    /// Checks that for `seconds` no write is acknowledged and clients get errors.
     pub fn refuses_writes(&self, seconds: f64) -> Result<()> {
         let load = self.load.as_ref().context("the load runs")?;
         let before = load.so_far();
@@ -269,12 +259,11 @@ impl Field {
         })
     }
 
-    /// Lets things take their course.
     pub fn rest(&self, seconds: f64) {
         std::thread::sleep(Duration::from_secs_f64(seconds));
     }
 
-    /// Everything ends, and is judged.
+    /// Stops the workload and the cluster, and checks the outcome.
     pub fn finish(&mut self, gap_max: Duration) -> Result<Figures> {
         std::thread::sleep(CALM);
         let load = self.load.take().context("the load runs")?;
@@ -305,7 +294,7 @@ impl Field {
         Ok(figures(&entries, starts.len(), gap, settled))
     }
 
-    /// Waits until every task but these has ended, all is stored, and all nodes agree.
+    /// Waits until only `lasting` tasks are unfinished, history is stored and all nodes agree.
     fn settled(&self, lasting: usize) -> Result<Vec<serde_json::Value>> {
         let mut last = String::new();
         let result = self.cluster.until("everything has ended", SETTLE_MAX, |cluster| {
@@ -337,7 +326,7 @@ impl Field {
         Ok(())
     }
 
-    /// Keeps the folder of a case that failed, and says where.
+    /// Keeps the directory of a failed case, and returns its path with the end of each log.
     pub fn keep(self) -> String {
         let Self { mut cluster, .. } = self;
         cluster.kill_all();
@@ -351,7 +340,7 @@ fn figures(entries: &Entries, effects: usize, gap: Duration, settled: Duration) 
     Figures { calls: entries.calls, acknowledged, effects, gap, settled }
 }
 
-/// The longest time without a start between two moments.
+/// The longest interval without a start between `from` and `to`.
 fn longest_pause(starts: &[u64], from: u64, to: u64) -> Duration {
     let inside = starts.iter().copied().filter(|at| (from..=to).contains(at));
     let mut edges = vec![from];
@@ -361,7 +350,7 @@ fn longest_pause(starts: &[u64], from: u64, to: u64) -> Duration {
     Duration::from_nanos(longest)
 }
 
-/// A proxy between every two nodes, by direction of the connection, and one before each node.
+/// Creates a proxy for each direction between two nodes, and one in front of each node.
 fn lay_wires(cluster: &mut Cluster, runtime: &Runtime) -> Result<BTreeMap<(usize, usize), Proxy>> {
     let mut wires = BTreeMap::new();
     for to in cluster.ids() {

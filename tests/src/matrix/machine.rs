@@ -1,5 +1,4 @@
-//! Machines that fail below a process: disks that are full, syncs that fail or take long, clocks
-//! that jump.
+//! Fault cases for the machine: full disks, failing or slow syncs, and clock jumps.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -109,9 +108,10 @@ fn disk_full(field: &mut Field, id: usize) -> Result<()> {
     outgrow_a_segment(field)?;
     let status = field.cluster.ended(id, Duration::from_secs(60))?;
     dies_clearly(field, id, status, FULL)?;
-    // The others go on meanwhile.
+    // The other nodes keep working meanwhile.
     field.rest(2.0);
-    // While it is still full, a new life ends as clearly, or goes on with what room is left.
+    // Restarted on the full disk, the node must fail just as clearly, or use the space that is
+    // left.
     field.cluster.start(id)?;
     field.rest(2.0);
     find_room(field, id)?;
@@ -129,7 +129,7 @@ fn disk_full_most(field: &mut Field) -> Result<()> {
         let status = field.cluster.ended(id, Duration::from_secs(60))?;
         dies_clearly(field, id, status, FULL)?;
     }
-    // Answers that are under way still arrive; then nobody has a majority.
+    // Replies in flight still arrive. After that there is no quorum.
     field.rest(1.0);
     field.refuses_writes(4.0)?;
     full.iter().try_for_each(|id| field.cluster.start(*id))?;
@@ -140,12 +140,12 @@ fn disk_full_most(field: &mut Field) -> Result<()> {
     Ok(())
 }
 
-/// Payloads for more than the log's first segment (4 MiB).
+/// Submits more payload than fits into the log's first segment (4 MiB).
 fn outgrow_a_segment(field: &mut Field) -> Result<()> {
     field.more("heavy", 90, 3, 64 << 10)
 }
 
-/// Its disk gets room; the node is started again if it has ended.
+/// Frees the node's disk, and restarts the node if it has exited.
 fn find_room(field: &mut Field, id: usize) -> Result<()> {
     field.disks[id - 1].free()?;
     if !field.cluster.is_up(id) {
@@ -189,8 +189,7 @@ fn sync_error(field: &mut Field, id: usize) -> Result<()> {
     Ok(())
 }
 
-/// Opening a log syncs too: none of those may be ignored, and none leaves a log that cannot be
-/// opened again.
+/// Opening a log also syncs. No such failure may be ignored or leave a log that cannot be opened.
 fn sync_error_start(field: &mut Field) -> Result<()> {
     let follower = field.cluster.follower()?;
     field.strike();
@@ -206,7 +205,7 @@ fn sync_error_start(field: &mut Field) -> Result<()> {
     Ok(())
 }
 
-/// P3.9: a leader whose disk is slow hands leadership on.
+/// P3.9: a leader with a slow disk transfers leadership.
 fn sync_slow_leader(field: &mut Field) -> Result<()> {
     let leader = field.cluster.leader()?;
     field.strike();
@@ -224,7 +223,7 @@ fn hands_leadership_on(field: &Field, leader: usize) -> Result<()> {
     })
 }
 
-/// S26: a failure of the disk is the end of the process, with a status and one line that tell it.
+/// S26: a disk failure ends the process with status 1 and exactly one log line about it.
 fn dies_clearly(
     field: &Field,
     id: usize,
@@ -238,7 +237,7 @@ fn dies_clearly(
     Ok(())
 }
 
-/// P6.2: a leader whose clock is off hands leadership on, and the cluster's time is not moved by it.
+/// P6.2: a leader with a wrong clock transfers leadership, and does not move the replicated time.
 fn clock_leader(field: &mut Field) -> Result<()> {
     field.strike();
     for seconds in [-3_600, 600] {
@@ -284,7 +283,7 @@ fn clock_all(field: &mut Field) -> Result<()> {
     for seconds in [60, 0] {
         field.faults.iter().try_for_each(|faults| faults.shift_clock(seconds))?;
         field.rest(4.0);
-        // Replicated time follows the clocks ahead, and never falls back (P6.1).
+        // Replicated time follows the clocks forward, and never goes back (P6.1).
         let ahead = time_is_ahead_by(field)?;
         ensure!((45..=65).contains(&ahead), "the cluster's time is {ahead} s ahead at {seconds}");
     }

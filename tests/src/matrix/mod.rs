@@ -1,5 +1,6 @@
-//! The matrix of real faults: cases, each a load, a fault of real processes, networks, disks,
-//! clocks or databases, and one verdict. docs/internals/fault-injection.md says how to add one.
+//! The fault matrix. Each case runs a workload on real processes, injects a process, network, disk,
+//! clock or database fault, and checks the outcome. docs/internals/fault-injection.md explains how
+//! to add one.
 
 mod database;
 mod field;
@@ -15,41 +16,35 @@ use anyhow::Result;
 
 pub use self::field::{Field, Figures, Ground, Plan, Prepared};
 
-/// One line of the matrix.
+/// One fault-injection scenario of the matrix.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
-    /// Its name on the command line.
     pub name: &'static str,
-    /// What happens.
     pub says: &'static str,
-    /// It belongs to the short form.
+    /// The case is part of `--short`.
     pub short: bool,
-    /// What it needs.
     pub plan: Plan,
-    /// No pause between two starts of handlers may be longer, in seconds.
+    /// The longest allowed pause between two handler starts, in seconds.
     pub gap_max: u64,
-    /// The fault, from its first strike to its healing.
+    /// Injects the fault and heals it again.
     pub strike: fn(&mut Field) -> Result<()>,
 }
 
-/// How a case ended.
+/// The result of running one case.
 #[derive(Clone, Debug)]
 pub enum Verdict {
-    /// Every checker agreed.
     Passed(Figures),
-    /// Something broke.
     Failed(String),
-    /// The machine does not allow it.
+    /// This machine does not allow the fault.
     Skipped(String),
 }
 
-/// All cases, in their order.
 pub fn cases() -> Vec<Case> {
     let parts = [processes::CASES, network::CASES, wires::CASES, machine::CASES, database::CASES];
     parts.iter().flat_map(|cases| cases.iter().copied()).collect()
 }
 
-/// Runs one case. What it started has ended when this returns, also when it panicked.
+/// Runs one case, and stops all its processes even if it panics.
 pub fn run(case: &Case) -> (Verdict, Duration) {
     let begin = Instant::now();
     let result = std::panic::catch_unwind(AssertUnwindSafe(|| attempt(case)));

@@ -1,4 +1,4 @@
-//! Links between network namespaces that are cut, in both directions or in one.
+//! Fault cases for network partitions between namespaces, in both directions or in one.
 
 use anyhow::{Context as _, Result};
 
@@ -56,7 +56,7 @@ pub(super) const CASES: &[Case] = &[
     },
 ];
 
-/// The place of the worker that has a namespace.
+/// The number of the first worker's namespace.
 const WORKER: usize = 4;
 
 fn spaces(field: &Field) -> Result<&Spaces> {

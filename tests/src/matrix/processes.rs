@@ -1,4 +1,4 @@
-//! Processes that die by kill -9, and processes that stand still (SIGSTOP) and go on.
+//! Fault cases for processes that are killed, or paused with SIGSTOP and resumed.
 
 use anyhow::Result;
 use rustix::process::Signal;
@@ -120,7 +120,7 @@ fn kill_worker(field: &mut Field) -> Result<()> {
         field.cluster.restart_worker(worker)?;
         field.rest(1.5);
     }
-    // Their watchdogs have told of their deaths: the lost attempts start elsewhere meanwhile.
+    // The watchdogs have reported the dead workers, so their attempts restart elsewhere meanwhile.
     field.rest(4.0);
     Ok(())
 }
@@ -168,7 +168,7 @@ fn stop_worker(field: &mut Field) -> Result<()> {
     Ok(())
 }
 
-/// Handlers that outlast a lease (15 s), at both workers.
+/// A handler duration that outlasts a 15 s lease.
 const LONG_MS: u32 = 30_000;
 
 fn long_handlers(field: &mut Field) -> Result<()> {
@@ -178,7 +178,7 @@ fn long_handlers(field: &mut Field) -> Result<()> {
     Ok(())
 }
 
-/// P7.4: whoever stands in for the worker ends its handlers before another worker may begin.
+/// P7.4: the watchdog kills a paused worker's handlers before another worker may start them again.
 fn stop_worker_long(field: &mut Field) -> Result<()> {
     long_handlers(field)?;
     field.cluster.signal_worker(1, Signal::STOP)?;

@@ -1,4 +1,4 @@
-//! Lines of the test's own between nodes and before them: slow, narrow, lossy, silent, reset.
+//! Fault cases for proxied connections: latency, low bandwidth, loss, stalls and resets.
 
 use std::time::Duration;
 
@@ -129,7 +129,8 @@ fn one_way(field: &mut Field) -> Result<()> {
     let leader = field.cluster.leader()?;
     field.strike();
     for ((from, to), wire) in &field.wires {
-        // A node speaks on the connections that it opened, and is answered on them by HTTP/2 alone.
+        // A node sends on the connections that it opened, and gets only HTTP/2 control frames back
+        // on them.
         if *from == leader {
             wire.silence(Way::There, true);
         } else if *from != 0 && *to == leader {

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{PASSWORD, PATIENCE, Postgres, USER, as_other_user, free_port};
 
-/// It is stopped when it is dropped.
+/// A PgBouncer process, which is killed when this is dropped.
 #[derive(Debug)]
 pub struct PgBouncer {
     process: Child,

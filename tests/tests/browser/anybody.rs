@@ -1,4 +1,4 @@
-//! The page holds whoever looks at it, and whatever others have written or send.
+//! Security and accessibility of the web UI: hostile task text, cross-site requests and WCAG rules.
 
 use super::*;
 
@@ -18,7 +18,7 @@ pub(super) fn hostile(office: &Office) -> Result<()> {
     office.shows("<script>window.hacked=1</script>")?;
     office.shows("‹U+202E›gpj.exe")?;
     office.shows("cleared")?;
-    // A megabyte without a break, as the payload and as what is printed.
+    // A megabyte without a line break, both as payload and as output.
     let mut wide = story::exec("wide", "head -c 1048576 /dev/zero | tr '\\0' x; exit 1");
     wide["payload"]["env"] = json!({"A": "y".repeat(100_000)});
     story::post(&office.cluster, "/v1/tasks", &wide)?;
@@ -33,7 +33,7 @@ pub(super) fn hostile(office: &Office) -> Result<()> {
     office.quiet("hostile texts")
 }
 
-/// A page on another port, which has no policy of its own, posts a task.
+/// A page from another origin, without a content security policy, tries to submit a task.
 pub(super) fn another_page(office: &Office) -> Result<()> {
     let other = office.cluster.grpc_port(1);
     office
@@ -54,7 +54,7 @@ pub(super) fn another_page(office: &Office) -> Result<()> {
     Ok(())
 }
 
-/// axe-core finds nothing up to WCAG 2.2 AA, and only logs and maps scroll sideways.
+/// axe-core finds no violation up to WCAG 2.2 AA, and no page scrolls sideways.
 pub(super) fn judged(office: &Office) -> Result<()> {
     let axe = std::fs::read_to_string(root().join("tests/web/node_modules/axe-core/axe.min.js"))
         .context("run `npm ci` in tests/web, or `cargo xtask test web`")?;
@@ -66,7 +66,7 @@ pub(super) fn judged(office: &Office) -> Result<()> {
         office.browser.look(width, theme)?;
         for page in PAGES {
             office.go(page)?;
-            // It is code from outside the page, which a policy on texts must not stop.
+            // The script is injected by the driver, so the page's policy does not block it.
             office.browser.run(&format!("{axe}; return true"))?;
             let found = office.browser.run(judge)?;
             let found = found.as_array().context("axe says nothing")?;

@@ -1,4 +1,4 @@
-//! What docs/guides/workflows.md and docs/guides/failures.md tell.
+//! Tests of the behaviour that docs/guides/workflows.md and docs/guides/failures.md describe.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -10,7 +10,8 @@ use dtask_tests::{root, text};
 
 use super::*;
 
-/// `failed deadline`, once the task's latest run has ended.
+/// Waits for the task's latest run to finish, and returns its status and reason, such as `failed
+/// deadline`.
 fn end_of(cluster: &Cluster, id: &str) -> Result<String> {
     cluster.until(&format!("{id} ends"), PATIENCE, |cluster| {
         let run = &get(cluster, 1, &format!("/v1/tasks/{id}"))?.body["last_run"];
@@ -32,7 +33,7 @@ fn line(cluster: &Cluster, words: &str) -> Result<String> {
 }
 
 #[test]
-fn a_pipeline_fails_cleans_up_and_goes_on_from_there_under_another_leader() -> Result<()> {
+fn failed_workflow_cleans_up_and_is_retried_under_a_new_leader() -> Result<()> {
     let mut cluster = cluster(3)?;
     let [file, ready] =
         ["nightly.yaml", "ready"].map(|it| cluster.folder().join(it).display().to_string());
@@ -73,7 +74,7 @@ fn a_pipeline_fails_cleans_up_and_goes_on_from_there_under_another_leader() -> R
 }
 
 #[test]
-fn tasks_wait_for_others_for_labels_and_no_longer_than_they_may() -> Result<()> {
+fn dependencies_labels_and_deadlines_are_enforced() -> Result<()> {
     let hook = TcpListener::bind("127.0.0.1:0")?;
     let url = format!("http://{}/ops", hook.local_addr()?);
     let (tell, told) = std::sync::mpsc::channel();
@@ -107,7 +108,7 @@ fn tasks_wait_for_others_for_labels_and_no_longer_than_they_may() -> Result<()> 
         ensure!(end_of(&cluster, id)? == end, "{}", task(&cluster, id)?);
     }
     ensure!(told.recv_timeout(PATIENCE)?.contains("slow: run 1 failed: deadline"));
-    // By now history alone has the first.
+    // By now `first` exists only in the history database.
     let last = [
         "submit",
         "--after-task",
@@ -124,10 +125,10 @@ fn tasks_wait_for_others_for_labels_and_no_longer_than_they_may() -> Result<()> 
     Ok(())
 }
 
-/// Fans and chains of 100 steps: a thousand of them with `DTASK_LONG`. A look at the leader goes the way of a
-/// heartbeat.
+/// Runs fan-out and chain workflows of 100 steps, 1,000 of them with `DTASK_LONG`. Status requests
+/// measure the delay that a heartbeat would see.
 #[test]
-fn many_graphs_end_under_one_leader() -> Result<()> {
+fn many_workflows_finish_without_a_leader_change() -> Result<()> {
     let graphs = if std::env::var_os("DTASK_LONG").is_some() { 1_000 } else { 20 };
     let mut cluster = cluster(3)?;
     let words = ["--noop", "nothing"].map(Into::into).into();

@@ -1,4 +1,5 @@
-//! Nodes with certificates of an organisation's own authority, made as its people would (P11.4).
+//! Tests of nodes whose certificates come from an organization's own CA, issued with `openssl`
+//! (P11.4).
 
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +22,8 @@ fn openssl(folder: &Path, line: &str) -> Result<()> {
     Ok(())
 }
 
-/// Issues a certificate by `ca.pem` that ends in so many seconds; gives the options that show it.
+/// Issues a certificate from `ca.pem` that expires in `ends` seconds, and returns the options that
+/// present it.
 pub(super) fn issue(folder: &Path, file: &str, name: &str, ends: i64) -> Result<Vec<String>> {
     std::fs::write(folder.join("settings"), SETTINGS)?;
     std::fs::write(folder.join("index"), "")?;
@@ -41,7 +43,7 @@ pub(super) fn issue(folder: &Path, file: &str, name: &str, ends: i64) -> Result<
     Ok([own("--node-cert", "pem"), own("--node-key", "key"), authority].concat())
 }
 
-/// Whether the holder of a certificate is let in to speak raft.
+/// Whether a client with this certificate may call the Raft service.
 pub(super) fn speaks_raft(cluster: &Cluster, file: &str) -> Result<bool> {
     let port = cluster.grpc_port(1);
     let line = format!(
@@ -62,7 +64,7 @@ fn only_a_certificate_with_the_name_makes_a_node() -> Result<()> {
     for (id, ends) in [(1, 90 * DAY), (2, 90 * DAY), (3, 3 * DAY)] {
         cluster.place(id).words = issue(folder, &format!("n{id}"), NODE, ends)?;
     }
-    // What browsers are shown at node 2 has expired.
+    // Node 2's certificate for browsers has expired.
     issue(folder, "page", "dtask.acme.example", -DAY)?;
     for (option, file) in [("--tls-cert", "page.pem"), ("--tls-key", "page.key")] {
         cluster.place(2).words.extend(shown(option, &folder.join(file)));

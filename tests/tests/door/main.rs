@@ -1,5 +1,5 @@
-//! A closed cluster, on real processes: whoever has its key or a token comes in as what that says, and
-//! nobody else.
+//! Tests of authentication and authorization on a secured cluster of real processes. A client needs
+//! the cluster key or an access token, and gets only the token's role and scope.
 
 mod certificates;
 mod namespaces;
@@ -18,10 +18,10 @@ use anyhow::{Context as _, Result, ensure};
 use dtask_tests::browser::Browser;
 use dtask_tests::cluster::{Cluster, Place, dtask};
 
-/// Three nodes with one key.
+/// A cluster of 3 nodes with authentication and TLS.
 struct Closed {
     cluster: Cluster,
-    /// The options that make a scheduler.
+    /// The options with which a process authenticates as a node.
     proof: Vec<String>,
 }
 
@@ -35,7 +35,7 @@ impl Closed {
         }
         cluster.start_all()?;
         let closed = Self { cluster, proof: shown("--cluster-key", &key) };
-        // A command waits for a leader by itself.
+        // The CLI waits for a leader by itself.
         closed.done(&closed.with_key(), &["queue", "pause", "nothing"])?;
         Ok(closed)
     }
@@ -44,7 +44,7 @@ impl Closed {
         self.proof.clone()
     }
 
-    /// Makes a token; gives the words by which its holder shows it.
+    /// Creates an access token, and returns the options that present it.
     fn token(&self, name: &str, words: &[&str]) -> Result<Vec<String>> {
         let file = self.cluster.folder().join(name);
         let out = file.display().to_string();
@@ -58,7 +58,7 @@ impl Closed {
         Ok(dtask().args(["--server", &servers]).args(shows).args(words).output()?)
     }
 
-    /// What a command that is allowed prints.
+    /// Runs a command that must succeed, and returns its standard output.
     fn done(&self, shows: &[String], words: &[&str]) -> Result<String> {
         let output = self.say(shows, words)?;
         let said = String::from_utf8_lossy(&output.stderr);
@@ -70,14 +70,14 @@ impl Closed {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Why a command is refused.
+    /// Runs a command that must fail, and returns its standard error.
     fn refused(&self, shows: &[String], words: &[&str]) -> Result<String> {
         let output = self.say(shows, words)?;
         ensure!(!output.status.success(), "{shows:?} may do {words:?}");
         Ok(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
-    /// Waits until the list of workers says so.
+    /// Waits until the output of `worker list` satisfies `is_right`.
     fn workers(&self, is_right: impl Fn(&str) -> bool) -> Result<()> {
         let deadline = Instant::now() + Duration::from_secs(20);
         loop {
@@ -96,7 +96,7 @@ fn shown(option: &str, file: &Path) -> Vec<String> {
 }
 
 #[test]
-fn closed_cluster_lets_in_who_shows_something() -> Result<()> {
+fn secured_cluster_requires_credentials() -> Result<()> {
     let closed = Closed::start()?;
     for (name, story) in [
         ("nobody comes in with nothing", nothing as fn(&Closed) -> Result<()>),
@@ -112,7 +112,7 @@ fn closed_cluster_lets_in_who_shows_something() -> Result<()> {
 fn nothing(closed: &Closed) -> Result<()> {
     let said = closed.refused(&[], &["task", "list"])?;
     ensure!(said.contains("--access"), "it says what to do: {said}");
-    // However an address is written, it is asked who comes.
+    // Every method and spelling of a path requires authentication.
     let browser = Browser::start("Europe/Paris")?;
     browser.open(&format!("https://127.0.0.1:{}/", closed.cluster.http_port(1)))?;
     for (method, path) in [
@@ -127,12 +127,12 @@ fn nothing(closed: &Closed) -> Result<()> {
         let ask = format!("return fetch('{path}', {{method: '{method}'}}).then((it) => it.status)");
         ensure!(browser.run(&ask)? == 401, "{method} {path} lets anybody in");
     }
-    // Another cluster's key is none.
+    // The key of another cluster is refused.
     let other = closed.cluster.folder().join("other.key");
     ensure!(dtask().args(["cluster", "key"]).arg(&other).status()?.success(), "it makes a key");
     let said = closed.refused(&shown("--cluster-key", &other), &["task", "list"])?;
     ensure!(said.contains("another cluster"), "{said}");
-    // A node that forgot its key does not lay open what it holds.
+    // A node that was secured refuses to start without its key.
     let place = closed.cluster.folder().join("elsewhere");
     std::fs::create_dir(&place)?;
     std::fs::write(place.join("closed"), "")?;
@@ -165,7 +165,7 @@ fn roles(closed: &Closed) -> Result<()> {
     let again =
         closed.refused(&closed.with_key(), &["token", "create", "read", "--role", "admin"])?;
     ensure!(again.contains("already exists"), "a name is one token's: {again}");
-    // What is taken back opens nothing, whichever node is asked.
+    // Every node refuses a revoked token.
     let shows = shown("--access", &closed.cluster.folder().join("read"));
     closed.done(&closed.with_key(), &["token", "revoke", "read"])?;
     for id in closed.cluster.ids() {
@@ -180,8 +180,8 @@ fn roles(closed: &Closed) -> Result<()> {
     Ok(())
 }
 
-/// What a token is confined to counts where something takes effect, for the task as it is by then; and
-/// who did what is told.
+/// A token's scope is checked against the task as it is when the request takes effect. The audit
+/// log records each principal.
 fn scopes(closed: &Closed) -> Result<()> {
     let key = closed.with_key();
     let submit = |id| ["submit", "effect", "--in", "1h", "--id", id];
@@ -250,7 +250,8 @@ fn page(closed: &Closed) -> Result<()> {
     Ok(())
 }
 
-/// A worker serves what its token names, and leaves when it is taken back, whoever leads by then.
+/// A worker serves only what its token allows, and is disconnected when the token is revoked, even
+/// after a node has failed.
 fn worker(mut closed: Closed) -> Result<()> {
     let narrow = closed.token("narrow", &["--role", "worker", "--type", "resize"])?;
     let wide = ["--role", "worker", "--type", "effect", "--type", "exec", "--queue", "default"];
@@ -263,7 +264,7 @@ fn worker(mut closed: Closed) -> Result<()> {
         Ok(cluster.logs().contains("access token does not allow task type").then_some(()))
     })?;
     let shows = closed.token("ci", &["--role", "submit", "--type", "exec"])?;
-    // Root refreshes files in folders of workers, who could lead him to any other.
+    // Root refreshes files in workers' directories, where a symbolic link could point to any file.
     let link = format!("{}.link", shows[1]);
     std::os::unix::fs::symlink(&shows[1], &link)?;
     ensure!(

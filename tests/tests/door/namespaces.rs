@@ -1,4 +1,5 @@
-//! Two teams with the same ids, queues and request ids (P12.10).
+//! Tests that two namespaces can use the same ids, queues and idempotency keys in isolation
+//! (P12.10).
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::Place;
@@ -18,7 +19,7 @@ steps:
 ";
 
 impl Closed {
-    /// What a line prints, whose words have no spaces.
+    /// Runs a command line that is split at spaces, and returns its output.
     pub(super) fn line(&self, shows: &[String], line: &str) -> Result<String> {
         self.done(shows, &Vec::from_iter(line.split(' ')))
     }
@@ -31,7 +32,7 @@ impl Closed {
         shown("--access", &self.cluster.folder().join(name))
     }
 
-    /// `METHOD /path [BODY]` at a node.
+    /// Sends `METHOD /path [BODY]` to a node.
     pub(super) fn http(&self, node: usize, headers: &[&str], line: &str) -> Result<(u16, String)> {
         let (method, rest) = line.split_once(' ').context("a path")?;
         let (port, rest) = (self.cluster.http_port(node), rest.replacen(' ', " --json ", 1));
@@ -62,7 +63,7 @@ fn two_teams_use_the_same_names() -> Result<()> {
     administrator(&closed)
 }
 
-/// All goes as if the team had the cluster for itself.
+/// A team uses the CLI as if it had the cluster to itself.
 fn a_day(closed: &Closed, team: &str) -> Result<()> {
     let say = |line: &str| closed.line(&closed.team(team), line);
     ensure!(say(&format!("submit whose --id a --queue mail --payload {team}"))? == "a\n", "its id");
@@ -107,13 +108,13 @@ fn a_day(closed: &Closed, team: &str) -> Result<()> {
     Ok(())
 }
 
-/// Whether an answer has no whole name, and nothing of the other team.
+/// Whether the output has no qualified name and nothing of the other team.
 fn is_short(team: &str, said: &str) -> bool {
     let is_foreign = |it: &&str| *it != team && said.contains(&format!("-{it}-"));
     !TEAMS.iter().any(|it| said.contains(&format!("\"{it}/")) || is_foreign(it))
 }
 
-/// At each node, so that calls are passed on too. Both teams have the same keys for other requests.
+/// Uses every node, so that requests are also forwarded. Both teams use the same idempotency keys.
 fn over_http(closed: &Closed, team: &str, bearer: &str) -> Result<()> {
     for node in closed.cluster.ids() {
         let task = json!({"type": "idle", "every": "1h", "payload": team});
@@ -152,7 +153,7 @@ fn over_http(closed: &Closed, team: &str, bearer: &str) -> Result<()> {
     Ok(())
 }
 
-/// He finds nothing of the others, takes none of their names, and stops nothing of theirs.
+/// A token of one namespace cannot read, name or cancel the tasks of another.
 fn submitter_of_another_namespace(closed: &Closed, bearer: &str) -> Result<()> {
     let theirs = || closed.json(&closed.team("shop2"), "task list --status waiting");
     let before = theirs()?;
@@ -184,7 +185,7 @@ fn submitter_of_another_namespace(closed: &Closed, bearer: &str) -> Result<()> {
     }
     let said = closed.refused(&closed.team("shop"), &["--namespace", "shop2", "task", "list"])?;
     ensure!(said.contains("cannot access namespace shop2"), "{said}");
-    // A token for queues outside all namespaces says whole names, and `apply` refuses them.
+    // A token for queues outside all namespaces uses qualified names, and `apply` refuses these.
     let mailer = closed.bearer("mailer", &["--role", "submit", "--queue", "mail"])?;
     let claim = r#"POST /v1/tasks/batch {"request_id":"shop2/r"}"#.to_owned();
     for line in [submit(r#""id":"shop2/b","queue":"mail""#), claim] {
@@ -200,25 +201,29 @@ fn submitter_of_another_namespace(closed: &Closed, bearer: &str) -> Result<()> {
     };
     ensure!(status()? == "waiting", "the others' task of that key has taken its place");
     closed.line(&closed.team("shop"), "task cancel --status pending --yes")?;
-    ensure!(status()? == "cancelled", "his own task goes on");
+    ensure!(status()? == "cancelled", "the team's own task was not cancelled");
     ensure!(theirs()? == before, "the others' tasks have changed");
     Ok(())
 }
 
-/// He sees whole names, or steps into a namespace; his files prune nothing there.
+/// An administrator sees qualified names or selects a namespace. Pruning outside it removes nothing
+/// in it.
 fn administrator(closed: &Closed) -> Result<()> {
     let key = closed.with_key();
     let said = closed.line(&key, "task list")?;
     ensure!(said.contains("shop/later") && said.contains("shop2/later"), "{said}");
     let own = closed.json(&closed.team("shop2"), "executions")?;
-    ensure!(closed.json(&key, "--namespace shop2 executions")? == own, "he sees something else");
+    ensure!(
+        closed.json(&key, "--namespace shop2 executions")? == own,
+        "the administrator sees different executions"
+    );
     let folder = closed.cluster.folder().display();
     let said = closed.line(&key, &format!("apply -f {folder}/nightly.yaml --owner git --prune"))?;
     ensure!(said == "+ nightly\n", "{said}");
     closed.line(&key, &format!("export --dir {folder}/all"))?;
     closed
         .line(&key, &format!("apply -f {folder}/all/shop2%2Fnightly.yaml --dry-run --exit-code"))?;
-    // A whole id is another task outside, and the same one inside.
+    // A qualified id names a different task outside the namespace, and the same task inside it.
     let moved = "{id: shop/moved, type: whose, every: 1h}";
     std::fs::write(format!("{folder}/moved.yaml"), moved)?;
     closed.line(&key, "submit whose --id moved --every 1h --owner mover")?;

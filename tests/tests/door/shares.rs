@@ -1,4 +1,4 @@
-//! A token in hostile hands takes its share, and no more.
+//! Tests that an abusive access token is held to its quotas and does not affect other tokens.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -10,7 +10,7 @@ use serde_json::json;
 use super::Closed;
 
 #[test]
-fn nobody_takes_more_than_his_share() -> Result<()> {
+fn token_is_held_to_its_quotas() -> Result<()> {
     let closed = Closed::start()?;
     let team = |name| closed.bearer(name, &["--role", "submit", "--namespace", name]);
     let (shop, bank) = (team("shop")?, team("bank")?);
@@ -23,12 +23,13 @@ fn nobody_takes_more_than_his_share() -> Result<()> {
     Ok(())
 }
 
-/// A frame of HTTP/2.
+/// Encodes an HTTP/2 frame.
 fn frame(kind: u8, flags: u8, stream: u32, data: &[u8]) -> Vec<u8> {
     [&(data.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), data].concat()
 }
 
-/// A thousand calls of a hundred bytes on one connection without a window, each for a megabyte.
+/// Sends 1,000 small requests for a 1 MB task each, on one connection with a zero flow-control
+/// window.
 fn reader_who_never_reads(closed: &Closed, bearer: &str) -> Result<()> {
     let file = closed.cluster.folder().join("large.json");
     std::fs::write(
@@ -58,11 +59,12 @@ fn reader_who_never_reads(closed: &Closed, bearer: &str) -> Result<()> {
     line.args(["s_client", "-quiet", "-alpn", "h2", "-connect", &closed.cluster.address(1)]);
     let mut line =
         line.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    // It may be cut off before it has said all.
+    // The node may close the connection before everything is written.
     let _ = line.stdin.as_mut().context("a pipe")?.write_all(&said);
-    let cut = closed.cluster.until("he is cut off", Duration::from_secs(20), |cluster| {
-        Ok(cluster.log_of(1).contains("exceeded its memory quota").then_some(()))
-    });
+    let cut =
+        closed.cluster.until("the client is disconnected", Duration::from_secs(20), |cluster| {
+            Ok(cluster.log_of(1).contains("exceeded its memory quota").then_some(()))
+        });
     line.kill()?;
     line.wait()?;
     cut

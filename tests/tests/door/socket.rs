@@ -1,4 +1,4 @@
-//! The admin socket (P11.7).
+//! Tests of access through the admin socket (P11.7).
 
 use std::fs::{self, Permissions};
 use std::net::TcpStream;
@@ -12,7 +12,7 @@ use dtask_tests::cluster::dtask;
 
 use super::Closed;
 
-/// Runs a command, and demands its exit code and a word of it.
+/// Runs a command, and checks its exit status and that its output contains `word`.
 fn ends(command: &mut Command, code: i32, word: &str) -> Result<()> {
     let output = command.output()?;
     let said = String::from_utf8([output.stdout, output.stderr].concat())?;
@@ -22,9 +22,9 @@ fn ends(command: &mut Command, code: i32, word: &str) -> Result<()> {
 }
 
 #[test]
-fn a_nodes_user_comes_in_at_its_socket() -> Result<()> {
+fn admin_socket_admits_only_the_nodes_user() -> Result<()> {
     let mut closed = Closed::start()?;
-    // What a killed node leaves behind, in a directory whose name no socket's address could hold.
+    // A killed node leaves a stale socket. Its directory's path is too long for a socket address.
     closed.cluster.kill(3)?;
     let deep = closed.cluster.folder().join("d".repeat(150));
     fs::rename(closed.cluster.data(3), &deep)?;
@@ -67,7 +67,10 @@ fn a_nodes_user_comes_in_at_its_socket() -> Result<()> {
             curl.args(["--noproxy", "*", "http://localhost/", "--unix-socket"]).arg(&socket);
             ensure!(curl.uid(user).output()?.status.success() == comes_in, "user {user}");
         }
-        ensure!(closed.cluster.log_of(1).contains("another user"), "something else kept him out");
+        ensure!(
+            closed.cluster.log_of(1).contains("another user"),
+            "the user was refused for another reason"
+        );
     }
     Ok(())
 }

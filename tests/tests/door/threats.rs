@@ -11,7 +11,7 @@ use dtask_tests::cluster::{Place, dtask};
 use super::certificates::{DAY, NODE, issue, speaks_raft};
 use super::{Closed, shown, walk};
 
-/// What a request was answered; the door's refusals over gRPC count as those of HTTP.
+/// A response. gRPC authentication errors are mapped to the corresponding HTTP status.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) status: u16,
@@ -19,7 +19,8 @@ pub(super) struct Answer {
 }
 
 impl Closed {
-    /// Makes a token that all nodes know; gives the header that shows it.
+    /// Creates an access token, waits until all nodes know it, and returns its `authorization`
+    /// header.
     pub(super) fn bearer(&self, name: &str, words: &[&str]) -> Result<String> {
         let file = std::fs::read_to_string(&self.token(name, words)?[1])?;
         let token = file.split('"').find(|word| word.starts_with("dtask_")).context("a token")?;
@@ -58,7 +59,7 @@ impl Closed {
 }
 
 #[test]
-fn closed_cluster_withstands_its_threats() -> Result<()> {
+fn secured_cluster_withstands_its_threats() -> Result<()> {
     let mut closed = Closed::start()?;
     let access = closed.token("w1", &["--role", "worker", "--type", "*"])?.remove(1);
     let environment = vec![("DTASK_ACCESS".to_owned(), access)];
@@ -80,8 +81,8 @@ fn closed_cluster_withstands_its_threats() -> Result<()> {
     thief(closed)
 }
 
-/// There is no default token, no key that signs cookies and no header that is believed; and whoever
-/// begins handshakes and leaves them keeps nobody out.
+/// There is no default token, forgeable cookie or trusted header. Abandoned TLS handshakes block
+/// nobody.
 fn stranger(closed: &Closed) -> Result<()> {
     let (grpc, http) = (closed.cluster.grpc_port(1), closed.cluster.http_port(1));
     let mut silent = Vec::new();
@@ -107,7 +108,8 @@ fn stranger(closed: &Closed) -> Result<()> {
         let answers = closed.curl(headers, &asks)?;
         ensure!(answers.iter().all(|it| it.status == status), "{headers:?}: {answers:?}");
     }
-    // A page of a neighbouring host can make a browser send the cookie, and nothing else, to any port.
+    // A page on a neighbouring host can make a browser send the cookie, but no other header, to any
+    // port.
     let cookie = reader.replace("authorization: Bearer ", "cookie: __Host-dtask=");
     let [page, call] = &closed.curl(&[&cookie], &asks)?[..] else { bail!("two answers") };
     ensure!((page.status, call.status) == (403, 401), "{page:?}, {call:?}");
@@ -118,7 +120,7 @@ fn stranger(closed: &Closed) -> Result<()> {
     Ok(())
 }
 
-/// Neither a token nor a payload is heard on the wire.
+/// Neither a token nor a payload is readable on the wire.
 fn listener(closed: &Closed) -> Result<()> {
     let pass_on = |mut from: &TcpStream, mut to: &TcpStream| {
         let (mut heard, mut piece) = (Vec::new(), [0; 4_096]);
@@ -148,7 +150,8 @@ fn listener(closed: &Closed) -> Result<()> {
     Ok(())
 }
 
-/// A payload is bytes: no shell reads it, no node fetches what it names, and no path leads to a file.
+/// A payload is only data: no shell interprets it, no node fetches its URLs, and no path reaches a
+/// file.
 fn submitter(closed: &Closed) -> Result<()> {
     let bearer = closed.bearer("shop", &["--role", "submit"])?;
     let shop = shown("--access", &closed.cluster.folder().join("shop"));
@@ -169,7 +172,7 @@ fn submitter(closed: &Closed) -> Result<()> {
     Ok(())
 }
 
-/// Whoever takes the id of a deleted task reads nothing of that one.
+/// A client that reuses the id of a deleted task cannot read that task's data.
 fn heir(closed: &Closed) -> Result<()> {
     closed.line(&closed.proof, "run --id estate -- echo s3cret")?;
     let bearer = closed.bearer("heir", &["--role", "submit", "--queue", "mail"])?;
@@ -184,14 +187,15 @@ fn heir(closed: &Closed) -> Result<()> {
         closed.http(1, &[who], &format!("GET /v1/{path}")).map(|(_, body)| body.contains("s3cret"))
     };
     let logs = format!("{old}/logs");
-    ensure!(shows(&reader, &logs)?, "history has nothing that he could read");
+    ensure!(shows(&reader, &logs)?, "history has no data to protect");
     for path in [&old, &logs, "tasks/estate/executions", "tasks/estate/logs?follow=false"] {
-        ensure!(!shows(&bearer, path)?, "he reads {path}");
+        ensure!(!shows(&bearer, path)?, "the new owner can read {path}");
     }
     Ok(())
 }
 
-/// A command inherits nothing that opens the cluster, and never runs in a worker that has the key.
+/// A command inherits no credentials, and a worker that can read the cluster key refuses to run
+/// any.
 fn handler(closed: &Closed) -> Result<()> {
     let said = closed.done(&closed.proof, &["run", "--", "env"])?;
     ensure!(said.contains("DTASK_TASK_ID") && !said.contains("DTASK_ACCESS"), "{said}");
@@ -200,8 +204,8 @@ fn handler(closed: &Closed) -> Result<()> {
     Ok(())
 }
 
-/// A backup opens nothing. A stolen key does until it is changed, and a token that was taken back stays so
-/// when an older backup is restored.
+/// A backup contains no usable credential. A stolen key works until it is rotated, and a revoked
+/// token stays revoked when an older backup is restored.
 fn thief(mut closed: Closed) -> Result<()> {
     let folder = closed.cluster.folder().to_owned();
     let path = |name: &str| folder.join(name).display().to_string();
@@ -229,7 +233,7 @@ fn thief(mut closed: Closed) -> Result<()> {
         closed.done(&closed.proof, &["token", "refresh", &shop])?;
         closed.done(&shown("--access", shop.as_ref()), &["submit", "copy"])?;
     }
-    // Node 1 answers again, and not to him.
+    // Once node 1 is back, it refuses the old key.
     closed.cluster.until("node 1 is back", Duration::from_secs(30), |cluster| {
         Ok(TcpStream::connect(cluster.address(1)).ok())
     })?;

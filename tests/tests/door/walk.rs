@@ -1,5 +1,5 @@
-//! Every call of the schema and every route of HTTP, with every role and scope. Calls, routes and what
-//! each takes are read from the sources, so a new one is walked by itself.
+//! Checks every gRPC call and HTTP route with every role and scope. The calls, routes and required
+//! roles are read from the sources, so new ones are covered automatically.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use super::Closed;
 const ROLES: [&str; 5] = ["metrics", "read", "submit", "operate", "admin"];
 const SCOPES: [&[&str]; 4] =
     [&[], &["--queue", "mail"], &["--type", "resize"], &["--namespace", "shop"]];
-/// How calls are named that change nothing.
+/// The name prefixes of read-only calls.
 const LOOKS: [&str; 8] = ["Get", "List", "Wait", "Watch", "Stream", "Explain", "Count", "Latest"];
 
-/// One way to one call.
+/// One gRPC method or HTTP route, with the name of its call.
 struct Way {
     call: String,
     /// Empty for gRPC.
@@ -48,7 +48,7 @@ fn ways() -> Vec<Way> {
     ways
 }
 
-/// For each call the least role, or `node`, and whether it is about everything.
+/// For each call: the minimum role, or `node`, and whether it needs an unscoped token.
 fn needs() -> BTreeMap<String, (String, bool)> {
     let (_, source) = text(&root().join("runtime/server/src/edge/authz/roles.rs"));
     let (mut needs, mut calls, mut everything) = (BTreeMap::new(), Vec::new(), false);
@@ -76,7 +76,8 @@ impl Way {
         parts.collect::<Vec<_>>().join("/")
     }
 
-    /// A request that the door judges and that nobody behind it can read, so it changes nothing.
+    /// The curl options for a request that is authorized but cannot be parsed, so that it changes
+    /// nothing.
     fn knock(&self, closed: &Closed, node: usize) -> String {
         let (grpc, http) = (closed.cluster.grpc_port(node), closed.cluster.http_port(node));
         let (path, to) = (self.path_to("nothing"), "-o /dev/null https://127.0.0.1");
@@ -139,7 +140,7 @@ pub(super) fn every_call_takes_its_role(closed: &Closed) -> Result<()> {
     Ok(())
 }
 
-/// P12.4: no route shows a task beyond a token's scope, or does anything to it.
+/// P12.4: no route reads or changes a task outside a token's scope.
 pub(super) fn no_route_reaches_beyond_a_scope(closed: &Closed) -> Result<()> {
     let key = closed.with_key();
     let submit = "submit exec --id theirs --every 1h --name s3cret --payload";

@@ -1,4 +1,5 @@
-//! A deployment: files from git, schedulers and a worker replaced, letters sent again.
+//! A deployment scenario: apply schedule files, restart all schedulers, replace a worker and retry
+//! failed tasks.
 
 use super::*;
 
@@ -29,7 +30,8 @@ fn a_team_deploys_on_friday() -> Result<()> {
     look(&cluster, "/v1/tasks/theirs").map(drop)
 }
 
-/// One after the other, under a pause, and the leader last and hard.
+/// Restarts the schedulers one by one while the cluster is paused. The leader is last, and is
+/// killed.
 fn all_schedulers_are_restarted(cluster: &mut Cluster) -> Result<()> {
     tell(cluster, "cluster pause --note", &["we deploy"])?;
     tell(cluster, "submit --id late -- true", &[])?;
@@ -58,7 +60,7 @@ fn all_schedulers_are_restarted(cluster: &mut Cluster) -> Result<()> {
     until(cluster, "orders come again", |book| book.len() > before).map(drop)
 }
 
-/// What the old one runs, it finishes.
+/// The draining worker finishes its running attempt.
 fn a_worker_is_replaced(cluster: &mut Cluster) -> Result<()> {
     let line = command("stocktaking", "sleep 1");
     tell(cluster, "submit --id stocktaking --", &["sh", "-c", &line])?;
