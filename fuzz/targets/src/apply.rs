@@ -9,7 +9,7 @@ use dtask_core::member::Levels;
 use dtask_core::state::command::entry::{EntryRef, Head};
 use dtask_core::state::{Changes, Command, State};
 
-use crate::commands::Planner;
+use crate::entries::Planner;
 use crate::snapshot::load;
 
 /// The most entries that one input produces.

@@ -11,6 +11,7 @@ mod config;
 mod cron;
 mod cron_oracle;
 mod disk;
+mod entries;
 mod entry;
 mod frames;
 mod host;

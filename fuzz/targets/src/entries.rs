@@ -1,0 +1,52 @@
+//! Generates whole log entries from fuzzer bytes.
+
+use arbitrary::{Arbitrary as _, Result, Unstructured};
+use bytes::Bytes;
+use dtask_core::member::FIRST;
+use dtask_core::state::State;
+use dtask_core::state::command::entry::EntryBuilder;
+use dtask_core::time::Timestamp;
+
+use crate::{commands, conditions};
+
+/// The most commands in one entry.
+const COMMANDS_MAX: usize = 12;
+
+/// Generates log entries with mostly increasing timestamps.
+#[derive(Debug)]
+pub(crate) struct Planner {
+    /// The timestamp of the previous entry.
+    at: Timestamp,
+    /// No task has conditions or steps.
+    plain: bool,
+}
+
+impl Planner {
+    pub(crate) fn new(plain: bool) -> Self {
+        Self { at: Timestamp::default(), plain }
+    }
+
+    /// Generates an entry of a few commands that refer to `state`.
+    pub(crate) fn entry(&mut self, u: &mut Unstructured<'_>, state: &State) -> Result<Bytes> {
+        self.at = match u8::arbitrary(u)? {
+            0 => Timestamp::from_micros(i64::arbitrary(u)?),
+            seconds => self.at.plus_micros(i64::from(seconds) * 250_000),
+        };
+        let level = if u8::arbitrary(u)? == 255 { FIRST + 1 } else { FIRST };
+        let mut builder = EntryBuilder::new(level, self.at);
+        let profile = if self.plain { commands::profile } else { conditions::profile };
+        let command = if self.plain { commands::command } else { conditions::command };
+        for _ in 0..u.int_in_range(1..=2)? {
+            builder.intern(&profile(u)?);
+        }
+        let payload =
+            if self.plain { Bytes::from_static(&[0x5a; 40]) } else { conditions::table(u)? };
+        for _ in 0..u.int_in_range(1..=COMMANDS_MAX)? {
+            if u.is_empty() {
+                break;
+            }
+            builder.push(&command(u, state, &payload)?);
+        }
+        Ok(builder.finish())
+    }
+}
