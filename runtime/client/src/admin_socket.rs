@@ -34,7 +34,7 @@ pub fn is_own(stream: &tokio::net::UnixStream) -> bool {
         .is_ok_and(|peer| [0, rustix::process::geteuid().as_raw()].contains(&peer.uid()))
 }
 
-pub async fn connect(path: &Path) -> io::Result<tokio::net::UnixStream> {
+pub(crate) async fn connect(path: &Path) -> io::Result<tokio::net::UnixStream> {
     let (short, _folder) = socket_path(path)?;
     tokio::net::UnixStream::connect(short).await
 }

@@ -94,7 +94,7 @@ impl Keys {
     }
 
     /// Issues the certificate that nodes and administrators present, both as server and as client.
-    pub fn inner(&self) -> Result<Signed, rcgen::Error> {
+    pub(super) fn inner(&self) -> Result<Signed, rcgen::Error> {
         let mut params = CertificateParams::new([NODE.to_owned()])?;
         for_ever(&mut params);
         params.extended_key_usages =
@@ -131,7 +131,7 @@ impl Keys {
 }
 
 /// Fails if other users have access to a key file.
-pub fn secret(path: &Path) -> Result<(), String> {
+pub(super) fn secret(path: &Path) -> Result<(), String> {
     let shown = path.display();
     let file = fs::metadata(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
     if !is_private(file.uid(), file.mode()) {

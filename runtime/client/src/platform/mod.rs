@@ -33,7 +33,7 @@ pub const SWITCH: (&str, &str) = ("DTASK_PLATFORM", "portable");
 
 /// The highest limit on open files to ask for. macOS reports an unlimited hard limit, but only
 /// promises `OPEN_MAX`.
-pub const OPEN_FILES_MAX: Option<u64> =
+pub(crate) const OPEN_FILES_MAX: Option<u64> =
     if cfg!(target_vendor = "apple") { Some(10_240) } else { None };
 
 /// Whether this process uses the portable implementation.
@@ -44,7 +44,7 @@ pub fn is_portable() -> bool {
 }
 
 /// Reads the monotonic clock that measures leases.
-pub fn lease_clock() -> Instant {
+pub(crate) fn lease_clock() -> Instant {
     #[cfg(target_os = "linux")]
     if !is_portable() {
         return linux::boot_time();
@@ -96,7 +96,7 @@ pub fn set_thread_nice(nice: i32) -> io::Result<()> {
 
 /// Returns a path to the same Unix socket that fits into a socket address of about 100 bytes. The
 /// path is valid while the returned file is open. Only Linux can shorten a path.
-pub fn socket_path(path: &Path) -> io::Result<(PathBuf, Option<File>)> {
+pub(crate) fn socket_path(path: &Path) -> io::Result<(PathBuf, Option<File>)> {
     if std::os::unix::net::SocketAddr::from_pathname(path).is_ok() {
         return Ok((path.to_owned(), None));
     }

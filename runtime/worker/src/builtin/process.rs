@@ -33,8 +33,7 @@ use crate::runner::{ASKED_AGAIN, Begun, Control, Events, Log, Runner};
 const READ_BYTES: usize = 16 << 10;
 /// The read size while a client is attached, which is the capacity of a pipe.
 const READ_ATTACHED_BYTES: usize = 64 << 10;
-/// How long a pipe may stay open after the group has exited. Only a process that left the group can
-/// keep it open then, and the worker does not wait for that process.
+/// How long to wait for a pipe that an escaped process keeps open after the group has exited.
 const PIPE_GRACE: Duration = Duration::from_secs(2);
 /// How much is read from a pipe after the group has exited: the most that a pipe can buffer.
 const PIPE_BYTES_MAX: usize = 1 << 20;
@@ -87,7 +86,7 @@ impl Runner for CommandRunner {
 
 /// A process to start. Not `Debug`, because its environment can contain secrets.
 pub(super) struct Launch {
-    /// The program and its arguments. It is not empty.
+    /// The program, which must be present, and its arguments.
     pub(super) argv: Vec<String>,
     /// The complete environment, since nothing is inherited.
     pub(super) env: BTreeMap<String, OsString>,
