@@ -32,7 +32,6 @@ const SKIP_POSTGRES: &[&str] = &["--skip", "postgres", "--skip", "tls::"];
 const PORTABLE: &[(&str, &str, &[&str])] = &[
     ("dtask-client", "lib", &["platform::"]),
     ("dtask-worker", "lib", &["tests::processes", "tests::leftovers"]),
-    // These tests mostly wait for a lease to expire, so they can run at the same time.
     ("dtask-tests", "watchdog", &["--test-threads", "8", "--skip", "absence_of_all_schedulers"]),
 ];
 
@@ -41,6 +40,9 @@ const PORTABLE: &[(&str, &str, &[&str])] = &[
 pub(crate) enum Group {
     /// Tests that do not need the release binaries.
     Unit,
+    /// The integration tests of the [`DETERMINISTIC`] packages. Only the background lane runs them,
+    /// so it also builds them.
+    Deterministic,
     /// Tests that start the release binaries: the targets that require the feature `real`.
     Real,
 }
@@ -80,7 +82,9 @@ pub(crate) fn build_sdk_examples() -> Result<()> {
 /// Runs the unit tests that do not depend on the wall clock, with or without the long simulations.
 pub(crate) fn run_deterministic(lane: Lane, with_long: bool) -> Result<()> {
     let is_long = |it: &Target| it.package == "dtask-sim" && LONG_SIMULATIONS.contains(&&*it.name);
-    let suites = suites(Group::Unit)?.iter().filter(|suite| suite.is_deterministic());
+    lane.check(build_command(Group::Deterministic)?)?;
+    let libraries = suites(Group::Unit)?.iter().filter(|suite| suite.is_deterministic());
+    let suites = libraries.chain(suites(Group::Deterministic)?);
     let suites = suites.filter(|suite| with_long || !is_long(&suite.target));
     run(suites, lane, &[], |_| vec!["--quiet"])
 }
@@ -106,9 +110,12 @@ pub(crate) fn run_timing_sensitive(with_postgres: bool) -> Result<()> {
     run_portable(Group::Unit)
 }
 
-/// Runs the tests on real processes, one at a time.
+/// Runs the tests on real processes. They run one at a time, except for the watchdog's tests, which
+/// mostly wait for a lease to expire.
 pub(crate) fn run_real() -> Result<()> {
-    let arguments = |_: &Target| vec!["--nocapture", "--test-threads", "1"];
+    let arguments = |target: &Target| {
+        vec!["--nocapture", "--test-threads", if target.name == "watchdog" { "8" } else { "1" }]
+    };
     run(suites(Group::Real)?.iter(), Lane::Foreground, &[], arguments)?;
     run_portable(Group::Real)
 }
@@ -154,9 +161,11 @@ fn run<'a>(
 /// The executables of a group. The first call builds them.
 fn suites(group: Group) -> Result<&'static [Suite]> {
     static UNIT: OnceLock<Vec<Suite>> = OnceLock::new();
+    static INTEGRATION: OnceLock<Vec<Suite>> = OnceLock::new();
     static REAL: OnceLock<Vec<Suite>> = OnceLock::new();
     let built = match group {
         Group::Unit => &UNIT,
+        Group::Deterministic => &INTEGRATION,
         Group::Real => &REAL,
     };
     if let Some(suites) = built.get() {
@@ -166,10 +175,9 @@ fn suites(group: Group) -> Result<&'static [Suite]> {
     Ok(built.get_or_init(|| suites))
 }
 
-fn compile(group: Group) -> Result<Vec<Suite>> {
-    let mut targets = targets()?;
-    targets.retain(|target| target.group == Some(group));
-    let mut command = cargo(&["test", "--no-run", "--message-format=json-render-diagnostics"]);
+fn build_command(group: Group) -> Result<Command> {
+    let targets = group_targets(group)?;
+    let mut command = cargo(&["test", "--no-run"]);
     command.args(WORKSPACE);
     if targets.iter().any(|target| target.kind == "lib") {
         command.arg("--lib");
@@ -177,6 +185,12 @@ fn compile(group: Group) -> Result<Vec<Suite>> {
     for target in targets.iter().filter(|target| target.kind != "lib") {
         command.arg(format!("--{}={}", target.kind, target.name));
     }
+    Ok(command)
+}
+
+fn compile(group: Group) -> Result<Vec<Suite>> {
+    let mut command = build_command(group)?;
+    command.arg("--message-format=json-render-diagnostics");
     let messages = output(command)?;
     let messages: Vec<Value> =
         messages.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
@@ -185,7 +199,11 @@ fn compile(group: Group) -> Result<Vec<Suite>> {
         let executable = executable.with_context(|| format!("Cargo did not build {target}"))?;
         Ok(Suite { target, executable })
     };
-    targets.into_iter().map(suite).collect()
+    group_targets(group)?.into_iter().map(suite).collect()
+}
+
+fn group_targets(group: Group) -> Result<Vec<Target>> {
+    Ok(targets()?.into_iter().filter(|target| target.group == Some(group)).collect())
 }
 
 fn targets() -> Result<Vec<Target>> {
@@ -197,7 +215,14 @@ fn targets() -> Result<Vec<Target>> {
     for package in list(&metadata["packages"]) {
         for target in list(&package["targets"]) {
             let is_real = list(&target["required-features"]).iter().any(|it| it == "real");
-            let group = if is_real { Group::Real } else { Group::Unit };
+            let is_deterministic = DETERMINISTIC.iter().any(|name| package["name"] == *name);
+            let group = if is_real {
+                Group::Real
+            } else if is_deterministic && target["kind"][0] == "test" {
+                Group::Deterministic
+            } else {
+                Group::Unit
+            };
             targets.push(Target {
                 package: text(&package["name"]),
                 manifest: text(&package["manifest_path"]).into(),
